@@ -381,7 +381,9 @@ impl Access {
             }
             Caller::Anonymous if self.has_logins => return Err(no_credentials()),
             Caller::Anonymous => {
-                return Err(Code::Forbidden.because("registry.anonymous.access permits no changes."));
+                return Err(
+                    Code::Forbidden.because("registry.anonymous.access permits no changes.")
+                );
             }
         };
         let (operation, resource) = match right {
