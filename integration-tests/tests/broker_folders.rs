@@ -50,11 +50,7 @@ fn names_after<'a>(code: &'a str, prefix: &str) -> impl Iterator<Item = &'a str>
 
 /// Describes each violation in a file, whose path is relative to `src`.
 fn violations(file: &str, source: &str) -> Vec<String> {
-    let module: Vec<&str> = file
-        .trim_end_matches(".rs")
-        .trim_end_matches("/mod")
-        .split('/')
-        .collect();
+    let module: Vec<&str> = file.trim_end_matches(".rs").split('/').collect();
     let Some(own) = FOLDERS.iter().position(|folder| *folder == module[0]) else {
         return vec![format!("{file} is in none of the FOLDERS")];
     };
@@ -104,7 +100,7 @@ fn use_of_a_later_folder_is_reported() {
             "sharing/fetch.rs",
             "fn fetch(broker: &super::super::state::BrokerState) {}",
         ),
-        ("sharing/mod.rs", "use super::state;"),
+        ("sharing.rs", "use super::state;"),
     ] {
         assert_eq!(
             violations(file, source),
@@ -126,8 +122,8 @@ fn ways_around_the_order_are_reported() {
     );
     for source in ["use crate::{outbound, state};", "use crate::Node;"] {
         assert_eq!(
-            violations("sharing/mod.rs", source),
-            ["sharing/mod.rs has a path that names no folder after crate::"]
+            violations("sharing.rs", source),
+            ["sharing.rs has a path that names no folder after crate::"]
         );
     }
 }

@@ -231,7 +231,11 @@ fn ask_java(folder: &Path, cases: &[Case]) -> Vec<Refusal> {
         )
     });
     std::fs::write(folder.join("cases"), lines.collect::<String>()).unwrap();
-    std::fs::write(folder.join("Verdicts.java"), include_str!("Verdicts.java")).unwrap();
+    std::fs::write(
+        folder.join("Verdicts.java"),
+        include_str!("generated_paths/Verdicts.java"),
+    )
+    .unwrap();
     let arguments = [
         "-XX:+UseSerialGC",
         "Verdicts.java",
