@@ -40,7 +40,7 @@ DOHLE := $(CARGO_TARGET_DIR)/quick/dohle
 # Cargo enables the features of dependencies that the selected packages ask for, so all builds of these two programs select both.
 BUILD := cargo build --profile quick --locked --package dohle --package dohle-bench
 # Together with their dependencies, these are nearly all crates of the broker that can be compiled without RocksDB.
-LIBRARIES := --lib $(addprefix --package dohle-,broker certificates console schema-registry storage tools)
+LIBRARIES := --lib $(addprefix --package dohle-,broker certificates console offline-tools schema-registry tools)
 # The broker of the packages, which takes longer to build because it is optimised across crates.
 DIST := $(PRODUCTS)/dist/dohle
 # Builds the programs that come with the integration tests. Asking for a small test gives their dependencies the features that they have

@@ -175,7 +175,7 @@ const ALLOWED: [(&str, &[&str]); 45] = [
     ),
     // Reads and writes the files of a node. The binary passes in the quorum's store.
     (
-        "storage",
+        "offline-tools",
         &[
             "model",
             "seams",
@@ -279,7 +279,7 @@ const BELOW_CLI: [&str; 20] = [
     "certificates",
     "tls",
     "tools",
-    "storage",
+    "offline-tools",
 ];
 
 /// External crates that only certain crates may use.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
 use dohle_certificates::CertificatesOptions;
-use dohle_storage::StorageCommand;
+use dohle_offline_tools::StorageCommand;
 
 /// A broker for Kafka clients: one binary, no JVM.
 ///
@@ -47,7 +47,7 @@ pub(crate) enum Command {
     /// Bring a cluster back after it has lost the majority of its controllers, or their addresses
     #[command(subcommand, after_help = RECOVER_HELP)]
     Recover(RecoverCommand),
-    Restore(dohle_storage::restore::RestoreOptions),
+    Restore(dohle_offline_tools::restore::RestoreOptions),
     /// Make the certificates of a cluster and its users, or renew them
     Certificates(CertificatesOptions),
     /// Print the script with which a shell completes commands and options
@@ -72,7 +72,7 @@ pub(crate) enum Command {
 #[derive(Debug, Subcommand)]
 pub(crate) enum RecoverCommand {
     #[command(flatten)]
-    Stopped(dohle_storage::RecoverCommand),
+    Stopped(dohle_offline_tools::RecoverCommand),
     /// List the partitions that brokers have and the rebuilt metadata lacks, or make a topic of them
     Topics(dohle_tools::StrayTopicOptions),
     /// Have the running brokers verify all records of a topic now, and repair what they can
@@ -80,7 +80,7 @@ pub(crate) enum RecoverCommand {
     /// Give up damaged records that no replica can provide, so that consumers pass over them
     AcceptLoss(dohle_tools::AcceptLossOptions),
     /// Write the manifest of a tiered partition anew, from the segments in the bucket
-    Manifest(dohle_storage::restore::ManifestOptions),
+    Manifest(dohle_offline_tools::restore::ManifestOptions),
     /// Let this cluster write to its bucket again, although it does not know the token there
     ClaimBucket(dohle_tools::ClaimBucketOptions),
 }

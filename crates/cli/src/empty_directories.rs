@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use dohle_config::ServerConfig;
+use dohle_offline_tools::FormatOptions;
 use dohle_seams::Disk;
-use dohle_storage::FormatOptions;
 
 /// Formats them without voters, so that the node joins a cluster unless the founders agree that there is none.
 pub(crate) fn format(
@@ -57,8 +57,8 @@ pub(crate) fn format_as(
         add_scram_file: Vec::new(),
     };
     let mut output = Vec::new();
-    let command = dohle_storage::StorageCommand::Format(options);
-    dohle_storage::run(
+    let command = dohle_offline_tools::StorageCommand::Format(options);
+    dohle_offline_tools::run(
         &command,
         &|_| Ok(config.clone()),
         &|_| Err(std::io::ErrorKind::Unsupported.into()),

@@ -2,7 +2,10 @@
 
 /// The former and the current names of modules. A module that was split has an entry for each of its parts.
 const MOVED: &[(&str, &str)] = &[
-    ("dohle::log_directories", "dohle_storage::log_directories"),
+    (
+        "dohle::log_directories",
+        "dohle_offline_tools::log_directories",
+    ),
     (
         "dohle_broker::broker_role",
         "dohle_broker::node::broker_role",
@@ -193,6 +196,7 @@ const MOVED: &[(&str, &str)] = &[
         "dohle_quorum::voter_changes",
         "dohle_quorum::consensus::voter_changes",
     ),
+    ("dohle_storage", "dohle_offline_tools"),
 ];
 
 /// The current names of a logger: its own if it has not moved, several if its module was split, and those of the

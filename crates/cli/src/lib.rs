@@ -1,4 +1,4 @@
-//! Dohle, a broker for Kafka clients. The binary contains the server, the storage tool (`dohle-storage`), and Kafka's
+//! Dohle, a broker for Kafka clients. The binary contains the server, the storage tool (`dohle-offline-tools`), and Kafka's
 //! own tools (`dohle-tools`).
 //!
 //! This crate handles the command line, TCP, runtimes and signals, none of which a simulation
@@ -123,17 +123,17 @@ pub fn main(commit: &'static str) -> ExitCode {
         Command::Recover(RecoverCommand::ClaimBucket(options)) => {
             Ok(dohle_tools::claim_bucket(options))
         }
-        Command::Recover(RecoverCommand::Stopped(command)) => dohle_storage::recover(
+        Command::Recover(RecoverCommand::Stopped(command)) => dohle_offline_tools::recover(
             command,
             &|path| configuration::load_for_storage(&LiveDisk, path),
             &|folder| Ok(Arc::new(RocksDbStore::open(folder)?)),
-            &mut dohle_storage::Terminal {
+            &mut dohle_offline_tools::Terminal {
                 input: &mut std::io::stdin().lock(),
                 out: &mut std::io::stdout().lock(),
             },
         ),
         Command::Restore(options) => restore::run(options),
-        Command::Storage(command) => dohle_storage::run(
+        Command::Storage(command) => dohle_offline_tools::run(
             command,
             &|path| configuration::load_for_storage(&LiveDisk, path),
             &|folder| Ok(Arc::new(RocksDbStore::open(folder)?)),

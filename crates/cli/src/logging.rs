@@ -45,7 +45,7 @@ const CRATES: [&str; 25] = [
     "dohle_schema_registry",
     "dohle_seams",
     "dohle_share_coordinator",
-    "dohle_storage",
+    "dohle_offline_tools",
     "dohle_telemetry",
     "dohle_tiering",
     "dohle_tls",

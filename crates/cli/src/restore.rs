@@ -6,11 +6,11 @@ use std::sync::Arc;
 use anyhow::Context;
 use dohle_bucket::{Bucket, BucketSettings};
 use dohle_config::ServerConfig;
+use dohle_offline_tools::Terminal;
+use dohle_offline_tools::restore::{self, ManifestOptions, NewNode, RestoreOptions};
 use dohle_quorum_rocksdb::RocksDbStore;
 use dohle_seams::Environment;
 use dohle_seams::live::LiveDisk;
-use dohle_storage::Terminal;
-use dohle_storage::restore::{self, ManifestOptions, NewNode, RestoreOptions};
 
 use crate::configuration;
 use crate::tcp_network::TcpNetwork;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_model::{BrokerId, PartitionIndex, TopicId};
+use dohle_offline_tools::restore::{NewNode, Plan, Request, Source, join, restore};
 use dohle_seams::simulated::{SimulatedDisk, world_at};
-use dohle_storage::restore::{NewNode, Plan, Request, Source, join, restore};
 use tokio::time::sleep;
 
 use crate::archive::{ARCHIVE, PARTITIONS};
