@@ -152,6 +152,37 @@ const MOVED: &[(&str, &str)] = &[
         "dohle_group_coordinator::sync",
         "dohle_group_coordinator::classic::sync",
     ),
+    (
+        "dohle_log::checkpoint_copies",
+        "dohle_log::directory::checkpoint_copies",
+    ),
+    (
+        "dohle_log::kept_aside",
+        "dohle_log::set_aside::damaged_tails",
+    ),
+    (
+        "dohle_log::log_directory",
+        "dohle_log::directory::log_directory",
+    ),
+    ("dohle_log::log_loading", "dohle_log::recovery::loading"),
+    ("dohle_log::open_files", "dohle_log::segment::open_files"),
+    (
+        "dohle_log::partition_metadata",
+        "dohle_log::directory::partition_metadata",
+    ),
+    ("dohle_log::producer_budget", "dohle_log::producers::budget"),
+    (
+        "dohle_log::producer_recovery",
+        "dohle_log::producers::recovery",
+    ),
+    (
+        "dohle_log::segment_checkpoint",
+        "dohle_log::recovery::segment_checkpoint",
+    ),
+    (
+        "dohle_log::sequence_repair",
+        "dohle_log::producers::sequence_repair",
+    ),
     ("dohle_quorum::adoption", "dohle_quorum::kraft::adoption"),
     (
         "dohle_quorum::controller_actor",

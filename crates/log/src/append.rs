@@ -15,9 +15,9 @@ use dohle_seams::{DiskFile, Fault};
 
 use crate::error::AppendError;
 use crate::partition_log::{PartitionLog, segment_bytes};
-use crate::producer_state::{ProducerEntry, ProducerStateError};
+use crate::producers::state::{ProducerEntry, ProducerStateError};
+use crate::segment::transaction_index::AbortedTransaction;
 use crate::segment::{BatchPosition, NextBatch, PendingBatches, RollReason, Segment};
-use crate::transaction_index::AbortedTransaction;
 
 /// The position of an appended batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

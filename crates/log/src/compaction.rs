@@ -8,6 +8,10 @@
 //! The last batch of each new segment is kept even without records, so that the log has no gap at the end of a segment.
 //! Records of aborted transactions are removed, and never replace others.
 
+pub(crate) mod key_offsets;
+pub(crate) mod segment_writer;
+pub(crate) mod transactions;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -20,16 +24,16 @@ use dohle_model::{Offset, ProducerId};
 use dohle_protocol::record_batch::{BatchError, BatchHeader, crc_is_right};
 use dohle_protocol::record_filter::{PlainBatch, RetainedRecords};
 
-use crate::batch_walk::BatchWalk;
-use crate::compacted_transactions::{CompactedTransactions, EndedTransaction};
+use crate::compaction::key_offsets::{KeyMemory, KeyOffsets};
+use crate::compaction::segment_writer::SegmentWriter;
+use crate::compaction::transactions::{CompactedTransactions, EndedTransaction};
 use crate::folder::{COMPACTED_SUFFIXES, FileRole, Folder};
-use crate::key_offsets::{KeyMemory, KeyOffsets};
 use crate::log_reader::LogReader;
 use crate::partition_log::{PartitionLog, index_bytes, segment_bytes};
-use crate::producer_state::LastBatch;
+use crate::producers::state::LastBatch;
 use crate::retention::RemovedFiles;
+use crate::segment::batch_walk::BatchWalk;
 use crate::segment::{RELATIVE_MAX, Segment};
-use crate::segment_writer::SegmentWriter;
 
 /// Why a log was not compacted. Its records are unchanged.
 #[derive(Debug, thiserror::Error)]

@@ -9,7 +9,7 @@ use dohle_model::{Offset, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_seams::{Fault, with_path};
 
-use crate::producer_state::ProducerStateError;
+use crate::producers::state::ProducerStateError;
 use crate::remote::RemoteError;
 use crate::segment::Segment;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dohle_model::Offset;
 use dohle_seams::{Disk, Fault};
 
-use crate::open_files::OpenFiles;
+use crate::segment::open_files::OpenFiles;
 
 /// The suffixes of a segment's files.
 pub(crate) const SEGMENT_SUFFIXES: [&str; 5] =

@@ -13,11 +13,11 @@ use dohle_seams::Fault;
 use crate::gaps::batch_headers;
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_log::{PartitionLog, segment_bytes};
-use crate::producer_state::ProducerStates;
+use crate::producers::sequence_repair;
+use crate::producers::state::ProducerStates;
 use crate::remote::{NEWEST_FILE, START_FILE};
 use crate::segment::{BatchPosition, NextBatch, PendingBatches, RELATIVE_MAX, RollReason, Segment};
-use crate::sequence_repair;
-use crate::truncated_records::TruncationKeeper;
+use crate::set_aside::folders::TruncationKeeper;
 
 /// Why batches from a leader could not be appended. The batches before the rejected one are in the log.
 #[derive(Debug, thiserror::Error)]

@@ -19,8 +19,8 @@ use crate::damage::{DamageKind, KnownDamage};
 use crate::error::ReadError;
 use crate::leader_epochs::LeaderEpochs;
 use crate::remote::RemoteState;
+use crate::segment::transaction_index::AbortedTransaction;
 use crate::segment::{BatchPosition, Segment};
-use crate::transaction_index::AbortedTransaction;
 use crate::waiting::Waiting;
 
 /// A range of batches in a file. A limit may truncate the last one.
@@ -683,7 +683,7 @@ mod tests {
 
     use super::*;
     use crate::folder::Folder;
-    use crate::open_files::OpenFiles;
+    use crate::segment::open_files::OpenFiles;
 
     #[test]
     fn offset_before_the_first_segment_is_no_gap() {

@@ -7,9 +7,9 @@ use dohle_config::TopicConfig;
 use dohle_model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use dohle_seams::Disk;
 
-use crate::open_files::OpenFiles;
 use crate::partition_log::{index_bytes, index_interval_bytes, reserve_bytes};
-use crate::producer_budget::ProducerBudget;
+use crate::producers::budget::ProducerBudget;
+use crate::segment::open_files::OpenFiles;
 
 /// The options for opening a log.
 #[derive(Clone, Debug)]

@@ -11,24 +11,23 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_seams::OpenMode;
 
+use crate::directory::partition_metadata;
 use crate::error::LogError;
 use crate::flush::{FlushResult, FlushWork, files_of_sealed, lost};
 use crate::folder::{COMPACTED_SUFFIXES, Folder};
 use crate::gaps::is_beyond_index;
 use crate::leader_epochs::LeaderEpochs;
-use crate::log_loading::{LoadedLog, load};
 use crate::log_reader::LogReader;
 use crate::open_options::OpenOptions;
-use crate::partition_metadata;
-use crate::producer_account::ProducerAccount;
-use crate::producer_recovery;
-use crate::producer_snapshot;
-use crate::producer_state::{ProducerState, ProducerStates};
+use crate::producers;
+use crate::producers::account::ProducerAccount;
+use crate::producers::state::{ProducerState, ProducerStates};
+use crate::producers::transaction_verification::{REFUSED, VerificationStates};
+use crate::recovery::loading::{LoadedLog, load};
 use crate::remote::{NewestRemote, read_start, write_start};
+use crate::segment::transaction_index::AbortedTransaction;
 use crate::segment::{RollLimits, Segment};
-use crate::transaction_index::AbortedTransaction;
-use crate::transaction_verification::{REFUSED, VerificationStates};
-use crate::truncated_records::TruncationKeeper;
+use crate::set_aside::folders::TruncationKeeper;
 
 pub(crate) fn index_bytes(config: &TopicConfig) -> usize {
     usize::try_from(config.segment_index_bytes).unwrap_or(0)
@@ -397,7 +396,7 @@ impl PartitionLog {
             return Ok(());
         }
         self.snapshot_offset = NO_SNAPSHOT;
-        producer_snapshot::write(&self.folder, offset, &self.producers)?;
+        producers::snapshot::write(&self.folder, offset, &self.producers)?;
         self.names_changed = true;
         self.snapshot_offset = offset;
         Ok(())
@@ -688,7 +687,7 @@ impl PartitionLog {
     pub(crate) fn rebuild_producers(&mut self, end: Offset) -> io::Result<()> {
         self.snapshot_offset = NO_SNAPSHOT;
         let account = self.account.as_deref_mut();
-        let restored = producer_recovery::restore(
+        let restored = producers::recovery::restore(
             &self.folder,
             &self.reader.segments.load(),
             end,

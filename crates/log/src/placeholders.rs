@@ -6,7 +6,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::encode_placeholder;
 
 use crate::partition_log::PartitionLog;
-use crate::producer_reset::{abort_markers, placed};
+use crate::producers::reset::{abort_markers, placed};
 
 /// The offsets of one placeholder. Two of them fit into a segment.
 const PLACEHOLDER_OFFSETS: i64 = 1 << 30;
@@ -53,7 +53,7 @@ mod tests {
     use dohle_protocol::transactions::TransactionMarker;
 
     use super::*;
-    use crate::producer_state::ProducerStates;
+    use crate::producers::state::ProducerStates;
 
     #[test]
     fn placeholder_leaves_no_producer_and_is_no_sign_of_compaction() {

@@ -25,7 +25,7 @@ pub use self::start::LogState;
 pub(crate) use self::start::{RESTORING_FILE, START_FILE, read_start, rebuild_start, write_start};
 pub use self::upload::{ChunkContent, LocalTail, LogCut, LogSnapshot, SegmentEnd, SegmentPart};
 use crate::log_reader::LogReader;
-use crate::transaction_index::AbortedTransaction;
+use crate::segment::transaction_index::AbortedTransaction;
 
 /// Why remote records cannot be read now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

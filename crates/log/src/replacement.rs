@@ -11,11 +11,11 @@ use std::sync::atomic::Ordering;
 
 use dohle_model::{Offset, TopicId};
 
+use crate::directory::partition_metadata;
 use crate::error::LogError;
 use crate::folder::Folder;
 use crate::open_options::OpenOptions;
 use crate::partition_log::PartitionLog;
-use crate::partition_metadata;
 
 /// The name of the subfolder.
 pub(crate) const RESYNC_FOLDER: &str = "resync";

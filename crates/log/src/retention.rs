@@ -14,7 +14,7 @@ use dohle_seams::Fault;
 use crate::partition_log::PartitionLog;
 use crate::remote::write_start;
 use crate::segment::Segment;
-use crate::truncated_records::TruncationKeeper;
+use crate::set_aside::folders::TruncationKeeper;
 
 /// Renamed files that are no longer part of the log, to be deleted after `file.delete.delay.ms`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

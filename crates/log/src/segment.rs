@@ -3,9 +3,13 @@
 //! Only the owner of the log appends, seals and truncates, while readers look up positions concurrently. `size_bytes`
 //! limits the data visible to readers, and is increased last.
 
+pub(crate) mod batch_walk;
+pub(crate) mod index;
 mod lookup;
+pub(crate) mod open_files;
 mod recovery;
 mod scan;
+pub(crate) mod transaction_index;
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,8 +26,8 @@ use parking_lot::RwLock;
 pub(crate) use self::recovery::RecoveryResult;
 pub(crate) use self::scan::{CorruptRange, ExpectedEpochs, SegmentScan};
 use crate::folder::{COMPACTED_SUFFIXES, FileRole, Folder};
-use crate::segment_index::SegmentIndex;
-use crate::transaction_index::{AbortedTransaction, TransactionIndex};
+use crate::segment::index::SegmentIndex;
+use crate::segment::transaction_index::{AbortedTransaction, TransactionIndex};
 use crate::waiting::Waiting;
 
 /// The number of recent batches whose positions are kept in memory, so that readers at the end do not need a lookup.

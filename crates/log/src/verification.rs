@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use dohle_model::Offset;
 use dohle_seams::Disk;
 
-use crate::log_directory::LogDirectoryError;
+use crate::directory::log_directory::LogDirectoryError;
 
 /// Something wrong with a file. The [`Display`] form is a single line.
 #[derive(Clone, Debug, PartialEq, Eq)]

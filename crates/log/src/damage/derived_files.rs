@@ -8,10 +8,10 @@ use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::Fault;
 
-use crate::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::log_reader::LogReader;
 use crate::partition_log::PartitionLog;
-use crate::producer_recovery;
+use crate::producers;
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::segment::{Segment, SegmentScan};
 use crate::verification::indexes::Indexes;
 use crate::waiting::Waiting;
@@ -211,7 +211,7 @@ impl PartitionLog {
         }
         let path = segment.path("txnindex");
         self.look_for_first_snapshot();
-        let mut producers = match producer_recovery::before_last(segments) {
+        let mut producers = match producers::recovery::before_last(segments) {
             // The check after the repair of the earlier segment tries again.
             Err(_)
                 if self
@@ -225,7 +225,7 @@ impl PartitionLog {
         tracing::warn!(path = %path.display(), "an index of aborted transactions is damaged; rebuilding it");
         let mut aborted = Vec::new();
         segment.for_each_batch(segment.base_offset(), |header, marker| {
-            aborted.extend(producer_recovery::apply(&mut producers, header, marker));
+            aborted.extend(producers::recovery::apply(&mut producers, header, marker));
         })?;
         segment.replace_aborted(&aborted)?;
         self.note_synced_segments();

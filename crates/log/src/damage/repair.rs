@@ -14,19 +14,19 @@ use dohle_seams::Fault;
 
 use super::KnownDamage;
 use super::check::{ScanFindings, report_corrupt, scan_from};
+use crate::compaction::segment_writer::SegmentWriter;
 use crate::compaction::{CompactionError, remove_cleaned};
 use crate::folder::{FileRole, Folder};
 use crate::gaps::batch_headers;
 use crate::log_reader::LogReader;
 use crate::partition_log::{NO_SNAPSHOT, PartitionLog};
-use crate::producer_state::{LastBatch, ProducerStates};
+use crate::producers;
+use crate::producers::state::{LastBatch, ProducerStates};
 use crate::retention::RemovedFiles;
+use crate::segment::transaction_index::AbortedTransaction;
 use crate::segment::{ExpectedEpochs, Segment, SegmentScan};
-use crate::segment_writer::SegmentWriter;
-use crate::transaction_index::AbortedTransaction;
-use crate::truncated_records::TruncationKeeper;
+use crate::set_aside::folders::TruncationKeeper;
 use crate::waiting::Waiting;
-use crate::{producer_recovery, producer_snapshot};
 
 /// A segment that has holes or corrupt bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -182,7 +182,7 @@ impl RepairPlan {
         Ok(SegmentRepair {
             plan: self.clone(),
             scan: scan_from(self.old(), 0)?.with_epochs(self.epochs.clone()),
-            producers: producer_recovery::before_last(&self.segments)?,
+            producers: producers::recovery::before_last(&self.segments)?,
             writer: SegmentWriter::create(&self.folder, &self.config, base_offset, self.now_ms)?,
             damage: self.reader.known_damage(),
             findings: ScanFindings::default(),
@@ -270,7 +270,7 @@ impl SegmentRepair {
             .is_control()
             .then(|| TransactionMarker::decode(batch))
             .flatten();
-        self.aborted.extend(producer_recovery::apply(
+        self.aborted.extend(producers::recovery::apply(
             &mut self.producers,
             header,
             marker,
@@ -314,7 +314,7 @@ pub(crate) fn derive_aborted(
 ) -> io::Result<()> {
     let mut aborted = Vec::new();
     segment.for_each_batch(segment.base_offset(), |header, marker| {
-        aborted.extend(producer_recovery::apply(producers, header, marker));
+        aborted.extend(producers::recovery::apply(producers, header, marker));
     })?;
     segment.replace_aborted(&with_lost_markers(aborted, segment, damage)?)
 }
@@ -447,12 +447,12 @@ impl PartitionLog {
         let stored = later[0]
             .read_snapshot()
             .ok()
-            .and_then(|bytes| producer_snapshot::decode(&bytes));
+            .and_then(|bytes| producers::snapshot::decode(&bytes));
         if stored.is_some_and(|stored| agree(&stored, &producers)) {
             return Ok(());
         }
         let Folder { disk, .. } = &*self.folder;
-        let first_snapshot = producer_snapshot::encode(&producers);
+        let first_snapshot = producers::snapshot::encode(&producers);
         for offset in self
             .folder
             .offsets_of("snapshot")?
@@ -467,7 +467,7 @@ impl PartitionLog {
         for (at, segment) in later.iter().enumerate() {
             if at > 0 {
                 let path = self.folder.file(segment.base_offset(), "snapshot");
-                disk.replace_file(&path, &producer_snapshot::encode(&producers))?;
+                disk.replace_file(&path, &producers::snapshot::encode(&producers))?;
             }
             derive_aborted(segment, &mut producers, &damage)?;
         }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use dohle_model::{Offset, ProducerId};
 
 use super::{LocatedRange, LogReader, LogSlice, Place, ReadOptions, aborted_in};
-use crate::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::error::ReadError;
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES};
+use crate::segment::transaction_index::AbortedTransaction;
 use crate::segment::{BatchPosition, Segment};
-use crate::transaction_index::AbortedTransaction;
 use crate::waiting::Waiting;
 
 /// From this size on, a read for each header costs less than copying the records between the headers.

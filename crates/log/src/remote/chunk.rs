@@ -6,9 +6,9 @@ use std::sync::Arc;
 use dohle_model::Offset;
 use dohle_seams::DiskFile;
 
-use crate::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::gaps::batch_headers;
 use crate::segment::BatchPosition;
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::waiting::Waiting;
 
 /// The index then takes at most a two-thousandth of the chunk's size in memory.

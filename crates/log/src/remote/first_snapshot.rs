@@ -14,7 +14,7 @@ use crate::damage::repair::derive_aborted;
 use crate::gaps::batch_headers;
 use crate::log_reader::LogReader;
 use crate::partition_log::PartitionLog;
-use crate::{producer_recovery, producer_snapshot};
+use crate::producers;
 
 impl LogReader {
     /// Whether the log needs [`PartitionLog::restore_first_snapshot`].
@@ -36,11 +36,11 @@ impl LogState {
                     .is_control()
                     .then(|| TransactionMarker::decode(batch))
                     .flatten();
-                producer_recovery::apply(&mut producers, &header, marker);
+                producers::recovery::apply(&mut producers, &header, marker);
             }
         }
         self.offset = end;
-        self.producer_snapshot = producer_snapshot::encode(&producers);
+        self.producer_snapshot = producers::snapshot::encode(&producers);
     }
 }
 
@@ -49,7 +49,7 @@ impl PartitionLog {
     pub(crate) fn look_for_first_snapshot(&self) {
         let first = &self.reader.segments.load()[0];
         let is_lost = |read: io::Result<Vec<u8>>| match read {
-            Ok(bytes) => producer_snapshot::decode(&bytes).is_none(),
+            Ok(bytes) => producers::snapshot::decode(&bytes).is_none(),
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         };
         if self.reader.has_remote_records() && is_lost(first.read_snapshot()) {
@@ -72,7 +72,7 @@ impl PartitionLog {
             return Ok(());
         }
         let mut producers = state.producers().ok_or(io::ErrorKind::InvalidData)?;
-        let snapshot = producer_snapshot::encode(&producers);
+        let snapshot = producers::snapshot::encode(&producers);
         if segments.len() == 1 {
             self.correct_producers(&segments, producers)?;
         } else {

@@ -11,7 +11,7 @@ use super::{Chunk, RemoteError, RemoteLog};
 use crate::error::ReadError;
 use crate::log_reader::{LogReader, LogSlice, ReadOptions, read_aborted, record_from_timestamp};
 use crate::segment::Segment;
-use crate::transaction_index::AbortedTransaction;
+use crate::segment::transaction_index::AbortedTransaction;
 use crate::waiting::Waiting;
 
 impl LogReader {

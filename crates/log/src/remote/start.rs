@@ -11,12 +11,13 @@ use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_seams::OpenMode;
 
+use crate::checkpoint;
 use crate::folder::Folder;
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_log::PartitionLog;
-use crate::producer_state::ProducerStates;
+use crate::producers;
+use crate::producers::state::ProducerStates;
 use crate::segment::Segment;
-use crate::{checkpoint, producer_recovery, producer_snapshot};
 
 /// Has a lower bound of the log start offset, and takes the place of the first segment in that. Kafka ignores it.
 pub(crate) const START_FILE: &str = "remote-log-start";
@@ -42,7 +43,7 @@ impl LogState {
         if bytes.is_empty() {
             Some(ProducerStates::default())
         } else {
-            producer_snapshot::decode(bytes)
+            producers::snapshot::decode(bytes)
         }
     }
 
@@ -120,7 +121,7 @@ impl PartitionLog {
             log_start_offset: self.reader.log_start_offset().min(offset),
             offset,
             epochs: self.reader.leader_epochs(),
-            producer_snapshot: producer_snapshot::encode(&producer_recovery::before_last(
+            producer_snapshot: producers::snapshot::encode(&producers::recovery::before_last(
                 segments,
             )?),
         })
@@ -213,7 +214,7 @@ impl PartitionLog {
             .map(|path| self.folder.disk.open(&path, OpenMode::Read))
             .transpose()?;
         let snapshot = producers
-            .map(|it| producer_snapshot::write(&self.folder, offset, it))
+            .map(|it| producers::snapshot::write(&self.folder, offset, it))
             .transpose()?
             .flatten();
         epochs

@@ -12,10 +12,10 @@ use crate::error::ReadError;
 use crate::gaps::{batch_headers, has_gap};
 use crate::log_reader::{LogReader, aborted_in};
 use crate::partition_log::PartitionLog;
+use crate::producers;
 use crate::segment::Segment;
-use crate::transaction_index::AbortedTransaction;
+use crate::segment::transaction_index::AbortedTransaction;
 use crate::waiting::Waiting;
-use crate::{producer_recovery, producer_snapshot};
 
 /// Whole batches of one segment. Remote segments begin and end at other offsets than local ones.
 #[derive(Clone, Debug)]
@@ -94,7 +94,7 @@ impl PartitionLog {
         LogCut {
             offset,
             last_stable_offset: self.producers.first_open_transaction().unwrap_or(offset),
-            producer_snapshot: producer_snapshot::encode(&self.producers),
+            producer_snapshot: producers::snapshot::encode(&self.producers),
         }
     }
 
@@ -372,8 +372,8 @@ impl SegmentPart {
             .get(self.at + 1)
             .filter(|next| next.base_offset() == self.offsets.end)
         {
-            Some(_) => producer_recovery::before_last(&self.segments[..=self.at + 1]),
-            None => producer_recovery::at(&self.segments[..=self.at], self.offsets.end),
+            Some(_) => producers::recovery::before_last(&self.segments[..=self.at + 1]),
+            None => producers::recovery::at(&self.segments[..=self.at], self.offsets.end),
         };
         let producers = producers.map_err(&failed)?;
         Ok(SegmentEnd {
@@ -381,7 +381,7 @@ impl SegmentPart {
             last_stable_offset: producers
                 .first_open_transaction()
                 .unwrap_or(self.offsets.end),
-            producer_snapshot: producer_snapshot::encode(&producers),
+            producer_snapshot: producers::snapshot::encode(&producers),
         })
     }
 }

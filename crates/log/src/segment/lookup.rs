@@ -11,8 +11,8 @@ use dohle_protocol::transactions::TransactionMarker;
 
 use super::recovery::damage_at;
 use super::{BatchPosition, RELATIVE_MAX, Segment, invalid_batch};
-use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
-use crate::transaction_index::{AbortedTransaction, TransactionIndex};
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
+use crate::segment::transaction_index::{AbortedTransaction, TransactionIndex};
 use crate::waiting::Waiting;
 
 /// There is usually no batch between two indexed batches this far apart: entries are added every 4 KiB unless a batch

@@ -10,13 +10,13 @@ use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_seams::{DiskFile, Fault, OpenMode};
 
 use super::{BatchPosition, CorruptRange, RELATIVE_MAX, Segment, SegmentScan, invalid_batch};
-use crate::batch_search::find_valid_batch;
-use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::folder::{FileRole, Folder};
 use crate::gaps::follows_gap;
-use crate::kept_aside::{self, QuarantinedData};
-use crate::segment_index::SegmentIndex;
-use crate::transaction_index::TransactionIndex;
+use crate::recovery::batch_search::find_valid_batch;
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
+use crate::segment::index::SegmentIndex;
+use crate::segment::transaction_index::TransactionIndex;
+use crate::set_aside::damaged_tails::{self, QuarantinedData};
 use crate::verification::indexes::Indexes;
 use crate::waiting::Waiting;
 
@@ -205,7 +205,7 @@ impl Segment {
         if end < size {
             recovered.cut_bytes = size - end;
             recovered.kept =
-                kept_aside::copy_end(folder, &file, end, base_offset, scan.next_offset())?;
+                damaged_tails::copy_end(folder, &file, end, base_offset, scan.next_offset())?;
             file.set_size(end)?;
             // Otherwise the truncated data might reappear after later writes.
             file.sync()?;

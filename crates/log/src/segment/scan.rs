@@ -11,8 +11,8 @@ use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_seams::DiskFile;
 
 use super::{RELATIVE_MAX, Segment};
-use crate::batch_search::{SMALL_BYTES, find_valid_batch, has_right_crc};
-use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
+use crate::recovery::batch_search::{SMALL_BYTES, find_valid_batch, has_right_crc};
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::waiting::Waiting;
 
 /// Bytes without a valid batch.

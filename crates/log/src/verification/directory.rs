@@ -8,12 +8,12 @@ use dohle_model::{Offset, TopicPartition};
 use dohle_seams::Disk;
 
 use super::{CheckContext, Finding, StoredLog, StoredLogs};
-use crate::folder::base_offset_of;
-use crate::log_directory::{
+use crate::directory::log_directory::{
     CLEAN_SHUTDOWN, CLEANED_ENDS, CleanShutdown, HIGH_WATERMARKS, LOG_START_OFFSETS, LogDirectory,
     LogDirectoryError, META_PROPERTIES, Offsets, RECOVERY_POINTS, is_partition_folder, lock,
     parse_partition, read_offsets,
 };
+use crate::folder::base_offset_of;
 
 /// What the checkpoints of a log directory say, and whether it is in use.
 #[derive(Default)]

@@ -9,7 +9,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::{Disk, DiskFile, OpenMode};
 
 use super::Finding;
-use crate::segment_index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES, offset_entry, time_entry};
+use crate::segment::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES, offset_entry, time_entry};
 
 /// The size of a read: a multiple of both entry sizes.
 const CHUNK_BYTES: usize = 48 * 1024;

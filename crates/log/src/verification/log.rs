@@ -15,14 +15,14 @@ use super::directory::unreadable;
 use super::indexes::Indexes;
 use super::transactions::Transactions;
 use super::{CheckContext, CheckedAmount, Finding, StoredLog};
-use crate::batch_search::{FoundBatch, SMALL_BYTES, find_valid_batch, has_right_crc};
-use crate::batch_walk::{BatchWalk, SWEEP_BYTES};
+use crate::directory::partition_metadata;
 use crate::folder::{base_offset_of, is_kept_aside};
 use crate::gaps::{follows_gap, is_beyond_index};
 use crate::leader_epochs::LeaderEpochs;
-use crate::partition_metadata;
-use crate::producer_snapshot;
+use crate::producers;
+use crate::recovery::batch_search::{FoundBatch, SMALL_BYTES, find_valid_batch, has_right_crc};
 use crate::segment::RELATIVE_MAX;
+use crate::segment::batch_walk::{BatchWalk, SWEEP_BYTES};
 
 /// How many findings of one segment are listed.
 const FINDINGS_MAX: usize = 100;
@@ -194,7 +194,7 @@ impl LogCheck<'_> {
     fn check_snapshot(&self, offset: Offset, report: &mut dyn FnMut(Finding)) {
         let path = self.folder.join(format!("{:020}.snapshot", offset.0));
         match self.disk.read_to_end(&path) {
-            Ok(bytes) if producer_snapshot::decode(&bytes).is_some() => {}
+            Ok(bytes) if producers::snapshot::decode(&bytes).is_some() => {}
             // A running node writes snapshots in place, and deletes them.
             _ if self.circumstances.is_running => {}
             Ok(_) => {

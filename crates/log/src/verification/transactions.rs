@@ -14,8 +14,8 @@ use dohle_protocol::transactions::TransactionMarker;
 use dohle_seams::Disk;
 
 use super::Finding;
-use crate::producer_snapshot;
-use crate::transaction_index::{AbortedTransaction, ENTRY_BYTES};
+use crate::producers;
+use crate::segment::transaction_index::{AbortedTransaction, ENTRY_BYTES};
 
 const REBUILT: &str = "consumers of committed records may see aborted ones, or miss others. Replace the file by an empty line \
                        (`echo >FILE`) while the node is shut down: the next start then rebuilds it";
@@ -46,7 +46,7 @@ impl Transactions {
         let snapshot = disk.read_to_end(&folder.join(format!("{:020}.snapshot", start.0)));
         let states = snapshot
             .ok()
-            .and_then(|bytes| producer_snapshot::decode(&bytes))
+            .and_then(|bytes| producers::snapshot::decode(&bytes))
             .unwrap_or_default();
         let open = states
             .open_transactions()

@@ -7,7 +7,7 @@ use dohle_model::{Offset, TopicPartition};
 use dohle_seams::Disk;
 
 use crate::checkpoint;
-use crate::log_directory::{LogDirectory, parse_partition};
+use crate::directory::log_directory::{LogDirectory, parse_partition};
 
 const FILE_NAME: &str = "log-check-checkpoint";
 

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use dohle_model::{Offset, TopicPartition};
 use dohle_seams::{Disk, DiskFile, Fault, OpenMode};
 
-use crate::batch_search::BatchSearch;
-use crate::batch_walk::SWEEP_BYTES;
 use crate::folder::{DAMAGED_SUFFIX, Folder};
+use crate::recovery::batch_search::BatchSearch;
+use crate::segment::batch_walk::SWEEP_BYTES;
 
 /// Data that was removed from a log, and kept.
 #[derive(Debug)]

@@ -14,9 +14,9 @@ use dohle_model::{Offset, TopicPartition};
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_seams::{DiskFile, Fault, OpenMode};
 
-use crate::batch_walk::{BatchWalk, SWEEP_BYTES};
 use crate::folder::{FileRole, Folder};
 use crate::gaps::batch_headers;
+use crate::segment::batch_walk::{BatchWalk, SWEEP_BYTES};
 
 /// An empty file in the folder of a log that needs no repair. Its suffix makes Kafka and earlier releases remove it
 /// when they open the log, to which they may then add such batches again.

@@ -11,7 +11,7 @@ use dohle_model::Offset;
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_seams::DiskFile;
 
-use crate::batch_walk::SWEEP_BYTES;
+use crate::segment::batch_walk::SWEEP_BYTES;
 
 /// The size of a read.
 const CHUNK_BYTES: usize = SWEEP_BYTES;

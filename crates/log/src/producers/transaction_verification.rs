@@ -10,7 +10,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
 
-use crate::producer_state::{ProducerStateError, ProducerStates};
+use crate::producers::state::{ProducerStateError, ProducerStates};
 
 /// The number for a producer that the log had no room for. No verification has it.
 pub(crate) const REFUSED: u32 = 0;

@@ -16,7 +16,6 @@ use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_protocol::record_filter::without_records;
 use dohle_seams::OpenMode;
 
-use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::damage::KnownDamage;
 use crate::damage::check::report_corrupt;
 use crate::flush::files_of_sealed;
@@ -24,18 +23,19 @@ use crate::folder::{
     CLEANED_SUFFIX, COMPACTED_SUFFIXES, DELETED_SUFFIX, Folder, SWAP_SUFFIX, base_offset_of,
 };
 use crate::gaps::{GapAfterSegment, is_beyond_index};
-use crate::kept_aside;
 use crate::leader_epochs::LeaderEpochs;
 use crate::open_options::OpenOptions;
-use crate::producer_account::ProducerAccount;
-use crate::producer_recovery;
-use crate::producer_state::ProducerStates;
+use crate::producers;
+use crate::producers::account::ProducerAccount;
+use crate::producers::sequence_repair;
+use crate::producers::state::ProducerStates;
+use crate::recovery::segment_checkpoint::{self, SyncedSegment};
 use crate::remote::{RESTORING_FILE, START_FILE, read_start, rebuild_start};
 use crate::replacement::RESYNC_FOLDER;
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
+use crate::segment::index::SegmentIndex;
 use crate::segment::{RELATIVE_MAX, RecoveryResult, Segment};
-use crate::segment_checkpoint::{self, SyncedSegment};
-use crate::segment_index::SegmentIndex;
-use crate::sequence_repair;
+use crate::set_aside::damaged_tails;
 
 /// A loaded log, ready for appends.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ pub(crate) fn load(
         // The log is empty, or ends before the first readable offset. Start at that offset.
         for segment in segments.drain(..) {
             // These records count as deleted, but the checkpoint may be what is damaged.
-            if let Some(kept) = kept_aside::rename_segment(folder, segment.base_offset())? {
+            if let Some(kept) = damaged_tails::rename_segment(folder, segment.base_offset())? {
                 kept.report(&options.topic_partition);
             }
             loading.remove_segment(segment.base_offset())?;
@@ -140,7 +140,7 @@ pub(crate) fn load(
     if !loading.damage.is_empty() {
         loading.confirm_holes(&segments, &epochs, log_start_offset..log_end_offset)?;
     }
-    let restored = producer_recovery::restore(
+    let restored = producers::recovery::restore(
         folder,
         &segments,
         log_end_offset,
@@ -372,7 +372,7 @@ impl LogLoader<'_> {
                     segment = base.0,
                     "removed a segment that does not continue the previous one"
                 );
-                if let Some(kept) = kept_aside::rename_segment(self.folder, base)? {
+                if let Some(kept) = damaged_tails::rename_segment(self.folder, base)? {
                     kept.report(&self.options.topic_partition);
                 }
                 self.remove_segment(base)?;

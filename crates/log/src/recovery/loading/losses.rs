@@ -12,9 +12,9 @@ use super::LogLoader;
 use crate::damage::check::SegmentCheck;
 use crate::folder::base_offset_of;
 use crate::leader_epochs::LeaderEpochs;
-use crate::producer_recovery;
+use crate::producers;
+use crate::recovery::segment_checkpoint::SyncedSegment;
 use crate::segment::{ExpectedEpochs, Segment};
-use crate::segment_checkpoint::SyncedSegment;
 use crate::waiting::Waiting;
 
 impl LogLoader<'_> {
@@ -208,7 +208,7 @@ impl LogLoader<'_> {
             let count = segments
                 .partition_point(|segment| segment.base_offset() <= hole.offsets.start)
                 .max(1);
-            let open = producer_recovery::at(&segments[..count], hole.offsets.start)?
+            let open = producers::recovery::at(&segments[..count], hole.offsets.start)?
                 .first_open_transaction();
             hole.undecided_from = open.unwrap_or(hole.offsets.start);
         }

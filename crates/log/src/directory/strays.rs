@@ -7,11 +7,11 @@ use std::sync::Arc;
 use dohle_model::{LeaderEpoch, Offset, TopicPartition};
 use dohle_seams::Disk;
 
+use crate::directory::log_directory::LogDirectory;
+use crate::directory::partition_metadata::{self, PartitionMetadata};
 use crate::folder::base_offset_of;
 use crate::leader_epochs::LeaderEpochs;
-use crate::log_directory::LogDirectory;
-use crate::partition_metadata::{self, PartitionMetadata};
-use crate::segment_checkpoint;
+use crate::recovery::segment_checkpoint;
 
 /// The suffix of folders that neither Apache Kafka nor an earlier release uses or deletes.
 pub(crate) const STRAY: &str = "stray";

@@ -8,11 +8,11 @@ use dohle_model::{Offset, ProducerEpoch, ProducerId};
 use dohle_protocol::record_batch::BatchHeader;
 
 use crate::partition_log::PartitionLog;
-use crate::producer_budget::{
+use crate::producers::budget::{
     IdleProducers, PAST_RETRY_MAX_ROUNDS, ProducerBudget, RETRY_MAX_MS, RETRY_MAX_ROUNDS,
 };
-use crate::producer_state::{ProducerEntry, ProducerStateError, ProducerStates};
-use crate::transaction_verification::precedes;
+use crate::producers::state::{ProducerEntry, ProducerStateError, ProducerStates};
+use crate::producers::transaction_verification::precedes;
 
 /// A producer's entry, its place in a map whose nodes are half full, and what the allocator adds.
 const PRODUCER_BYTES: usize = 256;

@@ -9,8 +9,8 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionMarker;
 
-use crate::transaction_index::AbortedTransaction;
-use crate::transaction_verification::precedes;
+use crate::producers::transaction_verification::precedes;
+use crate::segment::transaction_index::AbortedTransaction;
 
 /// The coordinator's epoch of a producer without any marker.
 const NO_COORDINATOR: i32 = -1;

@@ -12,8 +12,8 @@ use dohle_seams::{DiskFile, OpenMode};
 use crate::compaction::CompactionError;
 use crate::folder::{FileRole, Folder};
 use crate::partition_log::{index_bytes, index_interval_bytes};
+use crate::segment::transaction_index::AbortedTransaction;
 use crate::segment::{BatchPosition, RELATIVE_MAX, Segment};
-use crate::transaction_index::AbortedTransaction;
 
 /// The number of bytes that are written at once.
 const WRITE_BYTES: usize = 1024 * 1024;

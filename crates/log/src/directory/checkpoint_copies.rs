@@ -15,7 +15,7 @@ use dohle_model::{Offset, PartitionIndex, TopicPartition};
 use dohle_seams::Disk;
 
 use crate::checkpoint;
-use crate::log_directory::{Offsets, read_offsets};
+use crate::directory::log_directory::{Offsets, read_offsets};
 
 /// The entry among the high watermarks that says that the copies are current. No topic can have its name.
 pub(crate) fn mark() -> TopicPartition {

@@ -10,8 +10,8 @@ use dohle_protocol::transactions::{TransactionMarker, encode_producer_reset};
 use crate::following::FollowError;
 use crate::log_reader::LogReader;
 use crate::partition_log::PartitionLog;
-use crate::producer_recovery;
-use crate::producer_state::{ProducerEntry, ProducerStates};
+use crate::producers::recovery;
+use crate::producers::state::{ProducerEntry, ProducerStates};
 
 /// The batches that abort all open transactions.
 pub(crate) fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Bytes> {
@@ -52,7 +52,7 @@ impl LogReader {
         let count = segments
             .partition_point(|segment| segment.base_offset() <= offset)
             .max(1);
-        Ok(producer_recovery::at(&segments[..count], offset)?.first_open_transaction())
+        Ok(recovery::at(&segments[..count], offset)?.first_open_transaction())
     }
 }
 

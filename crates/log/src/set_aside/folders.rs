@@ -13,12 +13,12 @@ use std::sync::Arc;
 use dohle_model::{Offset, TopicPartition};
 use dohle_seams::{Disk, Fault, OpenMode};
 
+use crate::directory::log_directory::{LogDirectory, NAME_BYTES_MAX};
+use crate::directory::partition_metadata;
+use crate::directory::strays::{STRAY, SegmentFiles};
 use crate::folder::Folder;
-use crate::kept_aside::copy_region;
-use crate::log_directory::{LogDirectory, NAME_BYTES_MAX};
-use crate::partition_metadata;
 use crate::segment::Segment;
-use crate::strays::{STRAY, SegmentFiles};
+use crate::set_aside::damaged_tails::copy_region;
 use crate::waiting::Waiting;
 
 const DIGITS: usize = 12;

@@ -14,11 +14,11 @@ use dohle_protocol::transactions::TransactionMarker;
 use dohle_seams::Fault;
 
 use crate::folder::Folder;
-use crate::producer_account::ProducerAccount;
-use crate::producer_snapshot;
-use crate::producer_state::ProducerStates;
+use crate::producers::account::ProducerAccount;
+use crate::producers::snapshot;
+use crate::producers::state::ProducerStates;
 use crate::segment::Segment;
-use crate::transaction_index::AbortedTransaction;
+use crate::segment::transaction_index::AbortedTransaction;
 
 /// The restored state.
 pub(crate) struct RestoredState {
@@ -66,7 +66,7 @@ impl<'a> Snapshots<'a> {
     fn newest(&mut self, end: Offset) -> io::Result<Option<(Offset, ProducerStates)>> {
         while let Some(offset) = self.offsets.iter().copied().rfind(|offset| *offset <= end) {
             let path = self.folder.file(offset, "snapshot");
-            if let Some(states) = producer_snapshot::decode(&self.folder.disk.read_to_end(&path)?) {
+            if let Some(states) = snapshot::decode(&self.folder.disk.read_to_end(&path)?) {
                 return Ok(Some((offset, states)));
             }
             tracing::warn!(path = %path.display(), "removed a damaged producer snapshot");
@@ -77,7 +77,7 @@ impl<'a> Snapshots<'a> {
 
     /// Writes the snapshot at the start of a segment that has none, and makes it durable.
     fn add(&mut self, offset: Offset, producers: &ProducerStates) -> io::Result<()> {
-        let written = producer_snapshot::write(self.folder, offset, producers)
+        let written = snapshot::write(self.folder, offset, producers)
             .and_then(|file| file.map_or(Ok(()), |file| file.sync()));
         match written {
             // The log can be used without it, but not be compacted.
@@ -145,7 +145,7 @@ pub(crate) fn before_last(segments: &[Arc<Segment>]) -> io::Result<ProducerState
         from -= 1;
         found = match segments[from].read_snapshot() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            bytes => producer_snapshot::decode(&bytes?),
+            bytes => snapshot::decode(&bytes?),
         };
     }
     let mut producers = found.unwrap_or_default();

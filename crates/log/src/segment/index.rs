@@ -556,7 +556,7 @@ mod tests {
     use dohle_seams::Disk;
     use dohle_seams::simulated::SimulatedDisk;
 
-    use crate::open_files::OpenFiles;
+    use crate::segment::open_files::OpenFiles;
     use std::path::Path;
 
     #[test]

@@ -8,8 +8,8 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::stored_batch::{is_old_message, old_message_size};
 use dohle_seams::{Disk, OpenMode};
 
-use crate::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::folder::base_offset_of;
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES};
 
 /// What an operator can do about such a segment, in whole sentences.
 pub const OLD_MESSAGES_REMEDY: &str = "Let these records expire, delete them with kafka-delete-records.sh, or copy the topic to \

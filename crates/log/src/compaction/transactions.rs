@@ -9,7 +9,7 @@ use dohle_protocol::record_batch::BatchHeader;
 
 use crate::log_reader::LogReader;
 use crate::segment::Segment;
-use crate::transaction_index::AbortedTransaction;
+use crate::segment::transaction_index::AbortedTransaction;
 
 /// What compaction knows of the transactions in the segments that it has read so far.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use dohle_model::{Offset, ProducerEpoch, ProducerId};
 use dohle_seams::{DiskFile, OpenMode};
 
 use crate::folder::Folder;
-use crate::producer_state::{BatchMetadata, ProducerEntry, ProducerStates};
+use crate::producers::state::{BatchMetadata, ProducerEntry, ProducerStates};
 
 const VERSION: i16 = 1;
 /// The position at which the data covered by the CRC starts.

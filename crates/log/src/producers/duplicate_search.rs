@@ -12,9 +12,9 @@ use dohle_protocol::record_batch::{BatchHeader, Record, records_within};
 use dohle_protocol::validation::ValidatedBatch;
 
 use crate::Waiting;
-use crate::batch_walk::SWEEP_BYTES;
 use crate::partition_log::PartitionLog;
-use crate::producer_state::BATCHES_REMEMBERED;
+use crate::producers::state::BATCHES_REMEMBERED;
+use crate::segment::batch_walk::SWEEP_BYTES;
 
 /// The search ends once it has passed so many bytes, because appends wait for it.
 const SEARCHED_BYTES_MAX: u64 = 64 * 1024 * 1024;

@@ -12,13 +12,13 @@ use dohle_seams::{Disk, DiskLock};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::check_progress::CheckProgress;
 use crate::checkpoint;
-use crate::checkpoint_copies::{self, copy_of};
+use crate::directory::check_progress::CheckProgress;
+use crate::directory::checkpoint_copies::{self, copy_of};
+use crate::directory::move_record::MoveRecord;
+use crate::directory::partition_metadata::{self, PartitionMetadata};
 use crate::error::LogError;
 use crate::folder::base_offset_of;
-use crate::move_record::MoveRecord;
-use crate::partition_metadata::{self, PartitionMetadata};
 
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";

@@ -1,0 +1,6 @@
+//! What a start does with the files of a log: which it trusts, which it verifies, and where the log ends.
+
+pub(crate) mod batch_search;
+pub(crate) mod loading;
+pub(crate) mod old_messages;
+pub(crate) mod segment_checkpoint;
