@@ -227,6 +227,14 @@ const MOVED: &[(&str, &str)] = &[
         "dohle_quorum::voter_changes",
         "dohle_quorum::consensus::voter_changes",
     ),
+    (
+        "dohle_replication::removal::clocks",
+        "dohle_replication::clocks",
+    ),
+    (
+        "dohle_replication::removal::truncated_records",
+        "dohle_replication::removal::set_aside",
+    ),
     ("dohle_storage", "dohle_offline_tools"),
 ];
 

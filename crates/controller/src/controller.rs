@@ -37,9 +37,9 @@ use crate::decision::{ApiError, Context, Decision};
 use crate::delegation_tokens::{DelegationTokens, expired_tokens};
 use crate::mutation_quota::MutationQuota;
 use crate::partition_budget::{Headroom, PartitionBudget};
-use crate::replica_logs::ReplicaLogs;
 use crate::safe_stop::{SafeStops, VoterContact};
 use crate::sessions::Sessions;
+use crate::unclean_election::ReplicaLogs;
 use crate::update_features::QuorumKind;
 use crate::{
     access_changes, alter_partition, assign_replicas, bootstrap, config_changes,

@@ -12,8 +12,8 @@ use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS, quoted_topic};
 use crate::partition_change::{Election, PartitionChange};
-use crate::replica_logs::ReplicaLogs;
 use crate::sessions::Sessions;
+use crate::unclean_election::ReplicaLogs;
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;

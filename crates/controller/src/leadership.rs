@@ -11,8 +11,8 @@ use dohle_protocol::records::metadata::MetadataRecord;
 
 use crate::decision::{Context, RECORDS_MAX};
 use crate::partition_change::{Election, PartitionChange};
-use crate::replica_logs::ReplicaLogs;
 use crate::sessions::Sessions;
+use crate::unclean_election::ReplicaLogs;
 
 /// The number of partitions for which the controller elects leaders on its own at a time, as in Kafka.
 const UNCLEAN_ELECTIONS_MAX: usize = 1000;

@@ -36,12 +36,12 @@ mod quota_changes;
 mod readable_records;
 mod rebuild;
 mod registration;
-mod replica_logs;
 pub mod replica_placement;
 mod restore_topic;
 mod safe_stop;
 mod sessions;
 mod tiering;
+mod unclean_election;
 mod update_features;
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use dohle_protocol::records::metadata::PartitionChangeRecord;
 
 use crate::decision::Context;
 use crate::new_partition::default_directory;
-use crate::replica_logs::reports_logs;
+use crate::unclean_election::reports_logs;
 
 const NO_LEADER: i32 = -1;
 /// The value of `leader` in a record that leaves the leader unchanged.

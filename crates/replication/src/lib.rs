@@ -3,6 +3,7 @@
 //! A [`Partition`] is one replica hosted on this broker. The [`ReplicaManager`] holds all of them and follows the
 //! cluster metadata. Nothing in this crate knows about requests or sockets.
 
+mod clocks;
 mod directories;
 mod following;
 mod hosting;
@@ -45,7 +46,7 @@ pub use partition::restoring::RestoredStart;
 pub use partition::{Partition, PartitionError};
 pub use peers::{PeerError, Peers};
 pub use removal::compaction::{CompactionFigures, CompactionSettings};
-pub use removal::truncated_records::{TruncatedRetention, TruncatedSizes};
+pub use removal::set_aside::{TruncatedRetention, TruncatedSizes};
 pub use removal::{ForbiddenRemoval, Removal, RemovalError};
 pub use repair::RepairSettings;
 pub use repair::reporting::{AcceptLossError, DamageReport, Prospect};

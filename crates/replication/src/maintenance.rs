@@ -12,13 +12,13 @@ use dohle_seams::{OffloadExt, Workers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::clocks;
 use crate::directories::disk_reserve;
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::CloseReason;
 use crate::partition::log_ends::SAMPLE_INTERVAL;
-use crate::removal::clocks;
 use crate::removal::compaction;
-use crate::removal::truncated_records::TruncatedRetention;
+use crate::removal::set_aside::TruncatedRetention;
 use crate::repair::{RepairSettings, checking, mending};
 use crate::replica_manager::ReplicaManager;
 

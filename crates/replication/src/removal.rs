@@ -2,20 +2,19 @@
 //!
 //! A caller names a [`Removal`]. The gate checks what that reason permits, and decides between deleting and setting
 //! aside (`rules`). It then changes the log (`applying`), and logs what has gone (`reporting`). Whole folders pass
-//! through `folders`, and what was set aside leaves through `truncated_records` and `obsolete_copies`.
+//! through `folders`, and what was set aside leaves through `set_aside` and `obsolete_copies`.
 //!
 //! No other module calls the methods of the log that remove records. `integration-tests/tests/architecture.rs`
 //! checks that.
 
 mod applying;
-pub(crate) mod clocks;
 pub(crate) mod compaction;
 mod deleting;
 pub(crate) mod folders;
 pub(crate) mod obsolete_copies;
 mod reporting;
 mod rules;
-pub(crate) mod truncated_records;
+pub(crate) mod set_aside;
 
 use std::io;
 

@@ -13,8 +13,8 @@ mod record_deletion;
 mod refused_batches;
 mod removal;
 mod resync;
+mod set_aside;
 mod storage;
-mod truncated_records;
 
 use std::path::Path;
 use std::sync::Arc;

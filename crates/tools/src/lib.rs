@@ -58,6 +58,7 @@ mod offset_plan;
 mod options;
 mod own_commands;
 mod payloads;
+mod recover_topics;
 mod segment_file;
 mod share_consumer;
 mod signals;
@@ -65,7 +66,6 @@ mod splittable_random;
 mod standard_error;
 mod standard_input;
 mod standard_output;
-mod stray_topics;
 mod table;
 mod times;
 mod tool;
@@ -87,7 +87,7 @@ pub use damaged_records::{AcceptLossOptions, CheckOptions, accept_loss, check_re
 pub use dead_letters::{DeadLettersOptions, dead_letters};
 pub use kafka_run_class::{RunClassError, command_of_class};
 pub use mirror::{MirrorOptions, mirror};
-pub use stray_topics::{StrayTopicOptions, stray_topics};
+pub use recover_topics::{StrayTopicOptions, stray_topics};
 pub use tool::KAFKA_VERSION;
 
 type Run = fn(&[String], &mut Output<'_>) -> Ended;

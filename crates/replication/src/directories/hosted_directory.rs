@@ -14,12 +14,12 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::clocks::Clocks;
 use crate::directories::directory_pools::DirectoryPools;
 use crate::directories::disk_reserve::DiskReserve;
 use crate::leading::refused_batches::RefusedBatches;
 use crate::partition::Partition;
-use crate::removal::clocks::Clocks;
-use crate::removal::truncated_records::TruncatedRecords;
+use crate::removal::set_aside::TruncatedRecords;
 use crate::repair::Repairs;
 
 /// While a shortage of space, open files or memory lasts, it is logged this often.

@@ -13,7 +13,7 @@ use dohle_metadata::Image;
 use dohle_metadata::founding::Founding;
 use dohle_model::{Offset, TopicName};
 
-use super::truncated_records::Expiry;
+use super::set_aside::Expiry;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::replica_manager::ReplicaManager;
 

@@ -18,7 +18,7 @@ use crate::directories::disk_reserve::DirectorySpace;
 use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
 use crate::leading::append_queue::RequiredAcks;
 use crate::partition::Partition;
-use crate::removal::truncated_records::TruncatedRetention;
+use crate::removal::set_aside::TruncatedRetention;
 
 /// A log of ten records, of which a segment has three. They are long past their retention.
 async fn ten_records() -> Fixture {

@@ -129,7 +129,7 @@ impl Clocks {
         expiry_time_of(own_ms, others_ms, majority_ms)
     }
 
-    pub(super) fn corrected(&self, now_ms: i64) -> i64 {
+    pub(crate) fn corrected(&self, now_ms: i64) -> i64 {
         let lag_ms = self
             .lag_of(now_ms)
             .map_or(0, |lag| i64::try_from(lag.as_millis()).unwrap_or(0));
@@ -138,7 +138,7 @@ impl Clocks {
 
     /// The latest time that may be right while this clock shows `now_ms`. Without a majority, nothing tells a clock
     /// that is behind from one that has been ahead, or whose only neighbour is.
-    pub(super) fn latest_possible(&self, now_ms: i64) -> i64 {
+    pub(crate) fn latest_possible(&self, now_ms: i64) -> i64 {
         if self.majority.load().is_some() {
             return self.corrected(now_ms);
         }
