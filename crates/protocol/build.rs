@@ -221,7 +221,9 @@ fn insert(fields: &mut Vec<Field>, path: &str, field: Field) {
 fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
     let mut all: Vec<(String, Message)> = Vec::new();
     for line in lines {
-        let (key, kind, name) = (&line[0], &line[1], &line[2]);
+        let key = &line[0];
+        let kind = &line[1];
+        let name = &line[2];
         if kind != "request" && kind != "response" {
             continue;
         }
@@ -294,7 +296,9 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
 fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
     let mut all: Vec<(String, String, Message)> = Vec::new();
     for line in lines {
-        let (log, kind, name) = (&line[0], &line[1], &line[2]);
+        let log = &line[0];
+        let kind = &line[1];
+        let name = &line[2];
         // One of our own lines may add a tagged field to a record of Kafka.
         let position = all
             .iter()

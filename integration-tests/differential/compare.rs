@@ -216,10 +216,8 @@ fn compare_arrays(path: &str, kafka: &[Value], dohle: &[Value], found: &mut Vec<
                 .zip(dohle)
                 .for_each(|(left, right)| compare(path, left, right, found));
         } else {
-            let (kafka, dohle) = (
-                Value::Array(kafka.to_vec()).to_string(),
-                Value::Array(dohle.to_vec()).to_string(),
-            );
+            let kafka = Value::Array(kafka.to_vec()).to_string();
+            let dohle = Value::Array(dohle.to_vec()).to_string();
             found.push(Difference {
                 field: path.to_owned(),
                 kafka,
@@ -229,7 +227,8 @@ fn compare_arrays(path: &str, kafka: &[Value], dohle: &[Value], found: &mut Vec<
         return;
     };
     // In many answers of Kafka the order is arbitrary, so elements are matched by name.
-    let (left, right) = (by_name(kafka, field), by_name(dohle, field));
+    let left = by_name(kafka, field);
+    let right = by_name(dohle, field);
     let is_setting = kafka
         .iter()
         .chain(dohle)

@@ -138,10 +138,8 @@ fn compare_with(
         is_topic_ready: false,
         is_denied: false,
     };
-    let (kafka, dohle) = (
-        pair.kafka.advertised(schema)?,
-        pair.dohle.advertised(schema)?,
-    );
+    let kafka = pair.kafka.advertised(schema)?;
+    let dohle = pair.dohle.advertised(schema)?;
     for (key, versions) in kafka.iter().filter(|_| part == Part::General) {
         let name = schema
             .requests
@@ -171,7 +169,8 @@ fn compare_with(
         }
         let mut cases = Vec::new();
         for (key, own) in &dohle {
-            let (message, kafka) = (&schema.requests[key], kafka[key]);
+            let message = &schema.requests[key];
+            let kafka = kafka[key];
             if arguments.selects(&message.name, part) {
                 let both = Versions {
                     min: own.min.max(kafka.min).max(message.versions.min),
@@ -472,7 +471,8 @@ impl Pair<'_> {
 
     fn ask_once(&mut self, step: &Step) -> Result<(Outcome, Outcome)> {
         let schema = self.schema;
-        let (kafka, dohle) = (&mut self.kafka, &mut self.dohle);
+        let kafka = &mut self.kafka;
+        let dohle = &mut self.dohle;
         let (left, right) = std::thread::scope(|scope| {
             let left = scope.spawn(|| ask(kafka, schema, step));
             let right = ask(dohle, schema, step);

@@ -20,10 +20,8 @@ fn alter(entity: &[Part], key: &str, limit: Option<f64>) -> Step {
             ("EntityName", name.map_or(Value::Null, Value::text)),
         ])
     };
-    let (value, remove) = (
-        Value::Float(limit.unwrap_or_default()),
-        Value::Bool(limit.is_none()),
-    );
+    let value = Value::Float(limit.unwrap_or_default());
+    let remove = Value::Bool(limit.is_none());
     let change = Value::of(vec![
         ("Key", Value::text(key)),
         ("Value", value),

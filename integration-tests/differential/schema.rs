@@ -145,7 +145,8 @@ impl Schema {
                 "response" => (&mut schema.responses, name.trim_end_matches("Response")),
                 _ => continue,
             };
-            let (versions, flexible) = (Versions::parse(versions)?, Versions::parse(flexible)?);
+            let versions = Versions::parse(versions)?;
+            let flexible = Versions::parse(flexible)?;
             let message = messages.entry(key.parse()?).or_insert_with(|| Message {
                 name: name.to_owned(),
                 versions,

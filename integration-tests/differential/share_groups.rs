@@ -357,7 +357,8 @@ fn deliveries(group: &str) -> Case {
 }
 
 fn two_workers(group: &str) -> Case {
-    let (a, b) = (Worker { group, member: "a" }, Worker { group, member: "b" });
+    let a = Worker { group, member: "a" };
+    let b = Worker { group, member: "b" };
     let limited = vec![
         ("ShareAcquireMode", Value::Int(1)),
         ("MaxRecords", Value::Int(2)),

@@ -256,7 +256,8 @@ impl Encoder<'_> {
                 Some(Value::Int(number)) => Ok(number),
                 _ => bail!("<{symbol}> is no number"),
             };
-            let (producer_id, producer_epoch) = (number(producer)?, i16::try_from(number(epoch)?)?);
+            let producer_id = number(producer)?;
+            let producer_epoch = i16::try_from(number(epoch)?)?;
             let bytes = Batch {
                 producer_id,
                 producer_epoch,

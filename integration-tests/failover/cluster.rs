@@ -102,7 +102,8 @@ impl Cluster {
             builder = builder.node(*id, |node| node.set(&format!("{sample}{SETTINGS}")));
         }
         let network = with_machines.then(Network::start).transpose()?;
-        let (mut machines, mut hosts) = (BTreeMap::new(), Vec::new());
+        let mut machines = BTreeMap::new();
+        let mut hosts = Vec::new();
         if let Some(network) = &network {
             builder = builder.each(|node| node.set_host(HERE));
             hosts.push(HERE.to_owned());

@@ -61,10 +61,8 @@ impl Commits {
     /// # Errors
     /// A client refuses its configuration.
     pub(crate) fn watch(target: &Target, libraries: &[Library]) -> Result<Self> {
-        let (seen, to_end) = (
-            Arc::<Mutex<Seen>>::default(),
-            Arc::new(AtomicBool::new(false)),
-        );
+        let seen = Arc::<Mutex<Seen>>::default();
+        let to_end = Arc::new(AtomicBool::new(false));
         let groups: Vec<String> = libraries
             .iter()
             .map(|library| target.group(*library))
@@ -81,7 +79,8 @@ impl Commits {
             for partition in 0..i32::try_from(target.partitions)? {
                 list.add_partition(&target.topic, partition);
             }
-            let (seen, to_end) = (Arc::clone(&seen), Arc::clone(&to_end));
+            let seen = Arc::clone(&seen);
+            let to_end = Arc::clone(&to_end);
             threads.push(std::thread::spawn(move || {
                 while !to_end.load(Ordering::Relaxed) {
                     if let Some(answer) = committed(&client, &list) {

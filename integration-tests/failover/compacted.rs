@@ -131,7 +131,8 @@ fn produce(producer: &ThreadedProducer<DefaultProducerContext>, told: &Told) {
             continue;
         }
         let number = told.sent.load(Ordering::SeqCst);
-        let (key, value) = ((number % KEYS).to_string(), format!("{number} {filling}"));
+        let key = (number % KEYS).to_string();
+        let value = format!("{number} {filling}");
         // The queue is full while the partition has no leader.
         if producer
             .send(BaseRecord::to(TOPIC).partition(0).key(&key).payload(&value))
@@ -215,7 +216,8 @@ fn int(bytes: &[u8], at: usize) -> Option<i32> {
 
 /// Takes a zigzag-encoded number from the front of `bytes`.
 fn varint(bytes: &mut &[u8]) -> Option<i64> {
-    let (mut value, mut shift) = (0_u64, 0);
+    let mut value = 0_u64;
+    let mut shift = 0;
     loop {
         let (first, rest) = bytes.split_first()?;
         *bytes = rest;

@@ -131,7 +131,8 @@ fn value(message: &rdkafka::message::BorrowedMessage<'_>) -> Result<Value> {
 
 /// Adds to each value its number in its partition, from 1, as the application does. `values` is ordered by partition.
 fn numbered(values: Vec<Value>) -> Vec<Value> {
-    let (mut current, mut count) = (-1, 0);
+    let mut current = -1;
+    let mut count = 0;
     let number = |(partition, value): Value| {
         count = if partition == current { count + 1 } else { 1 };
         current = partition;
@@ -143,8 +144,10 @@ fn numbered(values: Vec<Value>) -> Vec<Value> {
 fn difference(expected: &[Value], found: &[Value]) -> Option<String> {
     let length = expected.len().max(found.len());
     let at = (0..length).find(|at| expected.get(*at) != found.get(*at))?;
-    let (expected_count, found_count) = (expected.len(), found.len());
-    let (expected, found) = (expected.get(at), found.get(at));
+    let expected_count = expected.len();
+    let found_count = found.len();
+    let expected = expected.get(at);
+    let found = found.get(at);
     Some(format!(
         "copies are not exactly once: {found_count} instead of {expected_count}, and {found:?} instead of {expected:?}"
     ))

@@ -83,10 +83,8 @@ impl Placed {
         let read = || {
             let mut words = value.split(' ');
             let from = Library::named(words.next()?).ok()?;
-            let (number, sent) = (
-                words.next()?.parse().ok()?,
-                Moment(words.next()?.parse().ok()?),
-            );
+            let number = words.next()?.parse().ok()?;
+            let sent = Moment(words.next()?.parse().ok()?);
             Some(Self {
                 partition,
                 offset,

@@ -59,11 +59,14 @@ impl Librdkafka {
             settings.create_with_context(context).context("consumer")?;
         consumer.subscribe(&[&target.topic]).context("subscribe")?;
         let producing = {
-            let (told, journal, target) = (Arc::clone(&told), Arc::clone(journal), target.clone());
+            let told = Arc::clone(&told);
+            let journal = Arc::clone(journal);
+            let target = target.clone();
             std::thread::spawn(move || produce(&producer, &target, &told, &journal))
         };
         let consuming = {
-            let (told, journal) = (Arc::clone(&told), Arc::clone(journal));
+            let told = Arc::clone(&told);
+            let journal = Arc::clone(journal);
             std::thread::spawn(move || consume(&consumer, &told, &journal))
         };
         Ok(Self {

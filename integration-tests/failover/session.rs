@@ -88,7 +88,8 @@ impl Session {
         settings: &Settings,
     ) -> Result<Self> {
         let cluster = Cluster::start(program, layout, settings)?;
-        let (partitions, rate) = (settings.partitions, settings.rate);
+        let partitions = settings.partitions;
+        let rate = settings.rate;
         let target = Target {
             bootstrap: cluster.bootstrap(),
             topic: TOPIC.to_owned(),
@@ -118,7 +119,8 @@ impl Session {
         let compacted = Compacted::start(&target)?;
         let commits = Commits::watch(&target, &load.libraries)?;
         let topic = Topic::new(&target.bootstrap, TOPIC)?;
-        let (acknowledged, in_sync_within) = (Acknowledged::default(), settings.in_sync_within);
+        let acknowledged = Acknowledged::default();
+        let in_sync_within = settings.in_sync_within;
         let rounds = 0;
         Ok(Self {
             history,

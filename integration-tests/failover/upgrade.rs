@@ -42,10 +42,8 @@ pub(crate) struct Arguments {
 /// Plays all rounds, and returns whether nothing was violated and no pause was too long.
 pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
     let mut results = Results::new()?;
-    let (earlier, current) = (
-        Program::Dohle(std::path::absolute(binary_of(&arguments.from)?)?),
-        dohle()?,
-    );
+    let earlier = Program::Dohle(std::path::absolute(binary_of(&arguments.from)?)?);
+    let current = dohle()?;
     let settings = arguments.common.settings(true)?;
     let steps = [
         (Kind::Restart, &earlier, &earlier),

@@ -193,9 +193,8 @@ impl Audit {
             topic.original
         };
         for (partition, reading) in (0..).zip(&readings) {
-            let (key, place) = ((side, topic.name, partition), || {
-                format!("partition {partition}")
-            });
+            let key = (side, topic.name, partition);
+            let place = || format!("partition {partition}");
             self.ledgers
                 .entry(key)
                 .or_default()
@@ -291,7 +290,8 @@ impl Audit {
 /// Reads the committed records of each partition.
 fn read(observer: &Observer, topic: &Topic) -> Result<Vec<Reading>> {
     let records = observer.read(topic.name, |it| {
-        let (number, count) = (word(it.payload(), 0)?, word(it.payload(), 1).ok());
+        let number = word(it.payload(), 0)?;
+        let count = word(it.payload(), 1).ok();
         let timestamp_ms = it
             .timestamp()
             .to_millis()

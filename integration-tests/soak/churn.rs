@@ -15,9 +15,8 @@ const IDS: usize = 3;
 
 /// Makes those of a round, and deletes the topic of an earlier one. The cluster must be healthy.
 pub(crate) fn play(bootstrap: &str, round: usize) -> Result<()> {
-    let (observer, name) = (Observer::new(bootstrap)?, |round| {
-        format!("passing-{round}")
-    });
+    let observer = Observer::new(bootstrap)?;
+    let name = |round| format!("passing-{round}");
     observer.create_topic(&name(round), 1, &TIERING)?;
     observer.send_numbered(&name(round), 0, "value", 10)?;
     for id in (0..IDS).map(|index| format!("{}-{index}", name(round))) {

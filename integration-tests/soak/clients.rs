@@ -97,7 +97,9 @@ impl Clients {
             librdkafka,
             franz_go,
         } = programs;
-        let (tools, bootstrap, plain) = (Rc::new(tools), cluster.secured_bootstrap(), PLAIN.name);
+        let tools = Rc::new(tools);
+        let bootstrap = cluster.secured_bootstrap();
+        let plain = PLAIN.name;
         let login = format!("{}\n{JAVA_SETTINGS}", cluster.login(PASSWORD));
         let file = cluster.nodes.folder().join("java-client.properties");
         fs::write(&file, format!("{login}\n{PRODUCER_SETTINGS}"))?;
@@ -122,7 +124,8 @@ impl Clients {
                 more.iter()
                     .map(|(name, value)| (*name, (*value).to_owned())),
             );
-            let (family, bootstrap) = (family.clone(), bootstrap.clone());
+            let family = family.clone();
+            let bootstrap = bootstrap.clone();
             Box::new(move || {
                 family.start(&Play {
                     scenario,
@@ -219,7 +222,8 @@ impl Clients {
                 ),
             )?;
         }
-        let (group, quick) = ((SHARE_GROUP, plain), [("holds", "false"), ("work_ms", "0")]);
+        let group = (SHARE_GROUP, plain);
+        let quick = [("holds", "false"), ("work_ms", "0")];
         for name in ["franz-go-worker-1", "franz-go-worker-2"] {
             add(
                 name,

@@ -76,7 +76,8 @@ pub(crate) fn tidy(node: &Node) -> Result<()> {
 
 fn write(node: &Node, seconds: i64) -> Result<()> {
     // The library must never read half a file.
-    let (new, file) = (node.folder.join("clock.new"), node.folder.join(FILE));
+    let new = node.folder.join("clock.new");
+    let file = node.folder.join(FILE);
     fs::write(&new, format!("{seconds:+}\n"))
         .and_then(|()| fs::rename(new, file))
         .context("set a clock")

@@ -56,10 +56,8 @@ pub(crate) fn check(reading: &[Entry], sent: u64) -> Result<Option<u64>> {
             pair[0]
         );
     }
-    let (found, expected) = (
-        latest(reading[..=index].iter().copied()),
-        latest((0..=last).map(entry)),
-    );
+    let found = latest(reading[..=index].iter().copied());
+    let expected = latest((0..=last).map(entry));
     if let Some((key, number)) = found.iter().find(|(key, _)| !expected.contains_key(key)) {
         bail!(
             "revived: the deleted key {key} has the value {number}, in a log that goes on to {last}"

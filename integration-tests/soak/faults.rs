@@ -60,7 +60,8 @@ impl fmt::Display for Kind {
 impl Run {
     /// Lets a fault happen, and heals it.
     pub(crate) fn disturb(&mut self, kind: Kind) -> Result<()> {
-        let (any, mortal) = (self.dice.pick(&NODES), self.dice.pick(&MORTALS));
+        let any = self.dice.pick(&NODES);
+        let mortal = self.dice.pick(&MORTALS);
         // Some faults end before the session of a broker, and some after it.
         let seconds = self.dice.roll(2..=15);
         match kind {

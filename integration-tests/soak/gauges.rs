@@ -54,7 +54,8 @@ impl Gauges {
         }
         self.sample_process("mirror", &mirror[mirror::NODE], true)?;
         // A lost disk takes its leaks out of the sum, so the disk of the elder is also judged alone.
-        let (all, elder) = (NODES.map(|id| cluster.disk(id)), [cluster.disk(ELDER)]);
+        let all = NODES.map(|id| cluster.disk(id));
+        let elder = [cluster.disk(ELDER)];
         for (subject, disks) in [
             ("node 1", &elder[..]),
             ("all nodes", &all),

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_skipped_record_stays_missing() {
-        let (mut group, ledger) = (Group::default(), ledger(&[(0, 10), (1, 11), (2, 12)]));
+        let mut group = Group::default();
+        let ledger = ledger(&[(0, 10), (1, 11), (2, 12)]);
         [claim(0, 10), claim(2, 12), claim(3, 13)]
             .into_iter()
             .try_for_each(|it| group.receive(it))

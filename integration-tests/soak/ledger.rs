@@ -214,7 +214,8 @@ pub(crate) mod tests {
 
     #[test]
     fn expired_records_stay_away() {
-        let (mut ledger, all) = (ledger(&[(0, 10), (1, 11)]), [(0, 10), (1, 11)]);
+        let mut ledger = ledger(&[(0, 10), (1, 11)]);
+        let all = [(0, 10), (1, 11)];
         ledger
             .add(&reading(KEPT_MS, 1, &all[1..]), KEPT_MS)
             .unwrap();

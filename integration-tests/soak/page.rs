@@ -103,11 +103,10 @@ impl Page {
             .map(|(_, value)| *value)
             .fold(1.0, f64::max)
             .ceil();
-        let (x, y) = (
-            |at: f64| at / end * WIDTH,
-            |value: f64| HEIGHT - value / top * HEIGHT,
-        );
-        let (mut legend, mut shapes) = (String::new(), String::new());
+        let x = |at: f64| at / end * WIDTH;
+        let y = |value: f64| HEIGHT - value / top * HEIGHT;
+        let mut legend = String::new();
+        let mut shapes = String::new();
         for Round {
             kind,
             details,
@@ -116,14 +115,18 @@ impl Page {
             ..
         } in &self.rounds
         {
-            let (left, width, details) = (x(*began), x(healed - began).max(1.0), escaped(details));
+            let left = x(*began);
+            let width = x(healed - began).max(1.0);
+            let details = escaped(details);
             shapes += &format!(
                 "<rect x='{left:.1}' width='{width:.1}' height='{HEIGHT}' fill='#eee'><title>{kind}: {details}</title></rect>"
             );
         }
         for step in [0.0, 0.25, 0.5, 0.75, 1.0] {
-            let (across, up, value, minutes) =
-                (step * WIDTH, y(step * top), step * top, step * end / 60.0);
+            let across = step * WIDTH;
+            let up = y(step * top);
+            let value = step * top;
+            let minutes = step * end / 60.0;
             shapes += &format!(
                 "<path d='M0 {up}H{WIDTH}' stroke='#ccc'/><text x='-6' y='{up}' dy='4' text-anchor='end'>{value}</text>\
                  <text x='{across}' y='{HEIGHT}' dy='18' text-anchor='middle'>{minutes:.1} min</text>"
@@ -135,14 +138,12 @@ impl Page {
                 .iter()
                 .map(|(at, it)| format!("{:.1},{:.1}", x(*at), y(*it)))
                 .collect();
-            let (points, dashes) = (
-                points.join(" "),
-                if series.slack.is_some() {
-                    "none"
-                } else {
-                    "4 2"
-                },
-            );
+            let points = points.join(" ");
+            let dashes = if series.slack.is_some() {
+                "none"
+            } else {
+                "4 2"
+            };
             shapes += &format!(
                 "<polyline points='{points}' fill='none' stroke='{colour}' stroke-dasharray='{dashes}'/>"
             );

@@ -325,7 +325,8 @@ impl Run {
 
     /// Fails if a node has logged an error or has exited, unless the fault explains that.
     fn read_logs(&mut self) -> Result<()> {
-        let (fault, mut problems) = (self.fault.as_ref().map(|(kind, _)| *kind), Vec::new());
+        let fault = self.fault.as_ref().map(|(kind, _)| *kind);
+        let mut problems = Vec::new();
         let of_cluster = self
             .cluster
             .nodes

@@ -139,7 +139,8 @@ pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
         let expired_ms =
             now_ms() - i64::try_from((topic.retention + SEGMENT_SPAN_MAX).as_millis())?;
         // The start is read last, because it may move meanwhile.
-        let (young, earliest) = (offsets(&expired_ms.to_string())?, offsets("earliest")?);
+        let young = offsets(&expired_ms.to_string())?;
+        let earliest = offsets("earliest")?;
         if young
             .iter()
             .zip(&earliest)

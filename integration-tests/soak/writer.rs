@@ -105,7 +105,8 @@ fn write(producer: &ThreadedProducer<Reporting>, shared: &Shared) -> Result<()> 
     let filling = "x".repeat(VALUE_BYTES);
     while !shared.to_end.load(Ordering::SeqCst) {
         let number = shared.sent.fetch_add(1, Ordering::SeqCst);
-        let ((key, kept), value) = (compacted::entry(number), format!("{number} {filling}"));
+        let (key, kept) = compacted::entry(number);
+        let value = format!("{number} {filling}");
         let key = key.to_string();
         for partition in 0..PARTITIONS {
             let single = (partition < SINGLE.partitions).then_some((SINGLE.name, true));

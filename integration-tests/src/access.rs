@@ -114,7 +114,8 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
         .settings(sasl)
         .start()?;
 
-    let (open, mut parameters) = (nodes.bootstrap(), vec![("tls", certificates.path(USER))]);
+    let open = nodes.bootstrap();
+    let mut parameters = vec![("tls", certificates.path(USER))];
     if login == Login::Scram {
         let password = format!("SCRAM-SHA-512=[password={PASSWORD}]");
         dohle(&[

@@ -124,7 +124,8 @@ impl fmt::Display for Event {
             Self::Payload(payload) => {
                 let or_dash =
                     |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
-                let (key, value) = (or_dash(&payload.key), or_dash(&payload.value));
+                let key = or_dash(&payload.key);
+                let value = or_dash(&payload.value);
                 let header =
                     |(name, value): &(String, Option<String>)| format!("{name}={}", or_dash(value));
                 let headers: Vec<String> = payload.headers.iter().map(header).collect();
@@ -291,7 +292,8 @@ mod tests {
         check("acked\t1\t7\t-\tv w", Event::Acked(record(None)));
         check("received\t1\t7\tk\tv w", Event::Received(record(Some("k"))));
         let payload = |key: Option<&str>, value: Option<&str>, headers| {
-            let (key, value) = (key.map(str::to_owned), value.map(str::to_owned));
+            let key = key.map(str::to_owned);
+            let value = value.map(str::to_owned);
             Event::Payload(Payload {
                 partition: 1,
                 offset: 7,

@@ -45,7 +45,8 @@ impl Network {
     /// The system refuses it.
     pub fn host(&self, number: u8) -> Result<Host> {
         let own = Namespaces::new(&format!("host {number}"), &["--net", "--mount"])?;
-        let (pid, bridge) = (own.pid, self.pid());
+        let pid = own.pid;
+        let bridge = self.pid();
         let host = Host { number, own };
         let address = host.address();
         shell(&format!(

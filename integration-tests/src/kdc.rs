@@ -71,10 +71,8 @@ impl Kdc {
     /// One of its programs fails.
     pub fn start(folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder)?;
-        let (files, address) = (
-            Files(folder.to_owned()),
-            format!("127.0.0.1:{}", free_port()),
-        );
+        let files = Files(folder.to_owned());
+        let address = format!("127.0.0.1:{}", free_port());
         let clients = format!(
             "[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\ndns_lookup_realm = false\ndns_uri_lookup = false\n\
              dns_canonicalize_hostname = false\nrdns = false\nqualify_shortname = \"\"\nudp_preference_limit = 1\n\

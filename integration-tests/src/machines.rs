@@ -57,14 +57,16 @@ impl Network {
     /// The system refuses it, or `mkfs.ext4` is missing.
     pub fn machine(&self, id: i32, folder: &Path, mebibytes: u32) -> Result<Machine> {
         let host = self.0.host(u8::try_from(id)?)?;
-        let (pid, image) = (host.pid(), folder.with_extension("image"));
+        let pid = host.pid();
+        let image = folder.with_extension("image");
         let machine = Machine {
             id,
             host,
             bridge: self.0.pid(),
             data: folder.to_owned(),
         };
-        let (folder, image) = (folder.display(), image.display());
+        let folder = folder.display();
+        let image = image.display();
         // Nodes run as root here, and would go on writing into blocks that are reserved for it.
         shell(&format!(
             "truncate --size {mebibytes}M {image}
@@ -109,7 +111,10 @@ impl Machine {
     /// # Errors
     /// A command fails. The message shows its output.
     pub fn set(&self, fault: Fault, fails: bool, others: &[&Self]) -> Result<()> {
-        let (id, pid, bridge, data) = (self.id, self.host.pid(), self.bridge, self.data.display());
+        let id = self.id;
+        let pid = self.host.pid();
+        let bridge = self.bridge;
+        let data = self.data.display();
         let neighbour = |address: &str| {
             if fails {
                 format!("ip neighbour replace {address} lladdr {NOBODY} nud permanent")

@@ -46,7 +46,8 @@ fn anchors(text: &str) -> BTreeSet<String> {
             .to_lowercase()
             .replace(' ', "-");
         first.retain(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_'));
-        let (mut anchor, mut repetition) = (first.clone(), 0);
+        let mut anchor = first.clone();
+        let mut repetition = 0;
         while !anchors.insert(anchor) {
             repetition += 1;
             anchor = format!("{first}-{repetition}");

@@ -34,10 +34,8 @@ struct Leaders<'a, 'b> {
 
 impl<'a, 'b> Leaders<'a, 'b> {
     fn new(placement: &'a mut Placement<'b>, goal: Goal) -> Self {
-        let (brokers, count) = (
-            placement.brokers_in(&[BrokerState::Open, BrokerState::Cordoned]),
-            placement.nodes.len(),
-        );
+        let brokers = placement.brokers_in(&[BrokerState::Open, BrokerState::Cordoned]);
+        let count = placement.nodes.len();
         let mut leaders = Self {
             may_lead: (0..count).map(|broker| brokers.contains(&broker)).collect(),
             counts: vec![0; count],
@@ -182,10 +180,8 @@ impl<'a, 'b> Leaders<'a, 'b> {
     }
 
     fn best_swap(&self, from: usize, to: usize) -> Option<(Leadership, Option<Leadership>)> {
-        let (offers, gap) = (
-            self.offers[from].get(&to)?,
-            self.traffic[from] - self.traffic[to],
-        );
+        let offers = self.offers[from].get(&to)?;
+        let gap = self.traffic[from] - self.traffic[to];
         let quietest = self.offers[to]
             .get(&from)
             .and_then(BTreeSet::first)

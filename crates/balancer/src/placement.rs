@@ -50,7 +50,9 @@ pub(crate) struct Placement<'a> {
 
 impl<'a> Placement<'a> {
     pub(crate) fn of(cluster: &'a Cluster, departures: Departures) -> Self {
-        let (mut racks, mut indexes, mut nodes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let mut racks = BTreeMap::new();
+        let mut indexes = BTreeMap::new();
+        let mut nodes = Vec::new();
         for broker in &cluster.brokers {
             let next = racks.len() + 1;
             let rack = broker
@@ -251,7 +253,8 @@ impl<'a> Placement<'a> {
                 undone += 1;
             }
         }
-        (self.rooms, self.departures) = (rooms, Departures::MakeNoRoom);
+        self.rooms = rooms;
+        self.departures = Departures::MakeNoRoom;
         undone
     }
 
@@ -301,7 +304,8 @@ impl<'a> Placement<'a> {
     }
 
     fn move_of(&self, partition: usize) -> Move {
-        let (old, new) = (&self.original[partition], &self.current[partition]);
+        let old = &self.original[partition];
+        let new = &self.current[partition];
         // A plan that broke one of these would cost a partition its redundancy.
         let is_drained = old
             .iter()

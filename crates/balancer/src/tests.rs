@@ -141,11 +141,9 @@ fn awkward_cluster(seed: u64) -> Cluster {
 /// A cluster with 20 to 40 replicas on each broker that the planner has balanced.
 fn balanced_cluster(seed: u64) -> (Cluster, usize) {
     let rng = &mut Rng(seed);
-    let (brokers, racks, factor) = (
-        4 + rng.below(6),
-        [0, 0, 2, 3][rng.below(4)],
-        1 + rng.below(3),
-    );
+    let brokers = 4 + rng.below(6);
+    let racks = [0, 0, 2, 3][rng.below(4)];
+    let factor = 1 + rng.below(3);
     let partitions = brokers * (20 + rng.below(20)) / factor;
     (
         after(&cluster(rng, brokers, racks, partitions, factor), BALANCE),
@@ -377,11 +375,9 @@ fn new_broker_takes_evenly_from_the_disks_of_the_others() {
     let mut cluster = cluster(&mut Rng(1), 1, 0, 12, 1);
     cluster.brokers[0].disks = vec![Disk::default(); 2];
     for (index, partition) in cluster.partitions.iter_mut().enumerate() {
-        (
-            partition.size_bytes,
-            partition.bytes_in,
-            partition.replicas[0].disk,
-        ) = (100 * MIB, 0, Some(index / 6));
+        partition.size_bytes = 100 * MIB;
+        partition.bytes_in = 0;
+        partition.replicas[0].disk = Some(index / 6);
     }
     cluster.brokers.push(broker(1, 0));
     let moves = plan(&cluster, BALANCE).moves;
@@ -410,10 +406,8 @@ fn many_new_brokers_get_their_share_of_everything_without_a_needless_copy() {
     for racks in [0, 3] {
         let mut before = after(&cluster(&mut Rng(1), 3, racks, 1200, 2), BALANCE);
         before.brokers.extend((3..9).map(|id| broker(id, racks)));
-        let (copies, cluster) = (
-            copied(&before, &plan(&before, BALANCE).moves).0,
-            after(&before, BALANCE),
-        );
+        let copies = copied(&before, &plan(&before, BALANCE).moves).0;
+        let cluster = after(&before, BALANCE);
         assert_eq!(
             copies,
             cluster.loads().values().skip(3).map(|it| it.replicas).sum()
@@ -435,7 +429,8 @@ fn many_new_brokers_get_their_share_of_everything_without_a_needless_copy() {
 #[test]
 fn replica_of_a_broker_whose_rack_is_unknown_goes_to_a_rack_that_its_partition_lacks() {
     let mut cluster = cluster(&mut Rng(1), 6, 3, 60, 3);
-    (cluster.brokers[0].rack, cluster.brokers[0].state) = (None, BrokerState::Draining);
+    cluster.brokers[0].rack = None;
+    cluster.brokers[0].state = BrokerState::Draining;
     let cluster = after(&cluster, Goal::Drain);
     assert!(
         cluster

@@ -20,7 +20,8 @@ static IS_CLOSING: AtomicBool = AtomicBool::new(false);
 
 /// Follows the commands of the standard input until it ends.
 pub(crate) fn run() -> Result<()> {
-    let (mut producers, mut consumers) = (BTreeMap::new(), Vec::new());
+    let mut producers = BTreeMap::new();
+    let mut consumers = Vec::new();
     for line in stdin().lines() {
         let line = line?;
         match line.split('\t').collect::<Vec<_>>()[..] {
@@ -52,10 +53,8 @@ pub(crate) fn run() -> Result<()> {
                 }));
             }
             ["send", group, topic, partition, key, value_bytes] => {
-                let (producer, value) = (
-                    producers.get(group).context("unknown group")?,
-                    vec![0; value_bytes.parse()?],
-                );
+                let producer = producers.get(group).context("unknown group")?;
+                let value = vec![0; value_bytes.parse()?];
                 let record = BaseRecord::to(topic)
                     .partition(partition.parse()?)
                     .key(key)
@@ -85,7 +84,8 @@ pub(crate) fn run() -> Result<()> {
 }
 
 fn consume(consumer: &BaseConsumer) -> Result<()> {
-    let (mut at_end, mut assigned) = (0, 0);
+    let mut at_end = 0;
+    let mut assigned = 0;
     while assigned == 0 || at_end < assigned {
         match consumer.poll(POLL) {
             Some(Err(KafkaError::PartitionEOF(_))) => at_end += 1,

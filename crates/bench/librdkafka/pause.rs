@@ -59,8 +59,11 @@ pub(crate) fn longest_pause(bootstrap: &str, topic: &str) -> Result<Value> {
         .context("find the leader")?;
     let input = std::thread::spawn(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
     let began = Instant::now();
-    let (mut sent, mut acknowledged, mut last_needed) = (0, 0, None);
-    let (mut latest, mut longest) = (began, Duration::ZERO);
+    let mut sent = 0;
+    let mut acknowledged = 0;
+    let mut last_needed = None;
+    let mut latest = began;
+    let mut longest = Duration::ZERO;
     while last_needed.is_none_or(|last| acknowledged < last) {
         ensure!(
             began.elapsed() < LIMIT,

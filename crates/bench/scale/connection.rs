@@ -56,7 +56,8 @@ impl Connection {
 
     /// The same, but fails if the response has an error anywhere.
     pub(crate) fn succeed<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response> {
-        let (response, mut error) = (self.call(version, request)?, None);
+        let response = self.call(version, request)?;
+        let mut error = None;
         response.visit_errors(&mut |code| error = error.or((code != 0).then_some(code)));
         error.map_or(Ok(response), |code| {
             Err(anyhow::anyhow!("{:?} has failed with error {code}", Q::KEY))

@@ -155,7 +155,9 @@ fn start_of_broker(cluster: &mut Cluster) -> Result<()> {
 }
 
 fn requests_for_everything(cluster: &mut Cluster, options: &Options) -> Result<Vec<Topic>> {
-    let (mut broker, mut size_bytes, mut topics) = (cluster.broker()?, 0, Vec::new());
+    let mut broker = cluster.broker()?;
+    let mut size_bytes = 0;
+    let mut topics = Vec::new();
     row(cluster, "Metadata for all topics", |_| {
         broker
             .exchange(
@@ -300,7 +302,8 @@ fn failure_of_controller(
     followers: i32,
 ) -> Result<()> {
     cluster.settle()?;
-    let (killed, offset) = (cluster.active_id, cluster.offset()?);
+    let killed = cluster.active_id;
+    let offset = cluster.offset()?;
     let before = CONTROLLERS.map(|id| (id, cluster.cpu(id).unwrap_or_default()));
     let broker_before = cluster.cpu(BROKER)?;
     cluster.kill_active()?;

@@ -58,7 +58,8 @@ pub(crate) fn metadata(broker: &mut Connection, topic: &str) -> Result<()> {
 
 /// Reads all pages of DescribeTopicPartitions. A topic may occur several times.
 pub(crate) fn describe_all(broker: &mut Connection) -> Result<Vec<Topic>> {
-    let (mut request, mut topics) = (DescribeTopicPartitionsRequest::default(), Vec::new());
+    let mut request = DescribeTopicPartitionsRequest::default();
+    let mut topics = Vec::new();
     loop {
         let page = broker.succeed(0, &request)?;
         topics.extend(page.topics);
@@ -124,10 +125,8 @@ pub(crate) fn isr_expansions(
 /// Sets `auto.balance.enable` for the cluster.
 pub(crate) fn set_balancing(broker: &mut Connection, is_enabled: bool) -> Result<()> {
     const BROKER_RESOURCE: i8 = 4;
-    let (name, value) = (
-        "auto.balance.enable".to_owned(),
-        Some(is_enabled.to_string()),
-    );
+    let name = "auto.balance.enable".to_owned();
+    let value = Some(is_enabled.to_string());
     let configs = vec![AlterableConfig {
         name,
         value,
@@ -150,7 +149,8 @@ pub(crate) fn set_balancing(broker: &mut Connection, is_enabled: bool) -> Result
 
 /// Fetches the metrics of a node on this machine.
 pub(crate) fn scrape(port: u16) -> Result<()> {
-    let (mut stream, mut page) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    let mut page = String::new();
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
     stream.read_to_string(&mut page)?;
     ensure!(

@@ -47,8 +47,8 @@ impl StandIns {
     /// Registers a new process of a broker that has not shut down cleanly, and unfences it.
     pub(crate) fn start(&mut self, active: &mut Connection, id: i32) -> Result<()> {
         self.incarnations += 1;
-        let (mut incarnation_id, mut directory) =
-            (self.model.incarnation_id, self.model.log_dirs[0]);
+        let mut incarnation_id = self.model.incarnation_id;
+        let mut directory = self.model.log_dirs[0];
         incarnation_id.0[12..].copy_from_slice(&self.incarnations.to_be_bytes());
         directory.0[12..].copy_from_slice(&id.to_be_bytes());
         let listeners = self.model.end_points.iter().map(|it| Listener {
@@ -76,7 +76,8 @@ impl StandIns {
             !active.succeed(1, &heartbeat(id, epoch))?.is_fenced,
             "broker {id} stays fenced"
         );
-        let ((stop, stopped), controllers) = (channel(), self.controllers.clone());
+        let (stop, stopped) = channel();
+        let controllers = self.controllers.clone();
         let thread =
             thread::spawn(move || send_heartbeats(&controllers, &heartbeat(id, epoch), &stopped));
         self.live.insert(id, (epoch, stop, thread));
@@ -166,9 +167,10 @@ impl Followers {
     pub(crate) fn start(address: &str, count: i32, offset: i64) -> Result<Self> {
         let mut followers = Self::default();
         for id in 1..=count {
-            let (mut connection, reached) =
-                (Connection::open(address)?, Arc::new(AtomicI64::new(offset)));
-            let (shared, snapshots) = (Arc::downgrade(&reached), Arc::clone(&followers.snapshots));
+            let mut connection = Connection::open(address)?;
+            let reached = Arc::new(AtomicI64::new(offset));
+            let shared = Arc::downgrade(&reached);
+            let snapshots = Arc::clone(&followers.snapshots);
             followers.offsets.push(reached);
             thread::spawn(move || {
                 while let Some(reached) = shared.upgrade()

@@ -101,10 +101,12 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
     run.commit_until(commits)?;
     run.write_until(batches)?;
     let topic = run.data.join(format!("{TOPIC}-0"));
-    let (before, waited) = (bytes_in(&topic)?, Instant::now());
+    let before = bytes_in(&topic)?;
+    let waited = Instant::now();
     let unique = batches / VERSIONS * SHAPE.build_keyed(0).bytes.len() as u64;
     run.await_compaction(unique * 11 / 10 + 2 * SEGMENT_BYTES, || bytes_in(&topic))?;
-    let (after, waited) = (bytes_in(&topic)?, waited.elapsed());
+    let after = bytes_in(&topic)?;
+    let waited = waited.elapsed();
     let data = run.data.clone();
     run.await_compaction(2 * OFFSETS_SEGMENT_BYTES, || offsets_bytes(&data))?;
     run.save()?;
@@ -313,7 +315,8 @@ fn check_keys(admin: &mut Admin, batches: u64) -> Result<()> {
     let per_batch = SHAPE.records as u64;
     let keys = usize::try_from(batches / VERSIONS * per_batch)?;
     let mut latest = vec![-1_i64; keys];
-    let (end, mut offset) = (admin.end_offsets(TOPIC, 1)?[0], 0);
+    let end = admin.end_offsets(TOPIC, 1)?[0];
+    let mut offset = 0;
     while offset < end {
         interrupt::check()?;
         let response: FetchResponse = admin.call(ApiKey::Fetch, versions::FETCH, &fetch(offset))?;

@@ -41,11 +41,9 @@ pub(crate) fn serve(
         TcpListener::bind(address).with_context(|| format!("listen on {address}"))
     };
     if let Some((address, key_store)) = listen_tls.zip(key_store) {
-        let (listener, config, topics) = (
-            bind(address)?,
-            server_config(&key_store)?,
-            Arc::clone(&topics),
-        );
+        let listener = bind(address)?;
+        let config = server_config(&key_store)?;
+        let topics = Arc::clone(&topics);
         std::thread::Builder::new().spawn(move || accept(&listener, Some(&config), &topics))?;
     }
     accept(&bind(listen)?, None, &topics)
@@ -58,7 +56,8 @@ fn accept(
 ) -> Result<()> {
     loop {
         let (stream, _) = listener.accept().context("accept a connection")?;
-        let (tls, topics) = (tls.cloned(), Arc::clone(topics));
+        let tls = tls.cloned();
+        let topics = Arc::clone(topics);
         // Errors of a connection are left for the client to notice.
         std::thread::Builder::new()
             .spawn(move || Connection::new(Socket::accept(stream, tls)?, topics).run())?;

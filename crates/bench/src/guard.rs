@@ -24,7 +24,8 @@ fn crossed_by(results: &Results, case: &CaseResult) -> Option<String> {
     let guard = case.spec.guard.as_ref()?;
     let metric = case.spec.metric(&guard.metric)?;
     let name = &case.spec.name;
-    let (ours, floor) = (results.server(Role::Ours)?, results.server(Role::Floor)?);
+    let ours = results.server(Role::Ours)?;
+    let floor = results.server(Role::Floor)?;
     // Ratios within a round are the least affected by other load, which comes and goes on the machines of CI.
     match ratios(case.values(metric, ours).zip(case.values(metric, floor))) {
         None => Some(format!("{name}: {} was not measured", metric.label)),

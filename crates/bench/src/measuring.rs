@@ -284,7 +284,8 @@ impl<'a> Measuring<'a> {
         entrant: &mut Entrant,
         result: &mut CaseResult,
     ) -> Result<()> {
-        let (spec, slot) = (&result.spec, &mut self.slots[entrant.slot]);
+        let spec = &result.spec;
+        let slot = &mut self.slots[entrant.slot];
         self.progress.show(&format!(
             "row {} {}, preparing {}",
             spec.row, spec.name, entrant.name
@@ -306,7 +307,9 @@ impl<'a> Measuring<'a> {
 
     /// Repeats the case until its cost is steady, and the server has nearly stopped compiling.
     fn warm(&self, case: &dyn Case, spec: &Spec, entrant: &Entrant) -> Result<WarmUp> {
-        let (mut warm_up, mut compiles, began) = (WarmUp::default(), false, Instant::now());
+        let mut warm_up = WarmUp::default();
+        let mut compiles = false;
+        let began = Instant::now();
         for pass in 0.. {
             let usual = spec.warming_seconds * self.conditions.scale;
             let patience =
@@ -332,7 +335,8 @@ impl<'a> Measuring<'a> {
 
     /// Measures a server in the latest round, if it is prepared.
     fn take_turn(&self, case: &dyn Case, entrant: &Entrant, result: &mut CaseResult) -> Result<()> {
-        let (spec, number) = (&result.spec, result.rounds.len());
+        let spec = &result.spec;
+        let number = result.rounds.len();
         let (Some(_), Some(round)) = (&entrant.prepared, result.rounds.last_mut()) else {
             return Ok(());
         };

@@ -147,10 +147,8 @@ mod tests {
     #[test]
     fn report_replaces_its_own_charts_and_keeps_other_files() {
         let docs = tempfile::tempdir().unwrap();
-        let (saved, folder) = (
-            docs.path().join(RESULTS),
-            docs.path().join(document::FOLDER),
-        );
+        let saved = docs.path().join(RESULTS);
+        let folder = docs.path().join(document::FOLDER);
         let options = ReportOptions {
             results: saved,
             add: Vec::new(),

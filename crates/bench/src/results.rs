@@ -391,7 +391,8 @@ pub(crate) mod tests {
 
     #[test]
     fn rows_of_another_setup_lose_their_peers_but_need_the_same_scale() {
-        let (mut all, mut later) = (results(&[(1.0, 2.0, 3.0)]), results(&[(1.0, 1.0, 3.0)]));
+        let mut all = results(&[(1.0, 2.0, 3.0)]);
+        let mut later = results(&[(1.0, 1.0, 3.0)]);
         later.machine.cpus = 64;
         later.servers.push(ServerInfo {
             name: "0.2.0".to_owned(),

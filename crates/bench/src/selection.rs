@@ -46,7 +46,8 @@ impl FromStr for Selection {
         }
         let specs: Vec<Spec> = all().iter().map(|case| case.spec()).collect();
         for rows in &selection.rows {
-            let (first, last) = (rows.start(), rows.end());
+            let first = rows.start();
+            let last = rows.end();
             let exists = specs.iter().any(|spec| rows.contains(&spec.row));
             ensure!(
                 exists,

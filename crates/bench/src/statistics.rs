@@ -66,7 +66,8 @@ pub(crate) fn rounded(value: f64) -> f64 {
 /// Returns a quantile of ascending values, interpolating between neighbors.
 fn quantile(sorted: &[f64], share: f64) -> f64 {
     let place = share * (sorted.len() - 1) as f64;
-    let (below, above) = (place.floor() as usize, place.ceil() as usize);
+    let below = place.floor() as usize;
+    let above = place.ceil() as usize;
     sorted[below] + (sorted[above] - sorted[below]) * (place - place.floor())
 }
 

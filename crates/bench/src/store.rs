@@ -159,8 +159,8 @@ impl Store {
     pub(crate) fn download(&self, keys: &[&str], connections: usize) -> Result<usize> {
         let next = AtomicUsize::new(0);
         let download = || {
-            let (mut link, mut size_bytes) =
-                (Link::new(TcpStream::connect(self.address)?, None)?, 0);
+            let mut link = Link::new(TcpStream::connect(self.address)?, None)?;
+            let mut size_bytes = 0;
             while let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed)) {
                 link.write(&format!("GET /{BUCKET}/{key} HTTP/1.1\r\n\r\n"))?;
                 let head = link.read_head()?;
@@ -215,10 +215,8 @@ mod tests {
             store.insert(key, b"abc").unwrap();
         }
         let list = |query: &str| {
-            let (mut link, mut body) = (
-                Link::new(TcpStream::connect(store.address).unwrap(), None).unwrap(),
-                Vec::new(),
-            );
+            let mut link = Link::new(TcpStream::connect(store.address).unwrap(), None).unwrap();
+            let mut body = Vec::new();
             link.write(&format!(
                 "GET /{BUCKET}?list-type=2&{query} HTTP/1.1\r\n\r\n"
             ))

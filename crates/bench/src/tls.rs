@@ -68,10 +68,8 @@ impl TlsListener {
 /// # Errors
 /// If the file lacks a key or its certificate.
 pub(crate) fn server_config(key_store: &Path) -> Result<Arc<ServerConfig>> {
-    let (certificate, key) = (
-        CertificateDer::from_pem_file(key_store)?,
-        PrivateKeyDer::from_pem_file(key_store)?,
-    );
+    let certificate = CertificateDer::from_pem_file(key_store)?;
+    let key = PrivateKeyDer::from_pem_file(key_store)?;
     let builder = ServerConfig::builder_with_provider(Arc::new(cryptography()))
         .with_safe_default_protocol_versions()?;
     Ok(Arc::new(

@@ -141,10 +141,8 @@ impl<'a> Judged<'a> {
             self.results.case(self.case.spec.same_batches.as_ref()?)?,
         );
         let metric = raw.case.spec.metrics.first()?;
-        let (kafka, floor) = (
-            self.results.server(Role::Kafka)?,
-            self.results.server(Role::Floor)?,
-        );
+        let kafka = self.results.server(Role::Kafka)?;
+        let floor = self.results.server(Role::Floor)?;
         Some((
             raw.worse_over_better(metric, kafka, floor)?.claim()?,
             raw.over_floor(metric)?.claim()?,
@@ -161,7 +159,8 @@ impl<'a> Judged<'a> {
         let ours = self
             .case
             .figures(metric, self.results.server(Role::Ours)?)?;
-        let (is_stable, has_bounds) = (self.is_stable(ours), ours.count >= ENOUGH_ROUNDS);
+        let is_stable = self.is_stable(ours);
+        let has_bounds = ours.count >= ENOUGH_ROUNDS;
         Some(Finding {
             value: rounded(ours.median),
             low: ours.low,
@@ -179,16 +178,15 @@ impl<'a> Judged<'a> {
         let are_warm = [one, other]
             .iter()
             .all(|server| self.case.warm_ups.get(*server).is_none_or(|it| it.steady));
-        let (one, other) = (
-            self.case.figures(metric, one)?,
-            self.case.figures(metric, other)?,
-        );
+        let one = self.case.figures(metric, one)?;
+        let other = self.case.figures(metric, other)?;
         let (above, below) = if metric.better == Better::Lower {
             (one, other)
         } else {
             (other, one)
         };
-        let (numerator, denominator) = (rounded(above.median), rounded(below.median));
+        let numerator = rounded(above.median);
+        let denominator = rounded(below.median);
         let are_repeated = one.count.min(other.count) > 1 || self.case.rounds.len() == 1;
         (are_repeated && numerator > 0.0 && denominator > 0.0).then(|| Finding {
             value: rounded(numerator / denominator),

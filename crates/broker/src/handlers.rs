@@ -393,7 +393,8 @@ fn finish<R: Message + Send + 'static>(
 ) -> Outcome {
     let version = context.header.api_version;
     let correlation_id = context.header.correlation_id;
-    let (broker, meter) = (Arc::clone(context.broker), context.meter.clone());
+    let broker = Arc::clone(context.broker);
+    let meter = context.meter.clone();
     let encode = move |mut response: R| {
         broker.request_errors.count_all(key, &response);
         let delay = meter.throttle(&mut response);

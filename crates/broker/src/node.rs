@@ -137,10 +137,8 @@ impl MetadataSource {
             },
             config.node_id
         );
-        let (addresses, runtime) = (
-            config.controller_addresses.clone(),
-            environment.control_runtime.clone(),
-        );
+        let addresses = config.controller_addresses.clone();
+        let runtime = environment.control_runtime.clone();
         let controllers = Arc::new(ControllerConnections::new(
             dialer.clone(),
             addresses,
@@ -254,7 +252,8 @@ impl Node {
             metadata: metadata_directory,
             metadata_id,
         } = directories?;
-        let (listeners, controller_listeners) = (listeners?, controller_listeners?);
+        let listeners = listeners?;
+        let controller_listeners = controller_listeners?;
         let limits = connection_limits(&config, &*network).await?;
         let oauth = OAuthContext {
             network: Arc::clone(&network) as _,
@@ -278,7 +277,8 @@ impl Node {
             config,
             ..
         } = &context;
-        let (failures, mut tasks) = (Failures::new(), JoinSet::new());
+        let failures = Failures::new();
+        let mut tasks = JoinSet::new();
 
         let metadata =
             MetadataSource::start(&context, metadata_id, controller_listeners, open_store).await?;
@@ -291,7 +291,8 @@ impl Node {
             failures.clone().watch(outages.run()),
             &environment.control_runtime,
         );
-        let (controller, subscription) = (metadata.controller(), metadata.subscribe());
+        let controller = metadata.controller();
+        let subscription = metadata.subscribe();
         if context.authorizer.is_some() {
             tasks.spawn_on(
                 warn_of_ineffective_acls(metadata.subscribe()),
@@ -323,7 +324,8 @@ impl Node {
                 .iter()
                 .any(|listener| listener.protocol.has_tls())
             {
-                let (config, network) = (Arc::clone(config), Arc::clone(&context.network));
+                let config = Arc::clone(config);
+                let network = Arc::clone(&context.network);
                 let settings = DynamicSettings::start(config, &controller.image(), network).await;
                 tasks.spawn_on(settings.run(subscription), &environment.control_runtime);
             }

@@ -358,7 +358,8 @@ impl SharePartitionManager {
         {
             return;
         }
-        let (shared, group_id) = (Arc::downgrade(&self.0), Arc::clone(&key.group_id));
+        let shared = Arc::downgrade(&self.0);
+        let group_id = Arc::clone(&key.group_id);
         self.0.services.spawn(async move {
             while let Some(unsettled) = shared
                 .upgrade()
@@ -409,7 +410,8 @@ impl SharePartitionManager {
         else {
             return Vec::new();
         };
-        let (settings, services) = (group.settings, &self.0.services);
+        let settings = group.settings;
+        let services = &self.0.services;
         let find = |&(id, verifies): &(TopicIdPartition, bool)| {
             if let Some(share) = group.current(id, verifies) {
                 return Ok(share);
@@ -497,10 +499,8 @@ impl SharePartitionManager {
         let touched = &delta.touched;
         let concerns_all =
             touched.features().next().is_some() || touched.broker_configs().next().is_some();
-        let (topics, configured): (BTreeSet<_>, BTreeSet<_>) = (
-            touched.topics().collect(),
-            touched.group_configs().collect(),
-        );
+        let topics: BTreeSet<_> = touched.topics().collect();
+        let configured: BTreeSet<_> = touched.group_configs().collect();
         for (group_id, group) in groups {
             if concerns_all || configured.contains(&**group_id) {
                 group.settings = self.settings_of(group_id);

@@ -94,7 +94,8 @@ impl DirectoryBucket {
     ) -> Result<T, BucketError> {
         // Work whose caller has given up is dropped, or else a hanging mount would collect the bytes of all attempts.
         let work = Arc::new(Mutex::new(Some(work)));
-        let (queued, files) = (Arc::downgrade(&work), Arc::clone(&self.files));
+        let queued = Arc::downgrade(&work);
+        let files = Arc::clone(&self.files);
         let running = self.files.pool.run(move || {
             let work = Weak::upgrade(&queued)
                 .and_then(|work| work.lock().take())
@@ -337,7 +338,8 @@ impl Bucket for DirectoryBucket {
         bytes: Bytes,
         expected: Option<&Version>,
     ) -> Result<Version, BucketError> {
-        let (path, expected) = (self.path(key)?, expected.cloned());
+        let path = self.path(key)?;
+        let expected = expected.cloned();
         let write = move |files: &Files| {
             let is_expected = || Ok(files.read(&path)?.map(|object| object.version) == expected);
             Ok(files

@@ -229,7 +229,8 @@ fn check_combinations(values: &BTreeMap<String, String>) -> Result<(), SettingsE
             ));
         }
     }
-    let (id, secret) = (names::AWS_KEY_ID, names::AWS_SECRET);
+    let id = names::AWS_KEY_ID;
+    let secret = names::AWS_SECRET;
     for (name, needed) in [(id, secret), (secret, id), (names::AWS_TOKEN, id)] {
         if is_used(name) && !is_used(needed) {
             return Err(SettingsError::about(

@@ -326,7 +326,8 @@ impl Bucket for SimulatedBucket {
             key::of_object("", folder)? + "/"
         };
         self.request(|state| {
-            let (mut folders, mut objects) = (BTreeSet::new(), Vec::new());
+            let mut folders = BTreeSet::new();
+            let mut objects = Vec::new();
             for rest in state
                 .objects
                 .range(start.clone()..)

@@ -71,8 +71,10 @@ enum AuthorityError {
 impl Authority {
     /// Reads the authority from its folder, or makes one there. Also returns whether it is new.
     pub(crate) fn open(folder: &Path, now_s: i64) -> Result<(Self, bool), CertificatesError> {
-        let (key_path, path) = (folder.join("ca.key"), folder.join("ca.pem"));
-        let (key, pem) = (read(&key_path)?, read(&path)?);
+        let key_path = folder.join("ca.key");
+        let path = folder.join("ca.pem");
+        let key = read(&key_path)?;
+        let pem = read(&path)?;
         let stored = match (key, pem) {
             (Some(key), Some(pem)) => (parse_key(&key_path, &key)?, pem),
             (None, Some(_)) => {
@@ -246,7 +248,8 @@ fn check_authority(
     below: usize,
     now_s: i64,
 ) -> Result<(), AuthorityError> {
-    let (name, (start_s, end_s)) = (readable(&certificate.subject), certificate.life);
+    let name = readable(&certificate.subject);
+    let (start_s, end_s) = certificate.life;
     Err(if !certificate.is_authority {
         AuthorityError::NoAuthority(name)
     } else if end_s <= now_s {

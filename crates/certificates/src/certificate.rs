@@ -74,8 +74,11 @@ impl Certificate {
         let names = names
             .map(|names| names.value.general_names.as_slice())
             .unwrap_or_default();
-        let (mut key_id, mut issuer_key_id, mut path_length) = (None, None, None);
-        let (mut may_sign, mut is_for_tls) = (true, true);
+        let mut key_id = None;
+        let mut issuer_key_id = None;
+        let mut path_length = None;
+        let mut may_sign = true;
+        let mut is_for_tls = true;
         for extension in parsed.extensions() {
             match extension.parsed_extension() {
                 ParsedExtension::SubjectKeyIdentifier(id) => key_id = Some(id.0.to_vec()),

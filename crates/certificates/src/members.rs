@@ -176,10 +176,8 @@ pub(crate) fn all(
     }
     for name in files::folders(folder)? {
         let path = |file: &str| folder.join(&name).join(file);
-        let (node, user) = (
-            files::read(&path("node.pem"))?,
-            files::read(&path("user.pem"))?,
-        );
+        let node = files::read(&path("node.pem"))?;
+        let user = files::read(&path("user.pem"))?;
         let kind = match (&node, &user) {
             (Some(_), _) => Kind::Node,
             (None, Some(_)) => Kind::User,

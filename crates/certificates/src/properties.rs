@@ -51,7 +51,8 @@ pub(crate) fn of_librdkafka(stem: Option<&str>, folder: &Path) -> String {
         file("ca.pem")
     );
     if let Some(stem) = stem {
-        let (certificate, key) = (file(&format!("{stem}.pem")), file(&format!("{stem}.key")));
+        let certificate = file(&format!("{stem}.pem"));
+        let key = file(&format!("{stem}.key"));
         text += &format!("ssl.certificate.location={certificate}\nssl.key.location={key}\n");
     }
     text

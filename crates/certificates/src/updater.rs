@@ -85,9 +85,11 @@ impl MemberUpdater<'_> {
             FileAccess::Owner
         };
         let password = password(&folder, &mut batch, secret)?;
-        let (mut change, mut end_s) = (Change::Kept, self.authority.expiry_s());
+        let mut change = Change::Kept;
+        let mut end_s = self.authority.expiry_s();
         if let Some((Credentials { key, certificate }, own_change)) = credentials {
-            (change, end_s) = (own_change, certificate.life.1);
+            change = own_change;
+            end_s = certificate.life.1;
             let pem: String = self
                 .authority
                 .chain_of(&certificate)
@@ -104,7 +106,8 @@ impl MemberUpdater<'_> {
                     .chain_of(&certificate)
                     .map(|certificate| certificate.der.as_slice())
             };
-            let (key, store) = (key.serialized_der(), read(&path("p12"))?);
+            let key = key.serialized_der();
+            let store = read(&path("p12"))?;
             if !store.is_some_and(|store| key_stores::holds(&store, &password, Some(key), chain()))
             {
                 batch.add(

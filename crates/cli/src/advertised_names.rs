@@ -150,7 +150,8 @@ fn with_name(
     let AdvertisedAddress::LocalAddress { port } = listener.advertised else {
         return None;
     };
-    let (identity, name) = (Identity::of(listener, config, disk)?, machine::name(disk)?);
+    let identity = Identity::of(listener, config, disk)?;
+    let name = machine::name(disk)?;
     match identity.choose(voter, &name, machine::is_at) {
         Choice::Name(host) => Some(Listener {
             advertised: AdvertisedAddress::Address { host, port },

@@ -94,7 +94,8 @@ fn written_settings(
 }
 
 fn cluster_access(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result<ClusterAccess> {
-    let (mut properties, mut identity) = (Properties::default(), Identity::Anonymous);
+    let mut properties = Properties::default();
+    let mut identity = Identity::Anonymous;
     if let Some(path) = &options.command_config {
         properties = CONSOLE.read_client(disk, path)?;
         identity = identity_in(&properties)?;

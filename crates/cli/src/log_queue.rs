@@ -117,10 +117,8 @@ impl LogQueue {
         let mut state = self.state.lock();
         self.queued
             .wait_while(&mut state, |state| state.waiting.is_empty());
-        let (lines, dropped_lines) = (
-            std::mem::take(&mut state.waiting),
-            std::mem::take(&mut state.dropped_lines),
-        );
+        let lines = std::mem::take(&mut state.waiting);
+        let dropped_lines = std::mem::take(&mut state.dropped_lines);
         state.is_writing = true;
         drop(state);
         if dropped_lines > 0 {
@@ -169,7 +167,8 @@ mod tests {
             !queue.flush_within(Duration::from_millis(1)),
             "nothing writes"
         );
-        let (mut output, mut dropped) = (Vec::new(), 0);
+        let mut output = Vec::new();
+        let mut dropped = 0;
         queue.write_next(&mut output, |lines| dropped = lines);
         assert_eq!(
             (output.strip_prefix(&long[..]), dropped),

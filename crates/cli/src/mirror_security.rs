@@ -86,7 +86,8 @@ impl SourceSecurity for SecretLoader {
         settings: &'a MirrorSecurity,
         former: Option<Arc<dyn Protection>>,
     ) -> BoxFuture<'a, Result<Arc<dyn Protection>, String>> {
-        let (loader, settings) = (self.clone(), settings.clone());
+        let loader = self.clone();
+        let settings = settings.clone();
         Box::pin(self.pool.run(move || loader.read(&settings, former)))
     }
 }

@@ -184,7 +184,8 @@ async fn serve(
     mut signals: Signals,
     started: Instant,
 ) -> anyhow::Result<ExitCode> {
-    let (config, cluster_id) = (start.config.clone(), start.cluster_id.clone());
+    let config = start.config.clone();
+    let cluster_id = start.cluster_id.clone();
     let monitoring = Monitoring::start(config.monitoring_listener(), &start.environment).await;
     let node = tokio::select! {
         node = start_node(start) => node?,

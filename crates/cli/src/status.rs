@@ -183,10 +183,8 @@ async fn with_outage(
         .map(|sentence| format!("  {}\n", printable(sentence)));
     // The node knows which voters are missing, so its advice replaces the general one.
     let finding = Finding::NoActiveController { error: None };
-    let (lines, general) = (
-        lines.collect::<String>(),
-        format!("  {}\n", finding.remedy()),
-    );
+    let lines = lines.collect::<String>();
+    let general = format!("  {}\n", finding.remedy());
     let (text, mut json) = match shown {
         Ok(Report { text, json, .. }) if text.contains(&general) => {
             (text.replace(&general, &lines), json)

@@ -215,7 +215,8 @@ impl TlsStores {
         if version == tls.version {
             return Ok(());
         }
-        let (old, new) = (&tls.version.options, &version.options);
+        let old = &tls.version.options;
+        let new = &version.options;
         if let Some(server) = &tls.server {
             server.check_within(new, name_changes(config))?;
         }

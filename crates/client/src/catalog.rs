@@ -207,7 +207,8 @@ mod tests {
 
     /// Prepares a client, which connects only when it is used.
     fn prepare(kind: ClientKind, lines: &str) -> Result<(), PropertyError> {
-        let (properties, topic) = (file(lines), Subscription::Topic("t".to_owned()));
+        let properties = file(lines);
+        let topic = Subscription::Topic("t".to_owned());
         match kind {
             ClientKind::Admin => Cluster::new(&properties, "test", |_| {}).map(drop),
             ClientKind::Producer => Producer::new(&properties, "test", "t", |_| {}).map(drop),

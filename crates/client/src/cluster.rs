@@ -342,7 +342,8 @@ impl Cluster {
 
     /// Uses this handle for the next [`single_attempt`](Self::single_attempt).
     pub(crate) fn begin_single_attempt(&mut self, name: &'static str) {
-        (self.operation, self.deadline) = (name, None);
+        self.operation = name;
+        self.deadline = None;
     }
 
     /// The time until the operation must have ended, if it has a deadline.
@@ -411,7 +412,8 @@ impl Cluster {
         version: i16,
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
-        let (mut target, mut was_redirected) = (route, false);
+        let mut target = route;
+        let mut was_redirected = false;
         loop {
             match self.call_once(target, version, request).await {
                 Err(error @ ClientError::Disconnected(_)) => {
@@ -634,7 +636,8 @@ impl Cluster {
         &self,
         id: i32,
     ) -> Option<impl Future<Output = Result<Connection, ClientError>> + use<>> {
-        let (node, cluster) = (self.known_node(id)?, self.clone());
+        let node = self.known_node(id)?;
+        let cluster = self.clone();
         Some(async move { cluster.open_node(&node, None).await })
     }
 
@@ -655,7 +658,8 @@ impl Cluster {
         opened.map_err(|error| match error {
             // After a misrouted connection, the node is forgotten, and the error has said why.
             ClientError::Disconnected(text) if !is_named && self.known_node(node.id).is_some() => {
-                let (text, id) = (text.trim_end_matches('.'), node.id);
+                let text = text.trim_end_matches('.');
+                let id = node.id;
                 ClientError::Disconnected(format!(
                     "{text}; node {id} has this address in its advertised.listeners"
                 ))
@@ -766,7 +770,8 @@ impl Cluster {
 
     /// Lets [`Route::Any`] lead to one of these nodes, if there is one.
     pub(crate) fn prefer<'a>(&self, nodes: impl Iterator<Item = &'a Node>) {
-        let (mut state, nodes) = (self.state(), Vec::from_iter(nodes));
+        let mut state = self.state();
+        let nodes = Vec::from_iter(nodes);
         let Some(first) = nodes.first() else { return };
         if let Some(idle) = state.idle.get_mut(&Route::Any) {
             idle.retain(|connection| nodes.iter().any(|node| connection.leads_to(node)));
@@ -797,11 +802,9 @@ impl Cluster {
     pub fn learn_from(&self, other: &Self) {
         let learned = {
             let known = other.state();
-            let (cluster_id, nodes, preferred) = (
-                known.cluster_id.clone(),
-                known.nodes.clone(),
-                known.preferred.clone(),
-            );
+            let cluster_id = known.cluster_id.clone();
+            let nodes = known.nodes.clone();
+            let preferred = known.preferred.clone();
             State {
                 cluster_id,
                 nodes,

@@ -221,7 +221,8 @@ impl Consumer {
                 .await?
                 .map_err(failure)?;
         }
-        let (mut commit, mut refresh_due) = (Instant::now(), Instant::now() + self.lookup.interval);
+        let mut commit = Instant::now();
+        let mut refresh_due = Instant::now() + self.lookup.interval;
         let mut refresh = self.refresh_at(refresh_due);
         let mut is_first = true;
         loop {
@@ -311,10 +312,8 @@ impl Consumer {
     /// Looks up the topics at a time, beside all other work: a broker that does not answer must not cost the member its
     /// session.
     fn refresh_at(&self, due: Instant) -> BoxFuture<'static, Result<TopicUpdate, ClientError>> {
-        let (lookup, operation) = (
-            Arc::clone(&self.lookup),
-            self.cluster.single_attempt("metadata"),
-        );
+        let lookup = Arc::clone(&self.lookup);
+        let operation = self.cluster.single_attempt("metadata");
         let group_topics = self
             .membership
             .as_ref()
@@ -335,7 +334,8 @@ impl Consumer {
         let mut topics = self.topics.clone();
         topics.extend(update.topics);
         if (topics != self.topics || update.is_assignment_outdated) && self.rebalance.is_none() {
-            (self.topics, self.rebalance) = (topics, Some(Rebalance::Join));
+            self.topics = topics;
+            self.rebalance = Some(Rebalance::Join);
         }
     }
 

@@ -286,8 +286,8 @@ impl Fetcher {
             return;
         }
         let topics: BTreeSet<&String> = self.partitions.keys().map(|(topic, _)| topic).collect();
-        let (cluster, topics): (_, Vec<String>) =
-            (self.cluster.clone(), topics.into_iter().cloned().collect());
+        let cluster = self.cluster.clone();
+        let topics: Vec<String> = topics.into_iter().cloned().collect();
         let lookup = async move {
             // A timer would round up to the next millisecond.
             if due > Instant::now() {
@@ -385,7 +385,8 @@ impl Fetcher {
         &mut self,
         metadata: MetadataResponse,
     ) -> Result<BTreeMap<BrokerId, Targets>, ClientError> {
-        let (mut by_broker, now) = (BTreeMap::<BrokerId, Targets>::new(), Instant::now());
+        let mut by_broker = BTreeMap::<BrokerId, Targets>::new();
+        let now = Instant::now();
         for topic in metadata.topics {
             let name = topic.name.unwrap_or_default();
             match ClientError::check_topic(topic.error_code, &name) {
@@ -403,7 +404,8 @@ impl Fetcher {
                     && state.topic_id != topic.topic_id
                 {
                     // The old offset would skip records of the new topic.
-                    (*state, is_recreated) = (PartitionState::new(Start::Earliest), true);
+                    *state = PartitionState::new(Start::Earliest);
+                    is_recreated = true;
                 }
                 state.topic_id = topic.topic_id;
                 if let Some(broker) = state.update(described, now) {
@@ -558,7 +560,8 @@ mod tests {
 
     #[test]
     fn metadata_of_a_broker_that_lags_is_not_followed() {
-        let (mut state, now) = (PartitionState::new(Start::Earliest), Instant::now());
+        let mut state = PartitionState::new(Start::Earliest);
+        let now = Instant::now();
         assert_eq!(state.update(&metadata(2, 5, &[2]), now), Some(BrokerId(2)));
         assert_eq!(state.update(&metadata(1, 4, &[1, 2]), now), None);
         assert_eq!(

@@ -34,7 +34,8 @@ pub(crate) async fn ask_leaders<Q: Request, T>(
     request: impl Fn(&[PartitionName]) -> Q,
     read: impl Fn(Q::Response) -> Outcomes<T>,
 ) -> Result<Outcomes<T>, ClientError> {
-    let (request, read) = (&request, &read);
+    let request = &request;
+    let read = &read;
     let ask = |leader, led: Vec<PartitionName>| async move {
         cluster
             .call_once(Route::Node(leader), i16::MAX, &request(&led))
@@ -57,7 +58,8 @@ async fn leaders_of(
     partitions: Vec<PartitionName>,
 ) -> Result<Outcomes<i32>, ClientError> {
     let names: Vec<String> = by_topic(&partitions).map(|(name, _)| name).collect();
-    let (mut codes, mut leaders) = (BTreeMap::new(), BTreeMap::new());
+    let mut codes = BTreeMap::new();
+    let mut leaders = BTreeMap::new();
     for topic in cluster.metadata(Some(&names)).await?.topics {
         let name = topic.name.unwrap_or_default();
         leaders.extend(

@@ -188,10 +188,8 @@ impl Membership {
     ) -> Result<T, ClientError> {
         let mut work = std::pin::pin!(work);
         loop {
-            let (due, has_session) = (
-                self.heartbeat_due(),
-                !self.is_expelled && self.generation > 0,
-            );
+            let due = self.heartbeat_due();
+            let has_session = !self.is_expelled && self.generation > 0;
             tokio::select! {
                 biased;
                 () = sleep_until(due), if has_session => self.heartbeat().await?,
@@ -212,7 +210,8 @@ impl Membership {
             (Some(ErrorCode::RebalanceInProgress), _) => return true,
             _ => return false,
         }
-        (self.is_expelled, self.has_lost_partitions) = (true, true);
+        self.is_expelled = true;
+        self.has_lost_partitions = true;
         true
     }
 
@@ -234,7 +233,8 @@ impl Membership {
             };
             match joined {
                 Ok(assigned) => {
-                    (self.is_expelled, self.must_join) = (false, false);
+                    self.is_expelled = false;
+                    self.must_join = false;
                     return Ok(Some(assigned));
                 }
                 Err(error) if error.code() == Some(ErrorCode::MemberIdRequired) => {}
@@ -265,7 +265,8 @@ impl Membership {
             Some(_) => self.report_assignment().await,
             None => self.classic_heartbeat().await.map(|()| false),
         };
-        (self.cluster, self.last_heartbeat) = (operation, Instant::now());
+        self.cluster = operation;
+        self.last_heartbeat = Instant::now();
         match beaten {
             Ok(must_join) => self.must_join |= must_join,
             Err(error) if self.is_outdated(&error) => self.must_join = true,
@@ -366,10 +367,8 @@ impl Membership {
                             ClientError::check(partition.error_code, None)?;
                             if partition.committed_offset >= 0 {
                                 let name = (topic.name.clone(), partition.partition_index);
-                                let (offset, leader_epoch) = (
-                                    partition.committed_offset,
-                                    known_epoch(partition.committed_leader_epoch),
-                                );
+                                let offset = partition.committed_offset;
+                                let leader_epoch = known_epoch(partition.committed_leader_epoch);
                                 committed.insert(
                                     name,
                                     Position {
@@ -476,7 +475,8 @@ impl Membership {
     /// until then.
     pub(crate) async fn leave(&mut self) {
         self.cluster.begin_single_attempt("leaveGroup");
-        (self.is_expelled, self.has_lost_partitions) = (true, true);
+        self.is_expelled = true;
+        self.has_lost_partitions = true;
         // The session ends by itself otherwise.
         let _ = match self.assignment {
             Some(_) => self.give_up_assignment().await,

@@ -271,7 +271,8 @@ impl Producer {
             });
             return true;
         }
-        let (size_bytes, batch_bytes) = (record.size_bytes(), self.settings.batch_bytes);
+        let size_bytes = record.size_bytes();
+        let batch_bytes = self.settings.batch_bytes;
         let index = self.choose_partition(record.key.as_deref());
         self.buffered_bytes += size_bytes;
         let is_full = self

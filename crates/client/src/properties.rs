@@ -421,7 +421,8 @@ impl Properties {
         if let Some(reason) = &self.unresolved {
             return Err(PropertyError::Reference(reason.clone()));
         }
-        let (servers, controllers) = ("bootstrap.servers", "bootstrap.controllers");
+        let servers = "bootstrap.servers";
+        let controllers = "bootstrap.controllers";
         let is_replaced = self.text(servers).is_some() && self.lines.contains_key(controllers);
         let (endpoint, name) = match kind {
             ClientKind::Admin if self.get(controllers).is_some() && !is_replaced => {

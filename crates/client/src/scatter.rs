@@ -62,7 +62,8 @@ where
             Err(error) if results.is_empty() => return Err(error),
             located => results_for(open, located),
         };
-        let (mut by_node, mut retried) = (BTreeMap::<i32, Vec<K>>::new(), BTreeMap::new());
+        let mut by_node = BTreeMap::<i32, Vec<K>>::new();
+        let mut retried = BTreeMap::new();
         for (key, node) in located {
             match node {
                 Ok(node) => by_node.entry(node).or_default().push(key),

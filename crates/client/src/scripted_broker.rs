@@ -69,10 +69,8 @@ impl ScriptedBroker {
     /// Starts with the topic `orders`, which has one partition.
     pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind((HOST, 0)).await.unwrap();
-        let (port, (sender, exchanges)) = (
-            listener.local_addr().unwrap().port(),
-            mpsc::unbounded_channel(),
-        );
+        let port = listener.local_addr().unwrap().port();
+        let (sender, exchanges) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(serve(stream, sender.clone()));
@@ -113,7 +111,9 @@ impl ScriptedBroker {
 
     /// Answers a request about the cluster.
     pub(crate) fn answer(&self, exchange: Exchange) {
-        let (node_id, host, port) = (NODE_ID, HOST.to_owned(), self.port.into());
+        let node_id = NODE_ID;
+        let host = HOST.to_owned();
+        let port = self.port.into();
         match exchange.key {
             ApiKey::ApiVersions => {
                 let api_keys = (0..100).map(|api_key| ApiVersion {
@@ -226,10 +226,8 @@ async fn serve(stream: TcpStream, exchanges: mpsc::UnboundedSender<Exchange>) ->
         let frame = Bytes::from(frame);
         let mut reader = Reader::new(&frame);
         let header = RequestHeader::decode(&mut reader).unwrap();
-        let (key, body) = (
-            ApiKey::from_code(header.api_key).unwrap(),
-            frame.slice(reader.position()..),
-        );
+        let key = ApiKey::from_code(header.api_key).unwrap();
+        let body = frame.slice(reader.position()..);
         let (reply, response) = oneshot::channel();
         order.send(response).ok()?;
         exchanges

@@ -195,10 +195,8 @@ impl ShareConsumer {
     /// Decides what becomes of a record, once for each delivery. The broker learns it with the next
     /// [`poll`](Self::poll), or with [`close`](Self::close).
     pub fn acknowledge(&mut self, acquired: &AcquiredRecord, kind: AcknowledgeType) {
-        let (partition, offset) = (
-            (acquired.topic_id, acquired.record.partition.1),
-            acquired.record.offset,
-        );
+        let partition = (acquired.topic_id, acquired.record.partition.1);
+        let offset = acquired.record.offset;
         self.unsent
             .entry(acquired.broker)
             .or_default()
@@ -409,9 +407,11 @@ impl ShareConsumer {
 
     /// Like [`complete`](Self::complete), and keeps the acquired records. Acknowledges the offsets that have none.
     fn receive(&mut self, completion: Completion) {
-        let (broker, mut records) = (completion.broker, Vec::new());
+        let broker = completion.broker;
+        let mut records = Vec::new();
         for (partition, data) in self.complete(completion) {
-            let ((topic_id, index), topic) = (partition, &self.settings.topic);
+            let (topic_id, index) = partition;
+            let topic = &self.settings.topic;
             let checked = match data.error_code == ErrorCode::TopicAuthorizationFailed.code() {
                 true => ClientError::check_topic(data.error_code, topic),
                 false => ClientError::check(data.error_code, data.error_message.as_deref()),
@@ -479,8 +479,9 @@ impl ShareConsumer {
             return;
         };
         self.failed_acknowledgements += count;
-        let (topic, index, (first, last)) =
-            (&self.settings.topic, partition.1, offsets.into_inner());
+        let topic = &self.settings.topic;
+        let index = partition.1;
+        let (first, last) = offsets.into_inner();
         self.cluster.warn(&format!(
             "Acknowledgement failed for {count} records of {topic}-{index} from offset {first} to {last}, which may be delivered \
              again: {error}"
@@ -496,7 +497,8 @@ fn fetch_limits(
     brokers: usize,
     reserved: usize,
 ) -> FetchLimits {
-    let (total, max_wait_ms) = (wanted.min(settings.max_poll_records), settings.max_wait_ms);
+    let total = wanted.min(settings.max_poll_records);
+    let max_wait_ms = settings.max_wait_ms;
     if !settings.has_record_limit {
         return FetchLimits {
             max_records: total,

@@ -287,7 +287,8 @@ fn certificate(host: &str) -> (ServerTls, String) {
 #[tokio::test]
 async fn server_must_have_a_trusted_certificate_with_its_name() {
     const NO_HOST_CHECK: &str = "ssl.endpoint.identification.algorithm=";
-    let (own, other) = (certificate("localhost"), certificate("broker.example.com"));
+    let own = certificate("localhost");
+    let other = certificate("broker.example.com");
     for (server, trusted, line, is_accepted) in [
         (&own.0, &own.1, "", true),
         (&own.0, &other.1, "", false),

@@ -97,10 +97,8 @@ fn with_trust_of_jvm(
     machine: &dyn ReferenceSource,
     report: &dyn Fn(&str),
 ) -> Properties {
-    let (mut properties, java_options) = (
-        properties.clone(),
-        machine.variable("KAFKA_OPTS").unwrap_or_default(),
-    );
+    let mut properties = properties.clone();
+    let java_options = machine.variable("KAFKA_OPTS").unwrap_or_default();
     let option = |name| {
         JavaOptions(&java_options)
             .property(name)
@@ -209,7 +207,8 @@ mod tests {
 
     /// Prepares a client that trusts a certificate, and returns its warnings.
     fn reported(lines: &str) -> Result<Vec<String>, PropertyError> {
-        let (mut properties, reported) = (file(lines), RefCell::new(Vec::new()));
+        let mut properties = file(lines);
+        let reported = RefCell::new(Vec::new());
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         properties.set("ssl.truststore.certificates", &made.cert.pem());
         client(&properties, &Machine, &|text| {

@@ -253,10 +253,8 @@ fn check_cleaner_threads(
     current: &ServerConfig,
     new: &ServerConfig,
 ) -> Result<(), DynamicSettingError> {
-    let (before, after) = (
-        i64::from(current.log_cleaner_threads),
-        i64::from(new.log_cleaner_threads),
-    );
+    let before = i64::from(current.log_cleaner_threads);
+    let after = i64::from(new.log_cleaner_threads);
     if after == before {
         Ok(())
     } else if after < 1 {

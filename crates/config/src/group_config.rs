@@ -183,10 +183,8 @@ pub fn validate_group_configs(
         )));
     }
     for kind in ["consumer", "share", "streams"] {
-        let (session, heartbeat) = (
-            format!("{kind}.session.timeout.ms"),
-            format!("{kind}.heartbeat.interval.ms"),
-        );
+        let session = format!("{kind}.session.timeout.ms");
+        let heartbeat = format!("{kind}.heartbeat.interval.ms");
         if number(&session) <= number(&heartbeat) {
             return Err(SettingError::Rule(format!(
                 "{session} must be greater than {heartbeat}"

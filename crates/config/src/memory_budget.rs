@@ -174,10 +174,8 @@ impl ServerConfig {
             budget.dedupe_buffer_bytes,
         );
         let int = |value: i64| i32::try_from(value).unwrap_or(i32::MAX);
-        (
-            self.socket_request_max_bytes,
-            self.replica_fetch_response_max_bytes,
-        ) = (int(request), int(response));
+        self.socket_request_max_bytes = int(request);
+        self.replica_fetch_response_max_bytes = int(response);
         // Only the user knows whether connections are mostly idle, and so take a few KiB.
         if self.origin("max.connections") == ConfigSource::Default {
             self.max_connections = int(long(budget.connections));

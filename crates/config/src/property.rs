@@ -338,10 +338,8 @@ fn row(line: &'static str) -> Option<Property> {
     // Clients that list the settings of a topic or a group expect Kafka's, so they see one of ours only where it is
     // set.
     let visibility = cells.next()?;
-    let (is_internal, is_own) = (
-        visibility != "public",
-        visibility == "dohle" || scope == Scope::Dohle,
-    );
+    let is_internal = visibility != "public";
+    let is_own = visibility == "dohle" || scope == Scope::Dohle;
     let served = match cells.next()?.split_once(": ") {
         None => Support::Yes,
         Some(("later", why)) => Support::NotYet { why },

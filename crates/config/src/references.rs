@@ -419,7 +419,8 @@ fn replace(
     value: &str,
     resolve: impl Fn(&Reference<'_>) -> Result<Option<String>, LookupError>,
 ) -> Result<Option<String>, ReferenceError> {
-    let (mut replaced, mut rest) = (String::new(), value);
+    let mut replaced = String::new();
+    let mut rest = value;
     let mut is_changed = false;
     while let Some(start) = rest.find("${") {
         let (before, from) = rest.split_at(start);

@@ -111,7 +111,8 @@ impl ServerConfig {
     /// The static settings of the bucket (`rsm.config.*`), without their prefix. The values may be secrets.
     #[must_use]
     pub fn remote_storage_settings(&self) -> BTreeMap<String, String> {
-        let (prefix, settings) = (self.bucket_prefix(), self.static_values().iter());
+        let prefix = self.bucket_prefix();
+        let settings = self.static_values().iter();
         settings
             .filter_map(|(name, text)| Some((name.strip_prefix(prefix)?.to_owned(), text.clone())))
             .collect()
@@ -147,7 +148,8 @@ impl TopicConfig {
     /// `following_bytes` the size of all later local segments. A timestamp in the future counts as old enough.
     #[must_use]
     pub fn is_remote_copy_due(&self, age_ms: i64, following_bytes: u64) -> bool {
-        let (lag_ms, lag_bytes) = (self.time_limits().copy_lag(), self.size_limits().copy_lag());
+        let lag_ms = self.time_limits().copy_lag();
+        let lag_bytes = self.size_limits().copy_lag();
         let is_old = lag_ms >= 0 && !(0..lag_ms).contains(&age_ms);
         is_old || u64::try_from(lag_bytes).is_ok_and(|lag_bytes| following_bytes >= lag_bytes)
     }
@@ -162,7 +164,8 @@ impl TopicConfig {
     }
 
     pub(crate) fn size_limits(&self) -> Limits {
-        let (total, local) = (self.retention_bytes, self.local_retention_bytes);
+        let total = self.retention_bytes;
+        let local = self.local_retention_bytes;
         Limits {
             unit: "bytes",
             total,
@@ -225,7 +228,8 @@ impl Limits {
 
     /// The copy lag must not exceed local retention.
     pub(crate) fn check_copy_lag(self, prefix: &str) -> Result<(), SettingError> {
-        let (Self { unit, lag, .. }, local) = (self, self.local_retention());
+        let Self { unit, lag, .. } = self;
+        let local = self.local_retention();
         if local < 0 || lag <= local {
             return Ok(());
         }

@@ -316,7 +316,8 @@ impl<'a> Resolution<'a> {
     }
 
     fn check_roles(&mut self) {
-        let (node_id, broker_id) = (self.number("node.id"), self.number("broker.id"));
+        let node_id = self.number("node.id");
+        let broker_id = self.number("broker.id");
         self.require("node.id", node_id == broker_id, || {
             format!(
                 "`node.id` and `broker.id` must be set to the same value: they are {node_id} and {broker_id}. `broker.id` is \
@@ -343,10 +344,8 @@ impl<'a> Resolution<'a> {
             defaults.retention_ms >= 1 || defaults.retention_ms == -1,
             || "log.retention.ms must be unlimited (-1) or, greater than or equal to 1".to_owned(),
         );
-        let (min, max) = (
-            defaults.min_compaction_lag_ms,
-            defaults.max_compaction_lag_ms,
-        );
+        let min = defaults.min_compaction_lag_ms;
+        let max = defaults.max_compaction_lag_ms;
         self.require("log.cleaner.min.compaction.lag.ms", min <= max, || {
             format!(
                 "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max}): see \
@@ -423,10 +422,8 @@ impl<'a> Resolution<'a> {
              changes in ISR"
                 .to_owned()
         });
-        let (heartbeat, session) = (
-            self.number("broker.heartbeat.interval.ms"),
-            self.number("broker.session.timeout.ms"),
-        );
+        let heartbeat = self.number("broker.heartbeat.interval.ms");
+        let session = self.number("broker.session.timeout.ms");
         if self.warns_of_file && heartbeat.saturating_mul(2) > session {
             self.warnings.push(format!(
                 "broker.heartbeat.interval.ms ({heartbeat}) should be at most half of broker.session.timeout.ms ({session})"
@@ -485,10 +482,8 @@ impl<'a> Resolution<'a> {
             "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set."
                 .to_owned()
         });
-        let (delay, idle) = (
-            self.number("connection.failed.authentication.delay.ms"),
-            self.number("connections.max.idle.ms"),
-        );
+        let delay = self.number("connection.failed.authentication.delay.ms");
+        let idle = self.number("connections.max.idle.ms");
         self.require("connections.max.idle.ms", idle < 0 || delay < idle, || {
             format!(
                 "connection.failed.authentication.delay.ms={delay} should always be less than connections.max.idle.ms={idle} \
@@ -560,10 +555,8 @@ impl<'a> Resolution<'a> {
             ] {
                 self.check_within(kind, setting);
             }
-            let (heartbeat, session) = (
-                format!("group.{kind}.heartbeat.interval.ms"),
-                format!("group.{kind}.session.timeout.ms"),
-            );
+            let heartbeat = format!("group.{kind}.heartbeat.interval.ms");
+            let session = format!("group.{kind}.session.timeout.ms");
             self.require(
                 &heartbeat,
                 self.number(&heartbeat) < self.number(&session),
@@ -580,18 +573,14 @@ impl<'a> Resolution<'a> {
             "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor",
         ];
         for role in ["standby", "warmup"] {
-            let (count, max) = (
-                format!("group.streams.num.{role}.replicas"),
-                format!("group.streams.max.{role}.replicas"),
-            );
+            let count = format!("group.streams.num.{role}.replicas");
+            let max = format!("group.streams.max.{role}.replicas");
             self.require(&count, self.number(&count) <= self.number(&max), || {
                 format!("{count} must be less than or equal to {max}")
             });
         }
-        let (interval, min) = (
-            "group.streams.task.offset.interval.ms",
-            "group.streams.min.task.offset.interval.ms",
-        );
+        let interval = "group.streams.task.offset.interval.ms";
+        let min = "group.streams.min.task.offset.interval.ms";
         self.require(interval, self.number(interval) >= self.number(min), || {
             format!("{interval} must be greater than or equal to {min}")
         });
@@ -628,7 +617,8 @@ impl<'a> Resolution<'a> {
         ] {
             self.check_within("share", setting);
         }
-        let (sessions, size) = ("group.share.max.share.sessions", "group.share.max.size");
+        let sessions = "group.share.max.share.sessions";
+        let size = "group.share.max.size";
         self.require(sessions, self.number(sessions) >= self.number(size), || {
             format!("{sessions} must be greater than or equal to {size}")
         });
@@ -655,11 +645,9 @@ impl<'a> Resolution<'a> {
 
     /// Checks that `group.<kind>.<setting>` is between its minimum and maximum.
     fn check_within(&mut self, kind: &str, setting: &str) {
-        let (min, value, max) = (
-            format!("group.{kind}.min.{setting}"),
-            format!("group.{kind}.{setting}"),
-            format!("group.{kind}.max.{setting}"),
-        );
+        let min = format!("group.{kind}.min.{setting}");
+        let value = format!("group.{kind}.{setting}");
+        let max = format!("group.{kind}.max.{setting}");
         for (low, high, named) in [(&min, &max, &max), (&min, &value, &value)] {
             self.require(named, self.number(low) <= self.number(high), || {
                 format!("{high} must be greater than or equal to {low}")

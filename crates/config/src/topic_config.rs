@@ -436,7 +436,8 @@ pub fn validate_topic_configs(
         .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
         .collect();
     let config = TopicConfig::resolve(defaults, &values);
-    let (min, max) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
+    let min = config.min_compaction_lag_ms;
+    let max = config.max_compaction_lag_ms;
     if min > max {
         return Err(SettingError::Rule(format!(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"

@@ -104,7 +104,8 @@ impl Console {
 }
 
 fn start_url(settings: &Settings, address: SocketAddr, admission: &Admission) -> String {
-    let (scheme, port) = (settings.scheme(), address.port());
+    let scheme = settings.scheme();
+    let port = address.port();
     let origin = match (&settings.proxy, settings.hosts.first()) {
         (Some(proxy), _) => proxy.origin.clone(),
         (None, Some(host)) => format!("{scheme}://{host}:{port}"),

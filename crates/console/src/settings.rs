@@ -114,8 +114,8 @@ impl Settings {
                     .map_err(|_| invalid(name, "the value must be true or false"))
             })
         };
-        let (is_read_only, proxy_reports_address) =
-            (flag("read.only")?, flag("proxy.reports.address")?);
+        let is_read_only = flag("read.only")?;
+        let proxy_reports_address = flag("proxy.reports.address")?;
         if proxy_reports_address && proxy.is_none() {
             return Err(invalid(
                 "proxy.reports.address",

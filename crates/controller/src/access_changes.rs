@@ -41,7 +41,8 @@ pub(crate) fn create_acls(
     request: &CreateAclsRequest,
 ) -> Decision<CreateAclsResponse> {
     let refused = readable_records::check(context).err();
-    let (mut records, mut new) = (Vec::<MetadataRecord>::new(), BTreeSet::new());
+    let mut records = Vec::<MetadataRecord>::new();
+    let mut new = BTreeSet::new();
     let mut create = |creation: &AclCreation| -> Result<(), ApiError> {
         let acl = acl(creation)?;
         check_host(context, &acl.host)?;
@@ -177,7 +178,8 @@ pub(crate) fn delete_acls(
         })
     };
     // The response lists an ACL for each filter that matches it.
-    let (is_memory_limited, mut match_count) = (context.config.memory_budget().is_some(), 0);
+    let is_memory_limited = context.config.memory_budget().is_some();
+    let mut match_count = 0;
     for filter in &request.filters {
         let filter = acl_filter(filter);
         let selected: Vec<(Uuid, &Acl)> =

@@ -111,7 +111,8 @@ fn check(
     partition: &PartitionImage,
     proposed: &Proposed,
 ) -> Result<LeaderRecoveryState, ErrorCode> {
-    let (leader_epoch, partition_epoch) = (partition.leader_epoch.0, partition.partition_epoch.0);
+    let leader_epoch = partition.leader_epoch.0;
+    let partition_epoch = partition.partition_epoch.0;
     if proposed.leader_epoch > leader_epoch || proposed.partition_epoch > partition_epoch {
         // The leader has newer metadata than this controller, which must have lost its leadership.
         return Err(ErrorCode::NotController);

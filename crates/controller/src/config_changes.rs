@@ -45,7 +45,8 @@ pub(crate) fn incremental_alter_configs(
     request: &IncrementalAlterConfigsRequest,
     requester: &Requester,
 ) -> Decision<IncrementalAlterConfigsResponse> {
-    let (mut changes, mut mirrors) = (Changes::default(), MirrorConfigs::default());
+    let mut changes = Changes::default();
+    let mut mirrors = MirrorConfigs::default();
     for resource in &request.resources {
         let mut operations = Vec::with_capacity(resource.configs.len());
         for config in &resource.configs {
@@ -85,7 +86,8 @@ pub(crate) fn alter_configs(
     request: &AlterConfigsRequest,
     requester: &Requester,
 ) -> Decision<AlterConfigsResponse> {
-    let (mut changes, mut mirrors) = (Changes::default(), MirrorConfigs::default());
+    let mut changes = Changes::default();
+    let mut mirrors = MirrorConfigs::default();
     for resource in &request.resources {
         let wanted = || {
             resource

@@ -704,7 +704,8 @@ impl Controller {
     }
 
     fn follow_dynamic_settings(&mut self) {
-        let (image, id) = (self.decided.image(), self.settings.config.node_id);
+        let image = self.decided.image();
+        let id = self.settings.config.node_id;
         // An inconsistent configuration changes nothing. The broker in this process reports it, as well as
         // overrides without any effect.
         let _ = self.config.update(

@@ -103,7 +103,8 @@ pub(crate) fn unregister_controller(
             response: UnregisterControllerResponse::default(),
         };
     };
-    let (error_code, error_message) = (error.code(), Some(message));
+    let error_code = error.code();
+    let error_message = Some(message);
     Decision::unchanged(UnregisterControllerResponse {
         error_code,
         error_message,

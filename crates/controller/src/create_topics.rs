@@ -269,8 +269,9 @@ fn topic_records(
         topic_id: id,
     })];
     records.extend(overrides.iter().map(|(name, value)| {
-        let (resource_name, name, value) =
-            (resource_name.clone(), name.clone(), Some(value.clone()));
+        let resource_name = resource_name.clone();
+        let name = name.clone();
+        let value = Some(value.clone());
         MetadataRecord::from(ConfigRecord {
             resource_type,
             resource_name,

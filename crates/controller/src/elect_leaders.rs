@@ -42,7 +42,8 @@ pub(crate) fn elect_leaders(
             return refuse_all(request, &error);
         }
     };
-    let (mut records, mut awaited) = (Vec::new(), None);
+    let mut records = Vec::new();
+    let mut awaited = None;
     let mut elect = |topic: &TopicImage, index, partition: &PartitionImage| {
         let mut change = PartitionChange::new(context, topic, partition)
             .elect(election)

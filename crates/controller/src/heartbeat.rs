@@ -139,7 +139,8 @@ fn change_standing(
     broker: &BrokerImage,
     next: BrokerControlState,
 ) -> Vec<MetadataRecord> {
-    let (id, epoch) = (broker.id, broker.epoch);
+    let id = broker.id;
+    let epoch = broker.epoch;
     let change = BrokerRegistrationChangeRecord {
         broker_id: id.0,
         broker_epoch: epoch.0,
@@ -189,7 +190,8 @@ pub(crate) fn directories_change(
         Some(broker) if broker.epoch.0 == request.broker_epoch => broker,
         _ => return Vec::new(),
     };
-    let (id, epoch) = (broker.id, broker.epoch);
+    let id = broker.id;
+    let epoch = broker.epoch;
     let change = BrokerRegistrationChangeRecord {
         broker_id: id.0,
         broker_epoch: epoch.0,

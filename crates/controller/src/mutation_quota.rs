@@ -28,7 +28,8 @@ impl<'a> MutationQuota<'a> {
         let (quota, may_refuse) = match requester {
             Requester::ThisProcess | Requester::Node => (None, false),
             Requester::Client { client, .. } => {
-                let (user, client_id) = (client.principal.name(), client.client_id.as_deref());
+                let user = client.principal.name();
+                let client_id = client.client_id.as_deref();
                 let quota = image.accounts().quota_table().of_client(
                     QuotaKind::ControllerMutation,
                     user,

@@ -372,7 +372,8 @@ impl<'a> PartitionChange<'a> {
     /// Whether a replica may be elected that may lack records. Unless that is asked for, it takes the return of those
     /// that had the most: of the last leader, or after a rebuild of all replicas that have kept their disks.
     pub(crate) fn allows_unclean_election(&self) -> bool {
-        let (image, last) = (self.context.image, &self.partition.last_known_elr);
+        let image = self.context.image;
+        let last = &self.partition.last_known_elr;
         let exists =
             |id: &&BrokerId| self.target.replicas.contains(id) && image.broker(**id).is_some();
         let mut awaited = last.iter().filter(exists).peekable();
@@ -453,7 +454,8 @@ impl<'a> PartitionChange<'a> {
                 .filter(|id| !removing.contains(id))
                 .collect()
         };
-        let (isr, kept) = (without_removed(&self.target_isr), without_removed(replicas));
+        let isr = without_removed(&self.target_isr);
+        let kept = without_removed(replicas);
         let in_sync = |brokers: &[BrokerId]| brokers.iter().all(|id| isr.contains(id));
         let gets_fewer = adding.len() < removing.len();
         if isr.is_empty() || kept.is_empty() || !in_sync(adding) || (gets_fewer && !in_sync(&kept))

@@ -148,7 +148,8 @@ pub(crate) fn reassign(
 
 /// The number of replicas of a partition after completion of any reassignment in progress.
 fn replication_factor(partition: &PartitionImage) -> usize {
-    let (replicas, adding) = (partition.replicas.iter(), partition.adding_replicas.iter());
+    let replicas = partition.replicas.iter();
+    let adding = partition.adding_replicas.iter();
     let all: BTreeSet<BrokerId> = replicas.chain(adding).copied().collect();
     all.iter()
         .filter(|id| !partition.removing_replicas.contains(id))
@@ -174,10 +175,8 @@ fn cancel(
             .filter(|id| !partition.adding_replicas.contains(id))
             .collect()
     };
-    let (replicas, mut isr) = (
-        without_added(&partition.replicas),
-        without_added(&partition.isr),
-    );
+    let replicas = without_added(&partition.replicas);
+    let mut isr = without_added(&partition.isr);
     let refuse = |message: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, message);
     if isr.is_empty() {
         let first = replicas.first();

@@ -134,10 +134,8 @@ pub(crate) fn changes(
                 entity_type,
                 entity_name,
             };
-            let (entity, value) = (
-                entity.iter().cloned().map(part).collect(),
-                limit.unwrap_or_default(),
-            );
+            let entity = entity.iter().cloned().map(part).collect();
+            let value = limit.unwrap_or_default();
             records.push(
                 ClientQuotaRecord {
                     entity,

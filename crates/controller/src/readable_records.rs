@@ -118,10 +118,8 @@ mod tests {
 
     /// The refusal in a cluster whose only voter is controller 3.
     fn refusal(records: &[MetadataRecord]) -> Option<String> {
-        let (image, config) = (
-            Image::from_records(0, records).unwrap(),
-            ServerConfig::zero_config(None).unwrap(),
-        );
+        let image = Image::from_records(0, records).unwrap();
+        let config = ServerConfig::zero_config(None).unwrap();
         let context = Context {
             image: &image,
             config: &config,

@@ -168,11 +168,9 @@ fn next_range_start(least: i64, node_id: i32) -> i64 {
 
 /// Leaves it to the logs of its replicas who leads a partition.
 pub(crate) fn await_first_election(partition: &mut PartitionRecord, epoch: LeaderEpoch) {
-    (
-        partition.leader,
-        partition.leader_epoch,
-        partition.partition_epoch,
-    ) = (-1, epoch.0, epoch.0);
+    partition.leader = -1;
+    partition.leader_epoch = epoch.0;
+    partition.partition_epoch = epoch.0;
     partition.isr.clear();
     partition.eligible_leader_replicas = None;
     partition.last_known_elr = Some(partition.replicas.clone());

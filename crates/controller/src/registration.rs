@@ -59,7 +59,8 @@ pub(crate) fn register_broker(
         },
         Err(error) => {
             // The response has no field for the message.
-            let (broker, code) = (request.broker_id, error.code);
+            let broker = request.broker_id;
+            let code = error.code;
             tracing::info!(broker, %code, reason = error.message, "rejected a broker registration");
             Decision::unchanged(BrokerRegistrationResponse {
                 error_code: code.code(),

@@ -67,7 +67,8 @@ impl SafeStops {
         request: &AdmitStopRequest,
         now: Duration,
     ) -> Decision<AdmitStopResponse> {
-        let (image, id) = (context.image, request.node_id);
+        let image = context.image;
+        let id = request.node_id;
         let process = (request.broker_epoch, request.controller_incarnation_id);
         let known = self
             .waiting
@@ -209,7 +210,8 @@ impl SafeStops {
         let absent: Vec<String> = others
             .filter_map(|voter| Some(format!("controller {voter} {}", absence(voter)?)))
             .collect();
-        let (voters, majority) = (context.voters.len(), context.voters.len() / 2 + 1);
+        let voters = context.voters.len();
+        let majority = context.voters.len() / 2 + 1;
         (voters - 1 - absent.len() < majority).then(|| {
             format!(
                 "the quorum needs {majority} of its {voters} voters, and {}",

@@ -65,7 +65,8 @@ impl Sessions {
         };
         let session = self.brokers.entry(broker).or_insert(new);
         if session.epoch == epoch {
-            (session.contact, session.heard) = (now, now);
+            session.contact = now;
+            session.heard = now;
             session.metadata_offset = metadata_offset;
         } else {
             *session = new;

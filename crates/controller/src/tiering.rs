@@ -35,7 +35,8 @@ pub(crate) fn check_topic(
     overrides: &BTreeMap<String, String>,
 ) -> Result<(), ApiError> {
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidConfig, message);
-    let (image, defaults) = (context.image, &context.config.topic_defaults);
+    let image = context.image;
+    let defaults = &context.config.topic_defaults;
     if TopicConfig::resolve(defaults, overrides).remote_storage_enable && !is_tiered(image, topic) {
         if !image.brokers().any(has_bucket) {
             return Err(invalid(NO_REMOTE_STORAGE.to_owned()));

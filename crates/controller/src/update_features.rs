@@ -113,7 +113,8 @@ pub(crate) fn update_features(
         records.clear();
     } else {
         for update in &request.feature_updates {
-            let (feature, level) = (&update.feature, update.max_version_level);
+            let feature = &update.feature;
+            let level = update.max_version_level;
             if level > current_level(context, quorum, feature).max(level_of_first_release(feature))
             {
                 tracing::info!(
@@ -162,7 +163,8 @@ fn check_voters_are_registered(
     update: &FeatureUpdateKey,
     current: i16,
 ) -> Result<(), ApiError> {
-    let (feature, level) = (update.feature.as_str(), update.max_version_level);
+    let feature = update.feature.as_str();
+    let level = update.max_version_level;
     if level <= current.max(level_of_first_release(feature)) {
         return Ok(());
     }
@@ -183,7 +185,8 @@ fn check_way_back(
     update: &FeatureUpdateKey,
     current: i16,
 ) -> Result<(), ApiError> {
-    let (feature, level) = (update.feature.as_str(), update.max_version_level);
+    let feature = update.feature.as_str();
+    let level = update.max_version_level;
     if level <= current || !features::is_supported(feature, level) {
         return Ok(());
     }
@@ -288,7 +291,8 @@ pub(crate) fn check_update(
     const UPGRADE: i8 = 1;
     const SAFE_DOWNGRADE: i8 = 2;
     const UNSAFE_DOWNGRADE: i8 = 3;
-    let (feature, level) = (update.feature.as_str(), update.max_version_level);
+    let feature = update.feature.as_str();
+    let level = update.max_version_level;
     let refuse = |message: String| {
         let message = format!("Invalid update version {level} for feature {feature}. {message}");
         Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))

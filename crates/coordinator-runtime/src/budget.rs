@@ -252,17 +252,17 @@ impl Meter {
         let change = measured_bytes.wrapping_sub(self.measured_bytes + self.unmeasured_bytes);
         self.budget.used_bytes.fetch_add(change, Ordering::Relaxed);
         self.budget.lower_base();
-        (self.measured_bytes, self.unmeasured_bytes, self.due_at) = (measured_bytes, 0, None);
+        self.measured_bytes = measured_bytes;
+        self.unmeasured_bytes = 0;
+        self.due_at = None;
     }
 }
 
 impl Drop for Meter {
     fn drop(&mut self) {
         // Otherwise each shard that comes and goes would renew the reserves that the others have used up.
-        let (gone, least) = (
-            self.loaded_bytes.min(self.measured_bytes),
-            self.budget.budget_bytes,
-        );
+        let gone = self.loaded_bytes.min(self.measured_bytes);
+        let least = self.budget.budget_bytes;
         let lower = |base: usize| Some(base.saturating_sub(gone).max(least));
         let _ = self
             .budget

@@ -163,11 +163,9 @@ mod tests {
     fn immediate_replies_of_several_types_reach_their_callers_and_reuse_their_queues() {
         let mut replies = ImmediateReplies::default();
         for outcome in [Ok(()), Err(CoordinatorError::NotCoordinator)] {
-            let ((first, one), (second, two), (third, text)) = (
-                Responder::channel(),
-                Responder::channel(),
-                Responder::channel(),
-            );
+            let (first, one) = Responder::channel();
+            let (second, two) = Responder::channel();
+            let (third, text) = Responder::channel();
             replies.push(first, 1);
             replies.push(third, "text");
             replies.push(second, 2);

@@ -196,7 +196,8 @@ pub(crate) async fn run<C: Coordinator>(
         let _ = predecessor.await;
     }
     let options = Arc::new(options);
-    let (topic, led) = (&options.topic, options.led);
+    let topic = &options.topic;
+    let led = options.led;
     let mut backoff = Backoff::new(RELOAD_PAUSE_MIN, RELOAD_PAUSE_MAX);
     loop {
         let loaded = tokio::select! {
@@ -249,7 +250,8 @@ impl<C: Coordinator> Shard<C> {
             options.load_buffer_bytes,
         )
         .await?;
-        let (topic, partition) = (&options.topic, options.led.partition);
+        let topic = &options.topic;
+        let partition = options.led.partition;
         tracing::debug!(%topic, partition, end_offset, elapsed = ?started.elapsed(), "loaded coordinator partition");
         Ok(Self {
             meter: options
@@ -277,7 +279,8 @@ impl<C: Coordinator> Shard<C> {
         mailbox: &mut mpsc::Receiver<ShardEvent<C>>,
         stop: &mut oneshot::Receiver<()>,
     ) -> StopReason {
-        let (led, partition) = (self.options.led, self.options.led.partition);
+        let led = self.options.led;
+        let partition = self.options.led.partition;
         let limit = self.options.inputs_per_turn_max;
         let mut inbox = Vec::new();
         let mut watermark: Option<BoxFuture<'_, Result<(), LogAccessError>>> = None;
@@ -505,7 +508,8 @@ impl<C: Coordinator> Shard<C> {
         let expected = std::mem::replace(&mut self.end_offset, range.last_offset + 1);
         if range.base_offset != expected {
             // Whatever has written to the log, a state without its records must not serve anybody.
-            let (topic, partition) = (&self.options.topic, self.options.led.partition);
+            let topic = &self.options.topic;
+            let partition = self.options.led.partition;
             let found = range.base_offset;
             tracing::error!(%topic, partition, expected, found, "others have written to the coordinator's log; loading it again");
             self.is_outdated = true;
@@ -634,7 +638,8 @@ impl<C: Coordinator> Shard<C> {
         let may_be_too_large = BatchHeader::SIZE_BYTES + largest > size_max
             && self.options.logs.codec() == Compression::None;
         if may_be_too_large && (may_be_split || self.encoded.batch_size_bytes() > size_max) {
-            let (topic, partition) = (&self.options.topic, self.options.led.partition);
+            let topic = &self.options.topic;
+            let partition = self.options.led.partition;
             tracing::warn!(%topic, partition, size_max, "refused coordinator records that exceed max.message.bytes");
             return Err(CoordinatorError::RecordsTooLarge);
         }

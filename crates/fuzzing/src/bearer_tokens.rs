@@ -108,10 +108,8 @@ pub fn run(data: &[u8]) {
 /// A valid token, and one for each other kind of key.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let (own, number) = (
-        BASE64.encode(key(ISSUER).public_key()),
-        BASE64.encode([0xC1; 32]),
-    );
+    let own = BASE64.encode(key(ISSUER).public_key());
+    let number = BASE64.encode([0xC1; 32]);
     let keys = format!(
         r#"{{"keys":[{{"kty":"OKP","crv":"Ed25519","kid":"1","x":"{own}"}},{{"kty":"RSA","use":"sig","n":"{number}","e":"AQAB"}},
         {{"kty":"EC","crv":"P-256","alg":"ES256","x":"{number}","y":"AQ"}}]}}"#

@@ -25,10 +25,8 @@ pub fn run(data: &[u8]) {
 /// One object of each kind.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let (offsets, epochs) = (
-        Offset(5)..Offset(1 << 33),
-        vec![(LeaderEpoch(1), Offset(5))],
-    );
+    let offsets = Offset(5)..Offset(1 << 33);
+    let epochs = vec![(LeaderEpoch(1), Offset(5))];
     let id = SegmentId {
         base_offset: offsets.start,
         leader_epoch: LeaderEpoch(1),

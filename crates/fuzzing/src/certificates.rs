@@ -43,7 +43,8 @@ fn named(name: &str, is_ca: IsCa) -> Result<CertificateParams, rcgen::Error> {
 fn parties() -> Result<Parties, rcgen::Error> {
     let is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = CertifiedIssuer::self_signed(named("authority", is_ca)?, key(1)?)?;
-    let (server_key, client_key) = (key(2)?, key(3)?);
+    let server_key = key(2)?;
+    let client_key = key(3)?;
     let own = named("broker", IsCa::NoCa)?.signed_by(&server_key, &authority)?;
     let server = TlsOptions {
         keys: Some(Store::Pem {

@@ -160,7 +160,8 @@ fn echo(frame: &[u8]) -> Response {
 
 /// Returns the frames in these bytes and the responses to them, as defined by the protocol.
 fn expected(mut bytes: &[u8]) -> (Vec<Bytes>, Vec<u8>) {
-    let (mut frames, mut answers) = (Vec::new(), Vec::new());
+    let mut frames = Vec::new();
+    let mut answers = Vec::new();
     while let Some((prefix, rest)) = bytes.split_first_chunk::<4>() {
         let Ok(size) = usize::try_from(i32::from_be_bytes(*prefix)) else {
             break;

@@ -192,7 +192,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         feature_level: 21,
     }
     .into();
-    let (topic_id, name) = (Uuid([3; 16]), "t".to_owned());
+    let topic_id = Uuid([3; 16]);
+    let name = "t".to_owned();
     let partition = PartitionRecord {
         partition_id: 0,
         topic_id,

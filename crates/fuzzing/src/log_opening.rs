@@ -68,7 +68,8 @@ pub fn run(data: &[u8]) {
         return;
     };
     let reader = log.reader();
-    let (mut offset, end) = (reader.log_start_offset(), reader.log_end_offset());
+    let mut offset = reader.log_start_offset();
+    let end = reader.log_end_offset();
     while offset < end {
         let Ok(slice) = reader.read(offset, 1, end, true, Waiting::ForDisk) else {
             break;

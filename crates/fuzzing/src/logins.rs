@@ -49,10 +49,8 @@ pub fn run(data: &[u8]) {
         return;
     };
     let mut messages = rest.splitn(2, |byte| *byte == BETWEEN);
-    let (first, second) = (
-        messages.next().unwrap_or_default(),
-        messages.next().unwrap_or_default(),
-    );
+    let first = messages.next().unwrap_or_default();
+    let second = messages.next().unwrap_or_default();
     match kind % 4 {
         0 => receive_as_server(first, second),
         1 => receive_as_client(first, second),

@@ -55,7 +55,8 @@ fn accept(records: &[u8], mut end: i64) {
         assert!(header.base_offset >= base_min && header.last_offset() >= end);
         assert!(header.partition_leader_epoch < BASE_EPOCH);
         end = header.last_offset() + 1;
-        (base_min, accepted) = (end, &accepted[header.size_bytes()..]);
+        base_min = end;
+        accepted = &accepted[header.size_bytes()..];
     }
 }
 

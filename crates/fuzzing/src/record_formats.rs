@@ -47,7 +47,8 @@ fn check_json(text: &str) {
             .collect::<String>(),
         text
     );
-    let (pretty, selected) = (json::pretty(text), json::select(text, &["a", "1"]));
+    let pretty = json::pretty(text);
+    let selected = json::select(text, &["a", "1"]);
     assert!(json::compare_numbers(text, text).is_none_or(std::cmp::Ordering::is_eq));
     if json::is_valid(text) {
         let is_content = |(token, _): &(json::Token, &str)| *token != json::Token::Space;
@@ -69,7 +70,8 @@ pub fn run(data: &[u8]) {
     else {
         return;
     };
-    let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+    let key = Bytes::copy_from_slice(key);
+    let value = Bytes::copy_from_slice(value);
     let payload = Payload {
         part: Part::Value,
         topic: "topic",

@@ -64,8 +64,10 @@ fn check_model(
 fn decoded(data: &[u8]) -> Option<Decoded> {
     let (&kind, rest) = data.split_first()?;
     let mut parts = rest.splitn(4, |byte| *byte == SEPARATOR);
-    let (schema, reference, header, value) =
-        (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let schema = parts.next()?;
+    let reference = parts.next()?;
+    let header = parts.next()?;
+    let value = parts.next()?;
     let text = |bytes: &[u8]| match kind {
         PROTOBUF_DESCRIPTOR => STANDARD.encode(bytes),
         _ => String::from_utf8_lossy(bytes).into_owned(),
@@ -75,7 +77,8 @@ fn decoded(data: &[u8]) -> Option<Decoded> {
         PROTOBUF_SOURCE | PROTOBUF_DESCRIPTOR => SchemaType::Protobuf,
         _ => SchemaType::Json,
     };
-    let (schema, reference) = (text(schema), text(reference));
+    let schema = text(schema);
+    let reference = text(reference);
     let references = Vec::from_iter((!reference.is_empty()).then_some(Reference {
         name: REFERENCE_NAME,
         text: &reference,

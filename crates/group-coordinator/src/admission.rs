@@ -111,7 +111,8 @@ impl Admission<'_> {
                     .memory
                     .try_take_optional(self.streams_groups.further_offsets_bytes(&heartbeat))
                 {
-                    (heartbeat.task_offsets, heartbeat.task_end_offsets) = (None, None);
+                    heartbeat.task_offsets = None;
+                    heartbeat.task_end_offsets = None;
                 }
                 return Some(GroupRequest::Streams(StreamsRequest::Heartbeat(
                     heartbeat, responder,
@@ -421,7 +422,8 @@ fn protocols_bytes<'a>(
     join: &Join,
     protocols: impl Iterator<Item = (&'a String, &'a Bytes)>,
 ) -> usize {
-    let (mut bytes, mut topics) = (0, 0);
+    let mut bytes = 0;
+    let mut topics = 0;
     for (name, metadata) in protocols {
         bytes += protocol_bytes(name, metadata);
         if join.protocol_type == CONSUMER_PROTOCOL_TYPE {

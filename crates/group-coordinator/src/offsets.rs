@@ -71,9 +71,11 @@ impl OffsetManager {
     /// cannot be refused.
     pub(crate) fn memory_bytes(&self) -> usize {
         let mut bytes = self.committed.memory_bytes() + self.pending.memory_bytes();
-        let (mut groups, mut topics) = (BTreeSet::new(), BTreeSet::new());
+        let mut groups = BTreeSet::new();
+        let mut topics = BTreeSet::new();
         for pending in self.pending.iter() {
-            let (group_id, topic) = (&*pending.group_id, pending.topic.as_str());
+            let group_id = &*pending.group_id;
+            let topic = pending.topic.as_str();
             let offsets = self.committed.of_group(group_id);
             if offsets.is_none() && groups.insert(group_id) {
                 bytes += first_of_group_bytes(group_id);

@@ -195,7 +195,8 @@ mod tests {
     }
 
     fn encoded(record: &OffsetRecord) -> (Bytes, Option<Bytes>) {
-        let (mut key, mut value) = (Writer::new(), Writer::new());
+        let mut key = Writer::new();
+        let mut value = Writer::new();
         let has_value = GroupRecord::Offset(record.clone()).encode(&mut key, &mut value);
         (key.into_bytes(), has_value.then(|| value.into_bytes()))
     }

@@ -92,10 +92,8 @@ impl GroupCoordinator {
             load_buffer_bytes: config.load_buffer_bytes,
             budget: config.budget.clone(),
         };
-        let (randomness, tasks) = (
-            Arc::clone(&environment.randomness),
-            environment.data_runtime.clone(),
-        );
+        let randomness = Arc::clone(&environment.randomness);
+        let tasks = environment.data_runtime.clone();
         let shard_config = Arc::clone(&config);
         let shard_cluster = Arc::clone(&cluster);
         let new_shard = move |_partition| {

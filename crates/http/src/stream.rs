@@ -51,8 +51,8 @@ impl Read for HttpStream {
         context: &mut Context<'_>,
         mut cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        let (Self { inner, buffer, .. }, limit) =
-            (self.get_mut(), cursor.remaining().min(READ_BYTES_MAX));
+        let Self { inner, buffer, .. } = self.get_mut();
+        let limit = cursor.remaining().min(READ_BYTES_MAX);
         buffer.reserve(limit);
         let read = inner
             .poll_read(context, buffer, limit)

@@ -337,7 +337,8 @@ async fn a_name_is_looked_up_again_after_a_failure() {
 #[tokio::test(start_paused = true)]
 async fn a_busy_client_follows_a_name_within_a_minute() {
     let servers = Servers::start();
-    let (client, started) = (servers.client(), Instant::now());
+    let client = servers.client();
+    let started = Instant::now();
     while ask(&client, "http://service").await == "127.0.0.2" {
         assert!(started.elapsed() < REUSE_TIME_MAX + Duration::from_secs(1));
         *servers.address.lock() = Some(SECOND);
@@ -355,7 +356,8 @@ async fn a_busy_client_follows_a_name_within_a_minute() {
 #[tokio::test(start_paused = true)]
 #[expect(clippy::disallowed_methods, reason = "stores are on the real disk")]
 async fn each_new_connection_reads_the_trust_store() {
-    let (servers, store) = (Servers::start(), tempfile::NamedTempFile::new().unwrap());
+    let servers = Servers::start();
+    let store = tempfile::NamedTempFile::new().unwrap();
     let client = servers.client_for("https://service", store.path().to_str().unwrap());
     std::fs::write(&store, servers.renew_certificate()).unwrap();
     assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
@@ -380,11 +382,13 @@ async fn each_new_connection_reads_the_trust_store() {
 #[tokio::test(start_paused = true)]
 #[expect(clippy::disallowed_methods, reason = "stores are on the real disk")]
 async fn a_client_of_the_own_server_trusts_what_the_key_store_had_at_the_start() {
-    let (servers, folder) = (Servers::start(), tempfile::tempdir().unwrap());
+    let servers = Servers::start();
+    let folder = tempfile::tempdir().unwrap();
     for store in [folder.path().to_owned(), folder.path().join("both.pem")] {
         let renew_store = || {
             let certified = rcgen::generate_simple_self_signed(["public-name".to_owned()]).unwrap();
-            let (key, certificate) = (certified.signing_key.serialize_pem(), certified.cert.pem());
+            let key = certified.signing_key.serialize_pem();
+            let certificate = certified.cert.pem();
             for (name, text) in [
                 ("both.pem", key.clone() + &certificate),
                 ("tls.key", key),
@@ -418,7 +422,8 @@ async fn a_client_of_the_own_server_trusts_what_the_key_store_had_at_the_start()
 #[tokio::test(start_paused = true)]
 #[expect(clippy::disallowed_methods, reason = "stores are on the real disk")]
 async fn bodies_stream_both_ways() {
-    let (servers, store) = (Servers::start(), tempfile::NamedTempFile::new().unwrap());
+    let servers = Servers::start();
+    let store = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&store, servers.renew_certificate()).unwrap();
     for url in ["http://service/echo", "https://service/echo"] {
         let client = servers.client_for(url, store.path().to_str().unwrap());
@@ -462,8 +467,10 @@ async fn bodies_stream_both_ways() {
 #[tokio::test(start_paused = true)]
 async fn a_body_that_nobody_reads_holds_up_its_source() {
     static PIECE: [u8; 64 << 10] = [7; _];
-    let (servers, taken_count) = (Servers::start(), Arc::new(AtomicUsize::new(0)));
-    let (client, count) = (servers.client(), Arc::clone(&taken_count));
+    let servers = Servers::start();
+    let taken_count = Arc::new(AtomicUsize::new(0));
+    let client = servers.client();
+    let count = Arc::clone(&taken_count);
     let pieces = stream::iter(0..200).map(move |_| {
         count.fetch_add(1, Ordering::Relaxed);
         Ok::<_, Infallible>(Frame::data(Bytes::from_static(&PIECE)))
@@ -495,7 +502,8 @@ async fn an_upload_that_has_timed_out_gives_its_memory_back() {
             &self.bytes
         }
     }
-    let (servers, (sender, dropped)) = (Servers::start(), oneshot::channel());
+    let servers = Servers::start();
+    let (sender, dropped) = oneshot::channel();
     let client = servers.client();
     fill_pool(&client).await;
     servers.network.cut(CLIENT, FIRST);
@@ -524,7 +532,8 @@ async fn a_response_may_have_the_size_that_the_caller_allows() {
 #[tokio::test(start_paused = true)]
 async fn the_connection_and_the_response_each_have_their_own_time() {
     let servers = Servers::start();
-    let (client, started) = (servers.client(), Instant::now());
+    let client = servers.client();
+    let started = Instant::now();
     servers.network.cut(CLIENT, FIRST);
     assert!(matches!(
         post(&client, "http://service", Bytes::new()).await,

@@ -97,7 +97,8 @@ impl Substitution {
     #[must_use]
     pub fn apply(&self, name: &str, mut count: usize) -> Option<String> {
         let mut result = String::new();
-        let (mut copied, mut from) = (0, 0);
+        let mut copied = 0;
+        let mut from = 0;
         while count > 0
             && from <= name.len()
             && let Some(captures) = self.pattern.captures_from_pos(name, from).ok()?

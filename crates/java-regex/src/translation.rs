@@ -91,7 +91,8 @@ pub(crate) fn translate(pattern: &str) -> Result<String, PatternError> {
 
 /// Replaces what stands between `\Q` and `\E` by escape sequences.
 fn without_quotations(pattern: &str) -> String {
-    let (mut text, mut rest) = (String::new(), pattern);
+    let mut text = String::new();
+    let mut rest = pattern;
     while let Some((before, after)) = rest.split_once('\\') {
         text += before;
         if let Some(after) = after.strip_prefix('Q') {

@@ -100,7 +100,8 @@ impl Acceptor {
     ) -> Result<Step, AcceptError> {
         match accepted {
             None => {
-                let (service, token) = (Arc::clone(&self.service), token.to_vec());
+                let service = Arc::clone(&self.service);
+                let token = token.to_vec();
                 let (context, principal, proof) =
                     self.pool.run(move || service.accept(&token)).await?;
                 let accepted = AcceptedContext {

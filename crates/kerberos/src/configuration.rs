@@ -16,7 +16,8 @@ pub(crate) fn check(
     origin: &str,
     read: impl Fn(&str) -> io::Result<Vec<u8>>,
 ) -> Result<(), KerberosError> {
-    let (mut is_found, mut failure) = (false, None);
+    let mut is_found = false;
+    let mut failure = None;
     for path in named
         .unwrap_or(DEFAULT_FILE)
         .split(':')

@@ -54,10 +54,8 @@ impl Initiator {
         if ticket_cache.is_none() && (keytab.is_none() || principal.is_none()) {
             return Err(KerberosError::NoCredentials);
         }
-        let (service, renewal) = (
-            settings.service_name()?,
-            Mutex::new(Renewal::new(settings)?),
-        );
+        let service = settings.service_name()?;
+        let renewal = Mutex::new(Renewal::new(settings)?);
         let library = java_options::library()?;
         let keytab = keytab
             .zip(principal.as_deref())
@@ -93,8 +91,9 @@ impl Initiator {
         host: &str,
         environment: &Environment,
     ) -> Result<Exchange, InitiateError> {
-        let (initiator, host, own_environment) =
-            (Arc::clone(self), host.to_owned(), environment.clone());
+        let initiator = Arc::clone(self);
+        let host = host.to_owned();
+        let own_environment = environment.clone();
         // While the KDC is silent, callers give up faster than the queue moves.
         let caller = Arc::new(());
         let waiting = Arc::downgrade(&caller);
@@ -222,7 +221,8 @@ impl Initiator {
         match decision {
             Decision::Use(tickets) => Ok(tickets),
             Decision::UseAndRenew(tickets) => {
-                let (initiator, own_environment) = (Arc::clone(self), environment.clone());
+                let initiator = Arc::clone(self);
+                let own_environment = environment.clone();
                 self.pool(environment).spawn(Box::new(move || {
                     if let Err(error) = initiator.fetch(&mut REJECTIONS.lock(), &own_environment) {
                         tracing::warn!(%error, "cannot renew a Kerberos ticket; logins use the old one until it expires");
@@ -268,7 +268,8 @@ impl Initiator {
                     lifetime_s = lifetime.as_secs(),
                     "got a ticket-granting ticket"
                 );
-                let (tickets, mut random) = (Arc::new(tickets), [0]);
+                let tickets = Arc::new(tickets);
+                let mut random = [0];
                 environment.randomness.fill(&mut random);
                 let random = f64::from(random[0]) / f64::from(u8::MAX);
                 self.renewal

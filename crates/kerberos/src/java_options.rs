@@ -43,7 +43,9 @@ fn apply(options: JavaOptions<'_>) -> Option<Applied> {
     let named = property(options, FILE_PROPERTY)
         .map(str::to_owned)
         .or_else(|| variable.clone());
-    let (mut paths, mut copies, mut translated) = (Vec::new(), Vec::new(), Vec::new());
+    let mut paths = Vec::new();
+    let mut copies = Vec::new();
+    let mut translated = Vec::new();
     let mut copy = |text: &str| {
         let (file, path) = in_memory(text)?;
         copies.push(file);

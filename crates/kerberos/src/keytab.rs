@@ -76,10 +76,8 @@ pub(crate) fn without_type(name: &str) -> &str {
 
 /// `names` is the library's default. Java takes it for a list, and has a default of its own in the home folder.
 fn default_path(names: &str, home: Option<String>, exists: impl Fn(&str) -> bool) -> String {
-    let (whole, own) = (
-        without_type(names),
-        home.map(|home| format!("{home}/krb5.keytab")),
-    );
+    let whole = without_type(names);
+    let own = home.map(|home| format!("{home}/krb5.keytab"));
     let mut paths = [whole]
         .into_iter()
         .chain(names.split(' ').map(without_type))

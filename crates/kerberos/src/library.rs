@@ -295,11 +295,10 @@ impl Library {
 
     /// Whether `krb5.conf` switches `dns_canonicalize_hostname` off. Blocks.
     pub(crate) fn keeps_host_names(&self) -> bool {
-        let (section, name) = (
-            c"libdefaults".as_ptr(),
-            c"dns_canonicalize_hostname".as_ptr(),
-        );
-        let (mut profile, mut value) = (null_mut(), 1);
+        let section = c"libdefaults".as_ptr();
+        let name = c"dns_canonicalize_hostname".as_ptr();
+        let mut profile = null_mut();
+        let mut value = 1;
         // SAFETY: After a success, `profile` is ours. A value that is no boolean leaves `value` as it is.
         self.with_krb5(|context| unsafe {
             ((self.krb5_get_profile)(context, &raw mut profile) == 0).then(|| {
@@ -326,7 +325,8 @@ impl Library {
     /// The realm that `[domain_realm]` of `krb5.conf` assigns to a host, or an empty one, for which the KDC is asked.
     /// Blocks.
     pub(crate) fn realm_of_host(&self, host: &str) -> Option<String> {
-        let (host, mut realms) = (CString::new(host).ok()?, null_mut());
+        let host = CString::new(host).ok()?;
+        let mut realms = null_mut();
         // SAFETY: After a success, `realms` is a list of C strings of ours, which ends with a null pointer.
         self.with_krb5(|context| unsafe {
             ((self.krb5_get_host_realm)(context, host.as_ptr(), &raw mut realms) == 0).then(
@@ -399,7 +399,8 @@ impl<'a> Krb5<'a> {
         let free = |Krb5(library, context): &Krb5<'_>, it| unsafe {
             (library.krb5_free_principal)(*context, it)
         };
-        let (text, mut principal) = (c_string(text)?, null_mut());
+        let text = c_string(text)?;
+        let mut principal = null_mut();
         // SAFETY: All pointers are valid for the call.
         self.check(unsafe { (self.0.krb5_parse_name)(self.1, text.as_ptr(), &raw mut principal) })?;
         Ok(Owned(self, principal, free))
@@ -422,8 +423,11 @@ impl<'a> Krb5<'a> {
 
     /// Reads all entries of a keytab.
     fn entries(&self, keytab: &str) -> Result<Entries<'_>, GssError> {
-        let (Self(library, context), keytab) = (self, self.keytab(&c_string(keytab)?)?);
-        let (mut entries, mut cursor, mut code) = (Entries(self, Vec::new()), null_mut(), 0);
+        let Self(library, context) = self;
+        let keytab = self.keytab(&c_string(keytab)?)?;
+        let mut entries = Entries(self, Vec::new());
+        let mut cursor = null_mut();
+        let mut code = 0;
         // SAFETY: A cursor that was started is ended once. Only filled entries are kept.
         unsafe {
             self.check((library.krb5_kt_start_seq_get)(
@@ -498,10 +502,8 @@ impl Library {
         work: impl FnOnce(&Keys<'_>) -> T,
     ) -> Result<T, GssError> {
         let krb5 = Krb5::new(self)?;
-        let (entries, owner) = (
-            krb5.entries(keytab)?,
-            principal.map(|text| krb5.principal(text)).transpose()?,
-        );
+        let entries = krb5.entries(keytab)?;
+        let owner = principal.map(|text| krb5.principal(text)).transpose()?;
         // SAFETY: Each entry has a principal.
         let names = entries
             .1
@@ -514,7 +516,8 @@ impl Library {
             .transpose()?;
         let selected = select(wanted.as_deref(), &names.collect::<Result<Vec<_>, _>>()?)?;
         let name = memory_name()?;
-        let (copy, mut contents) = (krb5.keytab(&name)?, BTreeSet::new());
+        let copy = krb5.keytab(&name)?;
+        let mut contents = BTreeSet::new();
         let selected: Vec<_> = entries
             .1
             .iter()
@@ -599,7 +602,8 @@ impl Name {
     }
 
     fn import(library: &'static Library, text: &str, kind: &Oid) -> Result<Self, GssError> {
-        let (text, mut name) = (c_string(text)?, Self(library, null_mut()));
+        let text = c_string(text)?;
+        let mut name = Self(library, null_mut());
         let text = Buffer::of(text.as_bytes());
         // SAFETY: All pointers are valid for the call.
         library.call(|minor| unsafe {
@@ -651,7 +655,8 @@ impl Credential {
         keys: &Keys<'_>,
         principal: &str,
     ) -> Result<(Self, Duration), GssError> {
-        let (name, cache) = (Name::principal(library, principal)?, memory_name()?);
+        let name = Name::principal(library, principal)?;
+        let cache = memory_name()?;
         let store = [(c"client_keytab", &keys.name), (c"ccache", &cache)];
         Self::acquire(library, Some(&name), INITIATE, &store, Some(cache.clone()))
     }
@@ -701,17 +706,16 @@ impl Credential {
             elements: &raw const mechanism,
         };
         let name = name.map_or(null_mut(), |name| name.1);
-        let (mut credential, mut seconds) = (
-            Self {
-                library,
-                handle: null_mut(),
-                own_cache,
-            },
-            0,
-        );
+        let mut credential = Self {
+            library,
+            handle: null_mut(),
+            own_cache,
+        };
+        let mut seconds = 0;
         // SAFETY: All pointers are valid for the call.
         library.call(|minor| unsafe {
-            let (mechanisms, handle) = (&raw const mechanisms, &raw mut credential.handle);
+            let mechanisms = &raw const mechanisms;
+            let handle = &raw mut credential.handle;
             (library.gss_acquire_cred_from)(
                 minor,
                 name,
@@ -759,12 +763,16 @@ impl Context {
         keys: &Credential,
         token: &[u8],
     ) -> Result<(Self, String, Vec<u8>), GssError> {
-        let (library, token, none) = (keys.library, Buffer::of(token), null_mut());
-        let (mut context, mut client) = (Self(library, null_mut()), Name(library, null_mut()));
+        let library = keys.library;
+        let token = Buffer::of(token);
+        let none = null_mut();
+        let mut context = Self(library, null_mut());
+        let mut client = Name(library, null_mut());
         // SAFETY: All pointers are valid for the call.
         let (major, proof) = library.call_for_bytes(|minor, proof| unsafe {
-            let (context, token, client) =
-                (&raw mut context.1, &raw const token, &raw mut client.1);
+            let context = &raw mut context.1;
+            let token = &raw const token;
+            let client = &raw mut client.1;
             (library.gss_accept_sec_context)(
                 minor,
                 context,
@@ -819,11 +827,14 @@ impl Context {
         service: &Name,
         input: *const Buffer,
     ) -> Result<(u32, Vec<u8>), GssError> {
-        let (library, context, none) = (self.0, &raw mut self.1, null_mut());
+        let library = self.0;
+        let context = &raw mut self.1;
+        let none = null_mut();
         // SAFETY: `input` is null or valid for the call, like all other pointers.
         library.call_for_bytes(|minor, output| unsafe {
-            let (tickets, service, initiate) =
-                (tickets.handle, service.1, library.gss_init_sec_context);
+            let tickets = tickets.handle;
+            let service = service.1;
+            let initiate = library.gss_init_sec_context;
             initiate(
                 minor,
                 tickets,
@@ -894,10 +905,8 @@ pub(crate) fn name_of_address(address: IpAddr) -> Option<String> {
     }
     /// `NI_MAXHOST`
     const SIZE: u32 = 1025;
-    let (address, mut name) = (
-        SocketAddrAny::from(SocketAddr::new(address, 0)),
-        [0_u8; SIZE as usize],
-    );
+    let address = SocketAddrAny::from(SocketAddr::new(address, 0));
+    let mut name = [0_u8; SIZE as usize];
     // SAFETY: The address has this length, and the call writes at most `SIZE` bytes.
     let code = unsafe {
         getnameinfo(

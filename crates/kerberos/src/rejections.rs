@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn pause_after_a_rejection_doubles_until_the_key_works() {
-        let (mut rejections, wrong) = (Rejections::NONE, WRONG_KEY[0]);
+        let mut rejections = Rejections::NONE;
+        let wrong = WRONG_KEY[0];
         let hours: Vec<_> = (0..24)
             .filter(|hour| asks(&mut rejections, 1, hour * HOUR, wrong))
             .collect();

@@ -140,13 +140,11 @@ mod tests {
 
     #[test]
     fn ticket_serves_until_it_expires_while_its_renewal_fails() {
-        let (mut renewal, error) = (
-            with_ticket(),
-            TicketError::Cache(GssError {
-                code: 0,
-                message: "no KDC".to_owned(),
-            }),
-        );
+        let mut renewal = with_ticket();
+        let error = TicketError::Cache(GssError {
+            code: 0,
+            message: "no KDC".to_owned(),
+        });
         assert_eq!(renewal.on_login(75 * MINUTE - 1), Decision::Use('a'));
         assert_eq!(renewal.on_login(75 * MINUTE), Decision::UseAndRenew('a'));
         renewal.on_failure(error.clone(), 75 * MINUTE);

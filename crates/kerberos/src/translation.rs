@@ -62,9 +62,11 @@ impl Translation {
             .filter(|text| depth < DEPTH_MAX && !text.starts_with('\u{feff}'))?;
         let is_setting =
             |line: &&str| !line.trim().is_empty() && !line.trim().starts_with(['#', ';']);
-        let (mut lines, mut section) = (text.lines().filter(is_setting).peekable(), None::<String>);
+        let mut lines = text.lines().filter(is_setting).peekable();
+        let mut section = None::<String>;
         while let Some(whole) = lines.next() {
-            let (line, is_indented) = (whole.trim(), whole.starts_with(char::is_whitespace));
+            let line = whole.trim();
+            let is_indented = whole.starts_with(char::is_whitespace);
             let has_section = section.is_some();
             let directive = ["include ", "includedir "]
                 .into_iter()

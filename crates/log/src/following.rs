@@ -112,7 +112,8 @@ impl PartitionLog {
         end: Offset,
         now_ms: i64,
     ) -> Result<(), FollowError> {
-        let (found, start) = (Offset(header.base_offset), self.reader.log_start_offset());
+        let found = Offset(header.base_offset);
+        let start = self.reader.log_start_offset();
         if start != self.reader.log_end_offset() || end != start || header.last_offset() < start.0 {
             return Err(FollowError::UnexpectedOffset {
                 found,
@@ -201,7 +202,8 @@ impl PartitionLog {
         }
         let mut end = start;
         let mut positions = Vec::with_capacity(headers.len());
-        let (mut rest, mut aborted) = (bytes, Vec::new());
+        let mut rest = bytes;
+        let mut aborted = Vec::new();
         for header in &headers {
             let position = BatchPosition::new(header, end);
             end += position.size_bytes() as u64;

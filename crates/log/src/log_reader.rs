@@ -486,10 +486,12 @@ impl LogReader {
 
     fn locate(&self, mut wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
         let requested = wanted.offset;
-        let (mut offset, end) = (wanted.offset, self.log_end_offset());
+        let mut offset = wanted.offset;
+        let end = self.log_end_offset();
         let segments = self.segments.load();
         // An offset before these very segments would pass for a gap of compaction, and records would be skipped.
-        let (start, local_base) = (self.log_start_offset(), segments[0].base_offset());
+        let start = self.log_start_offset();
+        let local_base = segments[0].base_offset();
         let start = if self.was_tiered() {
             start
         } else {
@@ -655,7 +657,8 @@ impl LogReader {
                 .map(|segment| segment.max_timestamp().0)
                 .max()
                 .unwrap_or(-1);
-            let (start, local_base) = (self.log_start_offset(), segments[0].base_offset());
+            let start = self.log_start_offset();
+            let local_base = segments[0].base_offset();
             if self
                 .remote_timestamp_max(local_base)
                 .is_none_or(|newest| newest > largest)

@@ -85,7 +85,8 @@ impl PartitionLog {
     /// # Errors
     /// If the disk fails or the folder belongs to another topic.
     pub fn open(options: OpenOptions) -> Result<Self, LogError> {
-        let (disk, directory) = (&options.disk, &options.directory);
+        let disk = &options.disk;
+        let directory = &options.directory;
         let storage = |source| LogError::Storage {
             path: directory.clone(),
             source,

@@ -49,7 +49,8 @@ impl ReplacementFolder {
     /// Returns the disk's error.
     pub fn create(&self, log_start_offset: Offset) -> io::Result<PartitionLog> {
         self.remove()?;
-        let (disk, path) = (&self.parent.disk, &self.options.directory);
+        let disk = &self.parent.disk;
+        let path = &self.options.directory;
         let metadata = disk.read_to_end(&self.parent.path.join(partition_metadata::FILE_NAME))?;
         disk.create_directories(path)?;
         disk.replace_file(&path.join(partition_metadata::FILE_NAME), &metadata)?;
@@ -139,7 +140,8 @@ impl PartitionLog {
             ..options
         })?;
         // A snapshot has only the last batch of each producer, while retries are recognized by the last five.
-        (new.producers, new.account) = (copy.producers, copy.account);
+        new.producers = copy.producers;
+        new.account = copy.account;
         new.truncations = self.truncations.wrapping_add(1);
         let opened = std::mem::replace(&mut new.reader, Arc::clone(&self.reader));
         *self = new;

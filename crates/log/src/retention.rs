@@ -196,10 +196,8 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn retained_start(&self, expiry: Expiry) -> io::Result<Offset> {
-        let (segments, end) = (
-            self.reader.segments.load_full(),
-            self.reader.log_end_offset(),
-        );
+        let segments = self.reader.segments.load_full();
+        let end = self.reader.log_end_offset();
         let expired = self.deletable(&segments, self.retention_limits(expiry), end)?;
         let first_retained = segments
             .get(expired)

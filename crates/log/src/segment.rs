@@ -401,7 +401,8 @@ impl Segment {
             }
             self.folder.disk.open(&self.path("log"), OpenMode::Read)?
         };
-        let (found, expected) = (opened.size_bytes()?, self.size_bytes());
+        let found = opened.size_bytes()?;
+        let expected = self.size_bytes();
         if found < expected {
             let message = format!("the file has {found} bytes instead of {expected}");
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, message));

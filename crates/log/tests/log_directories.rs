@@ -139,7 +139,8 @@ fn clean_shutdown_marker_is_valid_for_one_start() {
 fn checkpoints_are_stored_per_partition() {
     let disk = formatted(1);
     let directory = open(&disk).unwrap();
-    let (orders, clicks) = (partition("orders", 0), partition("web-clicks.eu", 11));
+    let orders = partition("orders", 0);
+    let clicks = partition("web-clicks.eu", 11);
     directory
         .write_recovery_points(&[(orders.clone(), Offset(5)), (clicks.clone(), Offset(6))])
         .unwrap();
@@ -205,7 +206,8 @@ fn taken_over_from_kafka() -> Arc<SimulatedDisk> {
 }
 
 fn offsets_of_orders(disk: &Arc<SimulatedDisk>) -> [i64; 3] {
-    let (directory, orders) = (open(disk).unwrap(), partition("orders", 0));
+    let directory = open(disk).unwrap();
+    let orders = partition("orders", 0);
     assert_eq!(directory.found_high_watermarks().len(), 1);
     [
         directory.recovery_point(&orders).0,
@@ -427,7 +429,8 @@ fn folders_of_deleted_partitions_are_renamed_and_later_removed() {
 #[test]
 fn stray_folder_loses_its_list_of_segments_unless_the_directory_vouches_for_it() {
     let disk = formatted(1);
-    let (directory, orders) = (open(&disk).unwrap(), partition("orders", 0));
+    let directory = open(&disk).unwrap();
+    let orders = partition("orders", 0);
     disk.create_directories(&directory.partition_path(&orders))
         .unwrap();
     let stray = directory

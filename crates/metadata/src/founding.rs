@@ -315,7 +315,8 @@ mod tests {
 
     #[test]
     fn only_a_later_rebuild_of_the_same_cluster_replaces_a_quorum() {
-        let (first, second) = (founding(1, FoundingKind::New), rebuilt(2, 1, 10));
+        let first = founding(1, FoundingKind::New);
+        let second = rebuilt(2, 1, 10);
         assert!(
             second.replaces(first)
                 && rebuilt(3, 1, 20).replaces(second)

@@ -75,7 +75,8 @@ impl MirrorCopy {
                 host: fields.next()?,
             }),
             "quota" => {
-                let (limit, mut entity) = (fields.next()?, QuotaEntity::new());
+                let limit = fields.next()?;
+                let mut entity = QuotaEntity::new();
                 while let Some(kind) = fields.next() {
                     entity.push((kind, fields.next()?.strip_prefix('=').map(str::to_owned)));
                 }

@@ -402,10 +402,8 @@ impl Mirrors {
             self.copies.remove_mut(&name);
             return self.by_name.remove_mut(&name).then_some(());
         }
-        let (state, configs) = (
-            MirrorState::from_code(state)?,
-            configs.into_iter().map(|it| (it.name, it.value)),
-        );
+        let state = MirrorState::from_code(state)?;
+        let configs = configs.into_iter().map(|it| (it.name, it.value));
         if !self.copies.contains_key(&name) {
             self.copies
                 .insert_mut(name.clone(), RedBlackTreeSetSync::default());
@@ -524,7 +522,8 @@ impl Delta {
     /// The truncations that it adds.
     #[must_use]
     pub fn new_truncations(&self) -> Truncations {
-        let (before, after) = (&self.from.mirrors.truncations, &self.to.mirrors.truncations);
+        let before = &self.from.mirrors.truncations;
+        let after = &self.to.mirrors.truncations;
         let changed = after
             .iter()
             .take_while(|_| self.touched.mirrors)
@@ -627,7 +626,8 @@ impl Replay {
     }
 
     fn set_mirror_topic(&mut self, entry: &TopicEntry) -> Option<()> {
-        let (id, topic) = (TopicId(entry.topic_id), MirrorTopic::from_entry(entry)?);
+        let id = TopicId(entry.topic_id);
+        let topic = MirrorTopic::from_entry(entry)?;
         let name = self.to.topic_by_id(id)?.name.clone();
         if self
             .to

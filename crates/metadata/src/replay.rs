@@ -155,7 +155,8 @@ impl Replay {
         if record.is_migrating_zk_broker {
             return Err(impossible("IsMigratingZkBroker"));
         }
-        let (id, epoch) = (BrokerId(record.broker_id), record.broker_epoch);
+        let id = BrokerId(record.broker_id);
+        let epoch = record.broker_epoch;
         // The same incarnation may register again to update its registration, and keeps its epoch.
         let amends = |broker: &&BrokerImage| {
             broker.epoch.0 == epoch && broker.incarnation_id == record.incarnation_id
@@ -304,10 +305,8 @@ impl Replay {
     }
 
     fn create_topic(&mut self, record: &TopicRecord) -> Result<(), ReplayError> {
-        let (name, id) = (
-            TopicName::from(record.name.as_str()),
-            TopicId(record.topic_id),
-        );
+        let name = TopicName::from(record.name.as_str());
+        let id = TopicId(record.topic_id);
         if id.0.is_zero() {
             return Err(ReplayError::ImpossibleField {
                 record: "TopicRecord",
@@ -435,10 +434,8 @@ impl Replay {
     }
 
     fn create_partition(&mut self, record: &PartitionRecord) -> Result<(), ReplayError> {
-        let (topic, partition) = (
-            TopicId(record.topic_id),
-            PartitionIndex(record.partition_id),
-        );
+        let topic = TopicId(record.topic_id);
+        let partition = PartitionIndex(record.partition_id);
         let impossible = |reason| ReplayError::ImpossiblePartition {
             topic,
             partition,
@@ -480,10 +477,8 @@ impl Replay {
     }
 
     fn change_partition(&mut self, record: &PartitionChangeRecord) -> Result<(), ReplayError> {
-        let (topic, partition) = (
-            TopicId(record.topic_id),
-            PartitionIndex(record.partition_id),
-        );
+        let topic = TopicId(record.topic_id);
+        let partition = PartitionIndex(record.partition_id);
         let impossible = |reason| ReplayError::ImpossiblePartition {
             topic,
             partition,
@@ -611,7 +606,8 @@ impl Replay {
     }
 
     fn give_producer_ids(&mut self, record: &ProducerIdsRecord) -> Result<(), ReplayError> {
-        let (said, next) = (record.next_producer_id, self.to.next_producer_id);
+        let said = record.next_producer_id;
+        let next = self.to.next_producer_id;
         if said <= next {
             return Err(ReplayError::ProducerIdsUsed { said, next });
         }

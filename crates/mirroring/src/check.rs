@@ -73,10 +73,8 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
         is_reversal,
         timeout_ms,
     } = request;
-    let (count, settings) = (
-        configs.len(),
-        BTreeMap::from_iter(configs.into_iter().map(|it| (it.name, it.value))),
-    );
+    let count = configs.len();
+    let settings = BTreeMap::from_iter(configs.into_iter().map(|it| (it.name, it.value)));
     if settings.len() < count || timeout_ms <= 0 || name.len() > dohle_model::TopicName::LENGTH_MAX
     {
         return refusal(
@@ -260,7 +258,8 @@ impl Check {
             config: &here.config,
             image: &here.image,
         };
-        let (mut others, mut reversible) = (metadata.clone(), Vec::new());
+        let mut others = metadata.clone();
+        let mut reversible = Vec::new();
         if self.is_reversal {
             let mirrors = read_source_mirrors(source)
                 .await?

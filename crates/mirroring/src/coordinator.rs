@@ -133,8 +133,9 @@ impl Coordinator {
             destination,
             ..
         } = &*self.local.broker;
-        let (config, image, started_at) =
-            (effective.load_full(), image.load_full(), Instant::now());
+        let config = effective.load_full();
+        let image = image.load_full();
+        let started_at = Instant::now();
         let target = SyncTarget {
             name: &self.local.name,
             cluster_id,
@@ -169,13 +170,11 @@ impl Coordinator {
     }
 
     async fn read_groups(&self, is_for_cut_over: bool) -> Result<SourceGroups, SourceError> {
-        let (reader, known) = (
-            GroupReader {
-                source: &self.source,
-                is_for_cut_over,
-            },
-            self.known_groups.lock().clone(),
-        );
+        let reader = GroupReader {
+            source: &self.source,
+            is_for_cut_over,
+        };
+        let known = self.known_groups.lock().clone();
         let read_at_ms = self.local.broker.environment.clock.now_ms();
         let mut read = Box::pin(reader.read(known))
             .await
@@ -194,7 +193,8 @@ impl Coordinator {
     async fn read_ends(&self, kind: EndKind) -> Result<SourceEnds, SourceError> {
         let read = Box::pin(SourceEnds::read(&self.local, &self.source, kind)).await;
         self.note_source_problem(read.as_ref().err());
-        let (ends, earlier) = (read?, self.newest_ends.load_full());
+        let ends = read?;
+        let earlier = self.newest_ends.load_full();
         if !ends.incomplete_topics().is_subset(
             &earlier
                 .as_ref()

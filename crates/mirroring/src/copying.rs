@@ -125,7 +125,8 @@ impl RecordCopier {
             needs_assigning: Notify::new(),
             needs_leaders: Notify::new(),
         });
-        let (mut tasks, runtime) = (JoinSet::new(), &shared.environment.data_runtime);
+        let mut tasks = JoinSet::new();
+        let runtime = &shared.environment.data_runtime;
         tasks.spawn_on(rescuable(assigning::run(Arc::clone(&shared))), runtime);
         tasks.spawn_on(
             rescuable(report_failures(Arc::clone(&shared), destination)),

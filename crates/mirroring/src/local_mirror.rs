@@ -172,7 +172,8 @@ impl LocalMirror {
 
     /// Answers the coordinator, whose metadata this broker has.
     pub(crate) async fn sync(self: &Arc<Self>, request: SyncMirrorRequest) -> SyncMirrorResponse {
-        let (image, mut response) = (self.broker.image.load_full(), SyncMirrorResponse::default());
+        let image = self.broker.image.load_full();
+        let mut response = SyncMirrorResponse::default();
         if coordinator_epoch(&image) != Some(request.coordinator_epoch) {
             return SyncMirrorResponse {
                 error_code: ErrorCode::StaleBrokerEpoch.code(),
@@ -263,7 +264,8 @@ impl LocalMirror {
     }
 
     fn report(&self, key: PartitionKey) -> Option<PartitionProgress> {
-        let (progress, status) = (self.broker.progress(key)?, self.partition_status(key));
+        let progress = self.broker.progress(key)?;
+        let status = self.partition_status(key);
         Some(PartitionProgress {
             topic_id: key.0.0,
             partition_index: key.1.0,

@@ -96,7 +96,8 @@ impl MirrorManager {
             network,
             security,
         } = options;
-        let (started_at, copy_count) = (Instant::now(), AtomicI64::new(0));
+        let started_at = Instant::now();
+        let copy_count = AtomicI64::new(0);
         let broker = LocalBroker {
             cluster_id,
             environment,
@@ -120,7 +121,8 @@ impl MirrorManager {
 
     /// To be called after each published change, and without one when logs were opened late.
     pub fn follow(&self, delta: Option<&Delta>) {
-        let (image, mut running) = (self.broker.image.load(), self.running.lock());
+        let image = self.broker.image.load();
+        let mut running = self.running.lock();
         let Some(running) = running.as_mut() else {
             return;
         };
@@ -140,7 +142,8 @@ impl MirrorManager {
                     tasks: JoinSet::new(),
                 }
             });
-            let (known, is_changed) = (&mirror.definition, mirror.definition != *definition);
+            let known = &mirror.definition;
+            let is_changed = mirror.definition != *definition;
             if (&known.configs, &known.source_cluster_id)
                 != (&definition.configs, &definition.source_cluster_id)
             {
@@ -150,7 +153,8 @@ impl MirrorManager {
                 mirror.definition = definition.clone();
             }
             if image.mirror_coordinator() != Some(self.broker.id()) {
-                (mirror.coordinator, mirror.tasks) = (None, JoinSet::new());
+                mirror.coordinator = None;
+                mirror.tasks = JoinSet::new();
             } else if is_changed
                 || mirror.tasks.is_empty()
                 || delta.is_some_and(|it| resumes(it, &definition.name))

@@ -181,7 +181,8 @@ impl<'a> Round<'a> {
 
     /// Whether a mirror of this source has added a copy. They all see the same groups, transactional ids and quotas.
     fn was_copied(&self, copy: &MirrorCopy) -> bool {
-        let (mirrors, key) = (self.target.image.mirrors(), copy.key());
+        let mirrors = self.target.image.mirrors();
+        let key = copy.key();
         let source = mirrors
             .get(self.target.name)
             .map(|mirror| &mirror.source_cluster_id);

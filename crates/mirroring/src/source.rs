@@ -120,10 +120,8 @@ impl SourceCluster {
         &self,
         topics: Option<&[TopicName]>,
     ) -> Result<MetadataResponse, SourceError> {
-        let (request, first) = (
-            metadata_request(topics),
-            self.shared(None, self.connect_to_any()).await?,
-        );
+        let request = metadata_request(topics);
+        let first = self.shared(None, self.connect_to_any()).await?;
         let mut metadata = first.request(&request).await?;
         let leave = || drop(self.shared.lock().remove(&None));
         let listed = self
@@ -286,7 +284,8 @@ impl SourceCluster {
     /// Known brokers and bootstrap servers take turns, because either may all be gone.
     fn candidates(&self) -> Vec<Address> {
         let search = self.searches.fetch_add(1, Ordering::Relaxed);
-        let (known, bootstrap) = (self.addresses.lock(), &self.config().bootstrap_servers);
+        let known = self.addresses.lock();
+        let bootstrap = &self.config().bootstrap_servers;
         let mut candidates = Vec::new();
         for turn in 0..bootstrap.len().max(TRIED_BROKERS_MAX) {
             let broker = known
@@ -306,8 +305,8 @@ impl SourceCluster {
     }
 
     async fn connect_to_any(&self) -> Result<SourceConnection, SourceError> {
-        let (mut candidates, mut attempts) =
-            (self.candidates().into_iter(), FuturesUnordered::new());
+        let mut candidates = self.candidates().into_iter();
+        let mut attempts = FuturesUnordered::new();
         let mut failure = SourceError::Unreachable("the source has no address".to_owned());
         loop {
             if let Some(address) = candidates.next() {
@@ -349,7 +348,8 @@ pub(crate) fn metadata_request(topics: Option<&[TopicName]>) -> MetadataRequest 
 pub fn broker_addresses(
     metadata: &MetadataResponse,
 ) -> Result<BTreeMap<BrokerId, Address>, SourceError> {
-    let (count, code) = (metadata.brokers.len(), metadata.error_code);
+    let count = metadata.brokers.len();
+    let code = metadata.error_code;
     if code != 0 {
         return Err(SourceError::Malformed(format!(
             "its metadata has the error {code}"

@@ -148,7 +148,8 @@ impl Connection {
     /// Keeps a value until the connection has ended, whatever ends it. A service that must know of the end keeps a
     /// value that reports its own drop. A later value replaces an earlier one of the same type.
     pub fn keep<T: Any + Send>(&self, value: T) {
-        let (kind, value) = (TypeId::of::<T>(), Box::new(value));
+        let kind = TypeId::of::<T>();
+        let value = Box::new(value);
         let mut kept = self.kept.lock();
         let replaced = match kept.iter_mut().find(|(known, _)| *known == kind) {
             Some((_, earlier)) => Some(std::mem::replace(earlier, value)),
@@ -225,7 +226,8 @@ mod tests {
     fn kept_values_of_different_types_do_not_replace_each_other() {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
         let connection = Connection::new(1, "PLAINTEXT".into(), address, address);
-        let (first, second) = (Arc::new(1_u8), Arc::new(2_u16));
+        let first = Arc::new(1_u8);
+        let second = Arc::new(2_u16);
         connection.keep(Arc::clone(&first));
         connection.keep(Arc::clone(&second));
         assert_eq!(

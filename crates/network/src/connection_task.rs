@@ -287,17 +287,16 @@ impl<S: Service> ConnectionTask<S> {
                     head,
                     at: self.last_active,
                 };
-                (
-                    self.unfinished_since,
-                    self.looked_bytes,
-                    self.delaying_looks,
-                ) = (None, 0, 0);
+                self.unfinished_since = None;
+                self.looked_bytes = 0;
+                self.delaying_looks = 0;
                 cost += head.size_bytes.max(FRAME_COST_MIN_BYTES);
                 self.spent += FRAME_COST_MIN_BYTES;
                 gathers |= self.overlaps(head);
                 let outcome = {
                     let mut call = pin!(self.service.call(&self.connection, frame, &mut turn));
-                    let (pending, is_limited) = (&mut self.pending, self.held.limited.is_some());
+                    let pending = &mut self.pending;
+                    let is_limited = self.held.limited.is_some();
                     poll_fn(|context| {
                         let outcome = call.as_mut().poll(context);
                         if outcome.is_pending() && is_limited {

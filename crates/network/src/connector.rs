@@ -158,8 +158,10 @@ impl Connector {
             self.look_up(host, port).await
         };
         let mut lookup = Box::pin(look_up_later());
-        let (mut connecting, mut shaking) = (FuturesUnordered::new(), FuturesUnordered::new());
-        let (mut next_at, mut is_late) = (Instant::now(), false);
+        let mut connecting = FuturesUnordered::new();
+        let mut shaking = FuturesUnordered::new();
+        let mut next_at = Instant::now();
+        let mut is_late = false;
         while !shaking.is_empty() || !(is_late || attempts.have_all_failed()) {
             if !is_late
                 && next_at <= Instant::now()

@@ -236,7 +236,8 @@ impl FrameBuffer {
         ready!(stream.poll_readable(context))?;
         let mut beginning = BytesMut::with_capacity(PAUSED_BYTES);
         let count = ready!(stream.poll_read(context, &mut beginning, 1))?;
-        (self.filled, self.allocated) = (beginning, PAUSED_BYTES);
+        self.filled = beginning;
+        self.allocated = PAUSED_BYTES;
         Poll::Ready(Ok(count))
     }
 

@@ -59,7 +59,8 @@ fn join_or_start(
     if let Some(result) = running.get(host) {
         return Ok(result.clone());
     }
-    let (name, (done, result)) = (host.to_owned(), watch::channel(None));
+    let name = host.to_owned();
+    let (done, result) = watch::channel(None);
     std::thread::Builder::new()
         .name("dohle-lookup".to_owned())
         .spawn(move || {

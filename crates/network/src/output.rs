@@ -405,7 +405,8 @@ mod tests {
                 panic!("not sent")
             };
             sizes.push(sent);
-            (output.is_short_of_memory, stream.bytes_max) = (true, usize::MAX);
+            output.is_short_of_memory = true;
+            stream.bytes_max = usize::MAX;
         }
         assert_eq!(sizes, [1000, GATHER_BYTES - 1000, SPARING_BYTES]);
     }

@@ -355,7 +355,8 @@ impl RequestShare {
         place: Place,
         context: &mut Context<'_>,
     ) -> Poll<()> {
-        (self.reservation, self.is_waiting) = (None, true);
+        self.reservation = None;
+        self.is_waiting = true;
         let granted =
             ready!(
                 self.memory
@@ -392,7 +393,9 @@ impl RequestShare {
 
     /// Gives up the reservation of a buffer that is empty.
     pub(crate) fn release(&mut self) {
-        (self.reservation, self.aside, self.aside_bytes) = (None, None, 0);
+        self.reservation = None;
+        self.aside = None;
+        self.aside_bytes = 0;
     }
 
     /// Exchanges the reservation of a strict budget for one of `size_bytes` aside, if there is room. Returns whether it
@@ -410,7 +413,9 @@ impl RequestShare {
         else {
             return false;
         };
-        (self.reservation, self.aside, self.aside_bytes) = (None, Some(aside), size_bytes);
+        self.reservation = None;
+        self.aside = Some(aside);
+        self.aside_bytes = size_bytes;
         true
     }
 

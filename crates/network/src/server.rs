@@ -491,7 +491,8 @@ impl<S: Service> AcceptTask<S> {
     /// Returns the stream unless its address exceeds its quota. It is then closed after a delay, which slows down the
     /// next attempt.
     fn within_quota(&self, stream: Box<dyn ByteStream>) -> Option<Box<dyn ByteStream>> {
-        let (address, is_protected) = (stream.peer_address().ip(), self.is_protected());
+        let address = stream.peer_address().ip();
+        let is_protected = self.is_protected();
         let admission = self
             .shared
             .address_rates
@@ -613,7 +614,8 @@ impl<S: Service> AcceptTask<S> {
             .limited
             .is_some()
             .then(|| Arc::clone(&self.shared.unsent));
-        let (peer, listed_peer) = (Arc::clone(connection.peer()), Arc::clone(connection.peer()));
+        let peer = Arc::clone(connection.peer());
+        let listed_peer = Arc::clone(connection.peer());
         let input = FrameBuffer::new(id, frame_max, self.shared.memory.clone());
         let span =
             tracing::debug_span!("connection", id, listener = &*self.name, peer = %peer_address);

@@ -206,12 +206,14 @@ impl SimulatedNetwork {
         let mut backlog = backlog.lock();
         state.clients = state.clients.wrapping_add(1);
         let client = SocketAddr::new(client, CLIENT_PORT_FIRST.wrapping_add(state.clients));
-        let (there, back) = (Arc::<Mutex<Pipe>>::default(), Arc::<Mutex<Pipe>>::default());
+        let there = Arc::<Mutex<Pipe>>::default();
+        let back = Arc::<Mutex<Pipe>>::default();
         state
             .connections
             .retain(|connection| connection.pipes.iter().any(|pipe| !pipe.lock().is_over()));
         let pipes = [Arc::clone(&there), Arc::clone(&back)];
-        let (client_ip, server_ip) = (client.ip(), backlog.address.ip());
+        let client_ip = client.ip();
+        let server_ip = backlog.address.ip();
         state.connections.push(SimulatedConnection {
             listener: listener.to_owned(),
             client: client_ip,
@@ -244,7 +246,8 @@ impl SimulatedNetwork {
         let state = self.state.lock();
         for connection in &state.connections {
             let [there, back] = &connection.pipes;
-            let (client, server) = (connection.client, connection.server);
+            let client = connection.client;
+            let server = connection.server;
             for (end, peer, outgoing, incoming) in
                 [(client, server, there, back), (server, client, back, there)]
             {

@@ -113,7 +113,8 @@ impl SocketShare {
         } = &*self.memory;
         let is_new = usize::from(self.size_bytes == 0);
         let count = buffer_count.fetch_add(is_new, Relaxed) + is_new;
-        let (before, used) = (self.counted_bytes(), used_bytes.load(Relaxed));
+        let before = self.counted_bytes();
+        let used = used_bytes.load(Relaxed);
         let part = self.size_min_bytes() + before + limit_bytes.saturating_sub(used) / (count + 1);
         if used + size_bytes - before > limit_bytes / 2 && size_bytes > part {
             // The result is smaller if `net.core.rmem_max` or `wmem_max` is. By default, they allow twice the size that
@@ -166,7 +167,8 @@ mod tests {
         let memory = Arc::new(SocketMemory::new(4 * LARGE_BYTES));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (mut shares, mut sizes) = (Vec::new(), Vec::new());
+        let mut shares = Vec::new();
+        let mut sizes = Vec::new();
         for connections in 1..=30 {
             let mut stream =
                 TcpByteStream::new(TcpStream::connect(address).await.unwrap(), address).unwrap();

@@ -165,7 +165,8 @@ impl Service for Served {
                 }))
             }
             "until-next" => {
-                let (next, response) = (connection.next_frame(), reply(name));
+                let next = connection.next_frame();
+                let response = reply(name);
                 Outcome::Later(Box::pin(async move {
                     next.await;
                     response

@@ -144,10 +144,8 @@ impl Nodes {
     }
 
     fn write_settings(&self, node: &Node) -> Result<()> {
-        let (file, text) = (
-            node.settings_file(),
-            self.quorum.properties(node, &self.nodes)?.join("\n") + "\n",
-        );
+        let file = node.settings_file();
+        let text = self.quorum.properties(node, &self.nodes)?.join("\n") + "\n";
         let written = fs::create_dir_all(&node.folder).and_then(|()| fs::write(&file, text));
         written.with_context(|| format!("write {}", file.display()))
     }

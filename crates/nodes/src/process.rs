@@ -209,7 +209,8 @@ impl Running {
     /// Same as [`wait_for`](Self::wait_for).
     pub fn wait_for_lines(&self, prefix: &str, count: usize, limit: Duration) -> Result<()> {
         // Programs under load print many lines, so each line is checked only once.
-        let (looked_at, found) = (Cell::new(0), Cell::new(0));
+        let looked_at = Cell::new(0);
+        let found = Cell::new(0);
         self.wait_for(
             &format!("{count} lines that start with {prefix:?}"),
             limit,
@@ -402,10 +403,8 @@ impl Running {
         let status = self.wait(limit)?;
         self.wait_for_end_of_output();
         let mut captured = self.shared.lock();
-        let (output, errors) = (
-            std::mem::take(&mut captured.output),
-            std::mem::take(&mut captured.errors),
-        );
+        let output = std::mem::take(&mut captured.output);
+        let errors = std::mem::take(&mut captured.errors);
         Ok(Finished {
             status,
             output,

@@ -39,7 +39,8 @@ impl Relay {
     #[must_use]
     pub fn start(target: String, round_trip: Duration) -> Self {
         let address = format!("127.0.0.1:{}", free_port());
-        let (is_dropped, connection_count) = (AtomicBool::new(false), AtomicUsize::new(0));
+        let is_dropped = AtomicBool::new(false);
+        let connection_count = AtomicUsize::new(0);
         let route = Arc::new(Route {
             address,
             target,
@@ -93,7 +94,8 @@ impl Route {
             let Ok(far) = TcpStream::connect(&self.target) else {
                 return;
             };
-            let (near, far) = (Arc::new(near), Arc::new(far));
+            let near = Arc::new(near);
+            let far = Arc::new(far);
             self.forward(Arc::clone(&near), Arc::clone(&far), established);
             self.forward(far, near, established);
         }
@@ -107,7 +109,8 @@ impl Route {
         established: Instant,
     ) {
         let (sender, on_the_way) = sync_channel(CHUNKS_MAX);
-        let (one_way, route) = (self.round_trip / 2, Arc::clone(self));
+        let one_way = self.round_trip / 2;
+        let route = Arc::clone(self);
         spawn(move || {
             let mut buffer = vec![0; CHUNK_BYTES];
             loop {
@@ -161,10 +164,8 @@ mod tests {
 
     #[test]
     fn relay_delays_bytes_and_refuses_connections_while_its_target_does() {
-        let (target, round_trip) = (
-            format!("127.0.0.1:{}", free_port()),
-            Duration::from_millis(40),
-        );
+        let target = format!("127.0.0.1:{}", free_port());
+        let round_trip = Duration::from_millis(40);
         let relay = Relay::start(target.clone(), round_trip);
         for _ in 0..2 {
             wait_for("a refusal", PATIENCE, || {

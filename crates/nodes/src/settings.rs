@@ -97,7 +97,8 @@ impl Quorum {
 /// The options of `dohle server` for a node without a file of settings. One on the built-in address gets no option for
 /// address and data, which are then in its working directory.
 pub(crate) fn options_without_file(node: &Node) -> Vec<String> {
-    let (mut options, mut overrides) = (Vec::new(), Vec::new());
+    let mut options = Vec::new();
+    let mut overrides = Vec::new();
     if node.address() != "localhost:9092" {
         options.extend([
             "--listen".to_owned(),

@@ -115,10 +115,8 @@ impl Signer {
         let valid_seconds = seconds("claim.exp.seconds", 300, 86_400)?;
         let backdated_seconds = seconds("claim.nbf.seconds", 60, 3600)?;
         let includes_id = settings.flag(&format!("{PREFIX}claim.jti.include"))?;
-        let (passphrase, template_file) = (
-            text("private.key.passphrase"),
-            text("template.file").map(PathBuf::from),
-        );
+        let passphrase = text("private.key.passphrase");
+        let template_file = text("template.file").map(PathBuf::from);
         Ok(settings.text(KEY_FILE).map(|key_file| Self {
             algorithm,
             key_file: key_file.into(),
@@ -133,14 +131,16 @@ impl Signer {
 
     /// As in Kafka, the template replaces claims of the settings, but neither the algorithm nor the times.
     async fn assertion(&self, environment: &Environment) -> Result<String, AssertionError> {
-        let (mut header, mut claims) = (Map::new(), self.claims.clone());
+        let mut header = Map::new();
+        let mut claims = self.claims.clone();
         if let Some(path) = &self.template_file {
             let template = parse_template(&read(environment, path).await?)
                 .map_err(|error| failure(path, error))?;
             header = template.header;
             claims.extend(template.payload);
         }
-        let (mut header, mut claims) = (Value::Object(header), Value::Object(claims));
+        let mut header = Value::Object(header);
+        let mut claims = Value::Object(claims);
         header["typ"] = json!("JWT");
         header["alg"] = json!(self.algorithm.name());
         let now = environment.clock.now_ms() / 1000;
@@ -156,7 +156,8 @@ impl Signer {
             jwt::encode(claims.to_string())
         );
         let pem = read(environment, &self.key_file).await?;
-        let (algorithm, passphrase) = (self.algorithm, self.passphrase.clone());
+        let algorithm = self.algorithm;
+        let passphrase = self.passphrase.clone();
         let signing = environment.offload.run(move || {
             let key = SigningKey::from_pem(&pem, passphrase.as_deref())?;
             let signature = match algorithm {

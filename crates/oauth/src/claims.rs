@@ -139,10 +139,8 @@ impl ClaimRules {
         let text = |name: &str| settings.text(&format!("sasl.oauthbearer.{name}"));
         let allows_any =
             |claim: &str| settings.flag(&format!("sasl.oauthbearer.allow.unverified.{claim}"));
-        let (issuer, expected) = (
-            text("expected.issuer"),
-            list(text("expected.audience"), ','),
-        );
+        let issuer = text("expected.issuer");
+        let expected = list(text("expected.audience"), ',');
         // Kafka does not start in the two cases with a warning. Configurations of earlier releases must keep working.
         if issuer.is_none() && !allows_any("issuer")? {
             tracing::warn!(

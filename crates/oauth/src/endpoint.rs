@@ -129,7 +129,8 @@ pub(crate) async fn read_text(
     environment: &Environment,
     path: &Path,
 ) -> Result<String, FetchError> {
-    let (disk, path) = (Arc::clone(&environment.disk), path.to_owned());
+    let disk = Arc::clone(&environment.disk);
+    let path = path.to_owned();
     text_of(
         &environment
             .offload

@@ -75,8 +75,9 @@ impl Grant {
 
     /// The content of one request. Providers may refuse an assertion that they have seen before.
     pub(crate) async fn form(&self, environment: &Environment) -> Result<Form, AssertionError> {
-        let (mut authorization, mut grant_type, mut fields) =
-            (None, "client_credentials", Vec::new());
+        let mut authorization = None;
+        let mut grant_type = "client_credentials";
+        let mut fields = Vec::new();
         match &self.credential {
             Credential::Secret(header) => authorization = Some(header.clone()),
             Credential::ClientAssertion { client_id, source } => {

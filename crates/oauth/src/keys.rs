@@ -51,7 +51,8 @@ impl KeySet {
     /// Skips keys of other kinds and for other uses. A set may be empty: the issuer has then withdrawn all keys.
     pub(crate) fn parse(text: &str) -> Result<Self, FetchError> {
         let set: Value = serde_json::from_str(text).map_err(FetchError::KeysNotJson)?;
-        let (mut keys, mut skipped) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut skipped = Vec::new();
         for key in set["keys"].as_array().ok_or(FetchError::NoKeys)? {
             let text = |name: &str| key[name].as_str().map(str::to_owned);
             match KeyMaterial::parse(key) {
@@ -167,8 +168,9 @@ impl KeyMaterial {
     }
 
     fn has_signed(&self, token: &Jwt<'_>) -> bool {
-        let (algorithm, signed, signature) =
-            (token.algorithm(), token.signed.as_bytes(), &token.signature);
+        let algorithm = token.algorithm();
+        let signed = token.signed.as_bytes();
+        let signature = &token.signature;
         match self {
             Self::Rsa(key) => {
                 rsa(algorithm).is_some_and(|it| key.verify(it, signed, signature).is_ok())

@@ -47,7 +47,8 @@ impl Connect for Servers {
         &self,
         address: SocketAddr,
     ) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + '_>> {
-        let (host, port) = (self.hosts.host_at(address).unwrap(), address.port());
+        let host = self.hosts.host_at(address).unwrap();
+        let port = address.port();
         Box::pin(async move {
             let network = SimulatedNetwork::new(1);
             let mut acceptor = network.listen("HTTP", "127.0.0.1:80".parse().unwrap())?;
@@ -118,10 +119,8 @@ async fn serve(
 /// The requests of a fetch, separated by commas, or its error. Only the host `login` has a certificate.
 async fn fetch(url: &str, java_options: &str, has_form: bool) -> String {
     let certified = rcgen::generate_simple_self_signed(["login".to_owned()]).unwrap();
-    let (certificates, key) = (
-        certified.cert.pem(),
-        Some(certified.signing_key.serialize_pem()),
-    );
+    let certificates = certified.cert.pem();
+    let key = Some(certified.signing_key.serialize_pem());
     let module = format!(
         "Module required ssl.truststore.certificates=\"{}\";",
         certificates.replace('\n', " ")

@@ -45,12 +45,14 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
             attempted: None,
             error: None,
         });
-        let (request, mut task) = (Arc::new(Notify::new()), JoinSet::new());
+        let request = Arc::new(Notify::new());
+        let mut task = JoinSet::new();
         let requested = Arc::clone(&request);
         let refreshing = async move {
             let mut pause = Duration::ZERO;
             loop {
-                let (started, fetching) = (Instant::now(), fetch());
+                let started = Instant::now();
+                let fetching = fetch();
                 let fetched = fetching.await;
                 publisher.send_modify(|state| pause = state.record(started, fetched, &mut backoff));
                 sleep(pause.min(PAUSE_ON_REQUEST)).await;
@@ -80,7 +82,8 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
         &self,
         is_good: impl Fn(&T) -> bool,
     ) -> Result<Option<Arc<T>>, RefreshError> {
-        let (asked, mut state) = (Instant::now(), self.state.clone());
+        let asked = Instant::now();
+        let mut state = self.state.clone();
         loop {
             let (value, attempted, error) = {
                 let state = state.borrow_and_update();

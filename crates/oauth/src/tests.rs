@@ -254,7 +254,8 @@ async fn a_new_key_counts_at_once_and_known_ones_outlast_a_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn a_login_waits_five_seconds_for_a_silent_service() {
-    let (oauth, started) = (OAuthContext::with_key(1), Instant::now());
+    let oauth = OAuthContext::with_key(1);
+    let started = Instant::now();
     let validator = oauth
         .validator(&[
             SIGNED,

@@ -106,8 +106,9 @@ impl TokenSource {
     /// Why there is no token.
     pub async fn message(&self, oauth: &OAuthContext) -> Result<Vec<u8>, RefreshError> {
         let current = self.current.get_or_init(|| {
-            let (retriever, schedule, own) =
-                (Arc::clone(&self.retriever), self.schedule, oauth.clone());
+            let retriever = Arc::clone(&self.retriever);
+            let schedule = self.schedule;
+            let own = oauth.clone();
             RefreshedValue::start(
                 &oauth.environment.control_runtime,
                 self.backoff,

@@ -45,7 +45,8 @@ impl ClaimsTemplate {
     }
 
     pub(crate) fn token(&self, now_ms: i64) -> String {
-        let (mut claims, now) = (Value::Object(self.claims.clone()), now_ms / 1000);
+        let mut claims = Value::Object(self.claims.clone());
+        let now = now_ms / 1000;
         claims["iat"] = now.into();
         claims["exp"] = (now + i64::from(self.lifetime_seconds)).into();
         format!(

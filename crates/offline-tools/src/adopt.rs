@@ -248,7 +248,8 @@ impl LockedDirectories {
             .context("the metadata log directory is missing")?
             .meta();
         for directory in &locked {
-            let (path, meta) = (directory.path().display(), directory.meta());
+            let path = directory.path().display();
+            let meta = directory.meta();
             if meta.node_id != config.node_id.0 {
                 bail!(
                     "{path} belongs to node {}, but node.id is {}",

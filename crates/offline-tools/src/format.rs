@@ -45,7 +45,8 @@ pub(crate) fn format(
     for (path, meta) in &formatted {
         let file = path.join("meta.properties");
         if meta.cluster_id != options.cluster_id {
-            let (expected, found) = (&options.cluster_id, &meta.cluster_id);
+            let expected = &options.cluster_id;
+            let found = &meta.cluster_id;
             bail!(
                 "Invalid cluster.id in: {}. Expected {expected}, but read {found}\n\
                  {} already belongs to a cluster, and needs no formatting. To go on with its data, run `dohle server --config {}`. To \
@@ -56,7 +57,8 @@ pub(crate) fn format(
             );
         }
         if meta.node_id != config.node_id.0 {
-            let (expected, found) = (config.node_id.0, meta.node_id);
+            let expected = config.node_id.0;
+            let found = meta.node_id;
             bail!(
                 "Invalid node.id in: {}. Expected {expected}, but read {found}\n\
                  To go on with that data, set node.id={found}. For another node, set log.dirs to an empty folder.",
@@ -116,7 +118,8 @@ fn initial_features(config: &ServerConfig, options: &FormatOptions) -> anyhow::R
         let (name, level) = feature.split_once('=').with_context(|| {
             format!("Can't parse feature=level string {feature}: equals sign not found.")
         })?;
-        let (name, level) = (name.trim(), level.trim());
+        let name = name.trim();
+        let level = level.trim();
         let level: i16 = level.parse().with_context(|| {
             format!(
                 "Can't parse feature=level string {feature}: unable to parse {level} as a short."
@@ -289,7 +292,8 @@ mod tests {
     /// The expected output is that of Kafka 4.4.0, which also prints its bootstrap records.
     #[test]
     fn format_skips_or_rejects_formatted_directories() {
-        let (disk, config) = (SimulatedDisk::new(1), config(""));
+        let disk = SimulatedDisk::new(1);
+        let config = config("");
         let standalone = format!("-t {CLUSTER} -s");
         assert!(
             run_format(&disk, &config, "-t abc")
@@ -405,7 +409,8 @@ mod tests {
 
     #[test]
     fn unsupported_options_are_rejected() {
-        let (disk, dynamic) = (SimulatedDisk::new(1), config(""));
+        let disk = SimulatedDisk::new(1);
+        let dynamic = config("");
         let fixed = config("controller.quorum.voters=1@localhost:9093\n");
         for (config, options) in [
             (&dynamic, "-s --add-scram SCRAM-SHA-256=[name=a]"),

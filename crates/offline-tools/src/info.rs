@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn info_shows_directories_and_problems() {
-        let (disk, config) = (SimulatedDisk::new(1), config(""));
+        let disk = SimulatedDisk::new(1);
+        let config = config("");
         let (is_good, text) = run_info(&disk, &config);
         assert!(!is_good);
         assert_eq!(

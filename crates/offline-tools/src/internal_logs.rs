@@ -64,10 +64,8 @@ pub(crate) fn replay(
         if slice.size_bytes == 0 {
             return Ok(());
         }
-        let (start, mut bytes) = (
-            next,
-            Bytes::from(slice.file.read_region(slice.position, slice.size_bytes)?),
-        );
+        let start = next;
+        let mut bytes = Bytes::from(slice.file.read_region(slice.position, slice.size_bytes)?);
         while let Some(header) = BatchHeader::decode_complete(&bytes)? {
             let batch = bytes.split_to(header.size_bytes());
             next = Offset(header.last_offset() + 1);

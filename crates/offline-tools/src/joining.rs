@@ -100,7 +100,8 @@ impl JoinReport {
     }
 
     fn check_segments(&mut self, disk: &dyn Disk, directory: &Path) {
-        let (mut count, mut old) = (0, Vec::new());
+        let mut count = 0;
+        let mut old = Vec::new();
         let scanned = disk.list(directory).and_then(|entries| {
             // Neither program reads these folders again.
             let is_unused = |name: &str| {
@@ -149,7 +150,8 @@ impl JoinReport {
         pause: &dyn Fn(),
     ) -> Option<ServerConfig> {
         let metadata = self.read_metadata(disk, config, pause)?;
-        let (image, offset) = (metadata.image(), metadata.end_offset());
+        let image = metadata.image();
+        let offset = metadata.end_offset();
         self.checked.push(format!(
             "the cluster, in this node's copy of the metadata up to offset {offset}"
         ));

@@ -65,7 +65,8 @@ pub(crate) fn remove(
 
 /// One batch, so that the group is never without its records.
 fn append(log: &mut PartitionLog, repair: &[RawRecord]) -> anyhow::Result<()> {
-    let (mut batch, now_ms) = (BatchBuilder::default(), LiveClock.now_ms());
+    let mut batch = BatchBuilder::default();
+    let now_ms = LiveClock.now_ms();
     for (key, value) in repair {
         batch.record(now_ms, Some(key), value.as_deref(), &[]);
     }

@@ -250,7 +250,8 @@ mod tests {
 
     #[test]
     fn node_starts_only_in_its_own_log_directories() {
-        let (disk, config) = (SimulatedDisk::new(1), config(""));
+        let disk = SimulatedDisk::new(1);
+        let config = config("");
         let settle = |may_format| {
             settle(disk.clone(), &SeededRandomness::new(2), &config, may_format)
                 .map_err(|error| format!("{error:#}"))
@@ -286,7 +287,8 @@ mod tests {
 
     #[test]
     fn node_does_not_start_with_missing_metadata_or_owner() {
-        let (disk, randomness) = (SimulatedDisk::new(7), SeededRandomness::new(7));
+        let disk = SimulatedDisk::new(7);
+        let randomness = SeededRandomness::new(7);
         let config = config("");
         run_format(&disk, &config, &format!("-t {CLUSTER} -s")).unwrap();
         let settle =
@@ -477,10 +479,8 @@ mod tests {
 
     #[test]
     fn start_without_a_configuration_file_advises_another_folder_for_one_with_other_files() {
-        let (disk, config) = (
-            SimulatedDisk::new(1),
-            ServerConfig::zero_config(None).unwrap(),
-        );
+        let disk = SimulatedDisk::new(1);
+        let config = ServerConfig::zero_config(None).unwrap();
         disk.create_directories(&config.metadata_log_dir).unwrap();
         disk.replace_file(&config.metadata_log_dir.join("users.csv"), b"")
             .unwrap();

@@ -52,7 +52,8 @@ fn give(folder: BorrowedFd<'_>, name: &OsStr, owner: &Metadata) -> io::Result<()
     };
     let is_folder = FileType::from_raw_mode(facts.st_mode) == FileType::Directory;
     if facts.st_uid == ROOT && (is_folder || facts.st_nlink == 1) {
-        let (user, group) = (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid()));
+        let user = Uid::from_raw(owner.uid());
+        let group = Gid::from_raw(owner.gid());
         chownat(
             folder,
             name,

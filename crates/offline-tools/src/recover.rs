@@ -416,7 +416,8 @@ fn join(
             config.node_id
         );
     }
-    let (recovery, out) = (Recovery::join(node, config)?, &mut *terminal.out);
+    let recovery = Recovery::join(node, config)?;
+    let out = &mut *terminal.out;
     if recovery.is_interrupted() {
         writeln!(
             out,

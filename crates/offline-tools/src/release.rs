@@ -265,10 +265,8 @@ mod tests {
                 "nothing to release",
             ),
         ] {
-            let (disk, config) = (
-                SimulatedDisk::new(1),
-                config(&format!("{quorum}{settings}\n")),
-            );
+            let disk = SimulatedDisk::new(1);
+            let config = config(&format!("{quorum}{settings}\n"));
             run_format(
                 &disk,
                 &config,

@@ -144,8 +144,9 @@ async fn with_progress<T, E: Into<anyhow::Error>>(
     jobs: impl ExactSizeIterator<Item = impl Future<Output = Result<T, E>>>,
     out: &mut dyn Write,
 ) -> anyhow::Result<Vec<T>> {
-    let (count, mut results, mut next_line) =
-        (jobs.len(), Vec::new(), Instant::now() + PROGRESS_INTERVAL);
+    let count = jobs.len();
+    let mut results = Vec::new();
+    let mut next_line = Instant::now() + PROGRESS_INTERVAL;
     let mut jobs = stream::iter(jobs).buffered(REQUESTS_MAX);
     while results.len() < count {
         if let Ok(result) = tokio::time::timeout_at(next_line, jobs.next()).await {

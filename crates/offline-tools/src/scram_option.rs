@@ -61,8 +61,11 @@ pub(crate) fn parse(
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'));
     let inner = inner.context("--add-scram: the attributes must be in square brackets")?;
-    let (mut name, mut password, mut salted, mut salt, mut iterations) =
-        (None, None, None, None, ITERATIONS_MIN);
+    let mut name = None;
+    let mut password = None;
+    let mut salted = None;
+    let mut salt = None;
+    let mut iterations = ITERATIONS_MIN;
     for attribute in inner.split(',') {
         let (key, value) = attribute
             .split_once('=')
@@ -157,7 +160,8 @@ mod tests {
             ("alice", 2, 8192, 32)
         );
         let salted = ScramHash::Sha512.salted_password("s3cret", &made.salt, 8192);
-        let (salt, salted) = (STANDARD.encode(&made.salt), STANDARD.encode(salted));
+        let salt = STANDARD.encode(&made.salt);
+        let salted = STANDARD.encode(salted);
         let text = format!(
             "SCRAM-SHA-512=[name=alice,iterations=8192,salt=\"{salt}\",saltedpassword=\"{salted}\"]"
         );
@@ -166,10 +170,8 @@ mod tests {
 
     #[test]
     fn file_has_a_credential_on_each_line() {
-        let (first, second) = (
-            "SCRAM-SHA-256=[name=ada,password=gr\u{fc}n]",
-            "SCRAM-SHA-512=[name=bob,password=b c]",
-        );
+        let first = "SCRAM-SHA-256=[name=ada,password=gr\u{fc}n]";
+        let second = "SCRAM-SHA-512=[name=bob,password=b c]";
         let randomness = SeededRandomness::new(1);
         let expected = [first, second].map(|text| parse(text, &randomness).unwrap());
         let from_windows = format!("\u{feff}# Users\r\n{first} \r\n\r\n{second}");

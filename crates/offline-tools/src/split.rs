@@ -95,14 +95,16 @@ pub(crate) fn split(
     options: &SplitOptions,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
-    let (disk, home) = (files.disk, &config.metadata_log_dir);
+    let disk = files.disk;
+    let home = &config.metadata_log_dir;
     let _locks = lock_node(files, config)?;
     let wanted = options
         .metadata_dir
         .as_deref()
         .map(|path| disk.absolute(path))
         .transpose()?;
-    let (is_shared, is_decided) = (config.log_dirs.contains(home), has_moved(disk, home)?);
+    let is_shared = config.log_dirs.contains(home);
+    let is_decided = has_moved(disk, home)?;
     let earlier = if is_shared {
         location(disk, home)?
     } else {
@@ -201,7 +203,8 @@ pub(crate) fn split(
 }
 
 fn move_out(files: &Files<'_>, home: &Path, target: &Path, is_decided: bool) -> anyhow::Result<()> {
-    let (from, to) = (home.join(METADATA_FOLDER), target.join(METADATA_FOLDER));
+    let from = home.join(METADATA_FOLDER);
+    let to = target.join(METADATA_FOLDER);
     let identity = home.join(IDENTITY);
     if !is_decided {
         write_location(files, home, target)?;
@@ -244,9 +247,11 @@ fn mark(files: &Files<'_>, directory: &Path, target: &Path) -> anyhow::Result<()
 
 /// The log directories that have all or a part of a [`mark`], if the metadata has a directory of its own.
 fn marks<'a>(disk: &dyn Disk, config: &'a ServerConfig) -> anyhow::Result<Vec<&'a PathBuf>> {
-    let (home, mut marked) = (&config.metadata_log_dir, Vec::new());
+    let home = &config.metadata_log_dir;
+    let mut marked = Vec::new();
     for path in &config.log_dirs {
-        let (shown, is_marked) = (path.display(), has_moved(disk, path)?);
+        let shown = path.display();
+        let is_marked = has_moved(disk, path)?;
         ensure!(
             is_marked || matches!(has_metadata_log(disk, path), Ok(false)),
             "{shown} has metadata, too, so a node has run with another metadata.log.dir than {}. Correct that property, or move \
@@ -291,14 +296,16 @@ pub(crate) fn merge(
     may_merge: &dyn Fn(&Path) -> anyhow::Result<()>,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
-    let (disk, home) = (files.disk, &config.metadata_log_dir);
+    let disk = files.disk;
+    let home = &config.metadata_log_dir;
     let _locks = lock_node(files, config)?;
     let marked = if config.log_dirs.contains(home) {
         Vec::new()
     } else {
         marks(disk, config)?
     };
-    let (source, is_away) = (location(disk, home)?, has_moved(disk, home)?);
+    let source = location(disk, home)?;
+    let is_away = has_moved(disk, home)?;
     ensure!(source.is_some() || !is_away, "{}", lost_location(home));
     let holder = source.as_deref().filter(|_| is_away).unwrap_or(home);
     match &source {
@@ -362,7 +369,8 @@ pub(crate) fn merge(
 }
 
 fn move_back(files: &Files<'_>, home: &Path, source: &Path, is_away: bool) -> anyhow::Result<()> {
-    let (from, to) = (source.join(METADATA_FOLDER), home.join(METADATA_FOLDER));
+    let from = source.join(METADATA_FOLDER);
+    let to = home.join(METADATA_FOLDER);
     if is_away {
         files.remove(&source.join(IDENTITY))?;
         files.clear(&to, VOTE)?;
@@ -389,10 +397,8 @@ fn lock_node(files: &Files<'_>, config: &ServerConfig) -> anyhow::Result<Vec<Box
         "this command needs the configuration file of the whole node, with process.roles=broker,controller"
     );
     let locks = log_directories::paths(config).into_iter().map(|path| {
-        let (owner, node_id) = (
-            LogDirectory::read_meta(files.disk, &path)?.node_id,
-            config.node_id.0,
-        );
+        let owner = LogDirectory::read_meta(files.disk, &path)?.node_id;
+        let node_id = config.node_id.0;
         ensure!(
             owner == node_id,
             "{} belongs to node {owner}, but node.id is {node_id}",

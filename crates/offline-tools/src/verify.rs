@@ -182,7 +182,8 @@ fn verify(mut logs: Vec<StoredLog>, problems: &mut Problems<'_>) -> anyhow::Resu
         .min(THREADS_MAX);
     let pool = ThreadPool::new("verify", threads);
     for log in logs {
-        let (sender, read) = (sender.clone(), Arc::clone(&read));
+        let sender = sender.clone();
+        let read = Arc::clone(&read);
         pool.spawn(Box::new(move || verify_one(&log, &read, &sender)));
     }
     drop(sender);
@@ -205,7 +206,8 @@ fn print(
     progress: &Progress,
     problems: &mut Problems<'_>,
 ) -> io::Result<(CheckedAmount, u64)> {
-    let (mut verified, mut done) = (CheckedAmount::default(), 0);
+    let mut verified = CheckedAmount::default();
+    let mut done = 0;
     let mut next_report = Instant::now() + progress.interval;
     loop {
         match events.recv_timeout(next_report.saturating_duration_since(Instant::now())) {

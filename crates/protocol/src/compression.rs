@@ -256,7 +256,8 @@ impl BufRead for ZstdReader<'_> {
                 .context
                 .decompress_stream(&mut output, &mut input)
                 .map_err(zstd_error)?;
-            let (written, read) = (output.pos(), input.pos());
+            let written = output.pos();
+            let read = input.pos();
             if written == 0 && read == 0 && hint != 0 {
                 // Kafka ignores the truncation of a further frame.
                 return if self.is_behind_first {
@@ -271,7 +272,8 @@ impl BufRead for ZstdReader<'_> {
             self.between_frames = hint == 0;
             self.is_behind_first |= hint == 0;
         }
-        let (position, filled) = (self.position, self.filled);
+        let position = self.position;
+        let filled = self.filled;
         Ok(&self.state().buffer[position..filled])
     }
 
@@ -307,7 +309,8 @@ fn compress_zstd(
         let left = context
             .compress_stream2(&mut output, &mut input, directive)
             .map_err(zstd_error)?;
-        let (written, read) = (output.pos(), input.pos());
+        let written = output.pos();
+        let read = input.pos();
         out.write_all(&buffer[..written])?;
         plain.consume(read);
         if last && left == 0 {

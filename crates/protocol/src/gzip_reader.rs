@@ -51,14 +51,16 @@ impl<'a> GzipReader<'a> {
     }
 
     fn inflate(&mut self) -> io::Result<()> {
-        let (read_before, written_before) = (self.inflate.total_in(), self.inflate.total_out());
+        let read_before = self.inflate.total_in();
+        let written_before = self.inflate.total_out();
         let status = self
             .inflate
             .decompress(self.rest, &mut self.buffer, FlushDecompress::None)
             .map_err(|error| damaged(&error.to_string()))?;
         // Both are at most the lengths of the slices.
         let read = (self.inflate.total_in() - read_before) as usize;
-        (self.filled, self.position) = ((self.inflate.total_out() - written_before) as usize, 0);
+        self.filled = (self.inflate.total_out() - written_before) as usize;
+        self.position = 0;
         self.rest = &self.rest[read..];
         self.checksum.update(&self.buffer[..self.filled]);
         if status == Status::StreamEnd {

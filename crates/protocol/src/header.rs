@@ -229,7 +229,8 @@ pub fn decode_responder(
         reader.tagged_fields(|tag, field| {
             responder = match tag {
                 ACTIVE_CONTROLLER_TAG => {
-                    let (host, port) = (field.string(true)?, field.uint16()?);
+                    let host = field.string(true)?;
+                    let port = field.uint16()?;
                     ResponderRole::Inactive((!host.is_empty()).then_some((host, port)))
                 }
                 METADATA_OFFSET_TAG => ResponderRole::Active {

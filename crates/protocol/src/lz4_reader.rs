@@ -75,7 +75,9 @@ impl<'a> Lz4Reader<'a> {
     }
 
     fn next_block(&mut self) -> io::Result<()> {
-        (self.stored, self.filled, self.position) = (None, 0, 0);
+        self.stored = None;
+        self.filled = 0;
+        self.position = 0;
         let head = u32::from_le_bytes(take(&mut self.rest)?);
         let size = (head & !STORED) as usize;
         if size == 0 {

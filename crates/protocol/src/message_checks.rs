@@ -175,10 +175,8 @@ where
     M: Message + Sample,
     T: Encodable + Decodable + TheirMessage,
 {
-    let (min, max) = (
-        M::MIN_VERSION.max(T::VERSIONS.min),
-        M::MAX_VERSION.min(T::VERSIONS.max),
-    );
+    let min = M::MIN_VERSION.max(T::VERSIONS.min);
+    let max = M::MAX_VERSION.min(T::VERSIONS.max);
     assert!(min <= max, "{name}: no common version");
     for version in min..=max {
         for seed in seeds() {

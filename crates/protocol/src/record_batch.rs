@@ -340,10 +340,8 @@ pub fn find_by_timestamp(
     let header = BatchHeader::decode(batch)?;
     let mut found = None;
     walk(&header, batch, DECOMPRESSED_BYTES_MAX, |outline| {
-        let (offset, timestamp) = (
-            header.offset_of(&outline),
-            header.timestamp_of(outline.timestamp_delta),
-        );
+        let offset = header.offset_of(&outline);
+        let timestamp = header.timestamp_of(outline.timestamp_delta);
         if offset >= offset_min && timestamp >= timestamp_min {
             found = Some((offset, timestamp));
             return ControlFlow::Break(());
@@ -501,7 +499,8 @@ mod tests {
 
     #[test]
     fn limit_on_records_counts_their_bytes_their_number_and_their_headers() {
-        let (large, many) = (vec![0; 20_000], vec![("", None); 500]);
+        let large = vec![0; 20_000];
+        let many = vec![("", None); 500];
         for (count, value, headers) in [
             (1, &large[..], &[][..]),
             (200, &[], &[]),

@@ -118,7 +118,9 @@ impl<'a> PlainBatch<'a> {
     ) -> Result<RetainedRecords, BatchError> {
         let mut header = self.header;
         let mut kept: Vec<Range<usize>> = Vec::new();
-        let (mut count, mut has_tombstone, mut max_timestamp) = (0, false, -1);
+        let mut count = 0;
+        let mut has_tombstone = false;
+        let mut max_timestamp = -1;
         self.walk(|record, range| {
             let keyed = record.keyed(&self.header);
             if !keeps(keyed) {
@@ -298,10 +300,8 @@ mod tests {
                         .cloned()
                         .collect();
                     assert_eq!(records(&rebuilt).unwrap(), expected);
-                    let (old, new) = (
-                        BatchHeader::decode(&original).unwrap(),
-                        BatchHeader::decode(&rebuilt).unwrap(),
-                    );
+                    let old = BatchHeader::decode(&original).unwrap();
+                    let new = BatchHeader::decode(&rebuilt).unwrap();
                     assert_eq!(new.delete_horizon_ms(), keeps(6).then_some(99_000));
                     assert_eq!(
                         new.max_timestamp,

@@ -92,7 +92,8 @@ pub struct ValidationError {
 impl ValidationError {
     /// The content of the batch is invalid.
     fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        let (cause, message) = (RefusalCause::Invalid, message.into());
+        let cause = RefusalCause::Invalid;
+        let message = message.into();
         Self {
             code,
             cause,
@@ -502,8 +503,11 @@ fn check_together(
     if header.compression().ok()? != Compression::None || header.is_log_append_time() {
         return None;
     }
-    let (mut expected, mut in_order, mut have_keys) = (0, true, true);
-    let (mut earliest, mut latest) = (i64::MAX, i64::MIN);
+    let mut expected = 0;
+    let mut in_order = true;
+    let mut have_keys = true;
+    let mut earliest = i64::MAX;
+    let mut latest = i64::MIN;
     let mut records = payload(header, batch).ok()?;
     let walked = walk_records(&mut records, header.record_count, |outline| {
         in_order &= outline.offset_delta == expected;

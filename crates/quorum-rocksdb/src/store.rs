@@ -182,7 +182,8 @@ impl MetadataLogStore for RocksDbStore {
         if let Some((kind, reason)) = &open.failed {
             return Err(io::Error::new(*kind, reason.clone()));
         }
-        let (log, meta) = (family(&open.database, LOG), family(&open.database, META));
+        let log = family(&open.database, LOG);
+        let meta = family(&open.database, META);
         let mut batch = WriteBatch::default();
         let mut last_index = open.last_index;
         if let Some(removed) = change.removed.filter(|removed| removed.start < removed.end) {

@@ -88,7 +88,8 @@ async fn store_passes_the_conformance_tests() {
 fn a_database_without_its_current_file_is_refused_and_left_as_it_is() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path());
-    let (current, kept) = (folder.path().join("CURRENT"), folder.path().join("kept"));
+    let current = folder.path().join("CURRENT");
+    let kept = folder.path().join("kept");
     LiveDisk.rename(&current, &kept).unwrap();
     let error = RocksDbStore::open(folder.path()).unwrap_err();
     assert!(

@@ -141,7 +141,8 @@ impl Drop for Tasks {
 impl Drop for Quorum {
     fn drop(&mut self) {
         // The library's tasks keep each other alive until they are told to shut down.
-        let (raft, tasks) = (self.raft.clone(), std::mem::take(&mut self.tasks));
+        let raft = self.raft.clone();
+        let tasks = std::mem::take(&mut self.tasks);
         self.publications.end();
         self.environment.control_runtime.spawn(async move {
             tasks.end().await;
@@ -584,9 +585,10 @@ impl Startup {
         unsnapshotted: watch::Sender<u64>,
         open_store: OpenStore,
     ) -> Result<StoredState, QuorumError> {
-        let (environment, snapshot_work) =
-            (self.environment.clone(), Arc::clone(&self.snapshot_work));
-        let (folder, publications) = (self.folder.clone(), Arc::clone(&self.publications));
+        let environment = self.environment.clone();
+        let snapshot_work = Arc::clone(&self.snapshot_work);
+        let folder = self.folder.clone();
+        let publications = Arc::clone(&self.publications);
         let config = Arc::clone(&self.config);
         let opening = move || {
             if !has_metadata_log(&*environment.disk, &metadata_directory)? {
@@ -655,17 +657,16 @@ impl Startup {
             path: self.folder.clone(),
             reason: reason.to_string(),
         };
-        let (timeouts, members) = (Arc::clone(&peers.timeouts), Arc::clone(&peers.members));
+        let timeouts = Arc::clone(&peers.timeouts);
+        let members = Arc::clone(&peers.members);
         let config = raft_config(&timeouts, &self.cluster_id)
             .validate()
             .map_err(|error| failed(&error))?;
         let own_key = peers.own_key;
         let raft = Raft::new(own_key, Arc::new(config), peers, log, machine).await;
         let raft = raft.map_err(|error| failed(&error))?;
-        let (static_voters, publications) = (
-            StaticVoters::new(&self.config),
-            Arc::clone(&self.publications),
-        );
+        let static_voters = StaticVoters::new(&self.config);
+        let publications = Arc::clone(&self.publications);
         let metrics = Metrics::new(
             raft.metrics(),
             timeouts,
@@ -838,14 +839,16 @@ fn open(
                     format!("entry {index} of term {term}")
                 })
             };
-            let (found, expected) = (show(end), show(synced_end.get()));
+            let found = show(end);
+            let expected = show(synced_end.get());
             return Err(QuorumError::LogLost {
                 path: store_folder.clone(),
                 found,
                 expected,
             });
         }
-        let (disk, offload) = (Arc::clone(disk), Arc::clone(offload));
+        let disk = Arc::clone(disk);
+        let offload = Arc::clone(offload);
         let mut lost_entries =
             LostEntries::open(Arc::clone(&disk), offload, folder).map_err(storage())?;
         let purged = log.purged().map_err(storage())?;
@@ -982,15 +985,13 @@ async fn take_part(
     link: &dyn ReplicaLink,
     founders: Option<&[(ReplicaKey, Endpoints)]>,
 ) -> Result<bool, QuorumError> {
-    let (
-        ReplicaService {
-            raft,
-            config,
-            folder,
-            ..
-        },
-        replica,
-    ) = (service, service.own_key);
+    let ReplicaService {
+        raft,
+        config,
+        folder,
+        ..
+    } = service;
+    let replica = service.own_key;
     let failed = |reason: &dyn fmt::Display| QuorumError::Start {
         path: folder.to_owned(),
         reason: reason.to_string(),

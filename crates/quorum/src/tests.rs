@@ -102,7 +102,8 @@ impl Offload for Slow {
                 self.randomness
                     .below(u64::try_from(self.max.as_micros()).unwrap().max(1)),
             );
-        let (inner, is_alive) = (Arc::clone(&self.inner), Arc::clone(&self.is_alive));
+        let inner = Arc::clone(&self.inner);
+        let is_alive = Arc::clone(&self.is_alive);
         tokio::spawn(async move {
             sleep(time).await;
             if is_alive.load(Ordering::Relaxed) {
@@ -115,7 +116,8 @@ impl Offload for Slow {
     }
 
     fn pool(&self, name: &'static str, threads_max: usize) -> Arc<dyn Offload> {
-        let (randomness, is_alive) = (Arc::clone(&self.randomness), Arc::clone(&self.is_alive));
+        let randomness = Arc::clone(&self.randomness);
+        let is_alive = Arc::clone(&self.is_alive);
         // Only a sync of the store waits for the disk.
         let max = if name == crate::quorum::STORE_POOL {
             self.max / 100
@@ -240,15 +242,16 @@ impl Machine {
     async fn try_start(&mut self) -> Result<Quorum, QuorumError> {
         self.lives += 1;
         let mut environment = self.environment();
-        let (disk, offload) = (
-            Arc::clone(&environment.disk),
-            Arc::clone(&environment.offload),
-        );
+        let disk = Arc::clone(&environment.disk);
+        let offload = Arc::clone(&environment.offload);
         if !self.work_max.is_zero() {
-            let (inner, randomness) = (Arc::clone(&offload), Arc::clone(&environment.randomness));
+            let inner = Arc::clone(&offload);
+            let randomness = Arc::clone(&environment.randomness);
             self.is_alive = Arc::new(AtomicBool::new(true));
             let is_alive = Arc::clone(&self.is_alive);
-            let (min, max, decision_time) = (Duration::ZERO, self.work_max, self.decision_time);
+            let min = Duration::ZERO;
+            let max = self.work_max;
+            let decision_time = self.decision_time;
             environment.offload = Arc::new(Slow {
                 inner,
                 randomness,

@@ -181,8 +181,10 @@ impl Ledger {
         let used = self.accounts.iter().filter_map(|(holder, account)| {
             let mut recent = account.recent;
             recent.advance(now);
-            let (rate, delay) = (recent.rate(now), recent.delay());
-            let (kind, limit) = (self.kind, account.bucket.limit());
+            let rate = recent.rate(now);
+            let delay = recent.delay();
+            let kind = self.kind;
+            let limit = account.bucket.limit();
             (rate > 0.0 || !delay.is_zero()).then(|| Usage {
                 kind,
                 holder: holder.clone(),
@@ -289,7 +291,8 @@ mod tests {
             (QuotaKind::ControllerMutation, 4),
             (QuotaKind::Request, 1),
         ] {
-            let (mut ledger, quota) = (ledger(kind), quota("a", 100.0));
+            let mut ledger = ledger(kind);
+            let quota = quota("a", 100.0);
             assert_eq!(ledger.charge(&quota, 1000.0, START), Duration::ZERO);
             assert_eq!(
                 ledger.charge(&quota, 500.0, START),
@@ -301,14 +304,16 @@ mod tests {
 
     #[test]
     fn rest_saves_no_more_than_one_burst() {
-        let (mut ledger, quota) = (ledger(QuotaKind::Produce), quota("a", 100.0));
+        let mut ledger = ledger(QuotaKind::Produce);
+        let quota = quota("a", 100.0);
         ledger.count(&quota, 1.0, START);
         assert_eq!(ledger.charge(&quota, 1100.0, seconds(3600)), seconds(1));
     }
 
     #[test]
     fn refused_amount_is_not_counted_and_passes_after_its_delay() {
-        let (mut ledger, quota) = (ledger(QuotaKind::Fetch), quota("a", 100.0));
+        let mut ledger = ledger(QuotaKind::Fetch);
+        let quota = quota("a", 100.0);
         assert_eq!(ledger.admit(&quota, 600.0, START), Ok(()));
         assert_eq!(ledger.admit(&quota, 600.0, START), Err(seconds(2)));
         assert_eq!(ledger.admit(&quota, 600.0, seconds(2)), Ok(()));
@@ -324,8 +329,10 @@ mod tests {
     /// The amounts that connections get in ten minutes under a limit of 100. Each asks for its share of a size, but at
     /// least for one batch, and returns some milliseconds after its delay.
     fn served(consumers: &[(f64, f64, u64)]) -> Vec<f64> {
-        let (mut ledger, quota) = (ledger(QuotaKind::Fetch), quota("a", 100.0));
-        let (mut next, mut served) = (vec![START; consumers.len()], vec![0.0; consumers.len()]);
+        let mut ledger = ledger(QuotaKind::Fetch);
+        let quota = quota("a", 100.0);
+        let mut next = vec![START; consumers.len()];
+        let mut served = vec![0.0; consumers.len()];
         while let Some((now, index)) = next
             .iter()
             .copied()
@@ -378,7 +385,8 @@ mod tests {
 
     #[test]
     fn connection_that_never_returns_holds_up_others_only_for_its_delay() {
-        let (mut ledger, quota) = (ledger(QuotaKind::Fetch), quota("a", 100.0));
+        let mut ledger = ledger(QuotaKind::Fetch);
+        let quota = quota("a", 100.0);
         assert_eq!(ledger.admit_in_turn(&quota, 1, 300.0, START), Ok(()));
         assert_eq!(
             ledger.admit_in_turn(&quota, 2, 1000.0, START),
@@ -414,7 +422,8 @@ mod tests {
 
     #[test]
     fn debt_of_bytes_ends_after_a_minute() {
-        let (mut ledger, quota) = (ledger(QuotaKind::Produce), quota("a", 1.0));
+        let mut ledger = ledger(QuotaKind::Produce);
+        let quota = quota("a", 1.0);
         assert_eq!(
             throttle_time_ms(ledger.charge(&quota, 1e8, START)),
             i32::MAX
@@ -424,7 +433,8 @@ mod tests {
 
     #[test]
     fn flood_of_client_ids_neither_grows_the_ledger_nor_clears_a_debt() {
-        let (mut ledger, debtor) = (ledger(QuotaKind::Produce), quota("debtor", 100.0));
+        let mut ledger = ledger(QuotaKind::Produce);
+        let debtor = quota("debtor", 100.0);
         ledger.count(&debtor, 1500.0, START);
         for number in 0..20_000 {
             ledger.count(
@@ -446,7 +456,8 @@ mod tests {
 
     #[test]
     fn usage_covers_the_last_minute() {
-        let (mut ledger, quota) = (ledger(QuotaKind::Produce), quota("a", 100.0));
+        let mut ledger = ledger(QuotaKind::Produce);
+        let quota = quota("a", 100.0);
         let mut now = START;
         while now < seconds(100) {
             now += ledger.charge(&quota, 200.0, now);

@@ -131,7 +131,8 @@ impl QuotaTable {
                 .matching(client_id.unwrap_or_default())
                 .find_map(|(limits, client_id)| {
                     let limit = limits[kind as usize]?;
-                    let (user, client_id) = (user.map(str::to_owned), client_id.map(str::to_owned));
+                    let user = user.map(str::to_owned);
+                    let client_id = client_id.map(str::to_owned);
                     Some(Quota::new(QuotaOwner::Clients { user, client_id }, limit))
                 })
         })
@@ -193,7 +194,8 @@ mod tests {
         let part = |entity_type: &str, name: Option<&str>| {
             (entity_type.to_owned(), name.map(str::to_owned))
         };
-        let (alice, app) = (Some("alice"), Some("app"));
+        let alice = Some("alice");
+        let app = Some("app");
         let levels = [
             (vec![part(USER, alice), part(CLIENT_ID, app)], alice, app),
             (vec![part(USER, alice), part(CLIENT_ID, None)], alice, app),
@@ -204,7 +206,8 @@ mod tests {
             (vec![part(CLIENT_ID, app)], None, app),
             (vec![part(CLIENT_ID, None)], None, app),
         ];
-        let (mut table, kind) = (QuotaTable::default(), QuotaKind::Produce);
+        let mut table = QuotaTable::default();
+        let kind = QuotaKind::Produce;
         for (limit, (entity, ..)) in (1..).zip(&levels) {
             table.set(entity, kind.key(), Some(limit.into()));
         }

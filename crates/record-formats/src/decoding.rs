@@ -139,7 +139,8 @@ impl Decoding<'_> {
             format,
             Format::Json | Format::Internal | Format::SchemaRegistry | Format::Protobuf
         );
-        let (label, is_json) = (self.label(format), writes_json && !is_truncated);
+        let label = self.label(format);
+        let is_json = writes_json && !is_truncated;
         Decoded {
             text: output.into_text(),
             format,

@@ -96,9 +96,11 @@ fn string_length(bytes: &[u8]) -> usize {
 #[must_use]
 pub fn pretty(json: &str) -> String {
     let mut text = String::new();
-    let (mut depth, mut previous) = (0_usize, "");
+    let mut depth = 0_usize;
+    let mut previous = "";
     for (_, piece) in tokens(json).filter(|(token, _)| *token != Token::Space) {
-        let (has_opened, closes) = (matches!(previous, "{" | "["), matches!(piece, "}" | "]"));
+        let has_opened = matches!(previous, "{" | "[");
+        let closes = matches!(piece, "}" | "]");
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
         if previous == "," || has_opened != closes {
             text.push('\n');
@@ -183,7 +185,8 @@ pub fn unquoted(json: &str) -> Option<String> {
 /// Compares two decimal numbers exactly, however many digits they have. `None` if one of the texts is no number.
 #[must_use]
 pub fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
-    let (left, right) = (Number::parse(left)?, Number::parse(right)?);
+    let left = Number::parse(left)?;
+    let right = Number::parse(right)?;
     let magnitudes = (left.exponent, &left.digits).cmp(&(right.exponent, &right.digits));
     Some(left.sign.cmp(&right.sign).then(if left.sign < 0 {
         magnitudes.reverse()

@@ -145,7 +145,8 @@ fn magnitude_digits(bytes: &[u8], is_negative: bool) -> String {
     let mut multiply_and_add = |factor: u32, mut carry: u32| {
         for digit in &mut digits {
             carry += *digit * factor;
-            (*digit, carry) = (carry % 10, carry / 10);
+            *digit = carry % 10;
+            carry = carry / 10;
         }
         while carry > 0 {
             digits.push(carry % 10);

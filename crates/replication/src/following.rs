@@ -166,10 +166,8 @@ impl Partition {
             .follower()
             .map(|it| (it.followed, it.resync.clone(), it.compares_last_batch))?;
         // Once tiering is off, the leader must not send consumers here for what was in the bucket.
-        let (reader, is_off) = (
-            self.reader(),
-            self.reader().was_tiered() && !self.config().remote_storage_enable,
-        );
+        let reader = self.reader();
+        let is_off = self.reader().was_tiered() && !self.config().remote_storage_enable;
         let position = FollowerPosition {
             leader_epoch: followed.leader_epoch,
             offset: self.reader().log_end_offset(),

@@ -213,7 +213,8 @@ impl ReplicaManager {
         let mut gone = Vec::new();
         let mut done = 0;
         for id in delta.touched.topics() {
-            let (hosted, topic) = (self.topic_by_id(id), delta.to.topic_by_id(id));
+            let hosted = self.topic_by_id(id);
+            let topic = delta.to.topic_by_id(id);
             let known = before.topic_by_id(id);
             let is_placed =
                 |partition: &PartitionImage| partition.replicas.contains(&self.node_id());
@@ -657,7 +658,8 @@ fn next_step(
 ) -> Option<Step> {
     if let Some(partition) = change.leaving.take() {
         // If the partition returns, it begins anew.
-        (change.is_new, change.done) = (true, None);
+        change.is_new = true;
+        change.done = None;
         return Some(Step::SetAside(partition));
     }
     let wanted = Placement {

@@ -283,7 +283,8 @@ impl ReplicaManager {
     }
 
     async fn flush_what_is_due(self: &Arc<Self>, directory: &Arc<HostedDirectory>) {
-        let (manager, at) = (Arc::clone(self), Arc::clone(directory));
+        let manager = Arc::clone(self);
+        let at = Arc::clone(directory);
         let flush = move || {
             let now_ms = manager.environment().clock.now_ms();
             for partition in manager.partitions_in(&at) {
@@ -305,7 +306,8 @@ impl ReplicaManager {
         truncated: TruncatedRetention,
     ) {
         self.compare_clocks().await;
-        let (manager, at) = (Arc::clone(self), Arc::clone(directory));
+        let manager = Arc::clone(self);
+        let at = Arc::clone(directory);
         let delete = move || {
             for partition in manager.partitions_in(&at) {
                 partition.apply_retention();
@@ -320,7 +322,8 @@ impl ReplicaManager {
 
     async fn expire_producers(self: &Arc<Self>, directory: &Arc<HostedDirectory>) {
         self.compare_clocks().await;
-        let (manager, at) = (Arc::clone(self), Arc::clone(directory));
+        let manager = Arc::clone(self);
+        let at = Arc::clone(directory);
         let expire = move || {
             for partition in manager.partitions_in(&at) {
                 if let Some(now_ms) = partition.expiry_time_ms() {
@@ -339,11 +342,12 @@ impl ReplicaManager {
         };
         let now_ms = self.environment().clock.now_ms();
         if budget.needs_rounds() {
-            let (manager, at, budget) =
-                (Arc::clone(self), Arc::clone(directory), Arc::clone(budget));
+            let manager = Arc::clone(self);
+            let at = Arc::clone(directory);
+            let budget = Arc::clone(budget);
             let expire = move || {
-                let (mut partitions, mut idle) =
-                    (manager.partitions_in(&at), IdleProducers::default());
+                let mut partitions = manager.partitions_in(&at);
+                let mut idle = IdleProducers::default();
                 partitions.retain(|partition| !partition.keeps_producers_waiting());
                 for partition in &partitions {
                     partition.with_open_log(|log| log.age_producers(&mut idle, now_ms));

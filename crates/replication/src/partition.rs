@@ -502,10 +502,8 @@ impl Partition {
         if let (Some(before), Some(next)) = (before, next.leader_mut()) {
             next.continue_after(before);
         }
-        let (before, after) = (
-            before.map(LeaderState::leading_since),
-            next.leader().map(LeaderState::leading_since),
-        );
+        let before = before.map(LeaderState::leading_since);
+        let after = next.leader().map(LeaderState::leading_since);
         if let Role::Follower(FollowerState {
             resync: Some(resync),
             ..
@@ -589,7 +587,8 @@ impl Partition {
         self.reader().end_offset_for_epoch(epoch).or_else(|| {
             // The own epoch of a mirror counts as beginning at the end of the log, which may have grown just now.
             self.mirror_epoch().filter(|own| epoch <= *own)?;
-            let (end, latest) = (self.reader().log_end_offset(), self.reader().latest_epoch());
+            let end = self.reader().log_end_offset();
+            let latest = self.reader().latest_epoch();
             self.reader()
                 .end_offset_for_epoch(epoch)
                 .or(Some((latest.unwrap_or(epoch), end)))

@@ -253,10 +253,8 @@ impl ReplicaManager {
         let offload = Arc::clone(&environment.offload);
         let peers = options.peers;
         let throttle = |end| Arc::new(Throttle::new(end, options.node_id, options.throttle_window));
-        let (leader_throttle, follower_throttle) = (
-            throttle(ThrottleSide::Leader),
-            throttle(ThrottleSide::Follower),
-        );
+        let leader_throttle = throttle(ThrottleSide::Leader);
+        let follower_throttle = throttle(ThrottleSide::Follower);
         let manager = Arc::new(Self {
             node_id: options.node_id,
             fetchers: Mutex::new(ReplicaFetchers::new(
@@ -464,7 +462,8 @@ impl ReplicaManager {
             return;
         }
         for directory in self.directories() {
-            let (manager, at) = (Arc::clone(self), Arc::clone(directory));
+            let manager = Arc::clone(self);
+            let at = Arc::clone(directory);
             directory.pools().upkeep.spawn(Box::new(move || {
                 for partition in manager.partitions_in(&at) {
                     partition.with_open_log(|log| {

@@ -149,7 +149,8 @@ mod tests {
     fn sum_includes_topics_that_are_gone() {
         let traffic = Traffic::default();
         let of = |id, name: &str| traffic.of(TopicId(Uuid([id; 16])), &name.into());
-        let (kept, deleted) = (of(1, "kept"), of(2, "deleted"));
+        let kept = of(1, "kept");
+        let deleted = of(2, "deleted");
         of(1, "kept").add(TopicCount::BytesIn, 10);
         kept.add(TopicCount::BytesIn, 1);
         deleted.add(TopicCount::BytesIn, 100);

@@ -145,7 +145,8 @@ impl Service {
             return Ok(decision.answer);
         };
         self.access.authorize(caller, &change.right).await?;
-        let (method, user) = (&request.method, caller.name());
+        let method = &request.method;
+        let user = caller.name();
         // It is logged first, because a caller who hangs up ends this future, perhaps after the commit.
         tracing::info!(user, %peer, %method, path, "the schema registry makes a change");
         let answer = self.change(request, caller, change.right).await;

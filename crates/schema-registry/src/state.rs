@@ -175,7 +175,8 @@ impl State {
 
     /// Whether all direct and indirect references of a version lead to the same schemas in `other` as here.
     pub(crate) fn has_same_references(&self, entry: Entry<'_>, other: &Self) -> bool {
-        let (mut pending, mut seen) = (vec![entry], BTreeSet::new());
+        let mut pending = vec![entry];
+        let mut seen = BTreeSet::new();
         while let Some(Entry {
             subject, version, ..
         }) = pending.pop()

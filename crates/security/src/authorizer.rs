@@ -51,7 +51,8 @@ impl Authorizer {
                 reason: Reason::SuperUser,
             };
         }
-        let (mut allowing, mut is_mentioned) = (None, false);
+        let mut allowing = None;
+        let mut is_mentioned = false;
         let matching = acls
             .matching(resource, name)
             .inspect(|_| is_mentioned = true);

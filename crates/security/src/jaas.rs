@@ -191,7 +191,8 @@ impl<'a> JavaOptions<'a> {
     pub fn expand(self, module: &LoginModule) -> Result<LoginModule, JaasError> {
         let mut expanded = module.clone();
         for (option, value) in &mut expanded.options {
-            let (mut text, mut rest) = (String::new(), value.as_str());
+            let mut text = String::new();
+            let mut rest = value.as_str();
             while let Some((before, reference)) = rest.split_once("${")
                 && let Some((name, after)) = reference.split_once('}')
             {

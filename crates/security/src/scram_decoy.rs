@@ -38,7 +38,8 @@ fn salt_of_java(random: impl Iterator<Item = u8>) -> Vec<u8> {
         let mut rest = 0;
         for byte in &mut number {
             let part = rest * 256 + *byte;
-            (*byte, rest) = (part / DIGITS.len(), part % DIGITS.len());
+            *byte = part / DIGITS.len();
+            rest = part % DIGITS.len();
         }
         digits.push(DIGITS[rest]);
     }

@@ -46,10 +46,8 @@ impl SharePartitionKey {
         let (group_id, topic_id) = rest.rsplit_once(':')?;
         // Java's decoder accepts base64 with its padding, too.
         let topic_id = topic_id.strip_suffix("==").unwrap_or(topic_id);
-        let (topic_id, partition) = (
-            TopicId(topic_id.parse().ok()?),
-            PartitionIndex(partition.parse().ok()?),
-        );
+        let topic_id = TopicId(topic_id.parse().ok()?);
+        let partition = PartitionIndex(partition.parse().ok()?);
         group_id
             .chars()
             .any(|character| character > ' ')

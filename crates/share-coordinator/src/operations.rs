@@ -92,8 +92,8 @@ impl ShareState {
         let mut batches =
             StateBatches::combined(std::mem::take(&mut self.state_batches), self.start_offset);
         batches.remove_from(end);
-        (self.start_offset, self.state_batches) =
-            (self.start_offset.min(end), batches.as_slice().to_vec());
+        self.start_offset = self.start_offset.min(end);
+        self.state_batches = batches.as_slice().to_vec();
         Some(batches.complete_count())
     }
 }

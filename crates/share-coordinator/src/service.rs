@@ -62,7 +62,8 @@ impl ShareCoordinator {
             load_buffer_bytes: config.load_buffer_bytes,
             budget: config.budget.clone(),
         };
-        let (shard_config, shard_topics) = (Arc::clone(&config), Arc::clone(&topics));
+        let shard_config = Arc::clone(&config);
+        let shard_topics = Arc::clone(&topics);
         let new_shard =
             move |_| ShareShard::new(Arc::clone(&shard_config), Arc::clone(&shard_topics));
         let runtime = CoordinatorRuntime::new(runtime_config, logs, environment, new_shard);

@@ -281,7 +281,8 @@ pub(crate) fn apply(
     record: ShareRecord,
     offset: i64,
 ) {
-    let (ShareRecord { key, value }, empty) = (record, || StoredState::empty(offset));
+    let ShareRecord { key, value } = record;
+    let empty = || StoredState::empty(offset);
     match value {
         RecordValue::Snapshot(snapshot) => states
             .entry(key)

@@ -302,7 +302,8 @@ impl<S> ShareSessionCache<S> {
         if weight > cached.weight.max(FREE_WEIGHT) && total > partitions_max {
             return Err(SessionError::NoRoom);
         }
-        (cached.weight, self.weight) = (weight, total);
+        cached.weight = weight;
+        self.weight = total;
         Ok(())
     }
 

@@ -117,7 +117,8 @@ pub(crate) struct Span {
 impl Span {
     /// Offsets that have never been delivered.
     pub(crate) fn undelivered(offsets: Range<i64>) -> Self {
-        let (state, persistence) = (RecordState::Available, Persistence::Written);
+        let state = RecordState::Available;
+        let persistence = Persistence::Written;
         Self {
             offsets,
             batch: None,
@@ -153,7 +154,8 @@ impl Span {
     /// Archives offsets without a record to deliver. No write is needed, because the next leader would find the same in
     /// the log.
     pub(crate) fn skip(&mut self) {
-        (self.state, self.persistence) = (RecordState::Archived, Persistence::Deferred);
+        self.state = RecordState::Archived;
+        self.persistence = Persistence::Deferred;
     }
 
     fn is_like(&self, other: &Self) -> bool {
@@ -220,7 +222,8 @@ impl Spans {
         if offsets.is_empty() {
             return &mut [];
         }
-        let (first, end) = (self.split_at(offsets.start), self.split_at(offsets.end));
+        let first = self.split_at(offsets.start);
+        let end = self.split_at(offsets.end);
         &mut self.0[first..end]
     }
 

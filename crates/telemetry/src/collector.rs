@@ -98,10 +98,8 @@ impl Collector for HttpCollector {
                 .map_err(transient)?,
         );
         // `exchange` would repeat some requests at once, and some that OTLP forbids to repeat.
-        let (response, deadline) = (
-            self.client.send(self.head.clone().map(|()| body)),
-            Instant::now() + EXPORT_TIMEOUT,
-        );
+        let response = self.client.send(self.head.clone().map(|()| body));
+        let deadline = Instant::now() + EXPORT_TIMEOUT;
         let response = timeout_at(deadline, response)
             .await
             .map_err(|_| transient("timed out"))?;
@@ -133,7 +131,8 @@ fn outcome(response: &Response<Option<Bytes>>, now_ms: i64) -> Result<(), Export
             .and_then(|it| it.to_str().ok())
             .unwrap_or_default()
     };
-    let (status, kind) = (response.status(), header(CONTENT_TYPE).to_ascii_lowercase());
+    let status = response.status();
+    let kind = header(CONTENT_TYPE).to_ascii_lowercase();
     let body = response.body().as_deref().unwrap_or_default();
     let explanation = if status.is_success() && kind.starts_with("text/html") {
         "a web page, so this is no receiver of OTLP".to_owned()
@@ -282,10 +281,8 @@ mod tests {
             ("Thu, 01 Jan 1970 00:00:09 GMT", 0),
             ("soon", 0),
         ] {
-            let (reason, retry_after) = (
-                "it answers 429 Too Many Requests".to_owned(),
-                Duration::from_secs(seconds),
-            );
+            let reason = "it answers 429 Too Many Requests".to_owned();
+            let retry_after = Duration::from_secs(seconds);
             let expected = ExportError::Transient {
                 reason,
                 retry_after,

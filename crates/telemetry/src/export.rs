@@ -70,7 +70,8 @@ impl ExportQueue {
         randomness: Arc<dyn Randomness>,
     ) -> (Self, Exporter<C>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let (room, outcomes) = (Arc::new(Semaphore::new(bytes_max as usize)), Arc::default());
+        let room = Arc::new(Semaphore::new(bytes_max as usize));
+        let outcomes = Arc::default();
         let exporter = Exporter {
             receiver,
             collector,
@@ -146,7 +147,8 @@ impl<C: Collector> Exporter<C> {
 
     async fn next_batch(&mut self) -> Option<Vec<QueuedPush>> {
         let first = self.receiver.recv().await?;
-        let (deadline, mut size_bytes) = (Instant::now() + LINGER, first.metrics.len());
+        let deadline = Instant::now() + LINGER;
+        let mut size_bytes = first.metrics.len();
         let mut batch = vec![first];
         while size_bytes < self.batch_bytes
             && let Ok(Some(push)) = timeout_at(deadline, self.receiver.recv()).await
@@ -284,7 +286,8 @@ mod tests {
 
     impl Collector for Recorder {
         async fn export(&self, request: Vec<u8>) -> Result<(), ExportError> {
-            let (text, time) = (String::from_utf8(request).unwrap(), self.started.elapsed());
+            let text = String::from_utf8(request).unwrap();
+            let time = self.started.elapsed();
             self.requests
                 .lock()
                 .push(format!("{text:.9}@{}", time.as_millis()));

@@ -60,8 +60,8 @@ impl Instance {
         if !is_due && !self.needs_subscription {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
-        (self.last_request, self.needs_subscription) =
-            (Some(LastRequest::GetSubscription(now)), false);
+        self.last_request = Some(LastRequest::GetSubscription(now));
+        self.needs_subscription = false;
         Ok(())
     }
 

@@ -45,7 +45,8 @@ pub fn add_labels(
     labels: &[(&str, String)],
     size_bytes_max: usize,
 ) -> Result<Vec<u8>, LabelError> {
-    let (mut result, mut pending) = (Vec::new(), None::<ResourceMetrics<'_>>);
+    let mut result = Vec::new();
+    let mut pending = None::<ResourceMetrics<'_>>;
     let mut write = |finished: Option<ResourceMetrics<'_>>| -> Result<(), LabelError> {
         if let Some(finished) = finished {
             put(

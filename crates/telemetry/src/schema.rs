@@ -139,7 +139,9 @@ mod tests {
 
     #[test]
     fn every_level_of_a_push_is_checked() {
-        let (name, point, attribute) = ([1, 2, 2, 1], [1, 2, 2, 7, 1], [1, 2, 2, 5, 1, 7, 2]);
+        let name = [1, 2, 2, 1];
+        let point = [1, 2, 2, 7, 1];
+        let attribute = [1, 2, 2, 5, 1, 7, 2];
         for (numbers, bytes, is_valid) in [
             (&name[..], &b"abc"[..], true),
             (&name, b"\xff", false),

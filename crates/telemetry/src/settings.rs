@@ -107,7 +107,8 @@ fn parse_url(text: &str) -> Option<Uri> {
     let scheme = url
         .scheme_str()
         .filter(|scheme| matches!(*scheme, "http" | "https"))?;
-    let (address, host) = (url.authority()?.as_str(), url.host()?);
+    let address = url.authority()?.as_str();
+    let host = url.host()?;
     // The parser takes a URL with an invalid port for one without a port.
     if host.is_empty() || address.contains('@') || (host != address && url.port().is_none()) {
         return None;

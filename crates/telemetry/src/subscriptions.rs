@@ -108,7 +108,8 @@ impl ClientSubscription {
         instance_id: Uuid,
         selectors: &Selectors,
     ) -> Self {
-        let (mut prefixes, mut interval_ms) = (BTreeSet::new(), INTERVAL_MAX_MS);
+        let mut prefixes = BTreeSet::new();
+        let mut interval_ms = INTERVAL_MAX_MS;
         for subscription in subscriptions
             .iter()
             .filter(|subscription| subscription.matches(selectors))
@@ -193,10 +194,8 @@ mod tests {
 
     #[test]
     fn interval_is_at_most_five_minutes() {
-        let (none, slow) = (
-            union(&[]),
-            union(&[&[("metrics", "a"), ("interval.ms", "3600000")]]),
-        );
+        let none = union(&[]);
+        let slow = union(&[&[("metrics", "a"), ("interval.ms", "3600000")]]);
         assert_eq!(
             (none.prefixes.len(), none.interval_ms, slow.interval_ms),
             (0, 300_000, 300_000)

@@ -87,8 +87,9 @@ impl Backup {
 
     fn decode(subject: Subject, bytes: &Bytes) -> Option<Self> {
         let mut decoder = Decoder(unseal(subject.kind(), bytes)?);
-        let (generation, position, taken_at_ms) =
-            (decoder.number()?, decoder.number()?, decoder.number()?);
+        let generation = decoder.number()?;
+        let position = decoder.number()?;
+        let taken_at_ms = decoder.number()?;
         Some(Self {
             generation,
             position,
@@ -102,7 +103,8 @@ impl Backup {
     /// # Errors
     /// The bucket's, or that a later generation has taken over.
     pub async fn fence(store: &Store, subject: Subject) -> Result<(), TieringError> {
-        let (key, generation) = (subject.key(store), store.claim().generation);
+        let key = subject.key(store);
+        let generation = store.claim().generation;
         let Some(object) = store.bucket().get(&key).await? else {
             return Ok(());
         };
@@ -199,14 +201,16 @@ impl BackupWriter {
             Some((_, version, _)) => Some(version),
             None => self.replaceable(store, backup).await?,
         };
-        let (key, bytes) = (self.subject.key(store), backup.encode(self.subject));
+        let key = self.subject.key(store);
+        let bytes = backup.encode(self.subject);
         let version = store
             .writable()
             .await?
             .put_if(&key, bytes, former.as_ref())
             .await?;
-        (self.written, self.behind, self.is_after_start) =
-            (Some((hash, version, Instant::now())), None, false);
+        self.written = Some((hash, version, Instant::now()));
+        self.behind = None;
+        self.is_after_start = false;
         Ok(())
     }
 

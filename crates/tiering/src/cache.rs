@@ -76,7 +76,8 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     /// Returns `None` if it has to be downloaded.
     pub(crate) fn get(&mut self, key: K) -> Option<Result<V, RemoteError>> {
         let entry = self.entries.get_mut(&key)?;
-        (entry.used, entry.is_passed) = (Instant::now(), false);
+        entry.used = Instant::now();
+        entry.is_passed = false;
         match &entry.content {
             Err(RemoteError::Unavailable(_)) if entry.arrived.elapsed() >= RETRY_PAUSE => None,
             Err(RemoteError::Damaged(_)) if entry.arrived.elapsed() >= DAMAGE_PAUSE => None,
@@ -102,7 +103,8 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     /// Makes an entry the first to go, because its reader is done with it. Returns its value.
     pub(crate) fn pass(&mut self, key: K) -> Option<V> {
         let entry = self.entries.get_mut(&key)?;
-        (entry.protection, entry.is_passed) = (Duration::ZERO, true);
+        entry.protection = Duration::ZERO;
+        entry.is_passed = true;
         entry.content.clone().ok()
     }
 
@@ -267,10 +269,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entry_beyond_the_size_is_alone_and_an_error_expires() {
-        let (mut cache, error) = (
-            Cache::<i32, ()>::new(20, 10),
-            RemoteError::Unavailable("down".into()),
-        );
+        let mut cache = Cache::<i32, ()>::new(20, 10);
+        let error = RemoteError::Unavailable("down".into());
         assert!(cache.begin(1, 100) && !cache.begin(2, 1));
         cache.finish(1, Err(error.clone()), 0);
         assert_eq!(cache.get(1), Some(Err(error)));

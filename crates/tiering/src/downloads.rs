@@ -84,7 +84,8 @@ pub(crate) fn has_room(space: DirectorySpace, size_bytes: u64) -> bool {
 
 impl Downloads {
     pub(crate) fn new(config: &ServerConfig, environment: &Environment, lookups: usize) -> Self {
-        let (budget, settings) = (config.memory_budget(), config.remote_log());
+        let budget = config.memory_budget();
+        let settings = config.remote_log();
         let indexes_bytes =
             budget.map_or(INDEXES_BYTES, |budget| budget.remote_indexes_bytes) as u64;
         let files_max = environment
@@ -156,7 +157,8 @@ impl TieredReplica {
         }
         if entries.begin(key, ENTRY_BYTES + expected_bytes) {
             drop(entries);
-            let (this, download) = (Arc::clone(self), download(Arc::clone(self)));
+            let this = Arc::clone(self);
+            let download = download(Arc::clone(self));
             self.services.spawn(async move {
                 let result = download.await;
                 this.note_download(end, result.as_ref().map(drop));
@@ -221,13 +223,12 @@ impl TieredReplica {
     }
 
     async fn download_manifest(&self) -> Result<(Manifest, Version), TieringError> {
-        let (remote, _permit) = (
-            self.remote()?,
-            self.services
-                .downloads
-                .lookup(&self.services.downloads.manifests)
-                .await,
-        );
+        let remote = self.remote()?;
+        let _permit = self
+            .services
+            .downloads
+            .lookup(&self.services.downloads.manifests)
+            .await;
         remote
             .manifest()
             .await?
@@ -301,9 +302,8 @@ impl TieredReplica {
         segment: SegmentId,
         entry: &ChunkEntry,
     ) -> Result<Arc<CachedChunk>, RemoteError> {
-        let (end, download) = (entry.offsets.end, |this: Arc<Self>| {
-            this.download_chunk(segment, entry.clone()).boxed()
-        });
+        let end = entry.offsets.end;
+        let download = |this: Arc<Self>| this.download_chunk(segment, entry.clone()).boxed();
         self.cached(
             |all| &all.chunks,
             (self.key, segment, end),
@@ -317,11 +317,9 @@ impl TieredReplica {
         segment: SegmentId,
         entry: ChunkEntry,
     ) -> Result<(CachedChunk, usize), TieringError> {
-        let (remote, downloads, size_bytes) = (
-            self.remote()?,
-            &self.services.downloads,
-            entry.size_bytes as usize,
-        );
+        let remote = self.remote()?;
+        let downloads = &self.services.downloads;
+        let size_bytes = entry.size_bytes as usize;
         downloads.quota.take(size_bytes).await;
         let permit = downloads.memory.take(size_bytes).await;
         let key = remote.chunk_key(segment, entry.offsets.start);
@@ -329,11 +327,9 @@ impl TieredReplica {
         self.count(RemoteCount::FetchBytes, bytes.len());
         let offline = || TieringError::Local("the replica is offline".to_owned());
         let partition = self.partition.upgrade().ok_or_else(offline)?;
-        let (directory, this, content) = (
-            Arc::clone(partition.directory()),
-            Arc::clone(&self),
-            bytes.clone(),
-        );
+        let directory = Arc::clone(partition.directory());
+        let this = Arc::clone(&self);
+        let content = bytes.clone();
         let store = move || {
             if content.len() != size_bytes || checksum(&content) != entry.checksum {
                 return Err(TieringError::Damaged(key));
@@ -387,12 +383,10 @@ fn write_unnamed(
     partition: &Partition,
     bytes: &[u8],
 ) -> io::Result<Arc<dyn DiskFile>> {
-    let (
-        Environment {
-            disk, randomness, ..
-        },
-        directory,
-    ) = (environment, partition.directory());
+    let Environment {
+        disk, randomness, ..
+    } = environment;
+    let directory = partition.directory();
     let _reading = directory.reading();
     if !has_room(directory.read_space(&**disk)?, bytes.len() as u64) {
         return Err(io::ErrorKind::StorageFull.into());

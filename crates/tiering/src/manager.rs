@@ -116,7 +116,8 @@ impl RemoteLogManager {
 
     /// Follows a change of the metadata, after the replica manager has applied it to these topics.
     pub fn follow(&self, image: &Image, topics: impl Iterator<Item = TopicId>) {
-        let (services, config) = (&self.services, self.services.config());
+        let services = &self.services;
+        let config = self.services.config();
         services.upload_quota.0.set(config.copy_bytes_per_second);
         services
             .downloads
@@ -156,7 +157,8 @@ impl RemoteLogManager {
         };
         for topic in topics {
             let of_topic = (topic, PartitionIndex(0))..=(topic, PartitionIndex(i32::MAX));
-            let (mut tiered, mut counts) = (self.tiered.lock(), None);
+            let mut tiered = self.tiered.lock();
+            let mut counts = None;
             let closed = tiered.extract_if(of_topic, |_, replica| {
                 replica.changed.notify_one();
                 counts.get_or_insert_with(|| Arc::clone(&replica.topic_counts));
@@ -354,17 +356,16 @@ impl RemoteLogManager {
 
     pub(crate) fn note_look(&self, result: Result<(), TieringError>) {
         self.is_waiting.store(false, Ordering::Relaxed);
-        let (bucket, before) = (
-            &self.bucket,
-            std::mem::replace(&mut *self.problem.lock(), result.clone().err()),
-        );
+        let bucket = &self.bucket;
+        let before = std::mem::replace(&mut *self.problem.lock(), result.clone().err());
         let is_news = |error: &TieringError| {
             matches!(before, None | Some(TieringError::NotReady)) || error.needs_operator()
         };
         match &result {
             Ok(()) if before.is_some() => {
                 let claim = self.services.store.get().map(|store| store.claim());
-                let (folder, only_reads) = (claim.map(|it| &it.folder), self.services.only_reads());
+                let folder = claim.map(|it| &it.folder);
+                let only_reads = self.services.only_reads();
                 tracing::info!(%bucket, folder, only_reads, "the bucket works");
                 self.replicas()
                     .iter()
@@ -385,11 +386,9 @@ impl TieredReplica {
             .upgrade()
             .filter(|partition| !partition.is_closed())?;
         let is_backed_up = self.duty(&partition) == Duty::Backup;
-        let (reader, epoch, progress) = (
-            partition.reader(),
-            partition.leader_epoch(),
-            self.progress.lock(),
-        );
+        let reader = partition.reader();
+        let epoch = partition.leader_epoch();
+        let progress = self.progress.lock();
         let progress = Some(&*progress).filter(|progress| progress.epoch == epoch);
         let remote = progress.and_then(|progress| progress.remote.clone());
         let is_readable =

@@ -106,11 +106,9 @@ pub(crate) struct LocalLog {
 impl LocalLog {
     pub(crate) fn of(reader: &LogReader) -> Self {
         // In this order, a deletion in between does not make records seem remote.
-        let (local_base, end, epochs) = (
-            reader.first_base_offset(),
-            reader.log_end_offset(),
-            reader.leader_epochs(),
-        );
+        let local_base = reader.first_base_offset();
+        let end = reader.log_end_offset();
+        let epochs = reader.leader_epochs();
         Self {
             start: reader.log_start_offset(),
             local_base,
@@ -298,7 +296,8 @@ impl Manifest {
         let first = self
             .segments
             .partition_point(|segment| segment.offsets.end <= offsets.start);
-        let (mut rest, mut next) = (self.segments[first..].iter().peekable(), offsets.start);
+        let mut rest = self.segments[first..].iter().peekable();
+        let mut next = offsets.start;
         std::iter::from_fn(move || {
             let from = Some(next).filter(|next| *next < offsets.end)?;
             if let Some(segment) = rest.next_if(|segment| segment.offsets.start <= from) {
@@ -481,7 +480,8 @@ impl Manifest {
 
     /// Continues with the segments that were set aside, as far as they are part of this log.
     fn take_back(&mut self, log: &LocalLog) {
-        let (inherited_end, end) = (self.inherited_end(log), &mut self.offsets.end);
+        let inherited_end = self.inherited_end(log);
+        let end = &mut self.offsets.end;
         self.set_aside
             .sort_by_key(|(segment, _)| segment.offsets.start);
         self.set_aside.retain(|(segment, epochs)| {

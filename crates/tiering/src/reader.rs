@@ -49,7 +49,8 @@ impl RemoteReader {
         offset: Offset,
         local_base: Offset,
     ) -> Result<Arc<CachedManifest>, RemoteError> {
-        let (replica, last) = (&self.0, local_base.plus(-1));
+        let replica = &self.0;
+        let last = local_base.plus(-1);
         let epoch = replica
             .partition
             .upgrade()

@@ -89,7 +89,8 @@ impl SegmentIndex {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut from = Decoder(unseal(Self::KIND, bytes)?);
-        let (last_stable_offset, mut end) = (Offset(from.number()?), Offset(from.number()?));
+        let last_stable_offset = Offset(from.number()?);
+        let mut end = Offset(from.number()?);
         let chunks = from.list(|from| {
             let offsets =
                 Some(end..Offset(from.number()?)).filter(|offsets| !offsets.is_empty())?;

@@ -176,7 +176,8 @@ impl Store {
     /// # Errors
     /// If the object cannot be read, or a restored cluster was given another bucket than its own.
     pub async fn owner(&self) -> Result<(u32, Option<Version>), TieringError> {
-        let (key, asked_at) = (self.key(OWNER), Instant::now());
+        let key = self.key(OWNER);
+        let asked_at = Instant::now();
         let object = self.bucket.get(&key).await?;
         let generation = object.as_ref().map_or(Some(0), |it| {
             str::from_utf8(&it.bytes).ok()?.trim().parse().ok()
@@ -199,7 +200,8 @@ impl Store {
             )
         };
         if !is_own {
-            let (bucket, key) = (&self.bucket, self.key(&expected));
+            let bucket = &self.bucket;
+            let key = self.key(&expected);
             let remedy = "use the rsm.config settings with which the cluster was restored, or put the object back";
             return Err(BucketError::Unsuitable(format!("{bucket} lacks {key}: {remedy}")).into());
         }
@@ -372,10 +374,8 @@ impl RemotePartition {
     /// # Errors
     /// The bucket's, or that it is missing or damaged.
     pub async fn index(&self, segment: &RemoteSegment) -> Result<SegmentIndex, TieringError> {
-        let (key, stored) = (
-            self.index_key(segment.id),
-            segment.id.base_offset..segment.stored_end,
-        );
+        let key = self.index_key(segment.id);
+        let stored = segment.id.base_offset..segment.stored_end;
         let index = SegmentIndex::decode(&self.get(&key).await?);
         index
             .filter(|index| index.offsets() == Some(stored))

@@ -94,10 +94,8 @@ impl ReplicaTask {
 
     /// A change of these calls for a round.
     fn circumstances(&self) -> impl PartialEq + use<> {
-        let (partition, is_checked) = (
-            &self.partition,
-            self.replica.services.is_checked.load(Ordering::Acquire),
-        );
+        let partition = &self.partition;
+        let is_checked = self.replica.services.is_checked.load(Ordering::Acquire);
         (
             partition.leader_epoch(),
             partition.restoring_epoch(),
@@ -108,7 +106,8 @@ impl ReplicaTask {
     }
 
     fn pause(&self, failures: u32) -> Duration {
-        let (services, config) = (&self.replica.services, self.replica.services.config());
+        let services = &self.replica.services;
+        let config = self.replica.services.config();
         let mut pause = match failures {
             0 => config.task_interval,
             _ => Backoff::new(config.retry_backoff, config.retry_backoff_max)
@@ -209,7 +208,8 @@ impl ReplicaTask {
         &self,
         work: impl FnOnce(&Partition) -> Result<T, PartitionError> + Send + 'static,
     ) -> Result<T, TieringError> {
-        let (partition, directory) = (Arc::clone(&self.partition), self.partition.directory());
+        let partition = Arc::clone(&self.partition);
+        let directory = self.partition.directory();
         let done = directory
             .unless_failed(directory.pools().tiering.run(move || work(&partition)))
             .await;

@@ -105,10 +105,8 @@ impl Store {
         let object = self.bucket().get(&key).await?;
         let parse = |bytes: &[u8]| {
             let mut words = str::from_utf8(bytes).ok()?.split_whitespace();
-            let (generation, token) = (
-                words.next()?.parse::<u32>().ok()?,
-                words.next()?.parse::<Uuid>().ok()?,
-            );
+            let generation = words.next()?.parse::<u32>().ok()?;
+            let token = words.next()?.parse::<Uuid>().ok()?;
             Some((
                 generation,
                 token,
@@ -119,7 +117,8 @@ impl Store {
         let current = parsed
             .flatten()
             .filter(|(generation, ..)| *generation >= self.claim().generation);
-        let (token, claimed_ms) = (current.map(|it| it.1), current.and_then(|it| it.2));
+        let token = current.map(|it| it.1);
+        let claimed_ms = current.and_then(|it| it.2);
         let was_claimed = known
             .is_freshly_claimed
             .swap(claimed_ms.is_some(), Ordering::AcqRel);

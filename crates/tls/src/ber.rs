@@ -69,7 +69,8 @@ fn rewritten(element: Any<'_>, data: Data, depth_left: usize) -> Option<Vec<u8>>
 }
 
 pub(crate) fn children<'a>(element: &Any<'a>) -> Option<Vec<Any<'a>>> {
-    let (mut children, mut rest) = (Vec::new(), element.data);
+    let mut children = Vec::new();
+    let mut rest = element.data;
     while !rest.is_empty() {
         let child;
         (rest, child) = Any::from_ber(rest).ok()?;

@@ -233,14 +233,10 @@ pub fn check_server_certificate(
     hosts: &[String],
     time: Duration,
 ) -> Result<(), TlsError> {
-    let (provider, now) = (
-        cipher_suites::provider(&[])?,
-        UnixTime::since_unix_epoch(time),
-    );
-    let (servers, chain) = (
-        servers(client, &provider)?,
-        chain(server, &provider, Purpose::Server, now)?,
-    );
+    let provider = cipher_suites::provider(&[])?;
+    let now = UnixTime::since_unix_epoch(time);
+    let servers = servers(client, &provider)?;
+    let chain = chain(server, &provider, Purpose::Server, now)?;
     for host in hosts {
         let verified =
             servers.verify_server_cert(&chain[0], &chain[1..], &server_name(host)?, &[], now);
@@ -259,14 +255,10 @@ pub fn check_client_certificate(
     server: &TlsOptions,
     time: Duration,
 ) -> Result<(), TlsError> {
-    let (provider, now) = (
-        cipher_suites::provider(&[])?,
-        UnixTime::since_unix_epoch(time),
-    );
-    let (trust, chain) = (
-        TrustStore::load(server.trust.as_ref(), &provider)?,
-        chain(client, &provider, Purpose::Client, now)?,
-    );
+    let provider = cipher_suites::provider(&[])?;
+    let now = UnixTime::since_unix_epoch(time);
+    let trust = TrustStore::load(server.trust.as_ref(), &provider)?;
+    let chain = chain(client, &provider, Purpose::Client, now)?;
     trust
         .check(&chain[0], &chain[1..], now, Purpose::Client, None)
         .map_err(TlsError::Handshake)

@@ -82,7 +82,8 @@ fn address_of(name: &GeneralName<'_>) -> Option<IpAddr> {
 /// Whether a name in a certificate covers a host. An asterisk stands for any characters within one label, but not in
 /// the last.
 pub(crate) fn covers(pattern: &str, host: &str) -> bool {
-    let (pattern, host) = (pattern.to_ascii_lowercase(), host.to_ascii_lowercase());
+    let pattern = pattern.to_ascii_lowercase();
+    let host = host.to_ascii_lowercase();
     let host = host.strip_suffix('.').unwrap_or(&host);
     if pattern
         .rsplit('.')
@@ -91,8 +92,8 @@ pub(crate) fn covers(pattern: &str, host: &str) -> bool {
     {
         return false;
     }
-    let (patterns, labels): (Vec<_>, Vec<_>) =
-        (pattern.split('.').collect(), host.split('.').collect());
+    let patterns: Vec<_> = pattern.split('.').collect();
+    let labels: Vec<_> = host.split('.').collect();
     patterns.len() == labels.len()
         && patterns
             .iter()

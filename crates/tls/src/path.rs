@@ -193,7 +193,8 @@ impl PathValidator<'_> {
     ) -> Result<(), PathError> {
         let mut policies = Policies::new();
         for (position, candidate) in path.iter().enumerate() {
-            let (certificate, below) = (&candidate.content, &path[position + 1..]);
+            let certificate = &candidate.content;
+            let below = &path[position + 1..];
             let is_end_entity = below.is_empty();
             if is_end_entity {
                 self.check_end_entity_validity(certificate)?;
@@ -262,7 +263,8 @@ impl PathValidator<'_> {
 impl Search<'_> {
     /// Whether a valid path begins with these candidates, of which each names the next as its issuer.
     fn completes(&mut self, chain: &[usize]) -> bool {
-        let (candidates, anchors) = (self.candidates, self.validator.anchors);
+        let candidates = self.candidates;
+        let anchors = self.validator.anchors;
         let Some(issuer) = chain.last().map(|last| &candidates[*last].issuer) else {
             return false;
         };
@@ -290,7 +292,8 @@ impl Search<'_> {
     /// Verifies the signatures from the anchor down, so that no key of a stranger is ever used, and then applies the
     /// other rules.
     fn check(&mut self, anchor_index: usize, chain: &[usize]) -> Result<(), PathError> {
-        let (candidates, anchors) = (self.candidates, self.validator.anchors);
+        let candidates = self.candidates;
+        let anchors = self.validator.anchors;
         let anchor =
             parse(&anchors[anchor_index].certificate).map_err(|_| PathError::UnknownIssuer)?;
         let mut issuer = (IssuerIndex::Anchor(anchor_index), &anchor);
@@ -313,10 +316,8 @@ impl Search<'_> {
         (issuer_index, issuer): (IssuerIndex, &X509Certificate<'_>),
         candidate: usize,
     ) -> Result<(), PathError> {
-        let (content, is_exhausted) = (
-            &self.candidates[candidate].content,
-            self.signatures.len() >= SIGNATURES_MAX,
-        );
+        let content = &self.candidates[candidate].content;
+        let is_exhausted = self.signatures.len() >= SIGNATURES_MAX;
         let result = match self.signatures.entry((issuer_index, candidate)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(_) if is_exhausted => return Err(PathError::TooManyIssuers),

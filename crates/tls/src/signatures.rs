@@ -38,14 +38,13 @@ pub(crate) fn verify(
     issuer: &X509Certificate<'_>,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<(), SignatureError> {
-    let (algorithm, key) = (&certificate.tbs_certificate.signature, issuer.public_key());
+    let algorithm = &certificate.tbs_certificate.signature;
+    let key = issuer.public_key();
     if *algorithm != certificate.signature_algorithm {
         return Err(SignatureError::Invalid);
     }
-    let (message, signature) = (
-        certificate.tbs_certificate.as_ref(),
-        &*certificate.signature_value.data,
-    );
+    let message = certificate.tbs_certificate.as_ref();
+    let signature = &*certificate.signature_value.data;
     let unsupported = || {
         SignatureError::Unsupported(format!(
             "{} with {} is not supported",
@@ -56,7 +55,8 @@ pub(crate) fn verify(
     if has_unsupported_size(key) {
         return Err(unsupported());
     }
-    let (key_id, signature_id) = (encoded(&key.algorithm), encoded(algorithm));
+    let key_id = encoded(&key.algorithm);
+    let signature_id = encoded(algorithm);
     let usual = algorithms.all.iter().find(|usual| {
         Some(usual.public_key_alg_id().as_ref()) == key_id.as_deref()
             && Some(usual.signature_alg_id().as_ref()) == signature_id.as_deref()
@@ -105,11 +105,9 @@ fn is_ecdsa_sha512(
     message: &[u8],
     signature: &[u8],
 ) -> Option<bool> {
-    let (curve, point, digest) = (
-        curve(key)?,
-        &*key.subject_public_key.data,
-        Sha512::digest(message),
-    );
+    let curve = curve(key)?;
+    let point = &*key.subject_public_key.data;
+    let digest = Sha512::digest(message);
     let verified = if curve == ids::OID_EC_P256 {
         p256::ecdsa::VerifyingKey::from_sec1_bytes(point).and_then(|key| {
             key.verify_prehash(&digest, &p256::ecdsa::Signature::from_der(signature)?)
@@ -170,10 +168,8 @@ fn is_rsa_pss(
 fn pss_parameters(algorithm: &AlgorithmIdentifier<'_>) -> Option<(Oid<'static>, usize)> {
     const MGF1: &str = "1.2.840.113549.1.1.8";
     let parameters = RsaSsaPssParams::try_from(algorithm.parameters.as_ref()?).ok()?;
-    let (digest, mask) = (
-        parameters.hash_algorithm_oid().to_owned(),
-        parameters.mask_gen_algorithm().ok()?,
-    );
+    let digest = parameters.hash_algorithm_oid().to_owned();
+    let mask = parameters.mask_gen_algorithm().ok()?;
     let is_usual =
         mask.mgf.to_id_string() == MGF1 && mask.hash == digest && parameters.trailer_field() == 1;
     is_usual.then_some((digest, parameters.salt_length() as usize))

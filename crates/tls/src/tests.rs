@@ -89,10 +89,8 @@ impl Meeting {
 
     async fn with(client: &ClientTls, server: &ServerTls, host: &str) -> Self {
         let (client_end, server_end) = plain_pair(1).await;
-        let (client, server) = (
-            client.connect(host, client_end).unwrap(),
-            server.accept(server_end),
-        );
+        let client = client.connect(host, client_end).unwrap();
+        let server = server.accept(server_end);
         let exchange = |mut stream: Stream| async move {
             established(&mut stream)
                 .await
@@ -115,7 +113,8 @@ impl Meeting {
 
     /// The certificate name that the server sees, once both are content.
     fn client_name(&self) -> Option<String> {
-        let (client, server) = (self.client.as_ref().unwrap(), self.server.as_ref().unwrap());
+        let client = self.client.as_ref().unwrap();
+        let server = self.server.as_ref().unwrap();
         assert!(
             client.peer_certificate_name().is_some(),
             "a server always has a certificate"

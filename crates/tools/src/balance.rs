@@ -132,7 +132,8 @@ async fn cancel(admin: &Admin, task: &Task, is_dry_run: bool) -> Ended {
         task.draining.is_empty() || it.draining.iter().any(|id| task.draining.contains(&id.0))
     }) {
         Some(journal) if is_dry_run => {
-            let (command, moves) = (journal.command(), counted(journal.running.len(), "move"));
+            let command = journal.command();
+            let moves = counted(journal.running.len(), "move");
             say(format!(
                 "This would end `{command}`, cancel {moves}, and restore the throttles. Nothing was changed."
             ));
@@ -210,7 +211,8 @@ impl Task {
     ) -> Result<(), Halt> {
         cordons::set(admin, &self.draining, &plan.survey).await?;
         let needed = &plan.survey.paths.keys().copied().collect() - &self.draining;
-        let (mut idle_since, mut has_said_why) = (Instant::now(), false);
+        let mut idle_since = Instant::now();
+        let mut has_said_why = false;
         let mut others = StallWatch::new(self.timeout);
         loop {
             let was_idle = plan.moves.is_empty() && run.is_idle();

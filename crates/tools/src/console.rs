@@ -194,7 +194,8 @@ impl Printing {
         &mut self,
         records: impl Iterator<Item = Delivered<'a>>,
     ) -> Vec<(usize, PrintOutcome)> {
-        let (mut text, mut ends) = (Vec::new(), Vec::new());
+        let mut text = Vec::new();
+        let mut ends = Vec::new();
         for (record, delivery_count) in records.take(self.wanted()) {
             let formatted = self.formatter.write(record, delivery_count, &mut text);
             ends.push((

@@ -173,14 +173,12 @@ async fn check(
         .repaired_segments()
         .saturating_sub(before.repaired_segments());
     let is_well = damage.records.is_empty() && damage.omitted == 0 && unchecked.is_empty();
-    let (topic, status) = (
-        &options.topic,
-        if is_well {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        },
-    );
+    let topic = &options.topic;
+    let status = if is_well {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    };
     if *json {
         let unchecked = unchecked
             .iter()

@@ -175,7 +175,8 @@ async fn resend(
     includes_uncertain: bool,
     output: &mut Output<'_>,
 ) -> Ended {
-    let (mut resent, mut reported_at) = (Resent::default(), Instant::now());
+    let mut resent = Resent::default();
+    let mut reported_at = Instant::now();
     let report = |done: usize| {
         if reported_at.elapsed() >= PROGRESS_INTERVAL {
             // A closed pipe must not end the command halfway.
@@ -218,11 +219,9 @@ async fn list(
     let times = DateFormat::new("yyyy-MM-dd HH:mm:ss")?;
     let mut reader = RecordReader::default();
     for letter in letters {
-        let (name, state, time) = (
-            &letter.record,
-            listed.state(letter),
-            times.format(letter.timestamp_ms),
-        );
+        let name = &letter.record;
+        let state = listed.state(letter);
+        let time = times.format(letter.timestamp_ms);
         let deliveries = letter
             .delivery_count
             .map_or_else(String::new, |count| format!("  delivery {count}"));

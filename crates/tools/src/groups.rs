@@ -119,7 +119,8 @@ pub(crate) fn report_deletions(
     results: BTreeMap<String, Result<(), impl Display>>,
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
-    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+    let mut deleted = Vec::new();
+    let mut failed = Vec::new();
     for (group, result) in java::hash_order(Vec::from_iter(results), |(group, _)| group) {
         match result {
             Ok(()) => deleted.push(format!("'{group}'")),

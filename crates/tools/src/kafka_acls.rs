@@ -139,7 +139,8 @@ fn check(options: &Options) -> Result<(), Failure> {
         }
     };
     let has = |name| options.has(name);
-    let (brokers, controllers) = (has("bootstrap-server"), has("bootstrap-controller"));
+    let brokers = has("bootstrap-server");
+    let controllers = has("bootstrap-controller");
     refuse(
         brokers && controllers,
         "Only one of --bootstrap-server or --bootstrap-controller must be specified",

@@ -61,12 +61,11 @@ struct Known {
 fn known() -> BTreeMap<i16, Known> {
     let api = |line: &'static str| {
         let mut columns = line.split('\t');
-        let (key, name, listeners) = (
-            columns.next()?.parse().ok()?,
-            columns.next()?,
-            columns.nth(1)?,
-        );
-        let (min, max) = (columns.next()?.parse().ok()?, columns.next()?.parse().ok()?);
+        let key = columns.next()?.parse().ok()?;
+        let name = columns.next()?;
+        let listeners = columns.nth(1)?;
+        let min = columns.next()?.parse().ok()?;
+        let max = columns.next()?.parse().ok()?;
         Some((
             key,
             Known {

@@ -189,7 +189,8 @@ fn list(nodes: &[Node], endpoint: Endpoint, out: &mut dyn Write) -> Result<(), F
     };
     row("ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE")?;
     for node in nodes {
-        let (id, port) = (node.id.to_string(), node.port.to_string());
+        let id = node.id.to_string();
+        let port = node.port.to_string();
         let state = if node.is_fenced { "fenced" } else { "unfenced" };
         let kind = if endpoint == Endpoint::Broker {
             "broker"

@@ -230,7 +230,8 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, Failure> {
     }
     let setting = |part: &String| {
         let mut sides = part.split('=');
-        let (name, value) = (sides.next()?.trim(), sides.next()?.trim());
+        let name = sides.next()?.trim();
+        let value = sides.next()?.trim();
         sides
             .next()
             .is_none()
@@ -256,7 +257,8 @@ async fn alter(
         ));
     }
     let changes = Changes::of(options, entities.types == [EntityType::BrokerLoggers])?;
-    let (kind, name) = (entities.types[0], entities.names[0].as_str());
+    let kind = entities.types[0];
+    let name = entities.names[0].as_str();
     if kind.has_quotas() {
         quotas::alter(entities, &changes, admin).await?;
     } else {

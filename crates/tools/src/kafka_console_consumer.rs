@@ -144,7 +144,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         only,
         warn,
     )?;
-    let (timeout, skips_errors) = (timeout(&options)?, options.has("skip-message-on-error"));
+    let timeout = timeout(&options)?;
+    let skips_errors = options.has("skip-message-on-error");
     let mut printing = Printing::new(&options, skips_errors.then_some("skipping"))?;
     run_consumer(&options, output.out, async {
         let ended = consume(consumer, &mut printing, timeout).await;

@@ -303,7 +303,8 @@ impl Sending {
 
     /// Sends lines until the input ends or one is wrong. After `stop`, only those that were read already.
     async fn send_all(&mut self, stop: &Notify) -> Result<(), Failure> {
-        let (mut is_connected, mut is_all_text) = (false, true);
+        let mut is_connected = false;
+        let mut is_all_text = true;
         loop {
             let line = match self.next_line(stop).await {
                 Ok(Some(line)) => line,

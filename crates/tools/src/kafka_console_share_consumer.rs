@@ -126,7 +126,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         // Each further record would count a delivery, and be discarded unseen after a few calls.
         properties.set_default("share.acquire.mode", "record_limit");
     }
-    let (timeout, rejects_errors) = (timeout(&options)?, options.has("reject-message-on-error"));
+    let timeout = timeout(&options)?;
+    let rejects_errors = options.has("reject-message-on-error");
     let mut printing = Printing::new(&options, rejects_errors.then_some("rejecting"))?;
     run_consumer(&options, output.out, async {
         let consumer = ShareConsumer::new(

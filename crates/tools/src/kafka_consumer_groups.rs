@@ -256,7 +256,8 @@ async fn carry_out(
 }
 
 async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
-    let (shows_type, shows_state) = (options.has("type"), options.has("state"));
+    let shows_type = options.has("type");
+    let shows_state = options.has("state");
     let states = states(options, &STATES)?;
     let mut types = Vec::new();
     for kind in options

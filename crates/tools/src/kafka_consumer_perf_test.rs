@@ -168,7 +168,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         };
         if interval.is_none() {
             let ended_ms = began_ms + i64::try_from(total.length.as_millis()).unwrap_or(0);
-            let (began, ended) = (dates.format(began_ms), dates.format(ended_ms));
+            let began = dates.format(began_ms);
+            let ended = dates.format(ended_ms);
             out.add_line(&format!(
                 "{began}, {ended}, {}",
                 total.columns(total.volume)
@@ -275,8 +276,8 @@ impl Period {
     /// The amounts of the whole test, with the rates of this period.
     fn columns(&self, total: Volume) -> String {
         let fetching = self.length.saturating_sub(self.rebalancing);
-        let ((records, data), (fetch_records, fetch_data)) =
-            (self.volume.rates(self.length), self.volume.rates(fetching));
+        let (records, data) = self.volume.rates(self.length);
+        let (fetch_records, fetch_data) = self.volume.rates(fetching);
         let times = format!("{}, {}", self.rebalancing.as_millis(), fetching.as_millis());
         format!(
             "{:.4}, {data:.4}, {}, {records:.4}, {times}, {fetch_data:.4}, {fetch_records:.4}",

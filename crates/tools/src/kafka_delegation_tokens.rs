@@ -90,10 +90,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     };
     options.require(required)?;
     options.exclude(action, invalid)?;
-    let (admin, out) = (
-        admin_of_brokers(&options, "delegation-token-tool")?,
-        &mut *output.out,
-    );
+    let admin = admin_of_brokers(&options, "delegation-token-tool")?;
+    let out = &mut *output.out;
     match action {
         "create" => block_on(create(&options, &admin, out)),
         "describe" => block_on(describe(&options, &admin, out)),
@@ -129,7 +127,8 @@ async fn change_expiry(
     admin: &Admin,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let (text, is_renewal) = (options.text(HMAC)?, action == "renew");
+    let text = options.text(HMAC)?;
+    let is_renewal = action == "renew";
     let period_ms: i64 = options
         .number(if is_renewal {
             RENEW_PERIOD

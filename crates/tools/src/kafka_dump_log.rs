@@ -111,7 +111,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["files"])?;
     options.number::<i32>("max-message-size")?;
-    let (view, depth) = (batches::View::of(&options)?, indexes::Depth::of(&options));
+    let view = batches::View::of(&options)?;
+    let depth = indexes::Depth::of(&options);
     let mut findings = Findings::default();
     for path in &options.list("files") {
         writeln!(output.out, "Dumping {path}")?;

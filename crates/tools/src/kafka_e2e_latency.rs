@@ -120,10 +120,8 @@ fn records(options: &Options) -> Result<impl Fn(u64) -> ProducerRecord, Failure>
             ))
         })
     };
-    let (values, keys) = (
-        Payloads::letters(size("record-size")?, 0),
-        Payloads::letters(size("record-key-size")?, 1),
-    );
+    let values = Payloads::letters(size("record-size")?, 0);
+    let keys = Payloads::letters(size("record-key-size")?, 1);
     let header_value = match options.text("record-header-size")? {
         "-1" => None,
         _ => Some(Bytes::from("V".repeat(size("record-header-size")?))),
@@ -150,7 +148,8 @@ fn warn_once(text: &str) {
 }
 
 async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
-    let (record, topic) = (records(options)?, options.text("topic")?);
+    let record = records(options)?;
+    let topic = options.text("topic")?;
     let mut properties = command_config(options)?;
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
     properties.set("acks", options.text("producer-acks")?);
@@ -169,9 +168,11 @@ async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
     );
     fetcher.locate_all().await?;
     producer.connect().await?;
-    let (mut total, mut latencies) = (Duration::ZERO, Latencies::default());
+    let mut total = Duration::ZERO;
+    let mut latencies = Latencies::default();
     for number in 0..count {
-        let (sent, began) = (record(number.into()), Instant::now());
+        let sent = record(number.into());
+        let began = Instant::now();
         producer.add(sent.clone());
         producer
             .flush()

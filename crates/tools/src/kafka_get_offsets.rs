@@ -115,10 +115,8 @@ fn rules(options: &Options) -> Result<Vec<Rule>, Failure> {
         }
         return list.trim_end_matches(',').split(',').map(rule).collect();
     }
-    let (topics, list) = (
-        options.value("topic")?.unwrap_or(".*"),
-        options.text("partitions")?,
-    );
+    let topics = options.value("topic")?.unwrap_or(".*");
+    let list = options.text("partitions")?;
     let wrong = || {
         Failure::text(format!(
             "--partitions expects a comma separated list of numeric partition ids, but received: {list}"

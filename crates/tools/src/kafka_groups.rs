@@ -80,10 +80,8 @@ async fn list(
     let groups = java::hash_order(admin.list_groups(&[], &[]).await?, |group| &group.group_id);
     let mut rows = Vec::new();
     for group in &groups {
-        let (kind, protocol) = (
-            type_name(&group.group_type).unwrap_or(&group.group_type),
-            group.protocol_type.as_str(),
-        );
+        let kind = type_name(&group.group_type).unwrap_or(&group.group_type);
+        let protocol = group.protocol_type.as_str();
         let has_consumers = ["consumer", ""].contains(&protocol) || kind == "Consumer";
         if only_type.is_none_or(|only| only == kind)
             && only_protocol.is_none_or(|only| only == protocol)

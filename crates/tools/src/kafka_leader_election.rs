@@ -135,7 +135,9 @@ fn partitions(options: &Options) -> Result<Option<BTreeSet<PartitionName>>, Fail
 }
 
 fn report(outcomes: Results<PartitionName, ()>, kind: &str, out: &mut dyn Write) -> Ended {
-    let (mut elected, mut unchanged, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut elected = Vec::new();
+    let mut unchanged = Vec::new();
+    let mut failed = Vec::new();
     for (partition, outcome) in outcomes {
         match outcome {
             Ok(()) => elected.push(partition),

@@ -243,14 +243,13 @@ impl CommandLine {
         report: &mut Report<'_>,
     ) -> Result<(), Failure> {
         let began = Instant::now();
-        let (mut next, mut last_commit) = (0, began);
+        let mut next = 0;
+        let mut last_commit = began;
         let mut random = SplittableRandom::new(self.random_seed);
         while next < self.num_records {
-            let (elapsed, timestamp_ms, end) = (
-                began.elapsed(),
-                now_ms(),
-                self.num_records.min(next + BURST_MAX),
-            );
+            let elapsed = began.elapsed();
+            let timestamp_ms = now_ms();
+            let end = self.num_records.min(next + BURST_MAX);
             while next < end && !producer.is_full() && self.due(next) <= elapsed {
                 let value = Some(payloads.value(next, &mut random));
                 let record = ProducerRecord {

@@ -266,7 +266,8 @@ async fn execute(
             .number::<i64>(name)
             .map(|rate| rate.filter(|rate| *rate >= 0))
     };
-    let (broker_rate, directory_rate) = (rate("throttle")?, rate(DIRECTORY_THROTTLE)?);
+    let broker_rate = rate("throttle")?;
+    let directory_rate = rate(DIRECTORY_THROTTLE)?;
     plan.check()?;
     let running = admin.list_partition_reassignments(None).await?;
     if !running.is_empty() && !options.has("additional") {
@@ -376,10 +377,8 @@ async fn verify(
                 writeln!(out, "Reassignment of partition {name} is completed.")?
             }
             found => {
-                let (found, wanted) = (
-                    java::joined(found.into_iter().flatten(), ","),
-                    java::joined(wanted, ","),
-                );
+                let found = java::joined(found.into_iter().flatten(), ",");
+                let wanted = java::joined(wanted, ",");
                 writeln!(
                     out,
                     "There is no active reassignment of partition {name}, but replica set is {found} rather than {wanted}."

@@ -146,11 +146,14 @@ impl Verification {
             "{}: verification process is started",
             log_time()
         )?;
-        let (mut last_report, mut last_progress, mut compared, mut shown) =
-            (Instant::now(), Instant::now(), 0, 0);
+        let mut last_report = Instant::now();
+        let mut last_progress = Instant::now();
+        let mut compared = 0;
+        let mut shown = 0;
         loop {
             output.out.flush()?;
-            let (began, before) = (Instant::now(), compared);
+            let began = Instant::now();
+            let before = compared;
             for (partition, copies) in self.fetch().await? {
                 let comparison = compare(&copies, self.positions[&partition]);
                 for finding in &comparison.findings {
@@ -177,7 +180,8 @@ impl Verification {
                     "{compared} offsets compared, {} to go",
                     lags.clone().map(|it| it.0).sum::<i64>()
                 )?;
-                (last_progress, shown) = (Instant::now(), compared);
+                last_progress = Instant::now();
+                shown = compared;
             }
             if last_report.elapsed() >= interval
                 && let Some((lag, (topic, index), offset)) = lags.max()

@@ -205,10 +205,8 @@ fn workers(options: &Options) -> Result<Vec<Worker>, Failure> {
         return Err(Failure::text("--threads must be at least 1."));
     }
     let mut properties = properties(options)?;
-    let (group, topic) = (
-        options.value("group")?.unwrap_or("perf-share-consumer"),
-        options.text("topic")?,
-    );
+    let group = options.value("group")?.unwrap_or("perf-share-consumer");
+    let topic = options.text("topic")?;
     if properties
         .get("group.id")
         .is_some_and(|given| given != group)
@@ -254,14 +252,10 @@ impl Period {
 
     /// The amounts of `total`, with the rates of this period if it has this length.
     fn columns(&self, length: Duration, total: Volume, dates: &DateFormat) -> String {
-        let ((records, data), length_ms) = (
-            self.volume.rates(length),
-            i64::try_from(length.as_millis()).unwrap_or(0),
-        );
-        let (began, ended) = (
-            dates.format(self.began_ms),
-            dates.format(self.began_ms + length_ms),
-        );
+        let (records, data) = self.volume.rates(length);
+        let length_ms = i64::try_from(length.as_millis()).unwrap_or(0);
+        let began = dates.format(self.began_ms);
+        let ended = dates.format(self.began_ms + length_ms);
         format!(
             "{began}, {ended}, {:.4}, {data:.4}, {records:.4}, {}, {length_ms}",
             mebibytes(total.bytes),

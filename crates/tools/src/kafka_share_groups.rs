@@ -136,7 +136,8 @@ fn check(options: &Options) -> Result<(), Failure> {
             Ok(())
         }
     };
-    let (group, all_groups) = (options.has("group"), options.has("all-groups"));
+    let group = options.has("group");
+    let all_groups = options.has("all-groups");
     if options.has("describe") {
         require_one_of(options, "describe", &["group", "all-groups"])?;
         check_views(options)?;
@@ -164,7 +165,8 @@ fn check(options: &Options) -> Result<(), Failure> {
         )?;
     }
     if options.has("reset-offsets") {
-        let (dry_run, execute) = (options.has("dry-run"), options.has("execute"));
+        let dry_run = options.has("dry-run");
+        let execute = options.has("execute");
         refuse_if(
             dry_run && execute,
             "Option [reset-offsets] only accepts one of [execute] and [dry-run]",

@@ -240,10 +240,8 @@ impl Reset<'_> {
 
     /// Names the topics whose offsets change. The tool goes on without those that do not exist, and fails in the end.
     fn announce_topics(&mut self, all: &[String]) -> Ended {
-        let (input, intermediate) = (
-            self.options.list("input-topics"),
-            self.options.list("intermediate-topics"),
-        );
+        let input = self.options.list("input-topics");
+        let intermediate = self.options.list("intermediate-topics");
         if self.options.has("intermediate-topics") {
             writeln!(
                 self.out,
@@ -285,7 +283,8 @@ impl Reset<'_> {
     }
 
     async fn set_offsets(&mut self) -> Result<(), Failure> {
-        let (group, input) = (self.group, self.options.list("input-topics"));
+        let group = self.group;
+        let input = self.options.list("input-topics");
         let names = [input.clone(), self.options.list("intermediate-topics")].concat();
         let partitions: BTreeSet<_> = self
             .admin

@@ -187,11 +187,9 @@ fn check(options: &Options) -> Result<(), Failure> {
         refuse_if(!options.has("group") && !options.has("all-groups"), &text)
     };
     let has_topics = options.has("input-topic") || options.has("all-input-topics");
-    let (resets, dry_run, execute) = (
-        options.has("reset-offsets"),
-        options.has("dry-run"),
-        options.has("execute"),
-    );
+    let resets = options.has("reset-offsets");
+    let dry_run = options.has("dry-run");
+    let execute = options.has("execute");
     if options.has("describe") {
         require_groups("describe")?;
         let text = "Option [describe] takes at most one of these options: [members], [offsets], [state], [topology]";

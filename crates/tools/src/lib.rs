@@ -348,7 +348,8 @@ pub fn run(name: &str, arguments: &[String]) -> ExitCode {
         .find(|tool| tool.name == name)
         .expect("the name is that of a tool");
     // Not locked: the console producer prompts from another thread.
-    let (mut out, mut err) = (BufWriter::new(std::io::stdout()), std::io::stderr());
+    let mut out = BufWriter::new(std::io::stdout());
+    let mut err = std::io::stderr();
     let mut output = Output {
         out: &mut out,
         err: &mut err,

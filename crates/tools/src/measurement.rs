@@ -59,7 +59,8 @@ impl Latencies {
 
     /// The latency of the record that follows the fastest `per_mille` (0 to 999) of all.
     pub(crate) fn quantile(&self, per_mille: u64) -> u64 {
-        let (rank, mut seen) = (self.0.values().sum::<u64>() * per_mille / 1000, 0);
+        let rank = self.0.values().sum::<u64>() * per_mille / 1000;
+        let mut seen = 0;
         let found = self.0.iter().find(|(_, count)| {
             seen += **count;
             seen > rank

@@ -65,7 +65,8 @@ fn parse_plan(text: &str, only_group: Option<&str>) -> Result<Plan, (usize, Line
         .flexible(true)
         .trim(csv::Trim::All)
         .delimiter(delimiter);
-    let (mut plan, mut columns) = (Plan::new(), None);
+    let mut plan = Plan::new();
+    let mut columns = None;
     // Each line is read on its own, so that a quote that is not closed cannot swallow the next ones.
     for (line, number) in text.lines().zip(1..) {
         let record = reader

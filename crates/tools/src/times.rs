@@ -52,7 +52,8 @@ pub(crate) struct DateFormat(String);
 impl DateFormat {
     /// The error names a part of the pattern that has no counterpart.
     pub(crate) fn new(pattern: &str) -> Result<Self, Failure> {
-        let (mut format, mut is_quoted) = (String::new(), false);
+        let mut format = String::new();
+        let mut is_quoted = false;
         for run in pattern.chars().collect::<Vec<_>>().chunk_by(|a, b| a == b) {
             let text = String::from_iter(run);
             if run[0] == '\'' {

@@ -228,7 +228,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
             .block_on(future);
         Ok(())
     }
-    let (mut result, future) = (None, Box::pin(future));
+    let mut result = None;
+    let future = Box::pin(future);
     run(pin!(async { result = Some(future.await) }))?;
     result.expect("the future has ended")
 }

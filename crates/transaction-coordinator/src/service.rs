@@ -385,8 +385,8 @@ impl TransactionCoordinator {
     /// another coordinator writes the markers again, or has already done so.
     pub async fn markers_written(&self, markers: &OutgoingMarkers) {
         while markers.lease.is_valid() {
-            let (transactional_id, lease) =
-                (Arc::clone(&markers.transactional_id), markers.lease.clone());
+            let transactional_id = Arc::clone(&markers.transactional_id);
+            let lease = markers.lease.clone();
             let request = |responder| TransactionRequest::MarkersWritten {
                 transactional_id,
                 lease,

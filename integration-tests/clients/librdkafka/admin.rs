@@ -163,7 +163,8 @@ impl Administrator<'_> {
     }
 
     fn group(&self) -> Result<()> {
-        let (topic, group) = (&self.play.topic, &self.play.group);
+        let topic = &self.play.topic;
+        let group = &self.play.group;
         let settings = [
             ("auto.offset.reset", "earliest"),
             ("enable.auto.commit", "false"),

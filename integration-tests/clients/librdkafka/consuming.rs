@@ -112,7 +112,8 @@ pub(crate) fn manual(play: &Play) -> Result<()> {
 
 /// Reads from `start`, remembers where it stopped, and continues there with another consumer.
 pub(crate) fn own_offsets(play: &Play) -> Result<()> {
-    let (start, count): (i64, i64) = (play.number("start")?, play.number("count")?);
+    let start: i64 = play.number("start")?;
+    let count: i64 = play.number("count")?;
     let mut kept: BTreeMap<i32, i64> = BTreeMap::new();
     for part in ["first", "second"] {
         print(&Event::Part(part.to_owned()))?;

@@ -67,8 +67,10 @@ impl Play {
                 .next()
                 .with_context(|| format!("argument {what} is missing"))
         };
-        let (scenario, bootstrap) = (next("SCENARIO")?, next("BOOTSTRAP")?);
-        let (topic, group) = (next("TOPIC")?, next("GROUP")?);
+        let scenario = next("SCENARIO")?;
+        let bootstrap = next("BOOTSTRAP")?;
+        let topic = next("TOPIC")?;
+        let group = next("GROUP")?;
         let mut parameters = BTreeMap::new();
         for argument in arguments {
             let (name, value) = argument

@@ -18,7 +18,8 @@ pub(crate) fn play(play: &Play) -> Result<()> {
     } else {
         consume
     };
-    let (clients, told) = (play.number::<usize>("clients")?, told_to_end());
+    let clients = play.number::<usize>("clients")?;
+    let told = told_to_end();
     std::thread::scope(|scope| {
         for _ in 0..clients {
             scope.spawn(|| client(play, &told).unwrap_or_else(|error| fail(&error)));
@@ -34,7 +35,8 @@ fn moved() -> Result<()> {
 fn produce(play: &Play, told: &AtomicBool) -> Result<()> {
     let producer: FutureProducer = settings(play, &[("client.id", &play.group)]).create()?;
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    let (value, mut unanswered) = ("x".repeat(play.number("size")?), VecDeque::new());
+    let value = "x".repeat(play.number("size")?);
+    let mut unanswered = VecDeque::new();
     while !told.load(Ordering::Relaxed) {
         let record = FutureRecord::<(), _>::to(&play.topic).payload(&value);
         unanswered.push_back(producer.send_result(record).map_err(|(error, _)| error)?);

@@ -134,7 +134,8 @@ impl Store for SeaweedFs {
     fn objects(&self) -> Result<Vec<String>> {
         /// Marks a folder in a file mode of Go.
         const FOLDER: u64 = 1 << 31;
-        let (mut folders, mut objects) = (vec![format!("/buckets/{BUCKET}")], Vec::new());
+        let mut folders = vec![format!("/buckets/{BUCKET}")];
+        let mut objects = Vec::new();
         while let Some(folder) = folders.pop() {
             let listing = self.ask_filer(&format!("GET {folder}/?limit=100000"))?;
             for entry in listing["Entries"].as_array().into_iter().flatten() {

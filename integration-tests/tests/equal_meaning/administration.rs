@@ -414,7 +414,8 @@ impl Administration {
                     entity_type: "user".to_owned(),
                     entity_name,
                 }];
-                let (value, remove) = (f64::from(1 + self.below(1000)), self.below(3) == 0);
+                let value = f64::from(1 + self.below(1000));
+                let remove = self.below(3) == 0;
                 let entries = vec![EntryData {
                     entity,
                     ops: vec![OpData {
@@ -429,7 +430,8 @@ impl Administration {
                 })
             }
             4 => {
-                let (salt, salted_password) = (name.clone().into(), vec![7; 32].into());
+                let salt = name.clone().into();
+                let salted_password = vec![7; 32].into();
                 let upsertions = vec![ScramCredentialUpsertion {
                     name,
                     mechanism,

@@ -28,7 +28,8 @@ impl Connection {
             stream,
             versions: ApiVersionsResponse::default(),
         };
-        let (client_software_name, client_software_version) = ("test".to_owned(), "1".to_owned());
+        let client_software_name = "test".to_owned();
+        let client_software_version = "1".to_owned();
         let request = ApiVersionsRequest {
             client_software_name,
             client_software_version,

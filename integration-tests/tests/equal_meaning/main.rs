@@ -32,7 +32,8 @@ authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS";
 
 fn batches_of(path: &Path) -> Result<Vec<Bytes>> {
-    let (mut bytes, mut batches) = (Bytes::from(fs::read(path)?), Vec::new());
+    let mut bytes = Bytes::from(fs::read(path)?);
+    let mut batches = Vec::new();
     while let Some(header) = BatchHeader::decode_complete(&bytes)? {
         batches.push(bytes.split_to(header.size_bytes()));
     }
@@ -63,7 +64,9 @@ fn contents(image: &Image) -> Vec<MetadataRecord> {
 }
 
 fn ensure_equal(ours: &Image, kafkas: &Image) -> Result<()> {
-    let (offset, ours, kafkas) = (kafkas.metadata_offset(), contents(ours), contents(kafkas));
+    let offset = kafkas.metadata_offset();
+    let ours = contents(ours);
+    let kafkas = contents(kafkas);
     let only_in = |one: &[MetadataRecord], other: &[MetadataRecord]| -> Vec<MetadataRecord> {
         one.iter()
             .filter(|record| !other.contains(record))
@@ -185,7 +188,8 @@ fn administer(release: &str, seed: u64, steps: u64) -> Result<()> {
         .settings(SETTINGS)
         .format()?;
     let controller = nodes.iter().next().context("there is a controller")?;
-    let (id, address) = (controller.id, controller.listener("CONTROLLER")?.address());
+    let id = controller.id;
+    let address = controller.listener("CONTROLLER")?.address();
     let mut administration = Administration::new(seed);
     for life in 0..LIVES {
         nodes.start(id)?;
@@ -220,7 +224,8 @@ fn administer(release: &str, seed: u64, steps: u64) -> Result<()> {
 #[test]
 #[ignore = "starts a JVM four times for each release"]
 fn live_kafkas_mean_the_same_after_random_administration_and_failures() -> Result<()> {
-    let (seed, steps) = (number("SEED", 0)?, number("STEPS", 3000)?);
+    let seed = number("SEED", 0)?;
+    let steps = number("STEPS", 3000)?;
     for (release, seed) in RELEASES.into_iter().zip(seed..) {
         administer(release, seed, steps)
             .with_context(|| format!("Kafka {release}, seed {seed}"))?;

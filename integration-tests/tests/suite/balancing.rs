@@ -100,10 +100,8 @@ impl Scene {
 
     /// Adds the options with which a user logs in: `secure` or `guest`.
     fn line_of(&self, user: &str, words: &str) -> String {
-        let (address, folder) = (
-            self.cluster.address_of("SASL_SSL"),
-            self.nodes().folder().display(),
-        );
+        let address = self.cluster.address_of("SASL_SSL");
+        let folder = self.nodes().folder().display();
         format!("{words} --bootstrap-server {address} --command-config {folder}/{user}.properties")
     }
 
@@ -267,10 +265,8 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
     );
     scene.has_settings(&[])?;
 
-    let (is_done, producer) = (
-        AtomicBool::new(false),
-        Observer::new(&scene.nodes().bootstrap())?,
-    );
+    let is_done = AtomicBool::new(false);
+    let producer = Observer::new(&scene.nodes().bootstrap())?;
     let (moved, acknowledged) = std::thread::scope(|scope| {
         let is_done = &is_done;
         let load = scope.spawn(move || -> Result<Vec<_>> {
@@ -285,7 +281,8 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
         (moved, load.join().expect("the producer does not panic"))
     });
     moved?;
-    let (acknowledged, stored) = (acknowledged?, scene.observer.records("orders")?);
+    let acknowledged = acknowledged?;
+    let stored = scene.observer.records("orders")?;
     ensure!(
         !acknowledged.is_empty() && acknowledged.iter().all(|record| stored.contains(record)),
         "records are lost"

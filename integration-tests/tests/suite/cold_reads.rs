@@ -43,10 +43,8 @@ fn evicted_records_are_read_from_disk() -> Result<()> {
         &Observer::new(&broker.bootstrap())?.records(TOPIC)?,
     )?;
     // The kernel may keep a page that is in use.
-    let (read, stored) = (
-        bytes_from_disk(&process)? - before,
-        sent.iter().map(|record| record.value.len()).sum::<usize>(),
-    );
+    let read = bytes_from_disk(&process)? - before;
+    let stored = sent.iter().map(|record| record.value.len()).sum::<usize>();
     ensure!(
         read >= stored / 10 * 9,
         "only {read} of {stored} bytes came from the disk"
@@ -61,7 +59,8 @@ fn eviction_shows() -> Result<bool> {
         return Ok(false);
     };
     let folder = temporary_folder()?;
-    let (file, content) = (folder.path().join("probe"), vec![1; 1 << 20]);
+    let file = folder.path().join("probe");
+    let content = vec![1; 1 << 20];
     fs::write(&file, &content)?;
     evict(folder.path())?;
     fs::read(&file)?;

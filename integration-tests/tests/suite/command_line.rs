@@ -72,7 +72,8 @@ fn version() -> Result<()> {
 }
 
 fn logs_as_json() -> Result<()> {
-    let (folder, port) = (TempDir::with_prefix("dohle-test-")?, free_port());
+    let folder = TempDir::with_prefix("dohle-test-")?;
+    let port = free_port();
     let mut command = Command::new(binary()?);
     command.args([
         "server",
@@ -701,7 +702,8 @@ impl Settings {
 
     fn new(name: &str, line: fn(&str, &str) -> String) -> Result<Self> {
         let folder = TempDir::with_prefix("dohle-test-")?;
-        let (port, controller) = (free_port(), free_port());
+        let port = free_port();
+        let controller = free_port();
         let data = folder
             .path()
             .join("kraft-combined-logs")

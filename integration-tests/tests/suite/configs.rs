@@ -129,10 +129,8 @@ fn topics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
     let observer = Observer::new(&configs.bootstrap)?;
     observer.create_topic(&topic, 1, &[("flush.ms", "77777")])?;
     let entity = ["--entity-type", "topics", "--entity-name", &topic];
-    let (whom, heading) = (
-        format!("config for topic {topic}"),
-        format!("Dynamic configs for topic {topic}"),
-    );
+    let whom = format!("config for topic {topic}");
+    let heading = format!("Dynamic configs for topic {topic}");
     configs.alter(
         &entity,
         &[
@@ -183,10 +181,8 @@ fn topics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
 fn groups(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
     let group = suite.name("configs-group");
     let entity = ["--entity-type", "groups", "--entity-name", &group];
-    let (whom, heading) = (
-        format!("config for group {group}"),
-        format!("Dynamic configs for group {group}"),
-    );
+    let whom = format!("config for group {group}");
+    let heading = format!("Dynamic configs for group {group}");
     configs.alter(
         &entity,
         &["--add-config", "consumer.session.timeout.ms=50000"],
@@ -295,14 +291,10 @@ fn brokers(tools: &KafkaTools) -> Result<()> {
     };
     let own = ["--entity-type", "brokers", "--entity-name", "1"];
     let all = ["--entity-type", "brokers", "--entity-default"];
-    let (of_own, of_all) = (
-        "config for broker 1",
-        "default config for brokers in the cluster",
-    );
-    let (own_heading, all_heading) = (
-        "Dynamic configs for broker 1",
-        "Default configs for brokers in the cluster",
-    );
+    let of_own = "config for broker 1";
+    let of_all = "default config for brokers in the cluster";
+    let own_heading = "Dynamic configs for broker 1";
+    let all_heading = "Default configs for brokers in the cluster";
     configs.alter(
         &all,
         &[

@@ -227,10 +227,8 @@ fn viewers_have_their_own_rights() -> Result<()> {
 
 fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
     let (mut nodes, client) = secured_node()?;
-    let (file, broker) = (
-        nodes.folder().join("client.properties"),
-        nodes[1].listener("USERS")?.address(),
-    );
+    let file = nodes.folder().join("client.properties");
+    let broker = nodes[1].listener("USERS")?.address();
     let start = |properties: &str| {
         fs::write(&file, properties)?;
         let console = dohle(&[

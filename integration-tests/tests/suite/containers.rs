@@ -263,7 +263,8 @@ impl Image {
     }
 
     fn takes_settings_of_bitnami(&self) -> Result<()> {
-        let (port, controller) = (free_port(), free_port());
+        let port = free_port();
+        let controller = free_port();
         let settings = [
             ("ALLOW_PLAINTEXT_LISTENER", "yes".to_owned()),
             ("KAFKA_CFG_NODE_ID", "0".to_owned()),
@@ -290,7 +291,8 @@ impl Image {
 
     /// The script arrives while the container runs. It replaces the step that formats the folders.
     fn runs_changed_scripts(&self) -> Result<()> {
-        let (port, controller) = (free_port(), free_port());
+        let port = free_port();
+        let controller = free_port();
         let settings = [
             ("KAFKA_NODE_ID", "1".to_owned()),
             ("KAFKA_PROCESS_ROLES", "broker,controller".to_owned()),

@@ -110,11 +110,10 @@ pub(crate) fn trials() -> Vec<Trial> {
 }
 
 fn every_alert_fires_and_ends(program: &Path) -> Result<()> {
-    let (rules, tests) = (
-        monitoring().join("alerts.yml"),
-        monitoring().join("alerts.test.yml"),
-    );
-    let (rules, cases) = (fs::read_to_string(rules)?, fs::read_to_string(&tests)?);
+    let rules = monitoring().join("alerts.yml");
+    let tests = monitoring().join("alerts.test.yml");
+    let rules = fs::read_to_string(rules)?;
+    let cases = fs::read_to_string(&tests)?;
     for alert in rules
         .lines()
         .filter_map(|line| line.trim().strip_prefix("- alert: "))
@@ -291,7 +290,8 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
             .iter()
             .find_map(|operator| Some(alert.rsplit_once(operator)?.0.to_owned()))
     });
-    let (panels, compared) = (panels()?, Vec::from_iter(compared));
+    let panels = panels()?;
+    let compared = Vec::from_iter(compared);
     ensure!(
         panels.len() >= 27 && compared.len() == conditions.len(),
         "expressions are missing: {panels:?}, {compared:?}"

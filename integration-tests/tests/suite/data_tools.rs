@@ -314,7 +314,8 @@ fn unreadable_log_directory(tools: &KafkaTools) -> Result<()> {
         "one directory has no partitions: {offline:?} and {online:?}"
     );
 
-    let (mark, aside) = (second.join("meta.properties"), second.join("aside"));
+    let mark = second.join("meta.properties");
+    let aside = second.join("aside");
     fs::rename(&mark, &aside)?;
     fs::create_dir(&mark)?;
     broker.start_again()?;

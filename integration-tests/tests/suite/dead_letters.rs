@@ -70,7 +70,8 @@ pub(crate) fn trials() -> Vec<Trial> {
 
 /// Starts a command of the binary. `line` has its name and its options, without the address.
 fn start(address: &str, line: &str) -> Result<Running> {
-    let (mut command, mut words) = (Command::new(binary()?), line.split(' '));
+    let mut command = Command::new(binary()?);
+    let mut words = line.split(' ');
     command
         .args(words.next())
         .args(["--bootstrap-server", address])
@@ -596,7 +597,8 @@ fn once(queue: &Queue) -> Result<()> {
             .map(|(_, end)| end)
     };
     for _ in 0..5 {
-        let (before, mut command) = (entries()?, start(&queue.address, RESEND)?);
+        let before = entries()?;
+        let mut command = start(&queue.address, RESEND)?;
         while entries()? == before && command.is_running() {}
         command.kill();
     }
@@ -607,10 +609,8 @@ fn once(queue: &Queue) -> Result<()> {
         .into_iter()
         .try_for_each(|rival| rival.succeed(PATIENCE).map(drop))?;
     for (partition, jobs) in (0..).zip(jobs) {
-        let (mut expected, mut found) = (
-            Vec::from_iter(jobs.into_iter().map(|it| it.value)),
-            queue.values(partition, COUNT)?,
-        );
+        let mut expected = Vec::from_iter(jobs.into_iter().map(|it| it.value));
+        let mut found = queue.values(partition, COUNT)?;
         expected.sort();
         found.sort();
         same("the records that were sent again", &expected, &found)?;

@@ -99,7 +99,8 @@ fn play(tools: &KafkaTools, nodes: &Nodes) -> Result<()> {
             .find(|line| line.contains("User:alice"))
             .context("no row")?,
     );
-    let (id, hmac) = (row[0], row[1]);
+    let id = row[0];
+    let hmac = row[1];
 
     let describe = format!("{alice} --describe --owner-principal User:carol");
     let of_kafka = tools.succeed(TOOL, &words(&describe), "")?.output;

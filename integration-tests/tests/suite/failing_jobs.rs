@@ -115,7 +115,8 @@ fn start(address: &str, family: &Family, name: &str, work_ms: u32) -> Result<Run
 }
 
 fn through_kills(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
-    let (address, count) = (nodes.bootstrap(), job_count(300)?);
+    let address = nodes.bootstrap();
+    let count = job_count(300)?;
     let observer = Observer::new(&address)?;
     // A kill costs the jobs that are in flight a delivery, so the limit must leave room for that.
     prepare(
@@ -128,7 +129,8 @@ fn through_kills(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
         .iter()
         .map(|family| start(&address, family, "jobs", 2))
         .collect::<Result<Vec<_>>>()?;
-    let (mut jobs, mut output) = (Vec::new(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut output = Vec::new();
     // Each round kills a worker that has just received jobs, and a broker.
     for (index, node) in [(0, 2), (1, 3), (2, 1)] {
         let worker = &mut workers[index];

@@ -626,7 +626,8 @@ fn decompression_bombs_in_every_codec(target: &mut Target<'_>) -> Result<()> {
         Ok(framed)
     };
     let block_of = |plain: &[u8]| snap::raw::Encoder::new().compress_vec(plain);
-    let (begin, block) = (block_of(&first)?, block_of(&zeros)?);
+    let begin = block_of(&first)?;
+    let block = block_of(&zeros)?;
     let count = COMPRESSED_BYTES_MAX / (block.len() + 4) - 1;
     let snappy = framed(&mut std::iter::once(begin).chain(std::iter::repeat_n(block, count)))?;
     let lie = framed(&mut std::iter::once(vec![0xff, 0xff, 0xff, 0xff, 0x0f, 0]))?;

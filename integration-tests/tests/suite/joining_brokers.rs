@@ -53,7 +53,8 @@ pub(crate) fn trials(_suite: &Arc<Suite>) -> Vec<Trial> {
 }
 
 fn join(release: &str) -> Result<()> {
-    let (kafka, _permit) = (kafka_release(release)?, JvmPermits::acquire(1));
+    let kafka = kafka_release(release)?;
+    let _permit = JvmPermits::acquire(1);
     let nodes = nodes::with_roles([(1, Roles::Combined), (2, Roles::Broker)])?
         .quorum(Quorum::Static)
         .listener("USERS", "SASL_PLAINTEXT", Purpose::Clients)
@@ -132,7 +133,8 @@ type Denial<'a> = (i16, i16, &'a [&'a [u8]], usize, i16);
 
 /// Sends every request that brokers forward. Alice has no rights at all, and the broker has every right.
 fn check_rights(nodes: &Nodes, release: &str) -> Result<()> {
-    let (topic, cluster) = (TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED);
+    let topic = TOPIC_AUTHORIZATION_FAILED;
+    let cluster = CLUSTER_AUTHORIZATION_FAILED;
     let acl: &[u8] = b"\x02\0\x01t\x03\0\x0aUser:alice\0\x01*\x02\x03";
     let retention: &[u8] = b"\0\x0cretention.ms";
     let voter: &[u8] = &[[0, 0, 0, 7], [9; 4], [9; 4], [9; 4], [9; 4]].concat();
@@ -264,7 +266,8 @@ fn check_rights(nodes: &Nodes, release: &str) -> Result<()> {
             },
         ),
     ];
-    let (mut alice, mut bob) = (log_in(nodes, "alice")?, log_in(nodes, "bob")?);
+    let mut alice = log_in(nodes, "alice")?;
+    let mut bob = log_in(nodes, "bob")?;
     let mut wrong = Vec::new();
     for (api_key, version, body, position, expected) in denials {
         let answer = alice.call(&[header(api_key, version), body.concat()].concat());

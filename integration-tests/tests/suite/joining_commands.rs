@@ -43,11 +43,13 @@ fn server(file: &Path) -> Result<Running> {
 fn node_is_split_and_merged() -> Result<()> {
     let alone = "offsets.topic.replication.factor=1\ntransaction.state.log.replication.factor=1";
     let mut nodes = combined(1)?.settings(alone).start()?;
-    let (path, address) = (nodes[1].settings_file(), nodes[1].address());
+    let path = nodes[1].settings_file();
+    let address = nodes[1].address();
     std::fs::set_permissions(&path, Permissions::from_mode(0o600))?;
     // Usually another file system.
     let elsewhere = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
-    let (file, folder) = (path.to_string_lossy(), elsewhere.path().join("metadata"));
+    let file = path.to_string_lossy();
+    let folder = elsewhere.path().join("metadata");
     let split = [
         "storage",
         "split",
@@ -57,10 +59,8 @@ fn node_is_split_and_merged() -> Result<()> {
         &folder.to_string_lossy(),
     ]
     .map(str::to_owned);
-    let (split, merge) = (
-        split.each_ref().map(String::as_str),
-        ["storage", "merge", "--config", &file],
-    );
+    let split = split.each_ref().map(String::as_str);
+    let merge = ["storage", "merge", "--config", &file];
     let topics = |arguments: &[&str], words| {
         expect(
             &[&["kafka-topics", "--bootstrap-server", &address], arguments].concat(),
@@ -101,7 +101,8 @@ fn node_is_split_and_merged() -> Result<()> {
         std::fs::metadata(&files[1])?.permissions().mode() & 0o777 == 0o600,
         "the settings may contain passwords"
     );
-    let (controller, broker) = (server(&files[0])?, server(&files[1])?);
+    let controller = server(&files[0])?;
+    let broker = server(&files[1])?;
     let status = || {
         dohle(&["status", "--bootstrap-server", &address])
             .ok()
@@ -134,7 +135,8 @@ fn node_is_split_and_merged() -> Result<()> {
 
     // If the tests run as root, the files belong to another user from here on.
     nodes[1].stop()?;
-    let (identity, nobody) = (nodes[1].data().join("meta.properties"), 65534);
+    let identity = nodes[1].data().join("meta.properties");
+    let nobody = 65534;
     if std::fs::metadata(&identity)?.uid() == 0 {
         chown(&identity, Some(nobody), None)?;
     }

@@ -23,7 +23,8 @@ pub(crate) fn trials() -> Vec<Trial> {
 }
 
 fn run() -> Result<()> {
-    let (kafka, _permits) = (kafka()?, JvmPermits::acquire(2));
+    let kafka = kafka()?;
+    let _permits = JvmPermits::acquire(2);
     let mut nodes = nodes::with_roles([
         (CONTROLLER, Roles::Controller),
         (KAFKA, Roles::Broker),
@@ -38,7 +39,8 @@ fn run() -> Result<()> {
 }
 
 fn diverge_and_return(nodes: &mut Nodes) -> Result<()> {
-    let (kafka, dohle) = (nodes[KAFKA].address(), nodes[DOHLE].address());
+    let kafka = nodes[KAFKA].address();
+    let dohle = nodes[DOHLE].address();
     let has_state = |address: &str, leader: i32, in_sync: &[&str]| {
         until(
             &format!("kafka-topics --bootstrap-server {address} --describe --topic t"),

@@ -119,10 +119,8 @@ fn wait_for_stuck_commit(coordinator: Program) -> Result<()> {
     producer.commit_transaction(PATIENCE)?;
     let waiting = start(&format!("status {at} --wait"))?;
     let late = start(&format!("status {at} --wait --timeout 0"))?.finish(PATIENCE)?;
-    let (text, stuck) = (
-        late.text(),
-        "1 stuck transaction: billing in its commit at coordinator 1",
-    );
+    let text = late.text();
+    let stuck = "1 stuck transaction: billing in its commit at coordinator 1";
     ensure!(
         late.status.code() == Some(1) && text.contains(&format!("- {stuck}")),
         "{text}"

@@ -294,7 +294,8 @@ fn accept_clients(realm: &mut Realm) -> Result<()> {
     realm.nodes[1].wait_for_log(&["refusing a Kerberos login", "other/localhost"])?;
 
     // A client waits while the node's keytab is missing.
-    let (keytab, moved) = (realm.kdc.keytab(SERVICE), realm.kdc.path("moved"));
+    let keytab = realm.kdc.keytab(SERVICE);
+    let moved = realm.kdc.path("moved");
     fs::rename(&keytab, &moved)?;
     let waiting = realm.start_own("kafka-topics --list", CACHED)?;
     realm.nodes[1].wait_for_log(&["WARN", "cannot use the keytab"])?;
@@ -341,7 +342,8 @@ fn follow_java(realm: &mut Realm) -> Result<()> {
             [&former, &current[2..]].concat(),
         )?;
     }
-    let (path, included) = (realm.kdc.path("krb5.conf"), realm.kdc.path("included.conf"));
+    let path = realm.kdc.path("krb5.conf");
+    let included = realm.kdc.path("included.conf");
     let text = fs::read_to_string(&path)?;
     let kdc = text
         .lines()

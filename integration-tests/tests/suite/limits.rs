@@ -291,7 +291,8 @@ fn memory_limit() -> Result<()> {
         "memory.limit.bytes={LIMIT_BYTES}"
     )]))?;
     explained(&broker, || {
-        let (request, before) = (large_request(TOPIC), broker.memory()?);
+        let request = large_request(TOPIC);
+        let before = broker.memory()?;
         let (first, last) = request.split_at(request.len() - 1);
         let connections = (0..135)
             .map(|_| RawConnection::to(&broker.bootstrap()))
@@ -329,14 +330,16 @@ fn memory_limit_with_a_paused_follower() -> Result<()> {
     let cluster = combined(3)?
         .settings("memory.limit.bytes=67108864\nbroker.session.timeout.ms=60000")
         .start()?;
-    let (address, program) = (cluster[1].address(), binary()?.display().to_string());
+    let address = cluster[1].address();
+    let program = binary()?.display().to_string();
     for (topic, replicas) in [(TOPIC, "1:2"), (WITNESSED, "1")] {
         let line = format!(
             "kafka-topics --bootstrap-server {address} --create --topic {topic} --replica-assignment {replicas}"
         );
         said(&program, &line.split(' ').collect::<Vec<_>>())?;
     }
-    let (replicated, alone) = (large_request(TOPIC), large_request(WITNESSED));
+    let replicated = large_request(TOPIC);
+    let alone = large_request(WITNESSED);
     let produce = |topic: &str, request: &[u8]| {
         let (error, _) = produced(topic, &RawConnection::to(&address)?.call(&request[4..])?)?;
         ensure!(error == 0, "error code {error}");

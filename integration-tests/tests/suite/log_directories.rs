@@ -173,10 +173,8 @@ fn refuses_a_missing_disk() -> Result<()> {
         .quorum(Quorum::Standalone)
         .log_directories(&["one", "two"])
         .format()?;
-    let (file, kept) = (
-        nodes[1].settings_file().display().to_string(),
-        nodes.folder().join("kept"),
-    );
+    let file = nodes[1].settings_file().display().to_string();
+    let kept = nodes.folder().join("kept");
     let disks = ["one", "two"].map(|name| nodes[1].folder.join(name));
     let mut with_server = |look: &dyn Fn(&Observer) -> Result<()>| -> Result<()> {
         nodes.start(1)?;

@@ -113,10 +113,8 @@ fn mirror(source: &ToolCluster, target: &ToolCluster) -> Result<Running> {
 
 fn migrate(source: ToolCluster, target: &ToolCluster) -> Result<()> {
     const LAG: i64 = 30;
-    let (old, new) = (
-        Observer::new(&source.address())?,
-        Observer::new(&target.address())?,
-    );
+    let old = Observer::new(&source.address())?;
+    let new = Observer::new(&target.address())?;
     let mirror = mirror(&source, target)?;
     let wait = |what: &str, holds: &dyn Fn() -> Result<bool>| {
         let waited = wait_for(what, 3 * PATIENCE, || {

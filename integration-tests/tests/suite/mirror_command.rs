@@ -458,10 +458,8 @@ fn other_cleanup_policy(pair: &mut Pair) -> Result<()> {
 }
 
 fn large_batch(pair: &Pair) -> Result<()> {
-    let (source, copy) = (
-        Observer::new(&pair.source.bootstrap())?,
-        Observer::new(&pair.copy.bootstrap())?,
-    );
+    let source = Observer::new(&pair.source.bootstrap())?;
+    let copy = Observer::new(&pair.copy.bootstrap())?;
     pair.create("")?;
     source.create_replicated_topic("blobs", 1, 1, &[("max.message.bytes", "20000000")])?;
     source.send(

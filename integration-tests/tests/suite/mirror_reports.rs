@@ -67,7 +67,8 @@ fn shows(port: u16, path: &str, parts: &[&str]) -> Result<String> {
 }
 
 fn operator_sees_each_trouble() -> Result<()> {
-    let (monitoring, console) = (free_port(), free_port());
+    let monitoring = free_port();
+    let console = free_port();
     let destination = Broker::start(BrokerOptions::with(&[
         &format!("monitoring.listener=127.0.0.1:{monitoring}"),
         &format!("console.listener=127.0.0.1:{console}"),

@@ -134,10 +134,8 @@ fn metrics_show_the_use_of_memory_budgets() -> Result<()> {
     ]))?;
     broker.wait_for_log(&["ready"])?;
     let used = |budget: &str| -> Result<f64> {
-        let (name, text) = (
-            format!("dohle_memory_budget_used_ratio{{budget=\"{budget}\"}} "),
-            get(port, "/metrics")?.1,
-        );
+        let name = format!("dohle_memory_budget_used_ratio{{budget=\"{budget}\"}} ");
+        let text = get(port, "/metrics")?.1;
         Ok(text
             .lines()
             .find_map(|line| line.strip_prefix(&name))

@@ -46,10 +46,8 @@ impl Realm {
             node.set_host("localhost");
             node.listeners[0].name = "CLIENTS";
         });
-        let (certificates, port) = (
-            Certificates::make(builder.folder(), &[], "unused")?,
-            free_port(),
-        );
+        let certificates = Certificates::make(builder.folder(), &[], "unused")?;
+        let port = free_port();
         let password = fs::read_to_string(certificates.path("localhost/password"))?;
         let jars = kafka_jars()?;
         let class_path = [
@@ -79,10 +77,8 @@ impl Realm {
             .arg(port.to_string())
             .arg(builder.folder())
             .arg(rsa_keys);
-        let (issuer, url) = (
-            Running::start("issuer", issuer)?,
-            format!("https://localhost:{port}"),
-        );
+        let issuer = Running::start("issuer", issuer)?;
+        let url = format!("https://localhost:{port}");
         let nodes = builder
             .protocol("CLIENTS", "SASL_PLAINTEXT")
             .protocol("CONTROLLER", "SASL_PLAINTEXT")
@@ -157,10 +153,8 @@ impl Realm {
 
     /// The arguments with which a tool logs in.
     fn client(&self, name: &str, scope: &str, more: &str) -> Result<[String; 4]> {
-        let (file, login) = (
-            format!("{}/{name}-{scope}", self.nodes.folder().display()),
-            self.login("", name, scope),
-        );
+        let file = format!("{}/{name}-{scope}", self.nodes.folder().display());
+        let login = self.login("", name, scope);
         fs::write(
             &file,
             format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n{login}{more}"),
@@ -174,7 +168,8 @@ impl Realm {
     }
 
     fn start_creation(&self, name: &str, scope: &str, more: &str) -> Result<Running> {
-        let (client, topic) = (self.client(name, scope, more)?, format!("{name}-{scope}"));
+        let client = self.client(name, scope, more)?;
+        let topic = format!("{name}-{scope}");
         start(
             &[
                 ["kafka-topics", "--create", "--topic", &topic],

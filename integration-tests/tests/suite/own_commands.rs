@@ -76,10 +76,8 @@ fn closed_port() -> Result<()> {
 }
 
 fn json_and_dry_runs() -> Result<()> {
-    let (source, copy) = (
-        Broker::start(BrokerOptions::default())?,
-        Broker::start(BrokerOptions::default())?,
-    );
+    let source = Broker::start(BrokerOptions::default())?;
+    let copy = Broker::start(BrokerOptions::default())?;
     let observer = Observer::new(&source.bootstrap())?;
     observer.create_topic("orders", 1, &[])?;
     observer.send_numbered("orders", 0, "order", 3)?;

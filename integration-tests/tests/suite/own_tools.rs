@@ -299,7 +299,8 @@ fn difference(
 fn compare(name: &str) -> Result<()> {
     let script = script(name)?;
     let _permit = JvmPermits::acquire(1);
-    let (mut ours, mut theirs) = (Side::start(&script)?, Side::start(&script)?);
+    let mut ours = Side::start(&script)?;
+    let mut theirs = Side::start(&script)?;
     let mut kafka = ToolSession::new(&kafka_jars()?)?;
     let mut differences = Vec::new();
     for step in steps(&script) {

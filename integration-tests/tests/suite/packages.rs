@@ -178,7 +178,8 @@ fn find(folder: &Path, ending: &str) -> Result<PathBuf> {
 
 /// Settings for ports that no other test uses.
 fn ports() -> (u16, Vec<String>) {
-    let (port, controller) = (free_port(), free_port());
+    let port = free_port();
+    let controller = free_port();
     let settings = [
         format!("listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}"),
         format!(
@@ -306,10 +307,8 @@ impl Machine {
 }
 
 fn debian_package_runs(package: &Path) -> Result<()> {
-    let (folder, released) = (
-        TempDir::with_prefix("dohle-test-")?,
-        TempDir::with_prefix("dohle-test-")?,
-    );
+    let folder = TempDir::with_prefix("dohle-test-")?;
+    let released = TempDir::with_prefix("dohle-test-")?;
     let state = package_folder().join("released/e840f18");
     // The copy of the system shows only what existed before it.
     let node = unpack(&state, "stopped", released.path())?.remove(0);

@@ -79,7 +79,8 @@ fn request_time_is_limited() -> Result<Completion> {
         &["--user", "ANONYMOUS"],
         "request_percentage=0.000001",
     )?;
-    let (mut connection, began) = (RawConnection::to(&broker.bootstrap())?, Instant::now());
+    let mut connection = RawConnection::to(&broker.bootstrap())?;
+    let began = Instant::now();
     let delays = (0..3)
         .map(|_| throttle_time_ms(&mut connection))
         .collect::<Result<Vec<_>>>()?;
@@ -140,8 +141,9 @@ fn nodes_are_not_limited() -> Result<Completion> {
 /// Sends a record now and then for `time`, as a client without a quota. Returns the median time of a request.
 fn bystander(bootstrap: &str, topic: &str, time: Duration) -> Result<Duration> {
     let request = produce_request(topic, &batch(0, 1, &[12, 0, 0, 0, 1, 1, 0]));
-    let (mut connection, began, mut times) =
-        (RawConnection::to(bootstrap)?, Instant::now(), Vec::new());
+    let mut connection = RawConnection::to(bootstrap)?;
+    let began = Instant::now();
+    let mut times = Vec::new();
     let mut send = || {
         let sent = Instant::now();
         let answer = connection.call(&request)?;
@@ -193,7 +195,8 @@ fn clients_stay_at_their_limits(suite: &Suite) -> Result<Completion> {
     let cluster = Cluster::start(BrokerOptions::with(&[]))?;
     let bootstrap = cluster.bootstrap();
     let observer = Observer::new(bootstrap)?;
-    let (written, read) = (suite.name("quota-written"), suite.name("quota-read"));
+    let written = suite.name("quota-written");
+    let read = suite.name("quota-read");
     observer.create_topic(&written, 1, &[])?;
     observer.create_topic(&read, 1, &[])?;
     fill(bootstrap, &read)?;
@@ -237,17 +240,16 @@ fn clients_stay_at_their_limits(suite: &Suite) -> Result<Completion> {
     drivers.iter().try_for_each(|(_, driver)| {
         driver.wait_for_lines(MOVED, 20 * RECORDS_PER_SECOND, PATIENCE)
     })?;
-    let (before, began): (Vec<_>, _) = (
-        drivers
-            .iter()
-            .map(|(_, it)| it.count_lines(MOVED))
-            .collect(),
-        Instant::now(),
-    );
+    let before: Vec<_> = drivers
+        .iter()
+        .map(|(_, it)| it.count_lines(MOVED))
+        .collect();
+    let began = Instant::now();
     let beside = bystander(bootstrap, &written, Duration::from_secs(60))?;
     let allowed = began.elapsed().as_secs_f64() * RECORDS_PER_SECOND as f64;
 
-    let (mut out, mut outside) = (std::io::stdout(), Vec::new());
+    let mut out = std::io::stdout();
+    let mut outside = Vec::new();
     for ((id, driver), before) in drivers.iter().zip(before) {
         let percent = (driver.count_lines(MOVED) - before) as f64 / allowed * 100.0;
         writeln!(out, "{id}: {percent:.1} % of the limit")?;

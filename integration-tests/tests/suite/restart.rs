@@ -55,7 +55,8 @@ struct Contents {
 fn contents(bootstrap: &str) -> Result<Contents> {
     let observer = Observer::new(bootstrap)?;
     let topics = observer.topics()?;
-    let (mut records, mut offsets) = (BTreeMap::new(), BTreeMap::new());
+    let mut records = BTreeMap::new();
+    let mut offsets = BTreeMap::new();
     for (topic, partitions) in &topics {
         records.insert(topic.clone(), observer.records(topic)?);
         let watermarks =

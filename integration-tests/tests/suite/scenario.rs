@@ -154,8 +154,9 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
             let judge = judge(&scenario.id)?;
             let name = format!("{}::{}", family.name(), scenario.id);
             let on = |stage| {
-                let (suite, family, scenario) =
-                    (Arc::clone(suite), family.clone(), scenario.clone());
+                let suite = Arc::clone(suite);
+                let family = family.clone();
+                let scenario = scenario.clone();
                 move || run(&suite, &family, &scenario, &judge, stage)
             };
             // Some scenarios start their own brokers.

@@ -90,7 +90,8 @@ fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
         .collect();
     let builder = builder.each(|node| {
         node.set_host("localhost");
-        (node.listeners[0].name, node.listeners[0].protocol) = ("SSL", "SSL");
+        node.listeners[0].name = "SSL";
+node.listeners[0].protocol = "SSL";
         node.set(&format!(
             "{stores}ssl.client.auth=none\n{PROVIDER}config.providers.file.param.allowed.paths={root}/new"
         ));
@@ -98,10 +99,8 @@ fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
     let mut cluster = builder
         .listener("CLIENTS", "SSL", Purpose::Clients)
         .start()?;
-    let (nodes, clients) = (
-        &cluster[1].address(),
-        &cluster[1].listener("CLIENTS")?.address(),
-    );
+    let nodes = &cluster[1].address();
+    let clients = &cluster[1].listener("CLIENTS")?.address();
     let configs = |address: &str, client: &str, arguments: &str| {
         let to =
             format!("--bootstrap-server {address} --command-config {root}/{client}.properties");
@@ -187,10 +186,8 @@ fn key_store_in_a_folder_is_read_again() -> Result<()> {
     let cluster = builder
         .settings(&format!("ssl.keystore.location={root}/secret"))
         .start()?;
-    let (plain, clients) = (
-        cluster[1].address(),
-        cluster[1].listener("CLIENTS")?.address(),
-    );
+    let plain = cluster[1].address();
+    let clients = cluster[1].listener("CLIENTS")?.address();
     let list = |client: &str| {
         dohle(&format!(
             "kafka-topics --bootstrap-server {clients} --command-config {root}/{client}.properties --list"
@@ -247,7 +244,8 @@ impl Controllers {
     /// Needs an active controller that this node can reach.
     fn create_topic(&mut self, id: i32) -> Result<()> {
         self.topics += 1;
-        let (address, topic) = (self.nodes[id].address(), self.topics);
+        let address = self.nodes[id].address();
+        let topic = self.topics;
         dohle(&format!(
             "kafka-topics --bootstrap-server {address} --create --topic t{topic}"
         ))

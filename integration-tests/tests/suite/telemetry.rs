@@ -39,7 +39,8 @@ fn run() -> Result<()> {
     let _permit = JvmPermits::acquire(1);
     let jars = kafka_jars()?;
     let compiled = classes("collector", &[package_folder().join("collector")], &jars)?;
-    let (builder, port) = (combined(1)?, free_port());
+    let builder = combined(1)?;
+    let port = free_port();
     let certificates = Certificates::make(builder.folder(), &[], "unused")?;
     let settings = format!(
         "telemetry.otlp.endpoint=https://localhost:{port}\ntelemetry.otlp.headers=X-Key=a%20b\n\

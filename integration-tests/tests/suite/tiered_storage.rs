@@ -190,10 +190,8 @@ impl Site<'_> {
             .iter()
             .filter(|record| record.partition == 0)
             .count();
-        let (kept, file) = (
-            &committed[of_first / 2..],
-            self.nodes.folder().join("deletion.json"),
-        );
+        let kept = &committed[of_first / 2..];
+        let file = self.nodes.folder().join("deletion.json");
         let partition = json!({"topic": TOPIC, "partition": 0, "offset": kept[0].offset});
         std::fs::write(
             &file,

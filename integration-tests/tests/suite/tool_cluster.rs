@@ -78,7 +78,8 @@ impl ToolCluster {
     /// Starts nodes with further `settings`. The word `secured` among them adds a listener for `secure.properties`.
     pub(crate) fn start(server: Server<'_>, count: i32, settings: &[&str]) -> Result<Self> {
         let builder = with_roles((1..=count).map(|id| (id, server.roles(id))))?.settings(SETTINGS);
-        let (program, folder) = (server.program()?, builder.folder().display().to_string());
+        let program = server.program()?;
+        let folder = builder.folder().display().to_string();
         let mut builder = builder.each(|node| {
             node.program = program.clone();
             node.log_directories = ["a", "b"]
@@ -86,7 +87,8 @@ impl ToolCluster {
                 .into();
             node.set(&format!("broker.rack=rack{}", node.id));
         });
-        let (mut ids, mut zookeeper): (Vec<i32>, _) = ((1..=count).collect(), None);
+        let mut ids: Vec<i32> = (1..=count).collect();
+        let mut zookeeper = None;
         builder = match server {
             Server::Dohle | Server::Kafka => builder.quorum(Quorum::Standalone),
             Server::EarlierKafka(_) => builder,

@@ -31,7 +31,8 @@ impl Brokers<'_, '_> {
         let placement = &*self.placement;
         let spread =
             Some(placement.spread(&placement.current[partition])).filter(|spread| *spread > 1)?;
-        let (mut holders, mut steps) = (placement.current[partition].clone(), Vec::new());
+        let mut holders = placement.current[partition].clone();
+        let mut steps = Vec::new();
         let load = |broker: usize| (self.topic_count(partition, broker), self.held[broker].count);
         while placement.spread(&holders) == spread {
             let givers = holders
@@ -77,7 +78,8 @@ impl Brokers<'_, '_> {
         topics.sort_by_key(Vec::len);
         let mut has_moved = false;
         for partitions in topics {
-            let (mut held, mut fruitless) = (vec![Vec::new(); self.held.len()], Fruitless::new());
+            let mut held = vec![Vec::new(); self.held.len()];
+            let mut fruitless = Fruitless::new();
             for partition in partitions {
                 self.placement.current[partition]
                     .iter()
@@ -106,7 +108,8 @@ impl Brokers<'_, '_> {
 
     /// Moves replicas from the brokers with the most to those with the fewest. Returns whether it has moved any.
     pub(super) fn even_out_counts(&mut self) -> bool {
-        let (mut fruitless, mut has_moved) = (Fruitless::new(), false);
+        let mut fruitless = Fruitless::new();
+        let mut has_moved = false;
         while let Some(step) = self.next_step(
             |broker| self.held[broker].count,
             self.slack,
@@ -172,7 +175,8 @@ impl Brokers<'_, '_> {
         from: usize,
         to: usize,
     ) -> Option<usize> {
-        let (giver, taker) = (&self.held[from], &self.held[to]);
+        let giver = &self.held[from];
+        let taker = &self.held[to];
         let fits = |it: usize| {
             self.may_give(it, from)
                 && self.may_move(it, from, to)

@@ -65,7 +65,8 @@ fn successors(
     open: &[usize],
     loads: &[(usize, i128)],
 ) -> Result<Vec<usize>, StuckCause> {
-    let (before, kept) = (&placement.current[partition], staying.len());
+    let before = &placement.current[partition];
+    let kept = staying.len();
     let rack_count = |brokers: &[usize]| {
         brokers
             .iter()

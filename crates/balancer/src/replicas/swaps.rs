@@ -24,7 +24,8 @@ struct Comparison {
 impl Comparison {
     /// Whether a swap shifts enough to be worth copies. Two replicas of nearly the same weight are not.
     fn is_large(&self, heavy: PerResource<i64>, light: PerResource<i64>) -> bool {
-        let (heavy, light) = (heavy[self.resource], light[self.resource]);
+        let heavy = heavy[self.resource];
+        let light = light[self.resource];
         (heavy - light) * 4 >= heavy + light && i128::from(heavy - light) >= self.least_amount
     }
 
@@ -105,7 +106,8 @@ impl Brokers<'_, '_> {
     /// The difference that two brokers have only because their replicas are few. Any replica that comes or goes would
     /// bring the difference back, so if it were worth copies, each new broker would cause swaps among all others.
     fn granularity(&self, from: usize, to: usize, resource: Resource) -> i128 {
-        let (giver, taker) = (&self.held[from], &self.held[to]);
+        let giver = &self.held[from];
+        let taker = &self.held[to];
         let largest = giver.movable[resource]
             .last()
             .map_or(0, |partition| self.weights[*partition][resource]);
@@ -138,10 +140,8 @@ impl Brokers<'_, '_> {
 
     /// A sample of the replicas that the heavier broker may give.
     fn offers(&self, from: usize, to: usize, resource: Resource) -> Vec<usize> {
-        let (list, gap) = (
-            &self.held[from].movable[resource],
-            self.gap(from, to, resource),
-        );
+        let list = &self.held[from].movable[resource];
+        let gap = self.gap(from, to, resource);
         let up_to =
             |limit: i128| &list[..list.partition_point(|it| self.weights[*it][resource] <= limit)];
         let fits = |partition| self.may_move(partition, from, to);
@@ -176,7 +176,8 @@ impl Brokers<'_, '_> {
         resource: Resource,
         budget: Budget,
     ) -> Option<(usize, Option<usize>)> {
-        let (giver, taker) = (&self.held[from], &self.held[to]);
+        let giver = &self.held[from];
+        let taker = &self.held[to];
         let has_no_swap = match budget {
             Budget::NoCopies => giver.arrivals.is_empty() && taker.arrivals.is_empty(),
             Budget::Copies => self.gap(from, to, resource) <= self.granularity(from, to, resource),
@@ -185,10 +186,8 @@ impl Brokers<'_, '_> {
             return None;
         }
         let comparison = self.compare(from, to, resource);
-        let (mut offers, mut returns) = (
-            self.offers(from, to, resource),
-            self.returns(from, to, resource),
-        );
+        let mut offers = self.offers(from, to, resource);
+        let mut returns = self.returns(from, to, resource);
         if budget == Budget::NoCopies {
             offers.extend(sample(&giver.arrivals, |it| self.may_move(it, from, to)));
             returns.extend(sample(&taker.arrivals, |it| {

@@ -30,11 +30,9 @@ impl Sizes {
 /// them. The traffic is unknown, follows the sizes, or has nothing to do with them.
 fn uneven_cluster(seed: u64, sizes: Sizes, replicas: usize) -> (Cluster, Broker) {
     let rng = &mut Rng(seed);
-    let (brokers, racks, factor) = (
-        3 + rng.below(8),
-        [0, 0, 2, 3][rng.below(4)],
-        1 + rng.below(3),
-    );
+    let brokers = 3 + rng.below(8);
+    let racks = [0, 0, 2, 3][rng.below(4)];
+    let factor = 1 + rng.below(3);
     let partitions = (brokers * replicas + rng.below(brokers)) / factor;
     let mut cluster = cluster(rng, brokers, racks, partitions, factor);
     cluster
@@ -149,7 +147,8 @@ fn costs(seeds: std::ops::Range<u64>, sizes: Sizes, replicas: usize, is_settled:
             before = after(&before, BALANCE);
         }
         before.brokers.push(new.clone());
-        let (moves, mut cluster) = (plan(&before, BALANCE).moves, before.clone());
+        let moves = plan(&before, BALANCE).moves;
+        let mut cluster = before.clone();
         cluster.apply(&moves);
         assert_eq!(plan(&cluster, BALANCE).moves, [], "seed {seed}");
         let loads = cluster.loads();
@@ -258,14 +257,13 @@ fn lower_bound_holds_for_any_moves() {
     for seed in 0..60 {
         let (mut before, new) = uneven_cluster(seed, Sizes::ALL[seed as usize / 3 % 3], 3);
         before.brokers.push(new);
-        let (rng, mut cluster) = (&mut Rng(seed), before.clone());
+        let rng = &mut Rng(seed);
+        let mut cluster = before.clone();
         // After few moves, the bound is often reached, so any excess would show.
         for _ in 0..8 {
             let partition = &mut cluster.partitions[rng.below(before.partitions.len())];
-            let (broker, at) = (
-                BrokerId(rng.below(before.brokers.len()) as i32),
-                rng.below(partition.replicas.len()),
-            );
+            let broker = BrokerId(rng.below(before.brokers.len()) as i32);
+            let at = rng.below(partition.replicas.len());
             if partition.replica_on(broker).is_none() {
                 partition.replicas[at].broker = broker;
             }
@@ -274,7 +272,8 @@ fn lower_bound_holds_for_any_moves() {
                 replicas: it.replicas.clone(),
             };
             let moves: Vec<Move> = cluster.partitions.iter().enumerate().map(as_move).collect();
-            let (least, copied) = (least_possible(&before, &cluster), copied(&before, &moves));
+            let least = least_possible(&before, &cluster);
+            let copied = copied(&before, &moves);
             assert!(
                 least.0 <= copied.0 && least.1 <= copied.1,
                 "seed {seed}: {least:?} for {copied:?}"

@@ -7,8 +7,10 @@ use super::*;
 /// Two to four racks of unequal sizes, with partitions that were placed without regard to them.
 fn racked_cluster(seed: u64) -> Cluster {
     let rng = &mut Rng(seed);
-    let (racks, factor) = (2 + rng.below(3), 2 + rng.below(3));
-    let (brokers, partitions) = (5 + rng.below(5), 10 + rng.below(40));
+    let racks = 2 + rng.below(3);
+    let factor = 2 + rng.below(3);
+    let brokers = 5 + rng.below(5);
+    let partitions = 10 + rng.below(40);
     let mut cluster = cluster(rng, brokers, 0, partitions, factor);
     for (id, it) in cluster.brokers.iter_mut().enumerate() {
         it.rack = broker(if id < racks { id } else { rng.below(racks) }, racks).rack;
@@ -18,7 +20,8 @@ fn racked_cluster(seed: u64) -> Cluster {
 
 /// The same with one to three disks on each broker. A third of them are full, and a third have room for a few replicas.
 fn nearly_full_cluster(seed: u64) -> Cluster {
-    let (mut cluster, rng) = (racked_cluster(seed), &mut Rng(!seed));
+    let mut cluster = racked_cluster(seed);
+    let rng = &mut Rng(!seed);
     for broker in &mut cluster.brokers {
         let count = 1 + rng.below(3);
         let room = |_| [0, rng.below(3000) as u64 * MIB, 1 << 40][rng.below(3)];

@@ -202,7 +202,8 @@ impl Connection {
                 .entry(placed.partition)
                 .or_default()
                 .push((batch, placed.records));
-            (rest, cut) = (after, placed.range.end);
+            rest = after;
+            cut = placed.range.end;
         }
         for (index, batches) in &mut by_partition {
             topic
@@ -249,7 +250,8 @@ impl Connection {
             )?;
         }
         self.out.clear();
-        let (mut position, mut left) = (slice.position, slice.size);
+        let mut position = slice.position;
+        let mut left = slice.size;
         while left > 0 {
             let count = sendfile(
                 self.stream.tcp(),
@@ -269,7 +271,8 @@ impl Connection {
         self.piece
             .resize(self.out.len() + PIECE_BYTES + fetch::TAIL.len(), 0);
         for start in (0..slice.size).step_by(PIECE_BYTES) {
-            let (head, count) = (self.out.len(), PIECE_BYTES.min(slice.size - start));
+            let head = self.out.len();
+            let count = PIECE_BYTES.min(slice.size - start);
             let tail: &[u8] = if start + count == slice.size {
                 &fetch::TAIL
             } else {

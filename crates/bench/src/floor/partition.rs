@@ -81,7 +81,8 @@ impl Partition {
     /// If the write or sync fails.
     pub(super) fn append(&self, batches: &mut [(&mut [u8], i64)]) -> Result<()> {
         let mut end = self.end();
-        let (mut offset, mut position) = (end.offset, end.position);
+        let mut offset = end.offset;
+        let mut position = end.position;
         let first = end.batches.len();
         for (batch, records) in batches.iter_mut() {
             batch[..8].copy_from_slice(&offset.to_be_bytes());
@@ -106,7 +107,8 @@ impl Partition {
         if self.flushes {
             self.file.sync_data().context("sync")?;
         }
-        (end.offset, end.position) = (offset, position);
+        end.offset = offset;
+        end.position = position;
         drop(end);
         self.grown.notify_all();
         Ok(())
@@ -174,7 +176,8 @@ mod tests {
     fn batches_are_found_by_their_offsets() {
         let folder = tempfile::tempdir().unwrap();
         let partition = Partition::create(&folder.path().join("t-0"), true).unwrap();
-        let (mut first, mut second) = ([1; 100], [2; 50]);
+        let mut first = [1; 100];
+        let mut second = [2; 50];
         partition
             .append(&mut [(&mut first, 10), (&mut second, 5)])
             .unwrap();

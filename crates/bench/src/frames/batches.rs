@@ -154,7 +154,8 @@ impl Words {
         while text.len() < size {
             let number = self.next();
             let kind = KINDS[(number % 6) as usize];
-            let (user, page) = (number >> 8 & 0xff_ffff, number >> 32 & 0xffff);
+            let user = number >> 8 & 0xff_ffff;
+            let page = number >> 32 & 0xffff;
             text += &format!(
                 r#"{{"event":"{kind}","user":{user},"page":"/items/{page}","agent":"Mozilla/5.0"}},"#
             );

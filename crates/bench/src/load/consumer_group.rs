@@ -183,7 +183,8 @@ impl ConsumerGroup {
     }
 
     fn schedule_within(&mut self, time: Duration) {
-        let (now, count) = (Instant::now(), self.members.len() as f64);
+        let now = Instant::now();
+        let count = self.members.len() as f64;
         let waiting = self
             .members
             .iter()
@@ -199,7 +200,8 @@ impl ConsumerGroup {
     /// # Errors
     /// As for [`Self::join`].
     pub(crate) fn run_for(&mut self, time: Duration) -> Result<u64> {
-        let (end, before) = (Instant::now() + time, self.answered);
+        let end = Instant::now() + time;
+        let before = self.answered;
         self.run_until("done", |_| Instant::now() >= end)?;
         Ok(self.answered - before)
     }
@@ -240,7 +242,8 @@ impl ConsumerGroup {
 
     fn run_until(&mut self, state: &str, is_reached: impl Fn(&Self) -> bool) -> Result<()> {
         let limit = Instant::now() + LIMIT;
-        let (mut ready, mut responses) = (Vec::new(), Vec::new());
+        let mut ready = Vec::new();
+        let mut responses = Vec::new();
         while !is_reached(self) {
             interrupt::check()?;
             ensure!(
@@ -285,13 +288,15 @@ impl ConsumerGroup {
             "a heartbeat of {} bytes does not fit into its socket",
             frame.len()
         );
-        (member.sent_at, member.unacknowledged) = (Instant::now(), None);
+        member.sent_at = Instant::now();
+        member.unacknowledged = None;
         member.in_flight += 1;
         Ok(())
     }
 
     fn receive(&mut self, index: usize, response: &Bytes) -> Result<()> {
-        let (member, now) = (&mut self.members[index], Instant::now());
+        let member = &mut self.members[index];
+        let now = Instant::now();
         ensure!(member.in_flight > 0, "unexpected response");
         member.in_flight -= 1;
         self.answered += 1;

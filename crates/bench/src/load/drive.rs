@@ -130,7 +130,8 @@ impl Plan<'_> {
         }
         let schedule = per_second.map(|per_second| Schedule::new(Instant::now(), per_second));
         let meter = Meter::new(self.window, self.cpu);
-        let (closed, scheduled) = (Tally::default(), Tally::default());
+        let closed = Tally::default();
+        let scheduled = Tally::default();
         let mut drive = Drive {
             poller,
             lanes,
@@ -205,10 +206,8 @@ impl Drive<'_> {
     }
 
     fn is_drained(&self) -> bool {
-        let (read, produced) = (
-            self.closed.moved_in_all.records,
-            self.scheduled.moved_in_all.records,
-        );
+        let read = self.closed.moved_in_all.records;
+        let produced = self.scheduled.moved_in_all.records;
         self.lanes
             .iter()
             .zip(&self.endings)

@@ -163,7 +163,8 @@ impl Consume {
     ) -> Self {
         let mut fetch = Fetch::new(topic, partition, limits);
         fetch.set_offset(offset);
-        let (batch_bytes, batch_records) = (batch.bytes.len(), batch.records);
+        let batch_bytes = batch.bytes.len();
+        let batch_records = batch.records;
         Self {
             fetch,
             batch_bytes,

@@ -85,7 +85,9 @@ pub(crate) fn join(
                 member_id: String::new(),
                 generation_id: -1,
             };
-            let (state, unsent, interest) = (State::Joining, None, Interest::Read);
+            let state = State::Joining;
+            let unsent = None;
+            let interest = Interest::Read;
             storm.members.push(Member {
                 link,
                 joined,

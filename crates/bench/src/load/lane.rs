@@ -48,7 +48,8 @@ impl<'a> Lane<'a> {
     ) -> Result<Self> {
         let link = Link::connect(target.clone(), exchange.head_bytes())?;
         poller.add(&link, token, Interest::Read)?;
-        let (waiting, under_way) = (VecDeque::new(), VecDeque::new());
+        let waiting = VecDeque::new();
+        let under_way = VecDeque::new();
         Ok(Self {
             link,
             exchange,
@@ -130,7 +131,8 @@ impl<'a> Lane<'a> {
         now: Instant,
         mut on_answer: impl FnMut(Instant, Moved),
     ) -> Result<()> {
-        let (exchange, under_way) = (&mut self.exchange, &mut self.under_way);
+        let exchange = &mut self.exchange;
+        let under_way = &mut self.under_way;
         self.link.receive(|response| {
             let since = under_way.pop_front().context("unexpected response")?;
             on_answer(since, exchange.answered(response, now)?);

@@ -244,10 +244,8 @@ mod tests {
 
     #[test]
     fn large_frames_pass_through_tls_in_both_directions() {
-        let (listener, folder) = (
-            TcpListener::bind("127.0.0.1:0").unwrap(),
-            tempfile::tempdir().unwrap(),
-        );
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let folder = tempfile::tempdir().unwrap();
         let tls = TlsListener::new(folder.path(), listener.local_addr().unwrap()).unwrap();
         let frame = [
             &9_000_000_i32.to_be_bytes()[..],

@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn gap_lasts_from_the_release_to_the_next_owner() {
-        let (now, second) = (Instant::now(), Duration::from_secs(1));
+        let now = Instant::now();
+        let second = Duration::from_secs(1);
         let mut ownership = first_of_two_has_all(now);
         assert!(!ownership.assign(0, vec![2, 1, 0], now).unwrap() && !ownership.is_balanced());
         ownership.assign(0, vec![0], now + second).unwrap();

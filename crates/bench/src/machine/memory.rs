@@ -55,7 +55,8 @@ impl PageCache {
             Self::Full(filler) => fill(filler),
             Self::Recycled(folder) => {
                 // Closing the file drops its pages before they are written back.
-                let (mut file, piece) = (temporary_file(folder)?, vec![0xa5; PIECE]);
+                let mut file = temporary_file(folder)?;
+                let piece = vec![0xa5; PIECE];
                 (0..bytes.div_ceil(PIECE as u64))
                     .try_for_each(|_| file.write_all(&piece).context("prime memory"))
             }

@@ -133,7 +133,8 @@ fn rows(results: &Results) -> String {
             results.setup(case)
         );
         for (server, warm_up) in &case.warm_ups {
-            let (passes, seconds) = (warm_up.costs.len(), warm_up.seconds);
+            let passes = warm_up.costs.len();
+            let seconds = warm_up.seconds;
             let outcome = if warm_up.steady {
                 "steady"
             } else {

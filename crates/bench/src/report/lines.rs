@@ -36,7 +36,8 @@ pub(super) fn lines(title: &str, axes: (&str, &str), ticks: &Ticks, lines: &[Lin
             values().fold(0.0, f64::max),
         )
     };
-    let ((left, right), (low, high)) = (range(|point| point.0), range(|point| point.1));
+    let (left, right) = range(|point| point.0);
+    let (low, high) = range(|point| point.1);
     let across = LogScale::new(left, right, LEFT, WIDTH - RIGHT);
     let up = LogScale::new(low * 0.8, high * 1.2, HEIGHT - BOTTOM, TOP);
     for tick in up.ticks() {

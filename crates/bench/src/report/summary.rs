@@ -58,7 +58,9 @@ fn table(results: &Results, lines: &[Headline]) -> String {
         "| | Dohle | {} | Dohle is | Setup |\n| --- | --: | --: | --: | :-: |\n",
         results.kafka_release()
     );
-    let (mut setups, mut has_saturated, mut has_cold) = (Vec::new(), false, false);
+    let mut setups = Vec::new();
+    let mut has_saturated = false;
+    let mut has_cold = false;
     for line in lines {
         let Some(case) = results.case(line.case) else {
             continue;
@@ -91,12 +93,12 @@ fn table(results: &Results, lines: &[Headline]) -> String {
         } else {
             ""
         };
-        let (ours, kafka, mark) = (
-            cell(Role::Ours),
-            cell(Role::Kafka),
-            if is_warm(case) { "" } else { " †" },
-        );
-        let (label, comparison, setup) = (line.label, figures::comparison(times), index + 1);
+        let ours = cell(Role::Ours);
+        let kafka = cell(Role::Kafka);
+        let mark = if is_warm(case) { "" } else { " †" };
+        let label = line.label;
+        let comparison = figures::comparison(times);
+        let setup = index + 1;
         let _ = writeln!(
             text,
             "| {indent}{label} | {ours} | {kafka}{mark} | {comparison} | {setup} |"
@@ -152,7 +154,8 @@ mod tests {
         let mut results = results(&ours.map(|ours| (1.0, ours, 9.0)));
         let case = &mut results.cases[0];
         case.spec.name = name.into();
-        (case.spec.metrics[0].name, case.spec.metrics[0].unit) = (metric.into(), "ms".into());
+        case.spec.metrics[0].name = metric.into();
+        case.spec.metrics[0].unit = "ms".into();
         for sample in case
             .rounds
             .iter_mut()
@@ -237,10 +240,12 @@ mod tests {
 
     #[test]
     fn each_line_names_its_machine_and_its_build() {
-        let (mut all, mut later) = (start([3.0; 5]), measured("cluster-10k", "p99_ms", [3.0; 5]));
-        (all.machine.processor, all.machine.cpus) = ("AMD EPYC".to_owned(), 2);
-        (later.machine.processor, later.machine.cpus) =
-            ("Intel(R) Xeon(R) Processor".to_owned(), 4);
+        let mut all = start([3.0; 5]);
+        let mut later = measured("cluster-10k", "p99_ms", [3.0; 5]);
+        all.machine.processor = "AMD EPYC".to_owned();
+        all.machine.cpus = 2;
+        later.machine.processor = "Intel(R) Xeon(R) Processor".to_owned();
+        later.machine.cpus = 4;
         later.build = Build::Quick;
         all.add_of_any_setup(later).unwrap();
         let text = page(&all);

@@ -122,7 +122,8 @@ impl Load {
         records: u64,
         measure: impl FnOnce(&mut Traffic, &str) -> Result<Sample>,
     ) -> Result<Sample> {
-        let (cluster, topic) = (context.cluster()?, format!("busy-{}", context.round));
+        let cluster = context.cluster()?;
+        let topic = format!("busy-{}", context.round);
         cluster.create_topic(
             &topic,
             &Vec::from_iter(Cluster::SPREAD.into_iter().cycle().take(self.partitions)),
@@ -158,11 +159,9 @@ impl Load {
         records: u64,
     ) -> Result<(Phase, Costs)> {
         let cluster = context.cluster()?;
-        let (compiler, cpu, ticks) = (
-            cluster.compiler_cpu()?,
-            context.cpu_of_all()?,
-            Ticks::now()?,
-        );
+        let compiler = cluster.compiler_cpu()?;
+        let cpu = context.cpu_of_all()?;
+        let ticks = Ticks::now()?;
         let began = Instant::now();
         let phase = traffic.send(records, self.rate)?;
         traffic.await_consumers()?;

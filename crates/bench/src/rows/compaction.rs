@@ -105,7 +105,8 @@ impl Case for Compaction {
                 before > compacted,
                 "the log is too small to be compacted: {before} bytes"
             );
-            let (cpu, started) = (context.running.cpu(), Instant::now());
+            let cpu = context.running.cpu();
+            let started = Instant::now();
             let cpu_before = cpu.now()?;
             context.running.admin()?.alter_config(
                 ConfigOwner::Topic(topic),

@@ -135,12 +135,11 @@ impl Case for Rebalance {
         )?;
         let newcomers = group.connect(context.count(NEWCOMERS, 1))?;
         group.settle()?;
-        let (before, began) = (context.running.cpu().now()?, Instant::now());
+        let before = context.running.cpu().now()?;
+        let began = Instant::now();
         let gaps = group.join(newcomers)?;
-        let (took, cpu) = (
-            began.elapsed(),
-            context.running.cpu().now()?.saturating_sub(before),
-        );
+        let took = began.elapsed();
+        let cpu = context.running.cpu().now()?.saturating_sub(before);
         group.leave()?;
         let milliseconds = |time: Duration| time.as_secs_f64() * 1e3;
         Ok(Sample::default()

@@ -231,8 +231,8 @@ impl Case for Cold {
                 let mut reader = Consume::new(cold, 0, limits, &batch, 0, AtEnd::Wait);
                 // The window ends when all cold data has been read.
                 let cold = producing(context, live, Some(&mut reader), bytes)?;
-                let (quiet_latencies, latencies) =
-                    (&quiet.scheduled.latencies, &cold.scheduled.latencies);
+                let quiet_latencies = &quiet.scheduled.latencies;
+                let latencies = &cold.scheduled.latencies;
                 let over = |percentile| {
                     latencies.micros_at(percentile) / quiet_latencies.micros_at(percentile)
                 };
@@ -350,7 +350,8 @@ impl Case for FanOut {
             let window = context.scheduled_window(1.5);
             context.prime_for((BYTES_PER_SECOND * (window.warm + window.length).as_secs_f64()) as u64)?;
             let outcome = context.plan(window, closed, Some(scheduled)).run()?;
-            let (delivered, produced) = (outcome.closed.moved.bytes, outcome.scheduled.moved.bytes);
+            let delivered = outcome.closed.moved.bytes;
+let produced = outcome.scheduled.moved.bytes;
             ensure!(
                 delivered >= produced * CONSUMERS / 2,
                 "{CONSUMERS} consumers received only {delivered} bytes, with {produced} bytes produced"

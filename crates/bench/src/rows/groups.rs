@@ -72,7 +72,8 @@ impl Case for Groups {
             .collect();
         // Looking up the first coordinator creates the offsets topic, which is not part of the measurement.
         context.running.admin()?.await_coordinators(&groups)?;
-        let (before, began) = (context.running.cpu().now()?, Instant::now());
+        let before = context.running.cpu().now()?;
+        let began = Instant::now();
         let members = join(context.running.address(), &groups, MEMBERS)?;
         let took = began.elapsed().as_secs_f64();
         let storm_cpu = context

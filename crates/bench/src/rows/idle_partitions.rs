@@ -60,7 +60,8 @@ impl Topics {
     fn destination(&self, record: usize) -> (usize, &str, usize) {
         let application = record % APPLICATIONS;
         let topics = &self.0[application];
-        let (busy, oldest) = (BUSY / APPLICATIONS, record / REPLACED_AFTER);
+        let busy = BUSY / APPLICATIONS;
+        let oldest = record / REPLACED_AFTER;
         // The application's busy partitions have the numbers from `oldest` on. Each keeps its place in the turn.
         let number = oldest + (record / APPLICATIONS - oldest) % busy;
         let index = number * STRIDE % (topics.len() * PARTITIONS_PER_TOPIC);
@@ -125,7 +126,8 @@ mod tests {
                 .map(|record| topics.destination(record))
                 .collect::<BTreeSet<_>>()
         };
-        let (first, second) = (used(400..500), used(500..600));
+        let first = used(400..500);
+        let second = used(500..600);
         assert_eq!((first.len(), second.len()), (100, 100));
         assert_eq!(second.difference(&first).count(), 10);
         assert_eq!(

@@ -48,7 +48,8 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
 
 impl JavaClient {
     fn call(&self, context: &Context<'_>, tool: &str, topic: &str) -> Result<Vec<String>> {
-        let (bootstrap, records) = (context.running.address(), self.workload.count(context));
+        let bootstrap = context.running.address();
+        let records = self.workload.count(context);
         context.clients.java()?.call(&format!(
             "{tool} --bootstrap-server {bootstrap} --topic {topic} --num-records {records}"
         ))
@@ -70,10 +71,8 @@ impl JavaClient {
     fn consume(&self, context: &Context<'_>, topic: &str) -> Result<Sample> {
         let tool = format!("ConsumerPerformance --group java-consume-{}", context.round);
         let lines = self.call(context, &tool, topic)?;
-        let (read, records) = (
-            column(&lines, "data.consumed.in.nMsg")?,
-            self.workload.count(context),
-        );
+        let read = column(&lines, "data.consumed.in.nMsg")?;
+        let records = self.workload.count(context);
         ensure!(
             read >= records as f64,
             "only {read} of {records} records were consumed"

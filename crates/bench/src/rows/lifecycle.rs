@@ -92,7 +92,8 @@ impl Case for StartStop {
         drop(admin);
 
         pause(context.seconds(SETTLE))?;
-        let (before, began) = (running.cpu().now()?, Instant::now());
+        let before = running.cpu().now()?;
+        let began = Instant::now();
         pause(context.seconds(IDLE))?;
         let idle = running.cpu().now()?.saturating_sub(before).as_secs_f64()
             / began.elapsed().as_secs_f64();

@@ -150,7 +150,8 @@ impl Mirroring {
             metrics: vec![cpu_per_gb()],
             ..self.spec()
         };
-        let (mut warm_up, began) = (WarmUp::default(), Instant::now());
+        let mut warm_up = WarmUp::default();
+        let began = Instant::now();
         while !warm_up.steady || began.elapsed() < context.seconds(WARMING_SECONDS_MIN) {
             let is_in_time = began.elapsed().as_secs_f64() < WARMING_SECONDS_MAX;
             ensure!(
@@ -219,8 +220,8 @@ impl Mirroring {
         clusters: &Clusters,
         copier: Copier,
     ) -> Result<f64> {
-        let (mut source, mut destination) =
-            (clusters.source.admin()?, clusters.destination.admin()?);
+        let mut source = clusters.source.admin()?;
+        let mut destination = clusters.destination.admin()?;
         let frame = requests::produce(
             copier.topic(),
             [0],
@@ -232,7 +233,9 @@ impl Mirroring {
             .bytes,
             1,
         );
-        let (mut sent, mut seen, mut due) = (Vec::new(), Vec::new(), Instant::now());
+        let mut sent = Vec::new();
+        let mut seen = Vec::new();
+        let mut due = Instant::now();
         let end = due + context.seconds(1.5);
         wait_for(
             "the copies of single records",
@@ -269,15 +272,11 @@ fn copy(
     count: u64,
     interval: Duration,
 ) -> Result<()> {
-    let (mut source, mut destination, topic) = (
-        clusters.source.admin()?,
-        clusters.destination.admin()?,
-        copier.topic(),
-    );
-    let (frame, mut due) = (
-        requests::produce(topic, [0], &batch.bytes, 1),
-        Instant::now(),
-    );
+    let mut source = clusters.source.admin()?;
+    let mut destination = clusters.destination.admin()?;
+    let topic = copier.topic();
+    let frame = requests::produce(topic, [0], &batch.bytes, 1);
+    let mut due = Instant::now();
     for _ in 0..count {
         pause(due.saturating_duration_since(Instant::now()))?;
         source.produce(&frame)?;

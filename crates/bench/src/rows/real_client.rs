@@ -70,7 +70,8 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
 
 impl RealClient {
     fn run(&self, context: &Context<'_>, task: &str, topic: &str) -> Result<Sample> {
-        let (records, value_bytes) = (self.workload.count(context), self.workload.value_bytes);
+        let records = self.workload.count(context);
+        let value_bytes = self.workload.value_bytes;
         let bootstrap = context.running.address();
         let line =
             format!("{task} {bootstrap} {topic} {records} {value_bytes} --partitions {PARTITIONS}");

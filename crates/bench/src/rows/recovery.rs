@@ -132,14 +132,16 @@ impl Case for Recovery {
             .get(&context.own_address)
             .context("the case is not prepared")?
             .clone();
-        let (folder, batch) = (context.own_folder(), (self.batch)());
+        let folder = context.own_folder();
+        let batch = (self.batch)();
         copy(&killed_folder(context), &folder)?;
 
         let mut running = context.launcher.start(&folder, context.own_address)?;
         let mut admin = running.await_ready()?;
         let frame = requests::produce(TOPIC, [0], &batch.bytes, 1);
         await_acknowledged(&mut running, &mut admin, &frame)?;
-        let (restart, cpu) = (running.started().elapsed(), running.cpu().now()?);
+        let restart = running.started().elapsed();
+        let cpu = running.cpu().now()?;
 
         expected[0] += i64::try_from(batch.records)?;
         let partitions = i32::try_from(expected.len())?;

@@ -150,7 +150,8 @@ fn with_load(
 
 /// Returns the seconds that a restarted follower takes to be in sync, per GB that it lacks.
 fn catch_up(context: &Context<'_>, topic: &str) -> Result<f64> {
-    let (cluster, follower) = (context.cluster()?, Cluster::SIZE);
+    let cluster = context.cluster()?;
+    let follower = Cluster::SIZE;
     cluster.stop(follower)?;
     let load = Load {
         context,

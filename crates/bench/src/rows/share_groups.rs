@@ -68,8 +68,9 @@ fn side_by_side<T: Send, R: Send>(
 
 /// Lets the workers acknowledge `records` records. Returns them, and the time until the last acknowledgement was sent.
 fn drain(workers: Vec<ShareConsumer>, records: u64) -> Result<(Vec<ShareConsumer>, Duration)> {
-    let (confirmed, last_acquired_us, began) =
-        (AtomicU64::new(0), AtomicU64::new(0), Instant::now());
+    let confirmed = AtomicU64::new(0);
+    let last_acquired_us = AtomicU64::new(0);
+    let began = Instant::now();
     let workers = side_by_side(workers, |mut worker| {
         while confirmed.load(Ordering::Relaxed) < records {
             interrupt::check()?;
@@ -150,10 +151,8 @@ impl Case for Queue {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let (group_id, mut admin) = (
-            format!("{}-{}", self.name, context.round),
-            context.running.admin()?,
-        );
+        let group_id = format!("{}-{}", self.name, context.round);
+        let mut admin = context.running.admin()?;
         admin.alter_config(
             ConfigOwner::Group(&group_id),
             "share.auto.offset.reset",
@@ -161,7 +160,8 @@ impl Case for Queue {
         )?;
         admin.await_coordinators(std::slice::from_ref(&group_id))?;
         let connections = (0..self.workers).map(|number| Ok((number, context.running.admin()?)));
-        let (connections, joined) = (connections.collect::<Result<Vec<_>>>()?, Instant::now());
+        let connections = connections.collect::<Result<Vec<_>>>()?;
+        let joined = Instant::now();
         // Only the join of a single worker is measured, so the others need not keep the broker's pace.
         let interval_max = if self.workers == 1 {
             Duration::MAX

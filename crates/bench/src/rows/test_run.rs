@@ -84,7 +84,8 @@ impl Case for TestRun {
 impl TestRun {
     /// Does what `dohle dev` does, for a broker that has no such command. The servers are killed when they are dropped.
     fn with_servers(&self, context: &Context<'_>) -> Result<Report> {
-        let (launcher, folder) = (context.launcher, context.own_folder());
+        let launcher = context.launcher;
+        let folder = context.own_folder();
         let settings = format!(
             "offsets.topic.num.partitions={0}\noffsets.topic.replication.factor={0}",
             self.nodes

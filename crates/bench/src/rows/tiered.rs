@@ -77,7 +77,8 @@ fn with_broker<T>(
     store: &Store,
     work: impl FnOnce(&Running) -> Result<T>,
 ) -> Result<T> {
-    let (folder, settings) = (context.own_folder(), [store.settings().into()]);
+    let folder = context.own_folder();
+    let settings = [store.settings().into()];
     let mut broker =
         context
             .launcher

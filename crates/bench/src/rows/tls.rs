@@ -90,12 +90,14 @@ impl Case for Handshakes {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let (each, target) = (context.count(HANDSHAKES_OF_EACH, 1), context.target);
+        let each = context.count(HANDSHAKES_OF_EACH, 1);
+        let target = context.target;
         let connect = |_| {
             interrupt::check()?;
             Admin::connect(target.clone())?.api_versions()
         };
-        let (before, began) = (context.running.cpu().now()?, Instant::now());
+        let before = context.running.cpu().now()?;
+        let began = Instant::now();
         std::thread::scope(|scope| {
             let clients: Vec<_> = (0..CLIENTS)
                 .map(|_| scope.spawn(|| (0..each).try_for_each(connect)))
@@ -104,10 +106,8 @@ impl Case for Handshakes {
                 .into_iter()
                 .try_for_each(|client| client.join().map_err(|_| anyhow!("a client panicked"))?)
         })?;
-        let (cpu, count) = (
-            context.running.cpu().now()?.saturating_sub(before),
-            (each * CLIENTS) as f64,
-        );
+        let cpu = context.running.cpu().now()?.saturating_sub(before);
+        let count = (each * CLIENTS) as f64;
         Ok(Sample::default()
             .with(CPU_PER_HANDSHAKE, cpu.as_secs_f64() * 1e6 / count)
             .with(HANDSHAKES, count / began.elapsed().as_secs_f64()))

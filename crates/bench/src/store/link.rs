@@ -106,7 +106,8 @@ impl Link {
         size_bytes: usize,
         mut step: impl FnMut(&mut BufReader<TcpStream>, &mut [u8]) -> Result<usize>,
     ) -> Result<()> {
-        let (began, mut done) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut done = 0;
         while done < size_bytes {
             let end = size_bytes.min(done + PIECE_BYTES);
             if let Some(rate) = self.bytes_per_second {

@@ -96,10 +96,8 @@ fn list(contents: &Contents, query: &str) -> Response {
             .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
         Some(value.replace("%2F", "/"))
     };
-    let (prefix, delimiter) = (
-        parameter("prefix").unwrap_or_default(),
-        parameter("delimiter"),
-    );
+    let prefix = parameter("prefix").unwrap_or_default();
+    let delimiter = parameter("delimiter");
     let entry = |(key, Object { size_bytes, .. }): (&String, &Object)| {
         let time = "<LastModified>2000-01-01T00:00:00Z</LastModified>";
         let name = key.strip_prefix(&prefix)?;
@@ -124,7 +122,8 @@ fn list(contents: &Contents, query: &str) -> Response {
 }
 
 fn delete(link: &mut Link, contents: &Contents, head: &Head) -> Result<Response> {
-    let (mut body, mut deleted) = (Vec::new(), String::new());
+    let mut body = Vec::new();
+    let mut deleted = String::new();
     link.read_body(head.body_bytes()?, &mut body)?;
     for (key, _) in str::from_utf8(&body)?
         .split("<Key>")

@@ -68,7 +68,8 @@ impl ClientQuotaManager {
         connection: &Connection,
         header: &RequestHeader,
     ) -> Meter {
-        let (table, session) = (image.accounts().quota_table(), connection.session());
+        let table = image.accounts().quota_table();
+        let session = connection.session();
         let quota = |kind| {
             table.of_client(
                 kind,

@@ -43,10 +43,8 @@ mod tests {
 
     #[test]
     fn holders_keep_their_debts_in_all_shards_and_a_thousand_are_reported() {
-        let (ledger, now) = (
-            ShardedLedger::new(QuotaKind::Produce, QuotaWindow::new(11, 1)),
-            Duration::ZERO,
-        );
+        let ledger = ShardedLedger::new(QuotaKind::Produce, QuotaWindow::new(11, 1));
+        let now = Duration::ZERO;
         let mut table = QuotaTable::default();
         table.set(
             &[("client-id".to_owned(), None)],

@@ -128,7 +128,8 @@ impl Telemetry {
             });
         }
         let _permit = shared.permits.acquire().await.expect("never closed");
-        let (working, client) = (Arc::clone(shared), client_of(connection, header));
+        let working = Arc::clone(shared);
+        let client = client_of(connection, header);
         shared
             .offload
             .run(move || meter.time_work(|| work(&working.service, &client)))

@@ -145,7 +145,8 @@ impl Authenticator {
                 .filter(|value| *value > 0)
                 .map(Duration::from_millis)
         };
-        let (mut enabled, mut mechanisms) = (Vec::new(), Vec::new());
+        let mut enabled = Vec::new();
+        let mut mechanisms = Vec::new();
         for name in config.list_of_listener(listener, "sasl.enabled.mechanisms") {
             let mechanism = SaslMechanism::from_name(&name).ok_or_else(|| {
                 SaslConfigError(format!(

@@ -156,7 +156,9 @@ impl Login {
                 },
                 _,
             ) => {
-                let (mechanism, framing, exchange) = (*mechanism, *framing, exchange.take());
+                let mechanism = *mechanism;
+                let framing = *framing;
+                let exchange = exchange.take();
                 self.state = State::Evaluate { mechanism, framing };
                 return Action::Evaluate {
                     mechanism,

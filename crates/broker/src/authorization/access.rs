@@ -134,7 +134,8 @@ impl Access {
         client: &ClientIdentity,
         api: ApiKey,
     ) -> Self {
-        let (principal, host) = (client.principal.clone(), client.address);
+        let principal = client.principal.clone();
+        let host = client.address;
         Self {
             authorizer,
             image,
@@ -148,7 +149,8 @@ impl Access {
 
     /// The topics that the client may see under the ACLs of the moment, for a request that waits for a long time.
     pub(crate) fn visible_topics(&self, image: &Arc<ArcSwap<Image>>) -> TopicFilter {
-        let (access, image) = (self.clone(), Arc::clone(image));
+        let access = self.clone();
+        let image = Arc::clone(image);
         TopicFilter::new(move |name| {
             Self {
                 image: image.load_full(),
@@ -273,14 +275,12 @@ impl Access {
         resource: ResourceType,
         name: &str,
     ) -> String {
-        let (outcome, api) = (
-            if result.is_allowed {
-                "Allowed"
-            } else {
-                "Denied"
-            },
-            self.api.name(),
-        );
+        let outcome = if result.is_allowed {
+            "Allowed"
+        } else {
+            "Denied"
+        };
+        let api = self.api.name();
         let rule = match result.reason {
             Reason::SuperUser => "SuperUser".to_owned(),
             Reason::Default => format!(

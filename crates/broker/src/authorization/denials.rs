@@ -33,7 +33,8 @@ pub(super) fn denying_acl(reason: Reason<'_>) -> Option<String> {
     else {
         return None;
     };
-    let (name, principal) = (shortened(name), shortened(principal));
+    let name = shortened(name);
+    let principal = shortened(principal);
     Some(format!(
         "{operation} on {resource}:{pattern}:{name} to {principal} from host {}",
         shortened(host)

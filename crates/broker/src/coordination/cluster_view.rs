@@ -107,10 +107,8 @@ impl ClusterView for PublishedCluster {
     }
 
     fn group_settings(&self, group_id: &str) -> GroupSettings {
-        let (server, overrides) = (
-            self.settings.load(),
-            self.image.load().group_overrides(group_id),
-        );
+        let server = self.settings.load();
+        let overrides = self.image.load().group_overrides(group_id);
         let time = |name| {
             Duration::from_millis(
                 u64::try_from(group_number(&server, &overrides, name)).unwrap_or(0),

@@ -157,7 +157,8 @@ impl Coordinators {
             }),
             environment.clone(),
         );
-        let (topics, features) = (Arc::clone(image), Arc::clone(image));
+        let topics = Arc::clone(image);
+        let features = Arc::clone(image);
         let partition_count = move || {
             let count = topics.load().topic(TRANSACTION_STATE)?.partition_count();
             i32::try_from(count).ok()
@@ -255,11 +256,9 @@ impl Coordinators {
             .values_mut()
             .flatten()
             .for_each(|truncation| truncation.at_ms = truncation.at_ms.max(now_ms));
-        let (groups, shares, truncations) = (
-            self.groups.clone(),
-            self.shares.clone(),
-            Arc::new(truncations),
-        );
+        let groups = self.groups.clone();
+        let shares = self.shares.clone();
+        let truncations = Arc::new(truncations);
         Some(async move {
             tokio::join!(
                 groups.on_truncated(&truncations),

@@ -69,11 +69,10 @@ impl LagMonitor {
         groups: GroupCoordinator,
         share_state: ShareStatePersister,
     ) -> Self {
-        let (image, history) = (
-            Arc::clone(&peers.routes.image),
-            Mutex::new(LagHistory::new(Instant::now())),
-        );
-        let (denied_topics, searches) = (DeniedTopics::default(), Mutex::default());
+        let image = Arc::clone(&peers.routes.image);
+        let history = Mutex::new(LagHistory::new(Instant::now()));
+        let denied_topics = DeniedTopics::default();
+        let searches = Mutex::default();
         Self {
             image,
             replicas,
@@ -94,7 +93,8 @@ pub(crate) async fn measure(
     groups: &[&GroupSummary],
     partitions_max: usize,
 ) -> Vec<Option<Vec<PartitionProgress>>> {
-    let (image, deadline) = (&monitor.image.load_full(), Instant::now() + REQUEST_TIMEOUT);
+    let image = &monitor.image.load_full();
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
     let mut room = partitions_max;
     let fitting = groups.iter().map(|group| {
         room = room.checked_sub(group.partition_count())?;
@@ -111,7 +111,8 @@ pub(crate) async fn measure(
         .into_iter();
 
     // With thousands of groups, the loops yield, so that the worker's connections are served in between.
-    let (mut measured, mut wanted) = (Vec::new(), WantedOffsets::default());
+    let mut measured = Vec::new();
+    let mut wanted = WantedOffsets::default();
     for group in fitting {
         let partitions = group.map(|group| {
             let mut partitions = match group.share_partitions.is_empty() {
@@ -205,7 +206,8 @@ pub(crate) async fn end_offsets(
     partitions: &[(TopicId, PartitionIndex)],
     deadline: Instant,
 ) -> BTreeMap<(TopicId, PartitionIndex), Result<i64, i16>> {
-    let (image, mut wanted) = (monitor.image.load_full(), WantedOffsets::default());
+    let image = monitor.image.load_full();
+    let mut wanted = WantedOffsets::default();
     for partition in partitions {
         wanted.add(&image, *partition);
     }
@@ -355,7 +357,8 @@ pub(crate) async fn describe(
             asked.partitions.iter().map(partition).collect::<Vec<_>>(),
         )
     };
-    let (manager, batches_left) = (Arc::clone(replicas), Arc::new(AtomicI64::new(BATCHES_MAX)));
+    let manager = Arc::clone(replicas);
+    let batches_left = Arc::new(AtomicI64::new(BATCHES_MAX));
     let describe = move |(asked, hosted): RequestedPartition| {
         let described = match hosted {
             Some(partition) => describe_partition(&manager, &partition, &asked, &batches_left),

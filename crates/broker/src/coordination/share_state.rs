@@ -99,7 +99,8 @@ impl ShareStatePersister {
         let write_timeout = Duration::from_millis(
             u64::try_from(config.share_coordinator_write_timeout_ms).unwrap_or(0),
         );
-        let (runtime, timeout) = (&peers.runtime, write_timeout + RESPONSE_MARGIN);
+        let runtime = &peers.runtime;
+        let timeout = write_timeout + RESPONSE_MARGIN;
         Self(Arc::new(Shared {
             stores_state,
             node_id: config.node_id,

@@ -132,10 +132,8 @@ pub(crate) async fn run(
     let calls = Arc::new(PendingMarkers::new(runtime.clone(), send));
     let mut sends = RunningSends::default();
     while let Some(markers) = outbox.recv().await {
-        let (id, coordinator_epoch) = (
-            Arc::clone(&markers.transactional_id),
-            markers.marker.coordinator_epoch,
-        );
+        let id = Arc::clone(&markers.transactional_id);
+        let coordinator_epoch = markers.marker.coordinator_epoch;
         sends.start(
             &runtime,
             &id,
@@ -193,8 +191,8 @@ async fn write(weak: Weak<MarkerWriter>, calls: Arc<PendingMarkers>, mut markers
             return transactions.markers_written(&markers).await;
         }
         if is_fenced && !std::mem::replace(&mut was_fenced, true) {
-            let (transactional_id, coordinator_epoch) =
-                (&markers.transactional_id, markers.marker.coordinator_epoch);
+            let transactional_id = &markers.transactional_id;
+            let coordinator_epoch = markers.marker.coordinator_epoch;
             tracing::warn!(%transactional_id, coordinator_epoch, "partitions know a later coordinator of this transaction");
         }
         sleep(if is_fenced {
@@ -266,7 +264,8 @@ async fn deliver(
     };
     // Some markers may have waited for so long that they are not needed any more. Each of the others has its own
     // producer, by which the response tells them apart.
-    let (mut markers, mut producers) = (Vec::new(), Vec::new());
+    let mut markers = Vec::new();
+    let mut producers = Vec::new();
     for PendingMarker { marker, lease } in calls {
         let is_needed = lease.is_valid();
         producers.push(is_needed.then_some(marker.producer_id));
@@ -367,7 +366,8 @@ fn ended_transaction(marker: &WritableTxnMarker) -> EndedTransaction {
     } else {
         TransactionCheck::Nothing
     };
-    let (producer_id, producer_epoch) = (marker.producer_id, marker.producer_epoch);
+    let producer_id = marker.producer_id;
+    let producer_epoch = marker.producer_epoch;
     EndedTransaction {
         producer: TransactionalProducer {
             producer_id,
@@ -443,7 +443,8 @@ mod tests {
 
     #[tokio::test]
     async fn sends_of_one_coordinator_follow_each_other() {
-        let (mut sends, id) = (RunningSends::default(), Arc::<str>::from("id"));
+        let mut sends = RunningSends::default();
+        let id = Arc::<str>::from("id");
         let (sent, mut seen) = mpsc::unbounded_channel();
         let send = |name: &'static str, until: Option<oneshot::Receiver<()>>| {
             let sent = sent.clone();

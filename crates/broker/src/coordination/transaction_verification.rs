@@ -59,9 +59,11 @@ impl TransactionVerifier {
         local: TransactionCoordinator,
         peers: Arc<BrokerConnections>,
     ) -> Self {
-        let (node_id, runtime) = (peers.node_id, peers.runtime.clone());
+        let node_id = peers.node_id;
+        let runtime = peers.runtime.clone();
         let send = move |coordinator, transactions| -> BoxFuture<'static, _> {
-            let (peers, deadline) = (Arc::clone(&peers), Instant::now() + REQUEST_TIMEOUT);
+            let peers = Arc::clone(&peers);
+            let deadline = Instant::now() + REQUEST_TIMEOUT;
             Box::pin(send_all(coordinator, transactions, move |request| {
                 let peers = Arc::clone(&peers);
                 async move {
@@ -99,11 +101,9 @@ impl TransactionVerifier {
         if let Ok(check) = partition.try_begin_verification(header, has_own_epoch) {
             return check;
         }
-        let (directory, partition, header) = (
-            Arc::clone(partition.directory()),
-            Arc::clone(partition),
-            *header,
-        );
+        let directory = Arc::clone(partition.directory());
+        let partition = Arc::clone(partition);
+        let header = *header;
         let check = directory
             .pools()
             .reads
@@ -253,7 +253,8 @@ async fn epoch_in(partition: &Arc<Partition>, producer_id: ProducerId) -> Option
     if let Ok(epoch) = partition.try_producer_epoch(producer_id) {
         return epoch;
     }
-    let (directory, partition) = (Arc::clone(partition.directory()), Arc::clone(partition));
+    let directory = Arc::clone(partition.directory());
+    let partition = Arc::clone(partition);
     let epoch = directory
         .pools()
         .reads

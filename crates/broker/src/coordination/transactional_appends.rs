@@ -134,7 +134,9 @@ mod tests {
 
     #[test]
     fn request_has_one_transactional_producer() {
-        let (plain, first, second) = (batch(1, false), batch(2, true), batch(3, true));
+        let plain = batch(1, false);
+        let first = batch(2, true);
+        let second = batch(3, true);
         assert!(
             TransactionalRequest::new(None, 12, [&plain].into_iter())
                 .unwrap()

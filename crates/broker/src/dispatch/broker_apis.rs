@@ -219,7 +219,8 @@ async fn dispatch_after_election(
         .suspected
         .settled(&broker.image, broker.published.offset.clone(), age_max)
         .await;
-    let (access, meter) = (context.access.clone(), context.meter.clone());
+    let access = context.access.clone();
+    let meter = context.meter.clone();
     let context = RequestContext {
         image: broker.image.load_full(),
         access,

@@ -68,7 +68,8 @@ impl<A: Apis> Service for Dispatcher<A> {
             Err(error) => return malformed_header(&error),
         };
         connection.note_client_id(header.client_id.as_deref());
-        let (api_key, version) = (header.api_key, header.api_version);
+        let api_key = header.api_key;
+        let version = header.api_version;
         let listener = connection.listener_name();
         tracing::trace!(
             api_key,

@@ -623,7 +623,8 @@ impl FetchOperation {
         while let Some((partition, result)) = found.next() {
             // The partitions of a topic usually follow each other.
             let traffic = partition.traffic();
-            let (mut requests, mut bytes) = (1, result.size_bytes());
+            let mut requests = 1;
+            let mut bytes = result.size_bytes();
             while let Some((_, result)) =
                 found.next_if(|(next, _)| Arc::ptr_eq(next.traffic(), traffic))
             {

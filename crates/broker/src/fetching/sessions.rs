@@ -343,7 +343,9 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         locked.epoch = next_epoch(locked.epoch);
-        let (epoch, size, marks) = (locked.epoch, locked.size(), locked.marks());
+        let epoch = locked.epoch;
+        let size = locked.size();
+        let marks = locked.marks();
         let (places, targets) = locked.active().unzip();
         drop(locked);
         Ok(FetchContext {
@@ -502,8 +504,10 @@ impl Cache {
     }
 
     fn insert(&mut self, session: FetchSession, privileged: bool, now_ms: i64) {
-        let (id, size) = (session.id, session.size());
-        let (session, last_used_ms) = (Arc::new(Mutex::new(session)), AtomicI64::new(now_ms));
+        let id = session.id;
+        let size = session.size();
+        let session = Arc::new(Mutex::new(session));
+        let last_used_ms = AtomicI64::new(now_ms);
         self.partitions += size;
         self.sessions.insert(
             id,

@@ -84,7 +84,8 @@ pub(crate) async fn handle(
     if left.is_empty() {
         return Answer::Now(answer(keys, outcomes, &ControllerResults::new()));
     }
-    let (broker, client) = (Arc::clone(context.broker), context.client());
+    let broker = Arc::clone(context.broker);
+    let client = context.client();
     Answer::Later(Box::pin(async move {
         let left_keys: Vec<_> = left.iter().map(key).collect();
         let change = AlterConfigsRequest {

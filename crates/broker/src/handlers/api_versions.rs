@@ -199,10 +199,8 @@ mod tests {
                 .map(|key| (key.name, key.min_version, key.max_version))
                 .collect::<Vec<_>>()
         };
-        let (metadata, other) = (
-            ("metadata.version".to_owned(), 7, 30),
-            ("x".to_owned(), 0, 1),
-        );
+        let metadata = ("metadata.version".to_owned(), 7, 30);
+        let other = ("x".to_owned(), 0, 1);
         assert_eq!(shown(3), std::slice::from_ref(&metadata));
         assert_eq!(shown(4), [metadata, other]);
     }

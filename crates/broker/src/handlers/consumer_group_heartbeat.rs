@@ -42,10 +42,8 @@ pub(crate) async fn handle(
     if !context.serves_consumer_groups() {
         return Answer::Now(refusal(ErrorCode::UnsupportedVersion));
     }
-    let (groups, info) = (
-        context.broker.coordinators.groups.clone(),
-        context.group_request_info(),
-    );
+    let groups = context.broker.coordinators.groups.clone();
+    let info = context.group_request_info();
     Answer::Later(Box::pin(groups.consumer_group_heartbeat(
         info,
         request,

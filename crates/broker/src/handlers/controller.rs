@@ -38,7 +38,8 @@ async fn decide_request<Q: Forwarded>(
     let version = context.version;
     let request = request.in_newest_form(version);
     let error_response = request.error_response();
-    let (state, requester) = (Arc::clone(context.state), context.requester.clone());
+    let state = Arc::clone(context.state);
+    let requester = context.requester.clone();
     let listener = context.connection.listener_name().to_owned();
     // The client's broker waits until it has the change itself.
     let awaits_change = context.is_forwarded();

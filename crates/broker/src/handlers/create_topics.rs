@@ -43,11 +43,9 @@ impl Api for CreateTopicsRequest {
                 .filter(|topic| topic.error_code == 0 && !shows(&topic.name))
             {
                 topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
-                (
-                    topic.num_partitions,
-                    topic.replication_factor,
-                    topic.configs,
-                ) = (-1, -1, None);
+                topic.num_partitions = -1;
+                topic.replication_factor = -1;
+                topic.configs = None;
             }
             response
                 .topics

@@ -207,7 +207,8 @@ fn throttle(usage: &Usage) -> ThrottleEntry {
         ),
         QuotaOwner::Address(address) => (None, None, Some(address.to_string())),
     };
-    let (key, delay_ms) = (usage.kind.key().to_owned(), milliseconds_field(usage.delay));
+    let key = usage.kind.key().to_owned();
+    let delay_ms = milliseconds_field(usage.delay);
     ThrottleEntry {
         key,
         user,

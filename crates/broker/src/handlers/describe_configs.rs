@@ -86,8 +86,10 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
         }
     }
     let delay = context.meter.throttle(&mut refused);
-    let (broker, version) = (context.broker, context.header.api_version);
-    let (config, loggers) = (&broker.effective.load(), &*broker.loggers);
+    let broker = context.broker;
+    let version = context.header.api_version;
+    let config = &broker.effective.load();
+    let loggers = &*broker.loggers;
     let node = ConfigSources {
         node_id: broker.node_id,
         config,
@@ -127,7 +129,8 @@ fn results(
     node: &ConfigSources<'_>,
     request: DescribeConfigsRequest,
 ) -> impl Iterator<Item = DescribeConfigsResult> {
-    let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
+    let synonyms = request.include_synonyms;
+    let documentation = request.include_documentation;
     let is_known = |it: &DescribeConfigsResource| {
         matches!(
             it.resource_type,

@@ -49,7 +49,8 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeGroupLagRequest,
 ) -> Answer<DescribeGroupLagResponse> {
-    let (broker, access) = (Arc::clone(context.broker), context.access.clone());
+    let broker = Arc::clone(context.broker);
+    let access = context.access.clone();
     Answer::Later(Box::pin(async move {
         match describe(&broker, access, request).await {
             Ok(groups) => DescribeGroupLagResponse {
@@ -73,11 +74,10 @@ async fn describe(
         include_partitions,
     }: DescribeGroupLagRequest,
 ) -> Result<Vec<GroupLagResult>, ErrorCode> {
-    let (coordinator, topics) = (
-        &broker.coordinators.groups,
-        topic_names.map(BTreeSet::from_iter),
-    );
-    let (mut groups, mut results) = (Vec::new(), Vec::new());
+    let coordinator = &broker.coordinators.groups;
+    let topics = topic_names.map(BTreeSet::from_iter);
+    let mut groups = Vec::new();
+    let mut results = Vec::new();
     match group_ids.map(BTreeSet::from_iter) {
         None => groups = coordinator.list_summaries(topics.clone()).await?,
         Some(ids) => {
@@ -175,9 +175,8 @@ fn topic(partitions: &[PartitionProgress], include_partitions: bool) -> GroupLag
         lag: it.records().unwrap_or(-1),
         age_ms: it.age().map_or(-1, milliseconds_field),
     };
-    let (sum, count) = (LagSum::of(partitions), |count: usize| {
-        i32::try_from(count).unwrap_or(i32::MAX)
-    });
+    let sum = LagSum::of(partitions);
+    let count = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
     GroupLagTopic {
         topic_name: partitions[0].topic.to_string(),
         lag: sum.records.unwrap_or(-1),

@@ -41,7 +41,8 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeLagHistoryRequest,
 ) -> Answer<DescribeLagHistoryResponse> {
-    let (history, now) = (context.broker.lag.history.lock(), Instant::now());
+    let history = context.broker.lag.history.lock();
+    let now = Instant::now();
     let may_see = |resource, name: &str| {
         context
             .access

@@ -27,11 +27,10 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeMirrorsRequest,
 ) -> Answer<DescribeMirrorsResponse> {
-    let (image, access) = (Arc::clone(&context.image), context.access.clone());
-    let (mirrors, offload) = (
-        Arc::clone(&context.broker.mirrors),
-        Arc::clone(&context.broker.environment.offload),
-    );
+    let image = Arc::clone(&context.image);
+    let access = context.access.clone();
+    let mirrors = Arc::clone(&context.broker.mirrors);
+    let offload = Arc::clone(&context.broker.environment.offload);
     // Reads the state of thousands of partitions.
     let describe = move || {
         let mut response =

@@ -36,10 +36,8 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeOpenTransactionsRequest,
 ) -> Answer<DescribeOpenTransactionsResponse> {
-    let (coordinator, access) = (
-        context.broker.coordinators.transactions.clone(),
-        context.access.clone(),
-    );
+    let coordinator = context.broker.coordinators.transactions.clone();
+    let access = context.access.clone();
     // Otherwise all brokers would report no transaction, although it may be open.
     if let (Some(id), Some(topic)) = (
         &request.transactional_id,

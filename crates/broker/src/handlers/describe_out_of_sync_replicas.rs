@@ -39,7 +39,8 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeOutOfSyncReplicasRequest,
 ) -> Answer<DescribeOutOfSyncReplicasResponse> {
-    let (image, access) = (Arc::clone(&context.image), context.access.clone());
+    let image = Arc::clone(&context.image);
+    let access = context.access.clone();
     if request
         .topic_name
         .as_ref()

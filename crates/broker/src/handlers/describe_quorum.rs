@@ -41,11 +41,10 @@ pub(crate) async fn handle(
         return Answer::Now(denial);
     }
     let broker = context.broker;
-    let (controller, config) = (
-        broker.controller.clone(),
-        Arc::clone(broker.static_config.as_started()),
-    );
-    let (clock, client) = (Arc::clone(&broker.environment.clock), context.client());
+    let controller = broker.controller.clone();
+    let config = Arc::clone(broker.static_config.as_started());
+    let clock = Arc::clone(&broker.environment.clock);
+    let client = context.client();
     Answer::Later(Box::pin(async move {
         match controller.relay(&request, client).await {
             None => respond(&request, controller.quorum_state(), &config, clock.now_ms()),

@@ -53,10 +53,8 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeRebalancesRequest,
 ) -> Answer<DescribeRebalancesResponse> {
-    let (coordinator, access) = (
-        context.broker.coordinators.groups.clone(),
-        context.access.clone(),
-    );
+    let coordinator = context.broker.coordinators.groups.clone();
+    let access = context.access.clone();
     let since_ms = match request.max_age_ms {
         ..0 => i64::MIN,
         age_ms => context

@@ -48,11 +48,9 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeRemoteStorageRequest,
 ) -> Answer<DescribeRemoteStorageResponse> {
-    let (image, access, broker) = (
-        Arc::clone(&context.image),
-        context.access.clone(),
-        &context.broker,
-    );
+    let image = Arc::clone(&context.image);
+    let access = context.access.clone();
+    let broker = &context.broker;
     if request
         .topic_name
         .as_ref()
@@ -60,12 +58,11 @@ pub(crate) async fn handle(
     {
         return Answer::Now(failure(ErrorCode::UnknownTopicOrPartition));
     }
-    let (replicas, manager) = (Arc::clone(&broker.replicas), broker.remote_logs.clone());
+    let replicas = Arc::clone(&broker.replicas);
+    let manager = broker.remote_logs.clone();
     let copy_max_age = broker.effective.load().remote_log().copy_max_age;
-    let (mut response, offload) = (
-        bucket(broker, copy_max_age),
-        Arc::clone(&broker.environment.offload),
-    );
+    let mut response = bucket(broker, copy_max_age);
+    let offload = Arc::clone(&broker.environment.offload);
     // Reads the state of thousands of partitions.
     let describe = move || {
         let is_visible = |name: &str| {
@@ -127,7 +124,8 @@ fn bucket(broker: &BrokerState, copy_max_age: Option<Duration>) -> DescribeRemot
     let Some(manager) = &broker.remote_logs else {
         return DescribeRemoteStorageResponse::default();
     };
-    let (bucket, (backup_age, backup_problem)) = (manager.bucket_status(), backups(broker));
+    let bucket = manager.bucket_status();
+    let (backup_age, backup_problem) = backups(broker);
     DescribeRemoteStorageResponse {
         has_bucket: true,
         bucket: Some(bucket.location),
@@ -187,7 +185,8 @@ fn entry(
     replicas: &[PartitionStatus],
     copy_max_age: Option<Duration>,
 ) -> RemoteEntry {
-    let ((topic_name, partition_index), mut sum) = (key, RemoteSum::default());
+    let (topic_name, partition_index) = key;
+    let mut sum = RemoteSum::default();
     replicas
         .iter()
         .for_each(|status| sum.add(status, copy_max_age));

@@ -140,7 +140,8 @@ pub(crate) async fn handle(
             ..Default::default()
         });
     }
-    let (broker, image) = (Arc::clone(context.broker), Arc::clone(&context.image));
+    let broker = Arc::clone(context.broker);
+    let image = Arc::clone(&context.image);
     Answer::Later(Box::pin(async move {
         let describe =
             |group| describe_offsets(&broker.coordinators.groups, &broker.lag, &image, group);

@@ -119,7 +119,8 @@ fn names_for_page<'a>(
     topics: impl Iterator<Item = &'a Arc<TopicImage>>,
     limit: i32,
 ) -> BTreeSet<String> {
-    let (mut names, mut left) = (BTreeSet::new(), usize::try_from(limit).unwrap_or(0).max(1));
+    let mut names = BTreeSet::new();
+    let mut left = usize::try_from(limit).unwrap_or(0).max(1);
     for topic in topics {
         names.insert(topic.name.as_str().to_owned());
         if left == 0 {

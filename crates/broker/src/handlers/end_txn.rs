@@ -26,10 +26,8 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: EndTxnRequest,
 ) -> Answer<EndTxnResponse> {
-    let (transactions, version) = (
-        context.broker.coordinators.transactions.clone(),
-        context.header.api_version,
-    );
+    let transactions = context.broker.coordinators.transactions.clone();
+    let version = context.header.api_version;
     let client = context.client();
     Answer::Later(Box::pin(async move {
         let response = transactions

@@ -457,10 +457,8 @@ impl PendingResponse {
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
         for index in 0..operation.results.len() {
-            let (target, result) = (
-                &operation.context.targets[index],
-                &mut operation.results[index],
-            );
+            let target = &operation.context.targets[index];
+            let result = &mut operation.results[index];
             if result.head.error_code != ErrorCode::None.code() {
                 let topic = match &target.topic {
                     FetchTopicKey::Name(name) => image.topic(name),

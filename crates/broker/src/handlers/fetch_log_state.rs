@@ -43,10 +43,8 @@ pub(crate) async fn handle(
             .as_ref()
             .filter(|_| request.skips_uploaded)
             .and_then(|it| it.uploaded_end(&partition));
-        let (leader, epoch) = (
-            Arc::clone(&partition),
-            LeaderEpoch(request.current_leader_epoch),
-        );
+        let leader = Arc::clone(&partition);
+        let epoch = LeaderEpoch(request.current_leader_epoch);
         let read = move || {
             leader
                 .state_for_follower(epoch, skipped.unwrap_or(Offset(0)))

@@ -23,7 +23,8 @@ impl Api for FindCoordinatorRequest {
         access: &Access,
         version: i16,
     ) -> Authorization<FindCoordinatorResponse> {
-        let (key_type, error) = (self.key_type, denial(self.key_type));
+        let key_type = self.key_type;
+        let error = denial(self.key_type);
         let may_find = |key: &str| match key_type {
             GROUP => access.group(Operation::Describe, key),
             TRANSACTION => access.transactional_id(Operation::Describe, key),

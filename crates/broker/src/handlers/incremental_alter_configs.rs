@@ -93,7 +93,8 @@ pub(crate) async fn handle(
     if left.is_empty() {
         return Answer::Now(answer(keys, outcomes, &ControllerResults::new()));
     }
-    let (broker, client) = (Arc::clone(context.broker), context.client());
+    let broker = Arc::clone(context.broker);
+    let client = context.client();
     Answer::Later(Box::pin(async move {
         let left_keys: Vec<_> = left.iter().map(key).collect();
         let change = IncrementalAlterConfigsRequest {
@@ -133,7 +134,8 @@ async fn check(
         changes.iter().map(|it| it.name.as_str()),
         has_no_value.map(|it| it.name.as_str()),
     )?;
-    let (broker, name) = (context.broker, resource.resource_name.as_str());
+    let broker = context.broker;
+    let name = resource.resource_name.as_str();
     match resource.resource_type {
         BROKER_LOGGER => {
             change_loggers(

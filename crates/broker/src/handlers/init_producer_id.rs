@@ -73,10 +73,8 @@ pub(crate) async fn handle(
         if request.keep_prepared_txn && !transactional_id.is_empty() {
             return refuse(ErrorCode::UnsupportedVersion);
         }
-        let (transactions, version) = (
-            context.broker.coordinators.transactions.clone(),
-            context.header.api_version,
-        );
+        let transactions = context.broker.coordinators.transactions.clone();
+        let version = context.header.api_version;
         let client = context.client();
         return Answer::Later(Box::pin(async move {
             let response = transactions

@@ -336,12 +336,10 @@ fn tiered_offset(
         .filter(|_| partition.config().remote_storage_enable)?
         .partition(partition)?
         .remote;
-    let (reader, uploaded_end) = (
-        partition.reader(),
-        remote
-            .filter(|it| it.segment_count > 0)
-            .map(|it| it.offsets.end),
-    );
+    let reader = partition.reader();
+    let uploaded_end = remote
+        .filter(|it| it.segment_count > 0)
+        .map(|it| it.offsets.end);
     match uploaded_end {
         _ if timestamp == LATEST_TIERED => uploaded_end.map(|end| end.plus(-1)),
         Some(end) => Some(end.max(reader.log_start_offset())),

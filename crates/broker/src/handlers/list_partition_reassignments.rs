@@ -82,7 +82,8 @@ fn describe(
     partition: &PartitionImage,
 ) -> Option<OngoingPartitionReassignment> {
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
-    let (adding, removing) = (&partition.adding_replicas, &partition.removing_replicas);
+    let adding = &partition.adding_replicas;
+    let removing = &partition.removing_replicas;
     (!adding.is_empty() || !removing.is_empty()).then(|| OngoingPartitionReassignment {
         partition_index: index.0,
         replicas: ids(&partition.replicas),

@@ -30,18 +30,14 @@ impl Api for OffsetFetchRequest {
                 })
             });
         }
-        let (mut whole, mut named) = (
-            Mentions::default(),
-            BTreeMap::<_, PartitionMentions<_>>::new(),
-        );
+        let mut whole = Mentions::default();
+        let mut named = BTreeMap::<_, PartitionMentions<_>>::new();
         self.groups.retain_mut(|group| {
             let Some(topics) = &mut group.topics else {
                 return whole.admit(group.group_id.clone());
             };
-            let (mentions, count) = (
-                named.entry(group.group_id.clone()).or_default(),
-                topics.len(),
-            );
+            let mentions = named.entry(group.group_id.clone()).or_default();
+            let count = topics.len();
             topics.retain_mut(|topic| {
                 mentions.limit(
                     (topic.name.clone(), topic.topic_id),

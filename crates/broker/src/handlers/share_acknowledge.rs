@@ -48,10 +48,8 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: ShareAcknowledgeRequest,
 ) -> Answer<ShareAcknowledgeResponse> {
-    let (manager, epoch) = (
-        &context.broker.share_partitions,
-        request.share_session_epoch,
-    );
+    let manager = &context.broker.share_partitions;
+    let epoch = request.share_session_epoch;
     let entered = session_key(context, request.group_id, request.member_id).and_then(|key| {
         let (_, lock_duration) = manager
             .continue_session(&key, epoch)
@@ -87,7 +85,8 @@ pub(crate) async fn handle(
     if epoch == FINAL_EPOCH {
         manager.close_session(&key);
     }
-    let (broker, listener) = (Arc::clone(context.broker), context.listener());
+    let broker = Arc::clone(context.broker);
+    let listener = context.listener();
     Answer::Later(Box::pin(async move {
         let mut results = Vec::with_capacity(pending.len());
         for (id, pending) in pending {

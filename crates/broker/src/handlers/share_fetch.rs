@@ -76,10 +76,8 @@ fn serve(
     }
     let key = session_key(context, request.group_id.take(), request.member_id.take())?;
     let limits = limits(context, &request)?;
-    let (manager, epoch) = (
-        &context.broker.share_partitions,
-        request.share_session_epoch,
-    );
+    let manager = &context.broker.share_partitions;
+    let epoch = request.share_session_epoch;
     let batches = take_acknowledgements(&mut request);
     let named = request.topics.iter().map(|topic| topic.partitions.len());
     let count: usize = named
@@ -137,7 +135,8 @@ fn serve(
     let (mut session, mut partitions) =
         session.begin_fetch(context.access.as_ref().map(Access::rights));
     if epoch == FINAL_EPOCH {
-        (partitions, session.idle_count) = (Vec::new(), 0);
+        partitions = Vec::new();
+        session.idle_count = 0;
     }
     let place = context
         .broker
@@ -277,10 +276,8 @@ fn enter_session(
     key: &SessionKey,
     request: &ShareFetchRequest,
 ) -> Result<(Arc<Session>, Duration), SessionError> {
-    let (manager, epoch) = (
-        &context.broker.share_partitions,
-        request.share_session_epoch,
-    );
+    let manager = &context.broker.share_partitions;
+    let epoch = request.share_session_epoch;
     let (session, lock_duration) = match epoch {
         INITIAL_EPOCH => manager.open_session(key, context.connection)?,
         _ => manager.continue_session(key, epoch)?,

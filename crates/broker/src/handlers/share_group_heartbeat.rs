@@ -40,7 +40,8 @@ pub(crate) async fn handle(
     if !has_share_groups(&context.image) {
         return Answer::Now(refusal(ErrorCode::UnsupportedVersion));
     }
-    let (broker, info) = (Arc::clone(context.broker), context.group_request_info());
+    let broker = Arc::clone(context.broker);
+    let info = context.group_request_info();
     Answer::Later(Box::pin(async move {
         broker
             .coordinators

@@ -67,11 +67,10 @@ pub(super) fn handle<O: StateOperation>(
         );
         return Answer::Now(O::Request::response(Vec::new()));
     }
-    let (group_id, coordinator) = (
-        Arc::<str>::from(group_id),
-        context.broker.share_state.local(),
-    );
-    let (mut partitions, mut started) = (Vec::new(), Vec::new());
+    let group_id = Arc::<str>::from(group_id);
+    let coordinator = context.broker.share_state.local();
+    let mut partitions = Vec::new();
+    let mut started = Vec::new();
     for (topic_id, operations) in topics {
         for (index, data) in operations {
             let key = SharePartitionKey::new(Arc::clone(&group_id), topic_id, index);

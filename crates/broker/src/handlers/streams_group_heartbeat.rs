@@ -111,11 +111,9 @@ pub(crate) async fn handle(
         .coordinators
         .groups
         .streams_group_heartbeat(context.group_request_info(), request);
-    let (creation, client, access) = (
-        Arc::clone(&context.broker.topic_creation),
-        context.client(),
-        context.access.clone(),
-    );
+    let creation = Arc::clone(&context.broker.topic_creation);
+    let client = context.client();
+    let access = context.access.clone();
     Answer::Later(Box::pin(async move {
         let StreamsHeartbeatReply {
             mut response,

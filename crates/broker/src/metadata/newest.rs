@@ -64,7 +64,8 @@ impl NewestMetadata {
     /// The newest image.
     pub(crate) fn image(&self) -> Arc<Image> {
         // In this order, because the fetched image is dropped once the own one has reached it.
-        let (fetched, own) = (self.fetched.load_full(), self.controller.image());
+        let fetched = self.fetched.load_full();
+        let own = self.controller.image();
         fetched
             .filter(|it| it.1.offset > own.metadata_offset())
             .map_or(own, |it| Arc::clone(&it.0))
@@ -72,7 +73,8 @@ impl NewestMetadata {
 
     /// The newest image, and the point by which another controller recognizes its history.
     fn image_with_point(&self) -> (Arc<Image>, MetadataProvenance) {
-        let (fetched, own) = (self.fetched.load_full(), self.controller.image_with_point());
+        let fetched = self.fetched.load_full();
+        let own = self.controller.image_with_point();
         fetched
             .filter(|it| it.1.offset > own.1.offset)
             .map_or(own, Arc::unwrap_or_clone)
@@ -132,9 +134,11 @@ impl MetadataFetcher {
     pub(crate) async fn run(self) {
         let fetcher = Arc::new(self);
         let mut active_in = fetcher.active_in.clone();
-        let (mut tasks, mut followed) = (JoinSet::new(), BTreeMap::<Address, AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut followed = BTreeMap::<Address, AbortHandle>::new();
         let empty = Arc::new(EmptyControllers::default());
-        let (started, mut has_been_up_to_date) = (Instant::now(), false);
+        let started = Instant::now();
+        let mut has_been_up_to_date = false;
         loop {
             let is_active = active_in.borrow_and_update().is_some();
             let is_up_to_date = is_active || fetcher.newest.controller.has_caught_up();
@@ -198,7 +202,8 @@ impl MetadataFetcher {
     }
 
     async fn follow(self: Arc<Self>, address: Address, empty: Arc<EmptyControllers>) {
-        let (mut connection, mut last_refusal) = (None, None);
+        let mut connection = None;
+        let mut last_refusal = None;
         loop {
             match self.fetch(&address, &mut connection).await {
                 Ok(()) => {
@@ -232,7 +237,8 @@ impl MetadataFetcher {
 
     /// A majority of voters without metadata is the sign of a new cluster, but only for one of its founders.
     fn count_as_empty(&self, address: &Address, empty: &EmptyControllers) {
-        let (voters, own_id) = (self.newest.controller.voters(), self.config.node_id.0);
+        let voters = self.newest.controller.voters();
+        let own_id = self.config.node_id.0;
         let mut empty = empty.lock();
         empty.insert(address.clone());
         let empty_voters = voters.iter().filter(|(id, Endpoints(endpoints))| {
@@ -277,10 +283,8 @@ impl MetadataFetcher {
             return Err(FetchError::Unavailable("it runs Apache Kafka".to_owned()));
         }
         let (known, point) = self.newest.image_with_point();
-        let (own, told) = (
-            known.founding_state(),
-            FoundingState::from_field(client.versions().founding.as_deref()),
-        );
+        let own = known.founding_state();
+        let told = FoundingState::from_field(client.versions().founding.as_deref());
         // A controller that had no metadata when the connection opened may have any founding by now.
         if own.conflicts_with(told) || (own.has_metadata() && told == FoundingState::Empty) {
             return Err(FetchError::Unavailable(format!("it has {told}")));
@@ -331,7 +335,8 @@ impl MetadataFetcher {
         if answer.snapshot.is_none() && answer.entries.is_empty() {
             return Ok(());
         }
-        let (epoch, decided_at_ms) = (answer.entry_epoch, answer.decided_at_ms);
+        let epoch = answer.entry_epoch;
+        let decided_at_ms = answer.decided_at_ms;
         let replayed = self
             .environment
             .offload

@@ -68,7 +68,8 @@ impl OutageWatch {
         config: &Arc<ServerConfig>,
         controller: ControllerHandle,
     ) -> Self {
-        let (dialer, runtime) = (dialer.clone(), environment.control_runtime.clone());
+        let dialer = dialer.clone();
+        let runtime = environment.control_runtime.clone();
         Self {
             dialer,
             runtime,
@@ -79,7 +80,8 @@ impl OutageWatch {
 
     /// Logs outages, and returns only with the reason why this node must stop.
     pub(crate) async fn run(self) -> String {
-        let (mut last_seen, mut reported) = (Instant::now(), None::<Instant>);
+        let mut last_seen = Instant::now();
+        let mut reported = None::<Instant>;
         let mut next_search = Instant::now();
         loop {
             sleep(INTERVAL).await;
@@ -233,10 +235,8 @@ impl OutageWatch {
         if id == Some(self.config.node_id.0) && self.config.roles.controller {
             return Some((name, Presence::Running(self.controller.founding())));
         }
-        let (destination, client_id) = (
-            id.map_or(Destination::Controller, Destination::Replica),
-            format!("node-{}", self.config.node_id),
-        );
+        let destination = id.map_or(Destination::Controller, Destination::Replica);
+        let client_id = format!("node-{}", self.config.node_id);
         let presence = match timeout(
             ANSWER_MAX,
             self.dialer
@@ -261,7 +261,10 @@ fn diagnose(
     is_controller: bool,
     voters: &[(String, Presence)],
 ) -> Option<Outage> {
-    let (mut findings, mut running, mut missing, mut foreign) = (Vec::new(), 0, 0, Vec::new());
+    let mut findings = Vec::new();
+    let mut running = 0;
+    let mut missing = 0;
+    let mut foreign = Vec::new();
     let mut exists = own.has_metadata();
     for (name, presence) in voters {
         match presence {

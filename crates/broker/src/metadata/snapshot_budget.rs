@@ -65,7 +65,8 @@ mod tests {
 
     /// The second at which each of so many brokers gets its turn, if each keeps its reservation for `transfer`.
     async fn turns(brokers: usize, size_bytes: usize, transfer: Duration) -> Vec<u64> {
-        let (budget, began) = (SnapshotBudget::new(), Instant::now());
+        let budget = SnapshotBudget::new();
+        let began = Instant::now();
         let broker = async |_| {
             let _reservation = loop {
                 if let Some(reservation) = budget.reserve(size_bytes).await {

@@ -51,7 +51,8 @@ struct Backoffs(Arc<Mutex<BTreeMap<TopicName, (Instant, String)>>>);
 impl Backoffs {
     /// Begins the back-off of topics, given with their reasons.
     fn begin(&self, failures: Vec<(TopicName, String)>, duration: Duration) {
-        let (mut known, now) = (self.0.lock(), Instant::now());
+        let mut known = self.0.lock();
+        let now = Instant::now();
         known.retain(|_, (end, _)| *end > now);
         let room = IN_FLIGHT_MAX.saturating_sub(known.len());
         known.extend(
@@ -190,7 +191,8 @@ impl TopicCreation {
         if names.iter().all(|name| name.is_internal()) {
             return names;
         }
-        let (image, mut configs) = (self.controller.image(), self.mirror_configs.lock());
+        let image = self.controller.image();
+        let mut configs = self.mirror_configs.lock();
         for mirror in image
             .mirrors()
             .all()
@@ -219,7 +221,8 @@ impl TopicCreation {
         client: &ClientIdentity,
         backoff: Duration,
     ) -> Vec<(String, String)> {
-        let (mut due, mut failed) = (Vec::new(), Vec::new());
+        let mut due = Vec::new();
+        let mut failed = Vec::new();
         for topic in topics {
             match self.backoffs.reason(&topic.name) {
                 Some(reason) => failed.push((topic.name, reason)),
@@ -242,15 +245,11 @@ impl TopicCreation {
         if topics.is_empty() {
             return;
         }
-        let (controller, decide) = (
-            self.controller.clone(),
-            if_authorized(self.authorizer.clone()),
-        );
-        let (in_flight, failures, backoffs) = (
-            self.in_flight.clone(),
-            self.failures.clone(),
-            self.backoffs.clone(),
-        );
+        let controller = self.controller.clone();
+        let decide = if_authorized(self.authorizer.clone());
+        let in_flight = self.in_flight.clone();
+        let failures = self.failures.clone();
+        let backoffs = self.backoffs.clone();
         self.runtime.spawn(async move {
             let names: Vec<TopicName> = topics
                 .iter()
@@ -294,7 +293,8 @@ impl TopicCreation {
 
 /// The controller refuses a request that is too large as a whole, and a large topology would never get its topics.
 fn split_into_requests(topics: Vec<CreatableTopic>) -> Vec<Vec<CreatableTopic>> {
-    let (mut requests, mut room) = (Vec::<Vec<_>>::new(), 0);
+    let mut requests = Vec::<Vec<_>>::new();
+    let mut room = 0;
     for topic in topics {
         let record_count =
             1 + topic.configs.len() + usize::try_from(topic.num_partitions).unwrap_or(0);
@@ -325,10 +325,8 @@ fn failure(result: CreatableTopicResult) -> Option<(TopicName, String)> {
 
 /// Logs the result for a topic.
 fn log_result(result: &CreatableTopicResult, failures: &LoggedFailures) {
-    let (topic, message) = (
-        result.name.as_str(),
-        result.error_message.as_deref().unwrap_or_default(),
-    );
+    let topic = result.name.as_str();
+    let message = result.error_message.as_deref().unwrap_or_default();
     let is_news = |error| match error {
         Some(ErrorCode::PolicyViolation) => failures.is_excess_due(Instant::now()),
         _ => failures.is_new(topic, message),
@@ -405,7 +403,8 @@ mod tests {
 
     #[test]
     fn topics_beyond_a_limit_are_logged_at_intervals() {
-        let (failures, start) = (LoggedFailures::default(), Instant::now());
+        let failures = LoggedFailures::default();
+        let start = Instant::now();
         let logged = [0, 9, 10, 19]
             .map(|seconds| failures.is_excess_due(start + Duration::from_secs(seconds)));
         assert_eq!(logged, [true, false, true, false]);

@@ -200,7 +200,8 @@ impl NodeMonitor {
         }
         connections(values, servers);
 
-        let (now, counters) = (Instant::now(), self.sources.counters());
+        let now = Instant::now();
+        let counters = self.sources.counters();
         let mut recent = self.recent.lock();
         let (elapsed, before) = recent.before(now);
         if let Some(replica) = &counters.replica {

@@ -68,13 +68,12 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     values.set(&SHARE_GROUPS_OMITTED, backlogs.omitted);
     share_groups::add_dead_letter_topics(values, state, &groups);
 
-    let (mut unknown, mut deleted) = (Vec::new(), Vec::new());
+    let mut unknown = Vec::new();
+    let mut deleted = Vec::new();
     for (group, partitions) in lags.measured.iter().chain(&backlogs.measured) {
         for partitions in partitions.chunk_by(|left, right| left.topic == right.topic) {
-            let (sum, labels) = (
-                LagSum::of(partitions),
-                vec![group.group_id.clone(), partitions[0].topic.to_string()],
-            );
+            let sum = LagSum::of(partitions);
+            let labels = vec![group.group_id.clone(), partitions[0].topic.to_string()];
             let idle = partitions
                 .iter()
                 .filter(|it| it.is_idle_without_commit())

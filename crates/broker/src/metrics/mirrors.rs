@@ -22,8 +22,10 @@ pub(super) fn mirrors(values: &mut Values, described: &DescribeMirrorsResponse) 
 }
 
 fn of_leader(values: &mut Values, topics: &[DescribedTopic]) {
-    let (mut failed, mut stalled, mut records, mut times) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut failed = Vec::new();
+    let mut stalled = Vec::new();
+    let mut records = Vec::new();
+    let mut times = Vec::new();
     for topic in topics
         .iter()
         .filter(|it| MirrorState::from_code(it.state).is_some_and(MirrorState::follows_source))
@@ -75,7 +77,8 @@ fn lag_records(partition: &DescribedPartition) -> Option<f64> {
 }
 
 fn of_coordinator(values: &mut Values, described: &DescribeMirrorsResponse) {
-    let (mut counts, mut active) = (Vec::new(), Vec::new());
+    let mut counts = Vec::new();
+    let mut active = Vec::new();
     for mirror in described.mirrors.iter().filter(|it| it.is_coordinator) {
         let count = |state: MirrorState| {
             described
@@ -152,7 +155,8 @@ mod tests {
     use super::*;
 
     fn led() -> DescribedPartition {
-        let (mirrored_end, source_end) = (7, 10);
+        let mirrored_end = 7;
+        let source_end = 10;
         DescribedPartition {
             leader_epoch: 1,
             mirrored_end,

@@ -112,10 +112,8 @@ pub(super) fn remote_storage(values: &mut Values, state: &BrokerState) {
     let Some(manager) = &state.remote_logs else {
         return;
     };
-    let (bucket, copy_max_age) = (
-        manager.bucket_status(),
-        state.effective.load().remote_log().copy_max_age,
-    );
+    let bucket = manager.bucket_status();
+    let copy_max_age = state.effective.load().remote_log().copy_max_age;
     values.set(&BUCKET_USABLE, bucket.problem.is_none());
     values.set(&BUCKET_READ_ONLY, bucket.is_read_only);
     values.set(&REMOTE_CACHE, bucket.cached_bytes);
@@ -138,7 +136,8 @@ pub(super) fn remote_storage(values: &mut Values, state: &BrokerState) {
 }
 
 fn partitions(values: &mut Values, replicas: &[PartitionStatus], copy_max_age: Option<Duration>) {
-    let (mut topics, mut total) = (BTreeMap::<&str, RemoteSum>::new(), RemoteSum::default());
+    let mut topics = BTreeMap::<&str, RemoteSum>::new();
+    let mut total = RemoteSum::default();
     for status in replicas.iter().filter(|status| uses_bucket(status)) {
         topics
             .entry(status.partition.topic_partition().topic.as_str())

@@ -27,7 +27,8 @@ const SHARE_PARTITIONS_MAX: usize = 10_000;
 
 /// Every broker finds them, but only a group's coordinator knows the topics whose records have to fit.
 fn dead_letter_problems(state: &BrokerState, groups: &[GroupSummary]) -> Vec<(String, Problem)> {
-    let (image, mut reads) = (state.image.load(), BTreeMap::<_, BTreeSet<_>>::new());
+    let image = state.image.load();
+    let mut reads = BTreeMap::<_, BTreeSet<_>>::new();
     for group in groups {
         for topic in group
             .share_partitions
@@ -178,8 +179,10 @@ pub(crate) async fn health(
             .blockage
             .filter(|_| group.blocking_records.len() < blocking_records_max)
         {
-            let (topic_name, partition_index) = (snapshot.topic.to_string(), snapshot.partition.0);
-            let (offset, cause) = (blockage.offset.0, blockage.cause.code());
+            let topic_name = snapshot.topic.to_string();
+            let partition_index = snapshot.partition.0;
+            let offset = blockage.offset.0;
+            let cause = blockage.cause.code();
             group.blocking_records.push(BlockingRecord {
                 topic_name,
                 partition_index,
@@ -190,8 +193,8 @@ pub(crate) async fn health(
     }
     for (group_id, counts) in state.dead_letters.counts() {
         let group = groups.entry(group_id.to_string()).or_default();
-        (group.dead_letters, group.dead_letters_given_up) =
-            (signed(counts.written), signed(counts.given_up));
+        group.dead_letters = signed(counts.written);
+        group.dead_letters_given_up = signed(counts.given_up);
     }
     Ok(groups
         .into_iter()

@@ -25,7 +25,8 @@ pub(crate) async fn follow(
 ) {
     loop {
         let table = image.load().accounts().quota_table().clone();
-        let (mut quotas, mut is_complete) = (AddressQuotas::default(), true);
+        let mut quotas = AddressQuotas::default();
+        let mut is_complete = true;
         for (host, limit) in table.of_hosts().collect::<Vec<_>>() {
             let Some(host) = host else {
                 quotas.add(None, limit);

@@ -23,13 +23,16 @@ pub(crate) async fn balance(
     file: Arc<ServerConfig>,
     offload: Arc<dyn Offload>,
 ) {
-    let (node_id, started) = (file.node_id, Instant::now());
+    let node_id = file.node_id;
+    let started = Instant::now();
     let mut config = DynamicConfig::new(file);
     let mut settings = BalanceSettings::of(config.effective());
     let mut balancer = Balancer::new(settings.clone());
-    let (mut last_term, mut has_history) = (None, false);
+    let mut last_term = None;
+    let mut has_history = false;
     while active_in.has_changed().is_ok() {
-        let (term, image) = (*active_in.borrow_and_update(), controller.image());
+        let term = *active_in.borrow_and_update();
+        let image = controller.image();
         // Kafka's settings are meant for brokers, and may contradict the file of a node that is only a controller.
         let own = |id| {
             let mut stored = image.broker_overrides(id);
@@ -61,7 +64,8 @@ pub(crate) async fn balance(
         } else {
             None
         };
-        let (image, now) = (controller.image(), started.elapsed());
+        let image = controller.image();
+        let now = started.elapsed();
         let check = move || {
             let step = match reports {
                 Some(reports) => balancer.check(&image, &reports, now),

@@ -72,15 +72,18 @@ impl Backups {
     }
 
     async fn keep_current(&self) {
-        let (mut writers, mut failing_since) = (BTreeMap::new(), None);
+        let mut writers = BTreeMap::new();
+        let mut failing_since = None;
         let mut written = BTreeSet::new();
         loop {
             let Some(store) = self.remote_logs.writable_store() else {
                 sleep(self.interval.min(RETRY_PAUSE)).await;
                 continue;
             };
-            let (began, image) = (Instant::now(), self.image.load_full());
-            let (duties, mut has_failed) = (self.duties(&image), false);
+            let began = Instant::now();
+            let image = self.image.load_full();
+            let duties = self.duties(&image);
+            let mut has_failed = false;
             let rebuilt_at = rebuilt_at(&image);
             if !self.is_first(&image) {
                 self.deletable
@@ -154,10 +157,12 @@ impl Backups {
         image: &Arc<Image>,
         subject: Subject,
     ) -> Result<(), TieringError> {
-        let (position, taken_at_ms) = (image.metadata_offset(), self.environment.clock.now_ms());
+        let position = image.metadata_offset();
+        let taken_at_ms = self.environment.clock.now_ms();
         let content = match subject {
             Subject::Metadata => {
-                let (cluster_id, image) = (self.cluster_id.clone(), Arc::clone(image));
+                let cluster_id = self.cluster_id.clone();
+                let image = Arc::clone(image);
                 self.environment
                     .offload
                     .run(move || encode_metadata(&cluster_id, &image))

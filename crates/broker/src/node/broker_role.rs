@@ -171,10 +171,8 @@ impl BrokerRole {
             Arc::clone(&effective),
         ));
         let runtime = &environment.control_runtime;
-        let (interval, offset) = (
-            milliseconds(config.broker_heartbeat_interval_ms),
-            image.metadata_offset(),
-        );
+        let interval = milliseconds(config.broker_heartbeat_interval_ms);
+        let offset = image.metadata_offset();
         let lifecycle = Arc::new(Lifecycle::start(
             controller.clone(),
             config.node_id,
@@ -249,7 +247,8 @@ impl BrokerRole {
         )
         .await;
 
-        let (addresses, data_runtime) = (listeners.addresses(), &environment.data_runtime);
+        let addresses = listeners.addresses();
+        let data_runtime = &environment.data_runtime;
         let service = Arc::new(Dispatcher {
             apis: BrokerApis(Arc::clone(&state)),
             authenticators,
@@ -263,7 +262,8 @@ impl BrokerRole {
         state.server.get_or_init(|| server.monitor());
         followed_limits.begin(server.live_limits()).await;
         let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
-        let (image, published) = (Arc::clone(&state.image), state.published.offset.clone());
+        let image = Arc::clone(&state.image);
+        let published = state.published.offset.clone();
         let quotas = address_quotas::follow(
             image,
             published,
@@ -383,7 +383,8 @@ fn broker_state(
         authorizer,
         ..
     } = context;
-    let (controller, image) = (peers.controller.clone(), Arc::clone(&peers.routes.image));
+    let controller = peers.controller.clone();
+    let image = Arc::clone(&peers.routes.image);
     let producer_ids = Arc::new(ProducerIds::new(controller.clone(), config.node_id));
     let stamping = Environment {
         clock: replicas.timestamp_clock(),
@@ -598,7 +599,8 @@ fn spawn_metadata_tasks(
         // Without it, later metadata changes would never reach this broker.
         "the broker no longer follows the metadata: its publisher panicked".to_owned()
     };
-    let (mut tasks, runtime) = (JoinSet::new(), &environment.control_runtime);
+    let mut tasks = JoinSet::new();
+    let runtime = &environment.control_runtime;
     tasks.spawn_on(publishing, runtime);
     tasks.spawn_on(reporting, runtime);
     tasks.spawn_on(reporting_logs, runtime);
@@ -624,10 +626,8 @@ async fn enter_cluster(
         ..
     } = context;
     let deadline = Instant::now() + milliseconds(config.initial_broker_registration_timeout_ms);
-    let (image, node_id) = (
-        first_image(&mut options.metadata, deadline).await,
-        config.node_id,
-    );
+    let image = first_image(&mut options.metadata, deadline).await;
+    let node_id = config.node_id;
     let is_under_kafka = options.controller.kind() == ControllerKind::Kafka;
     if is_under_kafka {
         joining::check_settings(config)?;
@@ -645,10 +645,8 @@ async fn enter_cluster(
         options.own_host =
             joining::own_host(&image, node_id, &listeners, is_under_kafka, &**network).await;
     }
-    let (logs, has_all) = (
-        std::mem::take(&mut options.logs),
-        options.unopened.is_empty(),
-    );
+    let logs = std::mem::take(&mut options.logs);
+    let has_all = options.unopened.is_empty();
     let disk = Arc::clone(&environment.disk);
     let check = move || {
         if is_under_kafka {
@@ -673,7 +671,8 @@ async fn enter_cluster(
     if options.controller.kind() == ControllerKind::Kafka {
         joining::check_settings(config)?;
         tracing::info!(%broker_epoch, "joined a cluster under Apache Kafka's controllers");
-        let (logs, image) = (std::mem::take(&mut options.logs), Arc::clone(&image));
+        let logs = std::mem::take(&mut options.logs);
+        let image = Arc::clone(&image);
         let prepare = move || {
             joining::claim_deleted_topics(&image, &logs);
             logs
@@ -795,8 +794,10 @@ fn replica_manager_options(
     unopened_directories: Vec<UnopenedDirectory>,
     peers: &Arc<BrokerConnections>,
 ) -> ReplicaManagerOptions {
-    let (config, server) = (effective.load(), Arc::clone(effective));
-    let (server_now, image) = (Arc::clone(effective), Arc::clone(&peers.routes.image));
+    let config = effective.load();
+    let server = Arc::clone(effective);
+    let server_now = Arc::clone(effective);
+    let image = Arc::clone(&peers.routes.image);
     ReplicaManagerOptions {
         node_id: config.node_id,
         environment: environment.clone(),

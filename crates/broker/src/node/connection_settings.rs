@@ -54,7 +54,8 @@ pub(crate) async fn connection_limits(
         };
         listeners.insert(name.clone(), own);
     }
-    let (budget, defaults) = (config.memory_budget(), ConnectionLimits::default());
+    let budget = config.memory_budget();
+    let defaults = ConnectionLimits::default();
     Ok(ConnectionLimits {
         memory: budget.map(|budget| ConnectionMemory {
             requests_bytes: budget.requests_bytes,

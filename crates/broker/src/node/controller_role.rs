@@ -176,10 +176,8 @@ impl ControllerRole {
                 return Err(ControllerError::OtherFounding(reason));
             }
         }
-        let (disk, directory) = (
-            Arc::clone(&environment.disk),
-            config.metadata_log_dir.clone(),
-        );
+        let disk = Arc::clone(&environment.disk);
+        let directory = config.metadata_log_dir.clone();
         if let Err(error) = environment
             .offload
             .run(move || lock_kafka_out(&*disk, &directory))
@@ -209,7 +207,8 @@ impl ControllerRole {
             elect_unclean_leaders(quorum.controller(), unclean_interval),
             runtime,
         );
-        let (file, offload) = (Arc::clone(config), Arc::clone(&environment.offload));
+        let file = Arc::clone(config);
+        let offload = Arc::clone(&environment.offload);
         tasks.spawn_on(
             balance(quorum.controller(), quorum.active_in(), file, offload),
             runtime,
@@ -260,7 +259,8 @@ fn serve(
         authorizer,
         ..
     } = context;
-    let (runtime, controller) = (&environment.control_runtime, quorum.controller());
+    let runtime = &environment.control_runtime;
+    let controller = quorum.controller();
     let listener_name = config.inter_broker_listener_name.clone();
     let reachable = Arc::new(ReachableBrokers::new(
         config.node_id,

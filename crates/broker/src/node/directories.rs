@@ -48,11 +48,9 @@ pub(crate) async fn open_directories(
     config: &Arc<ServerConfig>,
     cluster_id: &str,
 ) -> Result<Directories, DirectoriesError> {
-    let (disk, config, cluster_id) = (
-        Arc::clone(&environment.disk),
-        Arc::clone(config),
-        cluster_id.to_owned(),
-    );
+    let disk = Arc::clone(&environment.disk);
+    let config = Arc::clone(config);
+    let cluster_id = cluster_id.to_owned();
     let open = move || {
         let open_one = |path: &PathBuf| {
             let directory = LogDirectory::open(Arc::clone(&disk), path)?;
@@ -123,7 +121,8 @@ pub(crate) async fn open_directories(
 
 /// Whether a log directory holds a partition.
 pub(crate) async fn has_partitions(environment: &Environment, config: &ServerConfig) -> bool {
-    let (disk, log_dirs) = (Arc::clone(&environment.disk), config.log_dirs.clone());
+    let disk = Arc::clone(&environment.disk);
+    let log_dirs = config.log_dirs.clone();
     // One that cannot be read may do so. Voters that were formatted together do not wait for it: they ask each other.
     let may_be_hidden = !config.founders().is_empty();
     let search = move || {

@@ -69,10 +69,8 @@ impl DynamicSettings {
 
     /// Settings that conflict with each other or with the file are not applied: the node keeps its previous ones.
     fn update(&mut self, image: &Image) -> bool {
-        let (default, own) = (
-            image.broker_overrides(None),
-            image.broker_overrides(Some(self.file.node_id)),
-        );
+        let default = image.broker_overrides(None);
+        let own = image.broker_overrides(Some(self.file.node_id));
         match self.config.update(default, own) {
             Ok(None) => false,
             Ok(Some(warnings)) => {
@@ -131,10 +129,8 @@ pub(crate) async fn use_stored_stores(
 /// Logs a warning for new settings of topics, groups and client metrics subscriptions that have no effect.
 pub(crate) fn warn_of_no_effect(delta: &Delta) {
     for name in delta.touched.topic_configs() {
-        let (before, after) = (
-            delta.from.topic_overrides(&name),
-            delta.to.topic_overrides(&name),
-        );
+        let before = delta.from.topic_overrides(&name);
+        let after = delta.to.topic_overrides(&name);
         warn_of_new(Scope::Topic, name.as_str(), &before, &after);
     }
     for name in delta.touched.group_configs() {

@@ -189,7 +189,8 @@ mod tests {
             name: feature.to_owned(),
             ..Default::default()
         }];
-        let (replicas, directories) = (vec![1], vec![Uuid::ZERO]);
+        let replicas = vec![1];
+        let directories = vec![Uuid::ZERO];
         let partition = PartitionRecord {
             partition_id: 0,
             topic_id: ORDERS,
@@ -240,7 +241,8 @@ mod tests {
 
     #[test]
     fn replica_of_a_tiered_topic_is_an_obstacle_only_if_kafka_had_it_last() {
-        let (disk, of_kafka) = (SimulatedDisk::new(1), image(METADATA_VERSION));
+        let disk = SimulatedDisk::new(1);
+        let of_kafka = image(METADATA_VERSION);
         let refusal = check(&of_kafka, BrokerId(1), &*disk, &[])
             .unwrap_err()
             .to_string();

@@ -28,7 +28,8 @@ type LogEnds = BTreeMap<(TopicId, PartitionIndex), i64>;
 
 /// Reports until the broker stops, whenever it has `auto.balance.enable`.
 pub(crate) async fn report_load(broker: Weak<BrokerState>) {
-    let (mut ends, mut has_warned) = (LogEnds::new(), false);
+    let mut ends = LogEnds::new();
+    let mut has_warned = false;
     loop {
         let Some(state) = broker.upgrade() else {
             return;
@@ -45,7 +46,8 @@ pub(crate) async fn report_load(broker: Weak<BrokerState>) {
                 Err(_) => return,
             }
         }
-        let (controller, offload) = (state.controller.clone(), state.environment.offload.clone());
+        let controller = state.controller.clone();
+        let offload = state.environment.offload.clone();
         let request;
         (request, ends) = offload.run(move || measure(&state, &ends)).await;
         let is_unsupported = controller.kind() == ControllerKind::Kafka
@@ -78,14 +80,16 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
     let (window, traffic) = state.replicas.recent_topic_traffic();
     let traffic = BTreeMap::from_iter(traffic);
     let seconds = window.as_secs_f64().max(1.0);
-    let (mut partitions, mut ends) = (Vec::new(), LogEnds::new());
+    let mut partitions = Vec::new();
+    let mut ends = LogEnds::new();
     for topic in state.image.load().topics() {
         let Some(hosted) = state.replicas.topic_by_id(topic.id) else {
             continue;
         };
         let mut led = Vec::new();
         for partition in hosted.partitions() {
-            let (index, log) = (partition.index(), partition.reader());
+            let index = partition.index();
+            let log = partition.reader();
             let end = log.log_end_offset().0;
             ends.insert((topic.id, index), end);
             if topic

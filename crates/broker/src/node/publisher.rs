@@ -137,10 +137,8 @@ impl MetadataPublisher {
         let deleted = deleted_topics(delta);
         if !deleted.is_empty() {
             // Runs in the background because it waits for commits, which must not delay the next change.
-            let (groups, shares) = (
-                self.coordinators.groups.clone(),
-                self.coordinators.shares.clone(),
-            );
+            let groups = self.coordinators.groups.clone();
+            let shares = self.coordinators.shares.clone();
             self.runtime.spawn(async move {
                 tokio::join!(
                     groups.on_topics_deleted(&deleted),

@@ -99,11 +99,9 @@ impl<P: Copy + Ord> ConnectionPool<P> {
             return entry.outcome.clone();
         }
         let (done, outcome) = watch::channel(None);
-        let (dialer, client_id, runtime) = (
-            self.dialer.clone(),
-            self.client_id.clone(),
-            self.runtime.clone(),
-        );
+        let dialer = self.dialer.clone();
+        let client_id = self.client_id.clone();
+        let runtime = self.runtime.clone();
         let (host, port) = address.clone();
         let connecting = self.runtime.spawn(rescuable(async move {
             let client = dialer
@@ -191,7 +189,8 @@ impl<P: Copy + Ord> ConnectionPool<P> {
     /// Records that a connection has delivered a refusal which another node than the intended one would give. It is
     /// closed in time, because its host may have another address by now.
     pub(crate) fn on_refusal(&self, address: &Address, purpose: P) {
-        let (key, mut entries) = ((address.clone(), purpose), self.entries.lock());
+        let key = (address.clone(), purpose);
+        let mut entries = self.entries.lock();
         let client = entries
             .get(&key)
             .and_then(|entry| entry.outcome.borrow().clone()?.ok());

@@ -397,10 +397,8 @@ impl ControllerConnections {
             if client.is_kafkas_controller() {
                 return kafka_controllers::call(client, call, deadline).await;
             }
-            let (api_key, version) = (
-                call.api_key,
-                client.common_version(call.api_key, call.versions)?,
-            );
+            let api_key = call.api_key;
+            let version = client.common_version(call.api_key, call.versions)?;
             let asker = call.client.as_ref().map(Into::into);
             let encoded = Call {
                 api_key,

@@ -176,8 +176,8 @@ fn open(api_key: ApiKey, version: i16, frame: &Bytes) -> Result<ClientResponse, 
             .iter()
             .find(|result| result.error_code != ErrorCode::None.code())
         {
-            (response.error_code, response.error_message) =
-                (failed.error_code, failed.error_message.clone());
+            response.error_code = failed.error_code;
+            response.error_message = failed.error_message.clone();
         }
         answer.body = encoded(&response, version);
     }
@@ -196,10 +196,8 @@ mod tests {
     use super::*;
 
     fn alice() -> ClientIdentity {
-        let (principal, address) = (
-            Principal::new(Principal::USER, "alice"),
-            IpAddr::from([192, 0, 2, 1]),
-        );
+        let principal = Principal::new(Principal::USER, "alice");
+        let address = IpAddr::from([192, 0, 2, 1]);
         ClientIdentity {
             principal,
             address,

@@ -65,7 +65,8 @@ struct ConnectionGuard {
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         if let Some(brokers) = self.brokers.upgrade() {
-            let (broker, connection) = (self.broker, self.connection);
+            let broker = self.broker;
+            let connection = self.connection;
             let runtime = brokers.runtime.clone();
             runtime.spawn(async move { brokers.connection_ended(broker, connection).await });
         }

@@ -115,7 +115,8 @@ impl BrokerConnections {
             .filter(|registered| self.suspected.suspect(registered))
         {
             let epoch = registered.epoch;
-            let (suspected, routes) = (Arc::clone(&self.suspected), self.routes.clone());
+            let suspected = Arc::clone(&self.suspected);
+            let routes = self.routes.clone();
             self.runtime.spawn(rescuable(async move {
                 let accepts = || routes.accepts_connections(broker);
                 suspected.check(broker, epoch, &routes.image, accepts).await;
@@ -147,17 +148,16 @@ impl BrokerConnections {
     async fn dial(&self, target: Target) -> io::Result<Client> {
         let broker = target.broker;
         let (host, port) = self.routes.address_of(broker)?;
-        let (dialer, client_id, runtime) = (
-            self.routes.dialer.clone(),
-            self.client_id.clone(),
-            self.runtime.clone(),
-        );
+        let dialer = self.routes.dialer.clone();
+        let client_id = self.client_id.clone();
+        let runtime = self.runtime.clone();
         let destination = if self.runs_kafka(broker) {
             Destination::KafkaBroker(broker)
         } else {
             Destination::Broker(broker)
         };
-        let (open, (done, outcome)) = (Arc::downgrade(&self.open), oneshot::channel());
+        let open = Arc::downgrade(&self.open);
+        let (done, outcome) = oneshot::channel();
         self.runtime.spawn(rescuable(async move {
             let client = dialer
                 .dial(destination, (&host, port), &client_id, &runtime)
@@ -182,14 +182,12 @@ impl BrokerConnections {
             .load()
             .broker(broker)
             .map(|registered| registered.epoch);
-        let (target, began) = (
-            Target {
-                broker,
-                lane,
-                epoch,
-            },
-            Instant::now(),
-        );
+        let target = Target {
+            broker,
+            lane,
+            epoch,
+        };
+        let began = Instant::now();
         let client = timeout_at(deadline, self.client(target)).await;
         let too_late = || PeerError(format!("no connection to broker {broker} in time"));
         let client = client.map_err(|_| too_late())??;

@@ -209,7 +209,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn responses_wait_for_the_decision_about_a_suspected_broker() {
-        let (suspected, current) = (SuspectedBrokers::default(), ArcSwap::new(image(false)));
+        let suspected = SuspectedBrokers::default();
+        let current = ArcSwap::new(image(false));
         let image_before = current.load_full();
         let broker = image_before.broker(ID).unwrap();
         let (publish, published) = watch::channel(1);
@@ -241,7 +242,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn responses_wait_no_longer_for_a_broker_that_accepts_connections_again() {
-        let (suspected, current) = (SuspectedBrokers::default(), ArcSwap::new(image(false)));
+        let suspected = SuspectedBrokers::default();
+        let current = ArcSwap::new(image(false));
         let broker = current.load().broker(ID).unwrap().clone();
         let (_publish, published) = watch::channel(1);
         suspected.accepts(&broker);
@@ -265,10 +267,8 @@ mod tests {
         };
         let image =
             Arc::new(Image::from_records(1, &[register(2).into(), register(3).into()]).unwrap());
-        let (suspected, current) = (
-            SuspectedBrokers::default(),
-            ArcSwap::new(Arc::clone(&image)),
-        );
+        let suspected = SuspectedBrokers::default();
+        let current = ArcSwap::new(Arc::clone(&image));
         let (_publish, published) = watch::channel(1);
         image.brokers().for_each(|broker| suspected.accepts(broker));
         suspected.suspect(image.broker(ID).unwrap());
@@ -283,7 +283,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_listener_that_closes_after_the_connections_does_not_end_the_suspicion() {
-        let (suspected, current) = (SuspectedBrokers::default(), ArcSwap::new(image(false)));
+        let suspected = SuspectedBrokers::default();
+        let current = ArcSwap::new(image(false));
         let broker = current.load().broker(ID).unwrap().clone();
         suspected.accepts(&broker);
         suspected.suspect(&broker);
@@ -300,7 +301,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn suspicion_ends_when_the_broker_accepts_connections_or_is_fenced() {
-        let (suspected, current) = (SuspectedBrokers::default(), ArcSwap::new(image(false)));
+        let suspected = SuspectedBrokers::default();
+        let current = ArcSwap::new(image(false));
         let registered = current.load().broker(ID).unwrap().clone();
         suspected.accepts(&registered);
         assert!(suspected.suspect(&registered) && !suspected.suspect(&registered));
@@ -333,7 +335,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_controller_has_the_last_word_about_a_broker_that_cannot_be_reached() {
-        let (suspected, current) = (SuspectedBrokers::default(), image(false));
+        let suspected = SuspectedBrokers::default();
+        let current = image(false);
         let broker = current.broker(ID).unwrap();
         assert!(
             !suspected.suspect(broker) && !suspected.contains(broker),

@@ -92,7 +92,8 @@ impl Service for SlowController {
             correlation_id,
             ..
         } = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
-        let (key, mut writer) = (ApiKey::from_code(api_key).unwrap(), Response::writer());
+        let key = ApiKey::from_code(api_key).unwrap();
+        let mut writer = Response::writer();
         let active = ResponderRole::Active {
             metadata_offset: None,
         };
@@ -151,10 +152,8 @@ impl Service for KafkaController {
 
     async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
         let (header, sender) = RequestHeader::decode_with_sender(&mut Reader::new(&frame)).unwrap();
-        let (key, mut writer) = (
-            ApiKey::from_code(header.api_key).unwrap(),
-            Response::writer(),
-        );
+        let key = ApiKey::from_code(header.api_key).unwrap();
+        let mut writer = Response::writer();
         encode_response_header(&mut writer, key, header.api_version, header.correlation_id);
         if key == ApiKey::ApiVersions {
             let api = |key: ApiKey| ApiVersion {
@@ -270,7 +269,8 @@ fn heartbeat() -> ControllerCall {
 #[tokio::test(start_paused = true)]
 async fn waiting_request_goes_to_another_controller_but_not_to_another_address_of_the_same_one() {
     for (second_id, expected) in [(1, 1), (2, 2)] {
-        let (network, requests) = (SimulatedNetwork::new(1), Arc::<AtomicUsize>::default());
+        let network = SimulatedNetwork::new(1);
+        let requests = Arc::<AtomicUsize>::default();
         let _servers = [(FIRST, 1), (SECOND, second_id)].map(|(host, node_id)| {
             serve(
                 listen(&network, host),
@@ -426,7 +426,8 @@ async fn fetch_leaves_a_controller_of_kafka_that_hangs_and_waits_longer_for_each
 
 #[tokio::test(start_paused = true)]
 async fn idle_connection_does_not_outlive_the_registration_of_its_broker() {
-    let (network, runtime) = (SimulatedNetwork::new(1), Handle::current());
+    let network = SimulatedNetwork::new(1);
+    let runtime = Handle::current();
     let _server = serve(
         listen(&network, FIRST),
         SlowController {
@@ -458,7 +459,8 @@ async fn idle_connection_does_not_outlive_the_registration_of_its_broker() {
 
 #[tokio::test(start_paused = true)]
 async fn time_for_connecting_doubles_up_to_its_maximum_until_a_connection_succeeds() {
-    let (network, runtime) = (SimulatedNetwork::new(1), Handle::current());
+    let network = SimulatedNetwork::new(1);
+    let runtime = Handle::current();
     let dialer = dialer(
         &network,
         "socket.connection.setup.timeout.ms=300\nsocket.connection.setup.timeout.max.ms=1000\n",
@@ -472,7 +474,8 @@ async fn time_for_connecting_doubles_up_to_its_maximum_until_a_connection_succee
         );
         began.elapsed().as_millis() / 10 * 10
     };
-    let (first, _second) = (listen(&network, FIRST), listen(&network, SECOND));
+    let first = listen(&network, FIRST);
+    let _second = listen(&network, SECOND);
     for expected in [300, 600, 1000, 1000] {
         assert_eq!(times_out_after_ms(FIRST).await, expected);
     }

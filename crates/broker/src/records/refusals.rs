@@ -35,19 +35,16 @@ impl Refusals {
         topic_partition: &TopicPartition,
         error: &ValidationError,
     ) {
-        let (address, client_id) = (
-            client.address,
-            shortened(client.client_id.as_deref().unwrap_or_default()),
-        );
-        let (cause, reason) = (error.cause, &error.message);
+        let address = client.address;
+        let client_id = shortened(client.client_id.as_deref().unwrap_or_default());
+        let cause = error.cause;
+        let reason = &error.message;
         self.lines.line(|held_back| {
             let remedy = cause.remedy();
             tracing::warn!(%topic_partition, client_id, %address, reason, held_back, "refused records: {cause}. {remedy}");
         });
-        let (topic, principal) = (
-            topic_partition.topic.to_string(),
-            shortened(&client.principal.to_string()),
-        );
+        let topic = topic_partition.topic.to_string();
+        let principal = shortened(&client.principal.to_string());
         self.recent.add(Refusal {
             topic,
             principal,

@@ -57,7 +57,8 @@ impl ControllerContext<'_> {
             correlation_id,
             ..
         } = *self;
-        let (errors, meter) = (Arc::clone(&self.state.request_errors), self.meter.clone());
+        let errors = Arc::clone(&self.state.request_errors);
+        let meter = self.meter.clone();
         move |(mut response, responder)| {
             errors.count_all(key, &response);
             let delay = meter

@@ -33,11 +33,9 @@ pub(crate) fn forward<Q: Forwarded>(
     context: &RequestContext<'_>,
     request: Q,
 ) -> Answer<Q::Response> {
-    let (broker, version, client) = (
-        context.broker.clone(),
-        context.header.api_version,
-        context.client(),
-    );
+    let broker = context.broker.clone();
+    let version = context.header.api_version;
+    let client = context.client();
     let request = request.in_newest_form(version);
     Answer::Later(Box::pin(async move {
         let error_response = request.error_response();
@@ -60,7 +58,8 @@ pub(crate) fn forward_voter_change<Q: VoterRequest + Api>(
     if let Some(denial) = denial_by_own_controller(context, &mut request) {
         return Answer::Now(denial);
     }
-    let (controller, client) = (context.broker.controller.clone(), Some(context.client()));
+    let controller = context.broker.controller.clone();
+    let client = Some(context.client());
     Answer::Later(Box::pin(async move {
         change_voters(&controller, request, client).await
     }))

@@ -44,7 +44,8 @@ impl<T: Ord> PartitionMentions<T> {
         partitions: &mut Vec<P>,
         index: impl Fn(&P) -> i32,
     ) -> bool {
-        let (mentions, count) = (self.0.entry(topic).or_default(), partitions.len());
+        let mentions = self.0.entry(topic).or_default();
+        let count = partitions.len();
         partitions.retain(|partition| mentions.admit(index(partition)));
         count == 0 || !partitions.is_empty()
     }

@@ -39,7 +39,8 @@ impl ShareBudget {
     }
 
     fn with_limits(entries_max: usize, loaded_max: usize, ranges_max: usize) -> Self {
-        let (loaded, ranges) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let loaded = AtomicUsize::new(0);
+        let ranges = AtomicUsize::new(0);
         Self {
             entries_max,
             loaded_max,
@@ -82,10 +83,8 @@ impl ShareBudget {
     /// Notes that the number of ranges in one window has changed.
     pub(super) fn recount_ranges(&self, before: usize, now: usize) {
         // Small windows leave the counter alone, which all workers share.
-        let (before, now) = (
-            before.saturating_sub(FREE_RANGES),
-            now.saturating_sub(FREE_RANGES),
-        );
+        let before = before.saturating_sub(FREE_RANGES);
+        let now = now.saturating_sub(FREE_RANGES);
         if now > before {
             self.ranges.fetch_add(now - before, Relaxed);
         } else if now < before {

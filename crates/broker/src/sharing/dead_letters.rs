@@ -219,7 +219,8 @@ impl DeadLetterQueue {
                 let has_warned = backoff.has_reached_max();
                 let pause = backoff.next_pause();
                 if backoff.has_reached_max() && !has_warned {
-                    let (group, source) = (&letters.group_id, letters.source.topic_partition());
+                    let group = &letters.group_id;
+                    let source = letters.source.topic_partition();
                     tracing::warn!(%group, %source, reason, "cannot write dead letters yet");
                 }
                 sleep(pause).await;
@@ -232,7 +233,8 @@ impl DeadLetterQueue {
                 .map(|range| range.last_offset.0.abs_diff(range.first_offset.0) + 1);
             let count = counts.sum::<u64>() - omitted;
             if let Err(WriteError::Permanent(reason)) = result {
-                let (group, source) = (&letters.group_id, letters.source.topic_partition());
+                let group = &letters.group_id;
+                let source = letters.source.topic_partition();
                 let offsets: Vec<_> = finished
                     .iter()
                     .map(|range| range.first_offset.0..=range.last_offset.0)
@@ -253,7 +255,8 @@ impl DeadLetterQueue {
     fn count(&self, group_id: &Arc<str>, add: impl FnOnce(&mut DeadLetterCounts)) {
         let mut counts = self.counts.lock();
         if counts.len() >= COUNTED_GROUPS_MAX && !counts.contains_key(group_id) {
-            let (image, server) = (self.image(), self.options.effective.load());
+            let image = self.image();
+            let server = self.options.effective.load();
             counts.retain(|id, _| {
                 self.applies_to(&ShareGroupConfig::resolve(
                     &server,
@@ -299,7 +302,8 @@ impl DeadLetterQueue {
     }
 
     fn permits_of(&self, target: &Target) -> Arc<Semaphore> {
-        let (mut targets, key) = (self.targets.lock(), (target.topic_id, target.partition));
+        let mut targets = self.targets.lock();
+        let key = (target.topic_id, target.partition);
         targets
             .get(&key)
             .and_then(Weak::upgrade)
@@ -316,7 +320,8 @@ impl DeadLetterQueue {
         letters: &DeadLetters,
         target: &Target,
     ) -> Result<LetterBatch, WriteError> {
-        let (size_bytes_max, now_ms) = (target.batch_bytes_max, self.options.clock.now_ms());
+        let size_bytes_max = target.batch_bytes_max;
+        let now_ms = self.options.clock.now_ms();
         let build = move |letters: &DeadLetters, originals| {
             let DeadLetters {
                 group_id,
@@ -336,10 +341,8 @@ impl DeadLetterQueue {
         if !are_copied && !letters.source.config().cleanup_policy.compact {
             return Ok(build(letters, None));
         }
-        let (pool, letters) = (
-            Arc::clone(&letters.source.directory().pools().reads),
-            letters.clone(),
-        );
+        let pool = Arc::clone(&letters.source.directory().pools().reads);
+        let letters = letters.clone();
         let read = move || read_originals(&letters).map(|originals| (letters, originals));
         let read = timeout(STEP_TIMEOUT, pool.run(read)).await;
         let (letters, originals) =
@@ -412,7 +415,8 @@ impl DeadLetterQueue {
             counts.failed_produce_requests += u64::from(result.is_err());
         });
         if result.is_ok() && uncopied > 0 {
-            let (group, source) = (&letters.group_id, letters.source.topic_partition());
+            let group = &letters.group_id;
+            let source = letters.source.topic_partition();
             tracing::warn!(
                 %group, %source, %last_offset, uncopied,
                 "dead letters have only headers, because their records are deleted, unreadable or too large"

@@ -149,7 +149,8 @@ impl ShareFetch {
 
     /// Makes it respond with the records that there are now.
     pub(crate) fn forgo_waiting(&mut self) {
-        (self.limits.deadline, self.may_await_lease) = (Instant::now(), false);
+        self.limits.deadline = Instant::now();
+        self.may_await_lease = false;
     }
 
     /// Acquires records, and waits for them until the deadline. `interrupted` ends the wait early, without records.
@@ -231,7 +232,8 @@ impl ShareFetch {
             return true;
         }
         self.visited = self.targets.len();
-        let (mut available, max_bytes) = (0, self.partition_max_bytes());
+        let mut available = 0;
+        let max_bytes = self.partition_max_bytes();
         for Target { share, .. } in self.targets.iter().filter(|target| !target.is_skipped) {
             let Acquirable { plan, end, .. } = match share.peek(&self.waiter, &self.limits.records)
             {
@@ -255,9 +257,11 @@ impl ShareFetch {
 
     /// Acquires what the partitions have now, in their order.
     async fn acquire(&mut self) -> Step {
-        let (mut step, mut is_loading) = (Step::Wait, false);
-        let (mut limits, mut bytes_left, mut files) =
-            (self.limits.records, self.limits.max_bytes, 0);
+        let mut step = Step::Wait;
+        let mut is_loading = false;
+        let mut limits = self.limits.records;
+        let mut bytes_left = self.limits.max_bytes;
+        let mut files = 0;
         for index in 0..self.targets.len() {
             if self.targets[index].is_skipped {
                 continue;
@@ -276,7 +280,8 @@ impl ShareFetch {
                 && self.targets[index].share.is_lease_expected(since)
             {
                 self.wait_for_leases(index).await;
-                (self.may_await_lease, step) = (false, step.max(Step::LookAgain));
+                self.may_await_lease = false;
+                step = step.max(Step::LookAgain);
                 availability = self.claim(index, &limits);
             }
             self.targets[index].is_quiet = match availability {
@@ -317,7 +322,8 @@ impl ShareFetch {
                 let count = i32::try_from(acquired.iter().map(AcquiredRecords::count).sum::<i64>())
                     .unwrap_or(i32::MAX);
                 limits.max_records = limits.max_records.saturating_sub(count);
-                (bytes_left, files) = (bytes_left.saturating_sub(slice.size_bytes), files + 1);
+                bytes_left = bytes_left.saturating_sub(slice.size_bytes);
+                files = files + 1;
             }
             self.targets[index].fetched = fetched;
         }
@@ -334,7 +340,8 @@ impl ShareFetch {
     /// Waits for the leases of as many targets from `first` on as the response has room for. They are renewed side by
     /// side, so that it has the same records as if none had lapsed.
     async fn wait_for_leases(&mut self, first: usize) {
-        let (mut wanted, mut awaited) = (i64::from(self.limits.records.max_records), Vec::new());
+        let mut wanted = i64::from(self.limits.records.max_records);
+        let mut awaited = Vec::new();
         for (index, target) in self
             .targets
             .iter()
@@ -480,10 +487,8 @@ impl ShareFetch {
         // Other partitions must not count on this request in the meantime.
         self.leave();
         let log = Arc::clone(self.targets[index].share.log());
-        let (logs, has_idle) = (
-            self.targets.iter().map(|it| it.share.log()),
-            self.targets.len() < self.partition_count,
-        );
+        let logs = self.targets.iter().map(|it| it.share.log());
+        let has_idle = self.targets.len() < self.partition_count;
         let cold_read = ColdRead::new(log.directory(), Fetcher::Consumer, logs, has_idle);
         let read = move || {
             let _reading = log.directory().reading();

@@ -481,10 +481,8 @@ impl SharePartition {
 
     /// Whether the log has records that the window would deliver.
     fn has_records(&self, state: &State) -> bool {
-        let (next, end) = (
-            state.window.next_fetch_offset(&state.settings.window),
-            self.log_end(state),
-        );
+        let next = state.window.next_fetch_offset(&state.settings.window);
+        let end = self.log_end(state);
         next.is_some_and(|next| next < end && state.empty_range != Some((next, end)))
     }
 
@@ -555,7 +553,8 @@ impl SharePartition {
         } = state.settings;
         let wanted = i64::from(limits.max_records).min(settings.max_record_locks.into());
         let limits = &self.within_budget(&state, limits, wanted);
-        let (log_start_offset, end) = (self.log.reader().log_start_offset(), self.log_end(&state));
+        let log_start_offset = self.log.reader().log_start_offset();
+        let end = self.log_end(&state);
         let batches_end = state
             .empty_range
             .filter(|(_, until)| *until == end)
@@ -618,7 +617,8 @@ impl SharePartition {
             // The locks have ended with the window, as they do with a leadership.
             return PendingAcknowledgement::Done(Err(ErrorCode::NotLeaderOrFollower.into()));
         }
-        let (now, settings) = (self.now(), state.settings.window);
+        let now = self.now();
+        let settings = state.settings.window;
         let needs_write = match state
             .window
             .acknowledge(member, acknowledgements, now, &settings)
@@ -676,7 +676,8 @@ impl SharePartition {
         {
             return;
         }
-        let (this, deadline) = (Arc::downgrade(self), self.services.origin + at);
+        let this = Arc::downgrade(self);
+        let deadline = self.services.origin + at;
         let task = self.services.spawn(async move {
             sleep_until(deadline).await;
             if let Some(share) = this.upgrade() {
@@ -753,7 +754,8 @@ impl Claim {
         let Some(member) = member.id().filter(|_| state.phase == Phase::Active) else {
             return (Vec::new(), false);
         };
-        let (now, settings) = (share.now(), state.settings.window);
+        let now = share.now();
+        let settings = state.settings.window;
         let fetch_offset = self.acquirable.plan.fetch_offset;
         // Whole batches can have far more records than the fetch wants.
         let ends = batches.first().zip(batches.last());

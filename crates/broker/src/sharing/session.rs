@@ -78,10 +78,8 @@ impl State {
     fn check(&mut self, now: Instant) {
         let has_news =
             |share: &Weak<SharePartition>| share.upgrade().is_none_or(|share| share.has_news());
-        let (found, earlier) = (
-            self.idle.iter().find(|(_, share)| has_news(share)),
-            self.unmarked.take(),
-        );
+        let found = self.idle.iter().find(|(_, share)| has_news(share));
+        let earlier = self.unmarked.take();
         let Some((&id, _)) = found else { return };
         let since = earlier
             .filter(|(other, _)| *other == id)
@@ -173,13 +171,12 @@ impl Session {
             state.last_full_visit = now;
         }
         // Also if the rights are equal, because only clones of the same ACLs are quick to compare.
-        (state.rights, state.last_fetch) = (rights, now);
+        state.rights = rights;
+        state.last_fetch = now;
         state.fetches += 1;
-        let (number, idle_count, partitions) = (
-            state.fetches,
-            state.idle.len(),
-            state.partitions.begin_fetch(),
-        );
+        let number = state.fetches;
+        let idle_count = state.idle.len();
+        let partitions = state.partitions.begin_fetch();
         drop(state);
         (
             SessionFetch {
@@ -256,10 +253,8 @@ impl SessionFetch {
         duration: Duration,
         future: impl Future<Output = T>,
     ) -> Option<T> {
-        let (deadline, kept) = (
-            Instant::now() + duration,
-            self.session.state.lock().timer.take(),
-        );
+        let deadline = Instant::now() + duration;
+        let kept = self.session.state.lock().timer.take();
         let mut timer = kept.unwrap_or_else(|| Box::pin(sleep_until(deadline)));
         timer.as_mut().reset(deadline);
         let output = tokio::select! {

@@ -136,7 +136,8 @@ impl FromStr for Operation {
                 former,
                 ref rest @ ..,
             ] if matches!(rest, [] | ["and", "back"]) => {
-                let (stale, former) = (node(stale)?, node(former)?);
+                let stale = node(stale)?;
+                let former = node(former)?;
                 Self::ElectUncleanly(UncleanElection {
                     stale,
                     disk: disk.parse()?,

@@ -64,7 +64,8 @@ pub(crate) fn old_offsets() -> impl Iterator<Item = i64> {
 /// Ages a running cluster that has its topics. The node `absent` has just returned afterwards.
 pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Ledger>], absent: u8) {
     let nodes: Vec<u8> = (1..=scenario.nodes).collect();
-    let (network, registering) = (Arc::clone(&cluster.network), ledgers.to_vec());
+    let network = Arc::clone(&cluster.network);
+    let registering = ledgers.to_vec();
     cluster.run(async move {
         // This creates the topic of the group coordinator.
         let _ = connect(&network, 1)
@@ -223,7 +224,8 @@ fn age_metadata(disk: &Arc<SimulatedDisk>, epochs: i32) {
             let Ok(MetadataRecord::Partition(mut record)) = decoded else {
                 continue;
             };
-            (record.leader_epoch, record.partition_epoch) = (epochs, epochs);
+            record.leader_epoch = epochs;
+            record.partition_epoch = epochs;
             let mut writer = Writer::new();
             MetadataRecord::Partition(record).encode_frame(&mut writer);
             let frame = writer.into_bytes();

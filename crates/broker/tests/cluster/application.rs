@@ -118,7 +118,9 @@ impl<'a> Application<'a> {
             });
             values
         };
-        let (mut values, mut sequence, mut last) = (next_values(), 0, Ok(0));
+        let mut values = next_values();
+        let mut sequence = 0;
+        let mut last = Ok(0);
         while self.goes_on(&last, 1000).await {
             let records = values.each_ref().map(String::as_str);
             last = self.site.send(INPUT, Some((id, sequence)), &records).await;
@@ -131,10 +133,8 @@ impl<'a> Application<'a> {
     }
 
     async fn write_accounts(&self) {
-        let (versions, mut last) = (
-            self.site.pick(&[Versions::NEWEST, Versions::LIBRDKAFKA]),
-            Ok(()),
-        );
+        let versions = self.site.pick(&[Versions::NEWEST, Versions::LIBRDKAFKA]);
+        let mut last = Ok(());
         let mut producer = self.site.transactional_producer(ACCOUNTS.0, versions).await;
         while self.goes_on(&last, 1500).await {
             last = self.transact(&mut producer).await;
@@ -169,7 +169,8 @@ impl<'a> Application<'a> {
 
     /// Writes an output for each input, and commits its position, with or without transactions.
     async fn process(&self) {
-        let (has_transactions, mut last) = (self.site.one_in(2), Ok(()));
+        let has_transactions = self.site.one_in(2);
+        let mut last = Ok(());
         let begin = async || match has_transactions {
             true => Some(
                 self.site
@@ -198,7 +199,8 @@ impl<'a> Application<'a> {
 
     /// Returns the committed position.
     async fn process_from(&self, position: i64, producer: Option<&mut Producer>) -> Answer<i64> {
-        let (site, input) = (self.site, self.site.read_from(INPUT, position).await?);
+        let site = self.site;
+        let input = self.site.read_from(INPUT, position).await?;
         site.model(INPUT, |model| model.note(&input));
         let values = input.entries.values().filter_map(Entry::value);
         let values: Vec<_> = values
@@ -285,7 +287,8 @@ async fn check_transactions(site: &Site<'_>, partition: Partition, log: &Log) ->
         !visible.iter().any(|value| value.ends_with(ABORTED)),
         "{partition:?} shows {visible:?}"
     );
-    let (mut outcomes, mut keys) = (BTreeMap::new(), BTreeSet::new());
+    let mut outcomes = BTreeMap::new();
+    let mut keys = BTreeSet::new();
     // The last markers may have arrived since the log was read.
     for (offset, entry) in site.check_log(partition).await.entries.iter().rev() {
         let Content::Data(key, value) = &entry.content else {

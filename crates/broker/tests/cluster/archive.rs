@@ -367,7 +367,8 @@ async fn read_once(
 /// Checks which records of a response a consumer with `read_committed` drops, and returns their number.
 fn check_outcomes(site: &Site<'_>, partition: Partition, log: &Log, data: PartitionData) -> u64 {
     let mut aborted = data.aborted_transactions.unwrap_or_default();
-    let (mut dropped, mut hidden) = (BTreeSet::new(), 0);
+    let mut dropped = BTreeSet::new();
+    let mut hidden = 0;
     for (&offset, entry) in log
         .entries
         .iter()

@@ -65,14 +65,17 @@ async fn assignment_and_throttles(client: &mut Client, node: u8) -> (Vec<Vec<i32
 
 /// Checks that the balancer of a healthy cluster comes to rest, and removes its throttles.
 pub(crate) fn wait_for_rest(cluster: &mut Cluster, nodes: u8) {
-    let (end, mut last, mut since) = (cluster.time() + BALANCING_MAX, Vec::new(), cluster.time());
+    let end = cluster.time() + BALANCING_MAX;
+    let mut last = Vec::new();
+    let mut since = cluster.time();
     for node in (1..=nodes).cycle() {
         let network = Arc::clone(&cluster.network);
         let (assignment, throttles) = cluster.run(async move {
             assignment_and_throttles(&mut connect(&network, node).await.unwrap(), node).await
         });
         if assignment != last || !throttles.is_empty() {
-            (last, since) = (assignment, cluster.time());
+            last = assignment;
+            since = cluster.time();
         } else if cluster.time() >= since + REST {
             return;
         }
@@ -95,7 +98,8 @@ fn placement(cluster: &mut Cluster, node: u8) -> (Vec<(i32, usize)>, usize) {
             .await
             .unwrap()
     });
-    let (mut counts, mut unsettled) = (BTreeMap::new(), 0);
+    let mut counts = BTreeMap::new();
+    let mut unsettled = 0;
     for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
         partition
             .replica_nodes

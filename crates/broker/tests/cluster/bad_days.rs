@@ -126,7 +126,8 @@ fn cluster_with_a_failed_log_directory(reaches_controller: bool) -> Cluster {
     if !reaches_controller {
         cluster.cut_controllers(2);
     }
-    let (network, disk) = (Arc::clone(&cluster.network), Arc::clone(cluster.disk(2)));
+    let network = Arc::clone(&cluster.network);
+    let disk = Arc::clone(cluster.disk(2));
     cluster.run(async move {
         let is_there = |partition: &i32| {
             disk.facts(Path::new(&format!("/other/{TOPIC}-{partition}")))

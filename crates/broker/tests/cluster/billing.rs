@@ -144,7 +144,8 @@ impl Worker {
             ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound,
         ) = answer
         {
-            (self.epoch, self.topic_id) = (0, None);
+            self.epoch = 0;
+            self.topic_id = None;
         }
         let response = answer?;
         self.epoch = response.member_epoch;
@@ -307,7 +308,8 @@ async fn abort_hanging_transactions(site: &Site<'_>, admin: &Admin) {
 
 /// Writes jobs until a new member of a share group has accepted one of them.
 pub(crate) async fn wait_for_new_job(site: &Site<'_>, group: &'static str) {
-    let (mut worker, end) = (Worker::new(site, group), end_of(site, (JOBS, 0)).await);
+    let mut worker = Worker::new(site, group);
+    let end = end_of(site, (JOBS, 0)).await;
     until(async || {
         site.write((JOBS, 0), &["job"]).await;
         match worker.work(site).await {

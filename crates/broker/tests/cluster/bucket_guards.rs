@@ -705,10 +705,8 @@ fn vanished_object_is_reported_without_a_reader() {
             site.objects()
                 .exempt
                 .set(Some(site.topic_id(ARCHIVE).await));
-            let (bucket, lost) = (
-                &site.objects().bucket,
-                site.manifest(PARTITION).await.segments[1].id.to_string(),
-            );
+            let bucket = &site.objects().bucket;
+            let lost = site.manifest(PARTITION).await.segments[1].id.to_string();
             for key in bucket
                 .keys()
                 .iter()
@@ -746,10 +744,8 @@ fn local_retention_of_each_running_replica_keeps_the_records_whose_objects_are_m
             site.objects()
                 .exempt
                 .set(Some(site.topic_id(ARCHIVE).await));
-            let (bucket, lost) = (
-                &site.objects().bucket,
-                site.manifest(PARTITION).await.segments.pop().unwrap(),
-            );
+            let bucket = &site.objects().bucket;
+            let lost = site.manifest(PARTITION).await.segments.pop().unwrap();
             let key = bucket
                 .keys()
                 .into_iter()
@@ -863,11 +859,10 @@ fn rebuilt_manifest_replaces_a_lost_one_under_a_running_leader() {
         site.place(PARTITION, &[3, 2]).await;
         site.write(PARTITION, &VALUES[5..]).await;
         wait_for_local_start(site, 3, 9).await;
-        let (objects, topic_id) = (site.objects(), site.topic_id(ARCHIVE).await);
-        let (key, lost) = (
-            objects.manifest_key(topic_id, 0).unwrap(),
-            objects.manifest(topic_id, 0),
-        );
+        let objects = site.objects();
+        let topic_id = site.topic_id(ARCHIVE).await;
+        let key = objects.manifest_key(topic_id, 0).unwrap();
+        let lost = objects.manifest(topic_id, 0);
         objects.bucket.remove(&key);
         site.write(PARTITION, &["k"; 3]).await;
         wait_for(
@@ -913,10 +908,8 @@ fn empty_leader_passes_over_a_last_segment_that_is_missing() {
         site.objects()
             .exempt
             .set(Some(site.topic_id(ARCHIVE).await));
-        let (bucket, lost) = (
-            &site.objects().bucket,
-            site.manifest(PARTITION).await.segments[2].id.to_string(),
-        );
+        let bucket = &site.objects().bucket;
+        let lost = site.manifest(PARTITION).await.segments[2].id.to_string();
         bucket
             .keys()
             .iter()

@@ -67,7 +67,8 @@ impl Service for Successor {
             correlation_id,
             ..
         } = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
-        let (key, mut writer) = (ApiKey::from_code(api_key).unwrap(), Response::writer());
+        let key = ApiKey::from_code(api_key).unwrap();
+        let mut writer = Response::writer();
         let responder = ResponderRole::Active {
             metadata_offset: None,
         };
@@ -246,7 +247,8 @@ fn request_that_was_authorized_without_metadata_does_not_wait_for_some() {
             let mut client = connect_to_controller(&network, [10, 0, 1, id]).await;
             // A simulated listener accepts connections before its node serves them.
             client.api_versions().await.unwrap();
-            let (offset, sent) = (image.metadata_offset(), Instant::now());
+            let offset = image.metadata_offset();
+            let sent = Instant::now();
             let request = FollowMetadataRequest {
                 broker_id: 9,
                 controller_id: -1,

@@ -52,10 +52,8 @@ fn denial_that_no_broker_knows_yet_stops_a_later_request() {
         );
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
-            let (mut admin, mut client) = (
-                connect(&network, 1).await.unwrap(),
-                connect(&network, broker).await.unwrap(),
-            );
+            let mut admin = connect(&network, 1).await.unwrap();
+            let mut client = connect(&network, broker).await.unwrap();
             let denying = async {
                 let response: CreateAclsResponse =
                     admin.call(ApiKey::CreateAcls, 3, &denials()).await.unwrap();

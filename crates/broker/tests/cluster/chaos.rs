@@ -145,7 +145,8 @@ fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) 
     remember_panics();
     let jobs = number("JOBS")
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    let (next, failed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let failed = Mutex::new(Vec::new());
     let totals = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
         for _ in 0..jobs.min(count) {
@@ -168,7 +169,8 @@ fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) 
                 .unwrap();
         }
     });
-    let (failed, totals) = (failed.into_inner().unwrap(), totals.into_inner().unwrap());
+    let failed = failed.into_inner().unwrap();
+    let totals = totals.into_inner().unwrap();
     print!("{totals}");
     assert!(
         failed.is_empty(),
@@ -314,7 +316,8 @@ fn cluster_survives_kept_scenarios() {
 #[test]
 fn same_scenario_gives_the_same_run() {
     let scenario = gentle_scenario(3);
-    let (first, second) = (run(&scenario).events, run(&scenario).events);
+    let first = run(&scenario).events;
+    let second = run(&scenario).events;
     let differs = first
         .lines()
         .zip(second.lines())

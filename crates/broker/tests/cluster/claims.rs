@@ -70,7 +70,9 @@ impl Probe {
     }
 
     pub(crate) async fn run(self: Arc<Self>, finder: Finder, is_over: impl Fn() -> bool) {
-        let ((topic, index), values, mut client) = (self.partition, ["probe".to_owned()], None);
+        let (topic, index) = self.partition;
+        let values = ["probe".to_owned()];
+        let mut client = None;
         let leader = Role::Leader(topic, index);
         while !is_over() {
             let produced = finder.ask(&mut client, leader, REQUEST_TIMEOUT, async |it| {
@@ -98,10 +100,8 @@ impl Probe {
     /// operator sees, too. Unless it `is_reliable`, it may be the view of a broker that is cut off.
     pub(crate) fn compare(&self, health: Option<&ClusterHealth>, is_reliable: bool) {
         let mut state = self.state.lock();
-        let (has_produced, has_fetched) = (
-            std::mem::take(&mut state.has_produced),
-            std::mem::take(&mut state.has_fetched),
-        );
+        let has_produced = std::mem::take(&mut state.has_produced);
+        let has_fetched = std::mem::take(&mut state.has_fetched);
         let findings = health.map(ClusterHealth::findings);
         let is_refuted = has_produced
             && is_reliable
@@ -135,10 +135,8 @@ fn claims_and_attempts(
     nodes: u8,
     new_topic: &'static str,
 ) -> (Vec<FindingCode>, [bool; 4]) {
-    let (admin, finder) = (
-        admin_of(cluster, nodes),
-        Finder::new(1, nodes, &cluster.network),
-    );
+    let admin = admin_of(cluster, nodes);
+    let finder = Finder::new(1, nodes, &cluster.network);
     cluster.run(async move {
         let findings = admin.describe_health().await.unwrap().findings();
         let mut codes: Vec<_> = findings

@@ -133,10 +133,8 @@ fn time_until_followers_serve(settings: &str) -> Duration {
 
 #[test]
 fn high_watermark_waits_briefly_for_records_unless_consumers_read_from_followers() {
-    let (by_rack, plain) = (
-        time_until_followers_serve(BY_RACK),
-        time_until_followers_serve(""),
-    );
+    let by_rack = time_until_followers_serve(BY_RACK);
+    let plain = time_until_followers_serve("");
     assert!(by_rack < Duration::from_millis(20), "{by_rack:?}");
     assert!(
         (Duration::from_millis(20)..Duration::from_millis(60)).contains(&plain),

@@ -124,7 +124,8 @@ fn state_comes_back_after_outages_elections_and_the_loss_of_all_disks() {
             })
             .await;
             site.wait_until_uploaded(STATE).await;
-            let (state, end) = (read_state(site).await, site.read(STATE).await.end);
+            let state = read_state(site).await;
+            let end = site.read(STATE).await.end;
             site.replace_disks(STATE, &[3, 2]).await;
             assert_eq!(read_state(site).await, state);
             assert!(
@@ -166,7 +167,8 @@ fn stale_leader_is_replaced_by_the_backup_even_if_it_crashes_meanwhile() {
             .await;
         site.write(STATE, &["deleted="]).await;
         site.wait_until_uploaded(STATE).await;
-        let (state, end) = (read_state(site).await, site.read(STATE).await.end);
+        let state = read_state(site).await;
+        let end = site.read(STATE).await.end;
         site.kill(2);
         site.objects().bucket.set_outage(true);
         site.elect_after_outage(STATE, 3).await;

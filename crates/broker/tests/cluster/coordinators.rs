@@ -321,7 +321,8 @@ fn coordinators_load_logs_of_many_reads() {
     let random = SeededRandomness::new(3);
     for epoch in 1..8 {
         cluster.stop(1);
-        let (offsets, transactions) = (1 + random.next() % 3000, 1 + random.next() % 3000);
+        let offsets = 1 + random.next() % 3000;
+        let transactions = 1 + random.next() % 3000;
         cluster.reconfigure(
             1,
             &format!("offsets.load.buffer.size={offsets}\ntransaction.state.log.load.buffer.size={transactions}\n"),

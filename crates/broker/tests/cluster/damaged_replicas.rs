@@ -239,10 +239,8 @@ fn raised_epoch_in_the_checkpoint_wins_no_election() {
         // Otherwise, the check corrects the file before the election.
         site.world()
             .reconfigure(2, "\nlog.repair.io.max.bytes.per.second=20\n");
-        let (disk, path) = (
-            site.world().disk(2).clone(),
-            Path::new("/data/events-0/leader-epoch-checkpoint"),
-        );
+        let disk = site.world().disk(2).clone();
+        let path = Path::new("/data/events-0/leader-epoch-checkpoint");
         let mut text = String::from_utf8(disk.read_to_end(path).unwrap()).unwrap();
         let last_line = text.trim_end().rfind('\n').unwrap() + 1;
         text.insert(last_line, '9');
@@ -350,10 +348,8 @@ fn followers_join_a_leader_whose_last_listed_epoch_is_damaged() {
                 site.stop(node).await;
             }
             let epoch = site.stored_batches(2, EVENTS).pop().unwrap().epoch;
-            let (disk, path) = (
-                site.world().disk(2).clone(),
-                Path::new("/data/events-0/leader-epoch-checkpoint"),
-            );
+            let disk = site.world().disk(2).clone();
+            let path = Path::new("/data/events-0/leader-epoch-checkpoint");
             let text = String::from_utf8(disk.read_to_end(path).unwrap()).unwrap();
             let damaged = text.replace(
                 &format!("\n{epoch} 10\n"),
@@ -391,10 +387,8 @@ fn sole_replica_keeps_its_records_if_its_topic_id_is_damaged() {
     simulate_one(7, ONE, async |site| {
         fill(site, &[]).await;
         site.stop(1).await;
-        let (disk, path) = (
-            site.world().disk(1).clone(),
-            Path::new("/data/events-0/partition.metadata"),
-        );
+        let disk = site.world().disk(1).clone();
+        let path = Path::new("/data/events-0/partition.metadata");
         let intact = disk.read_to_end(path).unwrap();
         let mut damaged = intact.clone();
         let character = &mut damaged["version: 0\ntopic_id: ".len() + 3];

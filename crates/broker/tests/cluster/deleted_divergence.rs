@@ -78,8 +78,8 @@ fn former_leader_keeps_no_uncommitted_record_below_the_start_of_its_successor() 
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
             for _ in 0..uncommitted {
-                let (mut client, values) =
-                    (connect(&network, 2).await.unwrap(), ["lost".to_owned()]);
+                let mut client = connect(&network, 2).await.unwrap();
+                let values = ["lost".to_owned()];
                 timeout(
                     Duration::from_millis(100),
                     client.produce(TOPIC, partition, &values),

@@ -110,7 +110,8 @@ fn produce(cluster: &mut Cluster, node: u8, topic: &'static str, label: &str) ->
             let leader = leaders(cluster, node)
                 .get(&(topic.to_owned(), partition))
                 .and_then(|it| u8::try_from(*it).ok());
-            let (network, values) = (Arc::clone(&cluster.network), [value.clone()]);
+            let network = Arc::clone(&cluster.network);
+            let values = [value.clone()];
             let sending = async move {
                 connect(&network, leader?)
                     .await
@@ -134,7 +135,8 @@ fn produce(cluster: &mut Cluster, node: u8, topic: &'static str, label: &str) ->
 
 /// The values that consumers get from all partitions with a leader.
 fn readable(cluster: &mut Cluster, node: u8) -> BTreeSet<String> {
-    let (network, leaders) = (Arc::clone(&cluster.network), leaders(cluster, node));
+    let network = Arc::clone(&cluster.network);
+    let leaders = leaders(cluster, node);
     cluster.run(async move {
         let mut values = BTreeSet::new();
         for ((topic, partition), leader) in leaders {
@@ -279,7 +281,8 @@ fn disaster(seed: u64) {
 
     // The survivor may be far behind.
     let order = shuffled(&CONTROLLERS, randomness);
-    let (survivor, witness) = (order[0], order[1]);
+    let survivor = order[0];
+    let witness = order[1];
     if randomness.below(2) == 0 {
         cluster.kill(survivor);
         eventually(cluster, "a broker is fenced", |it| {
@@ -434,7 +437,8 @@ fn surviving_records_outlast_disasters() {
             .ok()
             .map(|text| text.parse::<u64>().unwrap())
     };
-    let (first, mut failed) = (number("FROM").unwrap_or(0), Vec::new());
+    let first = number("FROM").unwrap_or(0);
+    let mut failed = Vec::new();
     for seed in first..first + number("SEEDS").unwrap_or(SEEDS_IN_CI) {
         failed.extend(
             std::panic::catch_unwind(|| disaster(seed))

@@ -48,7 +48,8 @@ fn leadership(cluster: &mut Cluster) -> (u8, i32) {
 
 /// Creates a topic through a node, and returns how long that took.
 fn decide(cluster: &mut Cluster, node: u8, topic: String) -> Duration {
-    let (network, started) = (Arc::clone(&cluster.network), cluster.time());
+    let network = Arc::clone(&cluster.network);
+    let started = cluster.time();
     cluster.run(async move {
         connect(&network, node)
             .await

@@ -206,10 +206,8 @@ impl<'a> Ongoing<'a> {
                 sync_ms,
                 operation_ms,
             } => {
-                let (sync, operation) = (
-                    Duration::from_millis(sync_ms),
-                    Duration::from_millis(operation_ms),
-                );
+                let sync = Duration::from_millis(sync_ms);
+                let operation = Duration::from_millis(operation_ms);
                 cluster.supervise(node);
                 cluster.set_pace(
                     node,
@@ -254,7 +252,8 @@ impl<'a> Ongoing<'a> {
                 ref replicas,
             } => {
                 self.operator.moving.fetch_add(1, Ordering::Relaxed);
-                let (operator, is_over) = (self.operator.clone(), Arc::clone(&self.is_over));
+                let operator = self.operator.clone();
+                let is_over = Arc::clone(&self.is_over);
                 cluster.spawn(operator.move_away(
                     topic.clone(),
                     partition,

@@ -45,7 +45,8 @@ impl Consumer {
         named: &[TopicPartition],
     ) -> io::Result<FetchResponse> {
         let topic = |key: &TopicPartition| {
-            let (partition, fetch_offset) = (key.1, self.offsets[key]);
+            let partition = key.1;
+            let fetch_offset = self.offsets[key];
             let partitions = vec![FetchPartition {
                 partition,
                 fetch_offset,
@@ -87,7 +88,8 @@ impl Consumer {
 
     /// Runs one session, unless the node refuses it.
     async fn run(&mut self, finder: &Finder) -> io::Result<()> {
-        let (mut session_id, mut known) = (0, BTreeMap::new());
+        let mut session_id = 0;
+        let mut known = BTreeMap::new();
         for session_epoch in 0..REQUESTS_PER_SESSION {
             let before = if session_epoch % COMPARED_EVERY == 0 {
                 self.visit_all().await?
@@ -189,10 +191,8 @@ pub(crate) async fn consume(finder: Finder, is_over: Arc<AtomicBool>) {
         let Ok(Ok(client)) = timeout(REQUEST_TIMEOUT, finder.any()).await else {
             continue;
         };
-        let (moved, read_committed) = (
-            offsets.keys().cloned().collect(),
-            finder.randomness.below(2) == 0,
-        );
+        let moved = offsets.keys().cloned().collect();
+        let read_committed = finder.randomness.below(2) == 0;
         // A connection that breaks only ends the session.
         let _ = Consumer {
             client,

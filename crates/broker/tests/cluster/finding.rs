@@ -49,7 +49,8 @@ pub(crate) struct Finder {
 
 impl Finder {
     pub(crate) fn new(seed: u64, nodes: u8, network: &Arc<SimulatedNetwork>) -> Self {
-        let (epochs, found) = (Mutex::default(), Mutex::default());
+        let epochs = Mutex::default();
+        let found = Mutex::default();
         Self {
             network: Arc::clone(network),
             nodes,

@@ -331,7 +331,8 @@ impl Generator {
     /// Adds up to four faults of names.
     fn add_name_faults(&self, planned: &mut Vec<Planned>) {
         for _ in 0..=self.below(4) {
-            let (node, elsewhere) = (self.node(), self.one_of(&Elsewhere::ALL));
+            let node = self.node();
+            let elsewhere = self.one_of(&Elsewhere::ALL);
             let fault = Fault::Names(match self.below(4) {
                 0 => NameFault::Stale(node, elsewhere),
                 1 => NameFault::Swapped(node, node % self.nodes + 1),

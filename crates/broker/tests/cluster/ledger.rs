@@ -109,7 +109,8 @@ impl Ledger {
 
     /// Notes a record of the old log, and returns its key and value.
     pub(crate) fn old_record(&self, offset: i64) -> (String, String) {
-        let (key, value) = (format!("old-{offset}"), format!("committed old-{offset}"));
+        let key = format!("old-{offset}");
+        let value = format!("committed old-{offset}");
         self.latest.lock().insert(key.clone(), value.clone());
         let batch = [Content::Data(key.clone(), Some(value.clone()))];
         self.history.model((LEDGER, self.partition), |model| {
@@ -201,7 +202,8 @@ impl Ledger {
             format!("{}-{ago_ms}", self.id())
         };
         let randomness = &self.finder.randomness;
-        let (mut coordinator, mut leader) = (None, None);
+        let mut coordinator = None;
+        let mut leader = None;
         let coordinated = Role::TransactionCoordinator(&id);
         let mut producer = self.begin(&id).await;
         producer.timestamp_ms -= ago_ms;
@@ -267,7 +269,8 @@ impl Ledger {
     /// Compares the committed view of each replica with the latest values. Must be called when all nodes work and the
     /// producer has ended.
     pub(crate) async fn check(&self) {
-        let (partition, role) = (self.partition, Role::Leader(LEDGER, self.partition));
+        let partition = self.partition;
+        let role = Role::Leader(LEDGER, self.partition);
         let metadata = self.finder.any().await.unwrap().metadata().await.unwrap();
         let topic = metadata
             .topics

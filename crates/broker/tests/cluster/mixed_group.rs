@@ -97,7 +97,8 @@ impl MixedGroup {
         let random = &self.finder.randomness;
         loop {
             let until = Instant::now() + Duration::from_millis(500 + random.below(6000));
-            let (is_modern, is_eager) = (random.below(2) == 0, random.below(2) == 0);
+            let is_modern = random.below(2) == 0;
+            let is_eager = random.below(2) == 0;
             let mut member = Member {
                 group: &self,
                 coordinator: None,
@@ -336,7 +337,8 @@ impl Member<'_> {
     }
 
     async fn modern_step(&mut self) -> Result<(), ErrorCode> {
-        let (mut request, sent) = (self.modern_request(self.epoch), Instant::now());
+        let mut request = self.modern_request(self.epoch);
+        let sent = Instant::now();
         if !self.is_settled || self.coordinator.is_none() {
             let held = TopicPartitions {
                 topic_id: self.topic_id,
@@ -388,7 +390,9 @@ impl Member<'_> {
             }
             return self.join().await;
         }
-        let (group_id, member_id, sent) = (GROUP.to_owned(), self.id.clone(), Instant::now());
+        let group_id = GROUP.to_owned();
+        let member_id = self.id.clone();
+        let sent = Instant::now();
         let request = HeartbeatRequest {
             group_id,
             generation_id: self.epoch,

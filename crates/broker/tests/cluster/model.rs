@@ -467,7 +467,8 @@ mod tests {
 
     #[test]
     fn missing_record_needs_a_reason() {
-        let (unlimited, compact) = (Policy::Unlimited, Policy::Compact { forgets: true });
+        let unlimited = Policy::Unlimited;
+        let compact = Policy::Compact { forgets: true };
         assert_eq!(reasons(unlimited, |_| {}, log(0, "abac"), 0), Some(vec![]));
         assert_eq!(reasons(unlimited, |_| {}, log(1, "bac"), 0), None);
         assert_eq!(

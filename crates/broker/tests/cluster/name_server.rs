@@ -178,10 +178,8 @@ pub(crate) async fn listen_elsewhere(network: Arc<SimulatedNetwork>) {
             }
         })
     };
-    let (_hanging, listeners) = (
-        listen(Elsewhere::Hanging),
-        Vec::from(listen(Elsewhere::Stranger)),
-    );
+    let _hanging = listen(Elsewhere::Hanging);
+    let listeners = Vec::from(listen(Elsewhere::Stranger));
     let _stranger = Server::start(
         listeners,
         Arc::new(Stranger),
@@ -200,10 +198,8 @@ impl Service for Stranger {
 
     async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
         let header = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
-        let (key, version) = (
-            ApiKey::from_code(header.api_key).unwrap(),
-            header.api_version,
-        );
+        let key = ApiKey::from_code(header.api_key).unwrap();
+        let version = header.api_version;
         let role = match key {
             ApiKey::ApiVersions | ApiKey::Consensus | ApiKey::Fetch => ResponderRole::Active {
                 metadata_offset: None,

@@ -35,7 +35,8 @@ fn named_cluster(controllers: u8) -> Cluster {
 
 /// Checks that all replicas soon get a new record, and all nodes a new topic.
 fn check_heals(cluster: &mut Cluster, fault: NameFault) {
-    let (network, began) = (Arc::clone(&cluster.network), cluster.time());
+    let network = Arc::clone(&cluster.network);
+    let began = cluster.time();
     cluster.run(async move {
         let mut client = connect(&network, 4).await.unwrap();
         // That fails while brokers are fenced.
@@ -56,7 +57,8 @@ fn check_heals(cluster: &mut Cluster, fault: NameFault) {
         }
     });
     loop {
-        let (reason, time) = (why_not_whole(cluster, 4), cluster.time() - began);
+        let reason = why_not_whole(cluster, 4);
+        let time = cluster.time() - began;
         assert!(
             time < HEALING_OF_NAMES_MAX,
             "{fault}: not whole for {time:?}: {reason:?}"
@@ -176,7 +178,8 @@ fn request_never_goes_to_a_controller_of_another_cluster() {
     );
     cluster.start(&[1, 2, 5]);
     NameFault::Swapped(1, 5).begin(&cluster);
-    let (network, names) = (Arc::clone(&cluster.network), Arc::clone(&cluster.names));
+    let network = Arc::clone(&cluster.network);
+    let names = Arc::clone(&cluster.names);
     let topics = cluster.run(async move {
         let creating = async {
             connect(&network, 2)

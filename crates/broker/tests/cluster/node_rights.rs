@@ -61,13 +61,11 @@ fn plain(id: u8, controller_host: Option<String>) -> String {
 }
 
 fn set_password(cluster: &mut Cluster, password: &str) {
-    let (hash, salt) = (
-        ScramHash::ALL
-            .into_iter()
-            .find(|it| it.mechanism() == "SCRAM-SHA-256")
-            .unwrap(),
-        b"salt",
-    );
+    let hash = ScramHash::ALL
+        .into_iter()
+        .find(|it| it.mechanism() == "SCRAM-SHA-256")
+        .unwrap();
+    let salt = b"salt";
     let credential = ScramCredentialUpsertion {
         name: "node".to_owned(),
         mechanism: hash.code(),
@@ -296,7 +294,8 @@ fn cluster_action_is_enough_for_all_that_nodes_ask_of_each_other() {
     cluster.stop(1);
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
-        let (partition_index, mut offset) = (PARTITIONS - 1, 0);
+        let partition_index = PARTITIONS - 1;
+        let mut offset = 0;
         for _ in 0..3 {
             offset = produce(&network, &[2, 3], partition_index, "value").await;
         }

@@ -31,13 +31,15 @@ impl Objects {
 
     /// Checks that the listed objects exist after each deletion, and each second for the sake of late ones.
     pub(crate) async fn watch(&self) -> Infallible {
-        let (mut checked_deletions, mut checked_at) = (0, Instant::now());
+        let mut checked_deletions = 0;
+        let mut checked_at = Instant::now();
         loop {
             let deletions = self.bucket.counts().deletes;
             sleep(ARRIVAL).await;
             if deletions != checked_deletions || checked_at.elapsed() >= CHECK_INTERVAL {
                 self.check();
-                (checked_deletions, checked_at) = (deletions, Instant::now());
+                checked_deletions = deletions;
+                checked_at = Instant::now();
             }
         }
     }
@@ -62,10 +64,8 @@ impl Objects {
 
     /// Checks that the listed objects exist, and returns the other objects of topics.
     pub(crate) fn check(&self) -> Vec<String> {
-        let (keys, exempt) = (
-            self.bucket.keys(),
-            self.exempt.get().map(|id| id.to_string()),
-        );
+        let keys = self.bucket.keys();
+        let exempt = self.exempt.get().map(|id| id.to_string());
         let mut listed = BTreeSet::new();
         for (at, key) in keys.iter().enumerate() {
             let Some(folder) = key.strip_suffix("/manifest") else {

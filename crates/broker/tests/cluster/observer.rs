@@ -101,7 +101,8 @@ pub(crate) fn admin_at(cluster: &Cluster, machines: &[u8]) -> Admin {
 
 /// Writes the records. Returns when the second one was appended. `now_ms` is the right time.
 async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Instant> {
-    let (settings, called) = ([("message.timestamp.type", timestamp_type)], Instant::now());
+    let settings = [("message.timestamp.type", timestamp_type)];
+    let called = Instant::now();
     finder
         .any()
         .await
@@ -109,7 +110,8 @@ async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Inst
         .create_replicated_topic(TOPIC, 3, REPLICAS as i16, &settings)
         .await
         .unwrap();
-    let (values, mut times) = (["value".to_owned()], Vec::new());
+    let values = ["value".to_owned()];
+    let mut times = Vec::new();
     while times.len() < 3 {
         let mut leader = finder.reach(Role::Leader(TOPIC, 0)).await;
         let begun = Instant::now();
@@ -126,7 +128,8 @@ async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Inst
             sleep(RECORD_INTERVAL).await;
         }
     }
-    let (coordinator, leader) = (Role::TransactionCoordinator(GROUP), Role::Leader(TOPIC, 1));
+    let coordinator = Role::TransactionCoordinator(GROUP);
+    let leader = Role::Leader(TOPIC, 1);
     let mut producer = loop {
         if let Ok(begun) = Producer::begin(
             &mut finder.reach(coordinator).await,
@@ -161,10 +164,8 @@ impl Observer {
         cluster: &mut Cluster,
         is_over: Arc<AtomicBool>,
     ) -> Arc<Self> {
-        let (admin, absences) = (
-            admin_of(cluster, scenario.nodes),
-            Arc::clone(&cluster.absences),
-        );
+        let admin = admin_of(cluster, scenario.nodes);
+        let absences = Arc::clone(&cluster.absences);
         let lag_max_ms = scenario
             .properties
             .get("replica.lag.time.max.ms")
@@ -200,14 +201,12 @@ impl Observer {
                 appended,
             })
         });
-        let (finder, has_ended) = (
-            Finder::new(
-                scenario.randomness ^ 0x9b0e,
-                scenario.nodes,
-                &cluster.network,
-            ),
-            Arc::clone(&is_over),
+        let finder = Finder::new(
+            scenario.randomness ^ 0x9b0e,
+            scenario.nodes,
+            &cluster.network,
         );
+        let has_ended = Arc::clone(&is_over);
         cluster.spawn(
             Arc::clone(&observer.probe).run(finder, move || has_ended.load(Ordering::Relaxed)),
         );
@@ -258,10 +257,8 @@ impl Observer {
             .await;
         let group = lags[GROUP].as_ref().map_err(|error| error.message())?;
         self.check_lag(group, asked);
-        let (mut findings, lag) = (
-            health.map_err(|error| error.message())?.findings(),
-            group.total(),
-        );
+        let mut findings = health.map_err(|error| error.message())?.findings();
+        let lag = group.total();
         findings.retain(|finding| finding.severity() != Severity::Note && !is_provoked(finding));
         let is_known = lag.records.is_some() && lag.age.is_some() && lag.findings().is_empty();
         if findings.is_empty() && is_known {
@@ -281,7 +278,8 @@ impl Observer {
     }
 
     fn check_health(&self, health: &ClusterHealth, asked: Instant) {
-        let (findings, liveness) = (health.findings(), health.liveness());
+        let findings = health.findings();
+        let liveness = health.liveness();
         for node in self.absent_for(asked.elapsed()) {
             let names_it = |finding: &Finding| match finding {
                 Finding::BrokerDown { broker, .. } => *broker == node,
@@ -326,7 +324,8 @@ impl Observer {
             .get(TOPIC)
             .unwrap_or_else(|| panic!("the group is {group:?}"))
             .partitions;
-        let (Lag { records, age, .. }, at_marker) = (partitions[&0].lag, partitions[&1].lag);
+        let Lag { records, age, .. } = partitions[&0].lag;
+        let at_marker = partitions[&1].lag;
         assert!(
             records.is_none_or(|records| records == 2),
             "two records are waiting, and the lag is {records:?}"
@@ -367,7 +366,8 @@ fn hung_bootstrap_address_does_not_hide_the_others() {
     cluster.pause(1);
     let admin = admin_of(&cluster, 3);
     let first_answer = cluster.run(async move {
-        let (asked, mut taken) = (Instant::now(), Duration::MAX);
+        let asked = Instant::now();
+        let mut taken = Duration::MAX;
         admin
             .describe_liveness_reporting(Some(PATIENCE), || taken = asked.elapsed())
             .await

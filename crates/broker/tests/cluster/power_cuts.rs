@@ -333,10 +333,8 @@ fn other_records_do_not_pass_for_those_of_a_forgotten_open_transaction() {
         prepare(site, &cases).await;
         for case in &cases {
             case.assert_committed(site, &[1]).await;
-            let (mut twin, value) = (
-                twin_of_open_transaction(site, case, 2).await,
-                format!("{} 3", case.id),
-            );
+            let mut twin = twin_of_open_transaction(site, case, 2).await;
+            let value = format!("{} 3", case.id);
             let sent = persist(async || {
                 site.send_in_transaction(&mut twin, ELSEWHERE, &[&value])
                     .await

@@ -217,7 +217,8 @@ impl Queue {
         partition: i32,
         deliveries: &[Delivery],
     ) -> Vec<(i64, String)> {
-        let (mut fates, mut rivals) = (self.fates.lock(), Vec::new());
+        let mut fates = self.fates.lock();
+        let mut rivals = Vec::new();
         for Delivery { offset, .. } in deliveries {
             let locks = &mut fates.entry((partition, *offset)).or_default().locks;
             let own = locks.extract_if(.., |lock| lock.member_id == member_id);
@@ -229,7 +230,8 @@ impl Queue {
     /// Waits until the group has finished a partition, and checks that it has lost none of its `content`. Must be
     /// called when all nodes work and nothing is produced.
     pub(crate) async fn check(&self, partition: i32, content: &[(i64, String)]) {
-        let (mut coordinator, began) = (None, Instant::now());
+        let mut coordinator = None;
+        let began = Instant::now();
         loop {
             let lag = async |client: &mut Client| client.share_lag(GROUP, TOPIC, partition).await;
             let lag = self
@@ -346,8 +348,8 @@ impl Worker<'_> {
             .await
         {
             Some(Ok(response)) => {
-                (self.epoch, self.next_heartbeat) =
-                    (response.member_epoch, Instant::now() + HEARTBEAT_INTERVAL);
+                self.epoch = response.member_epoch;
+                self.next_heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
                 if let Some(assignment) = response.assignment {
                     self.assigned = assignment
                         .topic_partitions
@@ -361,7 +363,8 @@ impl Worker<'_> {
                 | ErrorCode::FencedMemberEpoch
                 | ErrorCode::GroupIdNotFound,
             )) => {
-                (self.epoch, self.assigned) = (0, Vec::new());
+                self.epoch = 0;
+                self.assigned = Vec::new();
             }
             Some(Err(
                 ErrorCode::NotCoordinator
@@ -432,7 +435,9 @@ impl Worker<'_> {
 
     /// Fetches records and acknowledges them. Returns `None` if the connection must be closed.
     async fn process_a_fetch(&self, session: &mut Session) -> Option<()> {
-        let (queue, partition, sent) = (self.queue, session.partition, Instant::now());
+        let queue = self.queue;
+        let partition = session.partition;
+        let sent = Instant::now();
         let fetched = timeout(
             REQUEST_TIMEOUT,
             session.requests.fetch(&mut session.leader, WAIT_MS),

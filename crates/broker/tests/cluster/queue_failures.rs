@@ -433,8 +433,9 @@ fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
 /// `last_offset`. With `is_reloaded`, the coordinator also no longer knows the epoch of that leader.
 fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bool) {
     with_client(cluster, 4, move |mut coordinator| async move {
-        let (topic_id, group_id, state_epoch) =
-            (topic_id(&mut coordinator).await, GROUP.to_owned(), 1000);
+        let topic_id = topic_id(&mut coordinator).await;
+        let group_id = GROUP.to_owned();
+        let state_epoch = 1000;
         if is_reloaded {
             let topics = vec![DeleteStateData {
                 topic_id,
@@ -582,7 +583,8 @@ fn job_becomes_no_dead_letter_because_the_state_cannot_be_written() {
     let mut worker = with_client(&mut cluster, 2, |client| async {
         let mut worker = Worker::new(client, "one").await;
         assert_eq!(worker.work(RELEASE).await.len(), 2);
-        (worker.session.max_records, worker.session.acquire_mode) = (1, 1);
+        worker.session.max_records = 1;
+        worker.session.acquire_mode = 1;
         assert_eq!(
             worker
                 .session

@@ -132,7 +132,8 @@ impl RewoundGroup {
     }
 
     async fn change(&self) {
-        let (finder, random) = (&self.queue.finder, &self.queue.finder.randomness);
+        let finder = &self.queue.finder;
+        let random = &self.queue.finder.randomness;
         let topic = if random.below(3) == 0 {
             MISSING_TOPIC
         } else {
@@ -153,10 +154,8 @@ impl RewoundGroup {
         )
         .await;
         {
-            let (round, back) = (
-                &mut *self.round.lock(),
-                usize::try_from(random.below(30)).unwrap(),
-            );
+            let round = &mut *self.round.lock();
+            let back = usize::try_from(random.below(30)).unwrap();
             let start_offset = round
                 .received
                 .iter()
@@ -282,7 +281,8 @@ impl RewoundGroup {
     pub(crate) async fn check(&self, content: &[(i64, String)]) {
         // A disturbance may have arrived after its end.
         self.mend_state().await;
-        let (mut missing_before, mut since) = (usize::MAX, Instant::now());
+        let mut missing_before = usize::MAX;
+        let mut since = Instant::now();
         loop {
             let (start_offset, missing) = {
                 let Round {
@@ -300,7 +300,8 @@ impl RewoundGroup {
             };
             let Some(first) = missing.first() else { return };
             if missing.len() != missing_before {
-                (missing_before, since) = (missing.len(), Instant::now());
+                missing_before = missing.len();
+                since = Instant::now();
             }
             assert!(
                 since.elapsed() < Duration::from_secs(30),

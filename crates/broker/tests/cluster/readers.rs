@@ -380,7 +380,8 @@ impl Readers {
         while !self.is_over.load(Ordering::Relaxed) {
             let until =
                 Instant::now() + Duration::from_millis(500 + self.finder.randomness.below(8000));
-            let (mut coordinator, mut member_id) = (None, String::new());
+            let mut coordinator = None;
+            let mut member_id = String::new();
             while !self.is_over.load(Ordering::Relaxed) {
                 let Some(member) = self.join(&mut coordinator, &mut member_id).await else {
                     sleep(RETRY).await;

@@ -115,7 +115,8 @@ pub(crate) fn rebuild_quorum(
     let target = candidates
         .find(|id| controllers.contains(id))
         .unwrap_or(controllers[0]);
-    let (disk, id) = (cluster.disk(target), randomness.uuid());
+    let disk = cluster.disk(target);
+    let id = randomness.uuid();
     while !with_power_failure(disk, randomness.below(120), || {
         rebuild(disk, &cluster.config(target), cluster.disk(source), id)
     }) {}
@@ -145,7 +146,8 @@ pub(crate) fn write_back(disk: &SimulatedDisk) {
 
 /// All files below the log directory.
 pub(crate) fn paths(disk: &SimulatedDisk) -> Vec<PathBuf> {
-    let (mut paths, mut folders) = (Vec::new(), vec![PathBuf::from(DATA)]);
+    let mut paths = Vec::new();
+    let mut folders = vec![PathBuf::from(DATA)];
     while let Some(folder) = folders.pop() {
         for entry in disk.list(&folder).unwrap() {
             if entry.is_directory {
@@ -247,7 +249,8 @@ fn check_interruptions(
 #[test]
 fn rebuild_survives_a_power_failure_at_every_write() {
     let cluster = stopped_cluster();
-    let (config, former) = (cluster.config(1), inspect(cluster.disk(1)).unwrap().image);
+    let config = cluster.config(1);
+    let former = inspect(cluster.disk(1)).unwrap().image;
     let is_rebuilt = |found: Option<StoredMetadata>| {
         let StoredMetadata {
             image,
@@ -318,7 +321,8 @@ fn quorum_finds_itself_at_new_addresses_and_can_move_back() {
             .collect();
         (1..=3).for_each(|id| cluster.kill(id));
         for id in 1..=3 {
-            let (host, servers) = (address_of(id), servers.join(","));
+            let host = address_of(id);
+            let servers = servers.join(",");
             let listeners = format!("listeners=PLAINTEXT://{host}:9092,CONTROLLER://{host}:{port}");
             cluster.reconfigure(
                 id,

@@ -255,10 +255,12 @@ fn leader_that_was_paused_refuses_waiting_writes_at_once() {
             .0
     });
     let answered = Arc::<Mutex<Option<Result<i64, i16>>>>::default();
-    let (network, answer) = (Arc::clone(&cluster.network), Arc::clone(&answered));
+    let network = Arc::clone(&cluster.network);
+    let answer = Arc::clone(&answered);
     let (paused, is_paused) = watch::channel(false);
     cluster.spawn(async move {
-        let (mut client, mut is_paused) = (connect(&network, 2).await.unwrap(), is_paused);
+        let mut client = connect(&network, 2).await.unwrap();
+        let mut is_paused = is_paused;
         is_paused.wait_for(|paused| *paused).await.unwrap();
         let result = client
             .produce(TOPIC, partition, &["a".to_owned()])
@@ -306,10 +308,8 @@ fn waiting_write_is_sent_to_another_leader_when_its_replica_moves_away() {
     cluster.pause(3);
     let network = Arc::clone(&cluster.network);
     let answer = cluster.run(async move {
-        let (mut producer, mut operator) = (
-            connect(&network, 2).await.unwrap(),
-            connect(&network, 1).await.unwrap(),
-        );
+        let mut producer = connect(&network, 2).await.unwrap();
+        let mut operator = connect(&network, 1).await.unwrap();
         let values = ["a".to_owned()];
         let moving = async {
             sleep(Duration::from_millis(100)).await;

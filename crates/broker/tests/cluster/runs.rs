@@ -204,7 +204,8 @@ impl Crowd {
             nodes, randomness, ..
         } = *scenario;
         let network = Arc::clone(&cluster.network);
-        let (described, observed) = (scenario.clone(), Arc::clone(history));
+        let described = scenario.clone();
+        let observed = Arc::clone(history);
         let workload = cluster.run(async move {
             let mut client = connect(&network, 2).await.unwrap();
             for (topic, partitions) in [
@@ -254,14 +255,13 @@ impl Crowd {
                 cluster.spawn(Arc::clone(&workload).consume(partition));
             }
         }
-        let (copiers_done, copiers_may_end) = (
-            Arc::new(AtomicI32::new(0)),
-            Arc::new(AtomicBool::new(false)),
-        );
+        let copiers_done = Arc::new(AtomicI32::new(0));
+        let copiers_may_end = Arc::new(AtomicBool::new(false));
         let copiers = if has(Clients::Copies) { PARTITIONS } else { 0 };
         for partition in 0..copiers {
             let copier = workload.copier(partition);
-            let (copiers_done, may_end) = (Arc::clone(&copiers_done), Arc::clone(&copiers_may_end));
+            let copiers_done = Arc::clone(&copiers_done);
+            let may_end = Arc::clone(&copiers_may_end);
             cluster.spawn(async move {
                 copier.run(|| may_end.load(Ordering::Relaxed)).await;
                 copiers_done.fetch_add(1, Ordering::Relaxed);
@@ -385,10 +385,8 @@ impl Crowd {
         cluster.run_for(LAST_REQUESTS);
         self.copiers_may_end.store(true, Ordering::Relaxed);
         // With a record in each segment, each costs a round trip, and again after an abort.
-        let (is_copied, slow_end) = (
-            || self.copiers_done.load(Ordering::Relaxed) == self.copiers,
-            cluster.time() + COPYING_WITH_SYNCS + COPYING_ROUND_TRIPS * round_trip,
-        );
+        let is_copied = || self.copiers_done.load(Ordering::Relaxed) == self.copiers;
+        let slow_end = cluster.time() + COPYING_WITH_SYNCS + COPYING_ROUND_TRIPS * round_trip;
         while !is_copied() && cluster.time() < slow_end {
             cluster.run_for(Duration::from_millis(100));
         }

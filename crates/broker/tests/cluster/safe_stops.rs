@@ -26,14 +26,13 @@ pub(crate) struct Load {
 impl Load {
     pub(crate) fn start(cluster: &Cluster, nodes: &'static [u8], partitions: i32) -> Arc<Self> {
         let load = Arc::new(Self::default());
-        let (network, shared) = (Arc::clone(&cluster.network), Arc::clone(&load));
+        let network = Arc::clone(&cluster.network);
+        let shared = Arc::clone(&load);
         cluster.spawn(async move {
             for number in (0..).take_while(|_| !shared.is_over.load(Ordering::Relaxed)) {
-                let (partition, value, started) = (
-                    number % partitions,
-                    format!("value {number}"),
-                    Instant::now(),
-                );
+                let partition = number % partitions;
+                let value = format!("value {number}");
+                let started = Instant::now();
                 let offset = produce(&network, nodes, partition, &value).await;
                 shared
                     .acknowledged
@@ -52,10 +51,8 @@ impl Load {
     pub(crate) fn finish(self: Arc<Self>, cluster: &mut Cluster, nodes: &'static [u8]) -> Duration {
         self.is_over.store(true, Ordering::Relaxed);
         cluster.wait_until("the producer ends", |_| Arc::strong_count(&self) == 1);
-        let (network, acknowledged) = (
-            Arc::clone(&cluster.network),
-            self.acknowledged.lock().unwrap().clone(),
-        );
+        let network = Arc::clone(&cluster.network);
+        let acknowledged = self.acknowledged.lock().unwrap().clone();
         assert!(
             acknowledged.len() > 20,
             "only {} records were acknowledged",
@@ -87,7 +84,9 @@ fn with_topic(mut cluster: Cluster, nodes: &[u8]) -> Cluster {
 /// Stops all nodes, and starts each again after `downtime`. Returns how many were down at most.
 fn restart_all(cluster: &mut Cluster, nodes: &[u8], downtime: Duration) -> usize {
     nodes.iter().for_each(|id| cluster.begin_stop(*id));
-    let (mut stopping, mut down, mut down_max) = (nodes.to_vec(), BTreeMap::new(), 0);
+    let mut stopping = nodes.to_vec();
+    let mut down = BTreeMap::new();
+    let mut down_max = 0;
     let started = cluster.time();
     while !stopping.is_empty() || !nodes.iter().all(|id| cluster.is_running(*id)) {
         assert!(

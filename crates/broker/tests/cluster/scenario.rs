@@ -322,7 +322,8 @@ impl Scenario {
             "bucket" => self.has_bucket = rest.parse().ok()?,
             "mirror" => {
                 let (nodes, controllers) = rest.split_once(' ')?;
-                let (nodes, controllers) = (nodes.parse().ok()?, controllers.parse().ok()?);
+                let nodes = nodes.parse().ok()?;
+                let controllers = controllers.parse().ok()?;
                 self.mirror = Some(Layout {
                     nodes,
                     controllers,

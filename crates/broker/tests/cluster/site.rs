@@ -214,7 +214,8 @@ pub(crate) fn simulate_with_bucket<T>(
 pub(crate) fn until<'a, T, E: std::fmt::Debug>(
     mut attempt: impl AsyncFnMut() -> Result<T, E> + 'a,
 ) -> LocalBoxFuture<'a, T> {
-    let (caller, started) = (Location::caller(), Instant::now());
+    let caller = Location::caller();
+    let started = Instant::now();
     Box::pin(async move {
         loop {
             let patience = if HAS_STALLS.get() {
@@ -286,13 +287,11 @@ impl<'a> Site<'a> {
             .collect::<Vec<_>>()
             .join(",");
         for node in self.nodes() {
-            let (mut roles, mut listeners) =
-                ("broker", format!("PLAINTEXT://{}", self.address(node)));
+            let mut roles = "broker";
+            let mut listeners = format!("PLAINTEXT://{}", self.address(node));
             if node <= controllers {
-                (roles, listeners) = (
-                    "broker,controller",
-                    format!("{listeners},CONTROLLER://{}", controller(node)),
-                );
+                roles = "broker,controller";
+                listeners = format!("{listeners},CONTROLLER://{}", controller(node));
             }
             let all = format!(
                 "node.id={node}\nprocess.roles={roles}\nlisteners={listeners}\ncontroller.quorum.voters={voters}\n\

@@ -156,7 +156,8 @@ impl<'a> Stage<'a> {
 
     /// Lets time pass until a story ends, and watches the bucket meanwhile.
     pub(crate) fn play<T>(&self, story: impl Future<Output = T>) -> T {
-        let (main, story) = (self.main(), story.boxed_local());
+        let main = self.main();
+        let story = story.boxed_local();
         let Some(objects) = &main.objects else {
             return play(main.machinery(), story);
         };
@@ -171,7 +172,8 @@ impl<'a> Stage<'a> {
 
     /// Creates the topics of its clients, and starts the cluster of the mirror.
     pub(crate) async fn prepare(&self) {
-        let (scenario, main) = (self.scenario, self.main());
+        let scenario = self.scenario;
+        let main = self.main();
         if self.guards_bucket() {
             main.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
         }

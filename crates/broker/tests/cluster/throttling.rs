@@ -251,7 +251,8 @@ fn throttled_follower_is_told_that_its_offset_is_out_of_range() {
         let mut client = connect(&network, 1).await.unwrap();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
         let leader = isr(&mut client).await.0;
-        let (node, new) = (u8::try_from(leader).unwrap(), 3 - leader);
+        let node = u8::try_from(leader).unwrap();
+        let new = 3 - leader;
         let mut client = connect(&network, node).await.unwrap();
         for _ in 0..BATCHES {
             client

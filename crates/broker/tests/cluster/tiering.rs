@@ -127,10 +127,8 @@ fn new_follower_copies_only_local_records_and_leads_with_the_state_of_all_produc
             },
             async |site| {
                 prepare(site, "700").await;
-                let (mut idempotent, mut transactional) = (
-                    Writer::new(site, false).await,
-                    Writer::new(site, true).await,
-                );
+                let mut idempotent = Writer::new(site, false).await;
+                let mut transactional = Writer::new(site, true).await;
                 produce(&mut idempotent, 2).await;
                 produce(&mut transactional, 19).await;
                 transactional.end(false).await;
@@ -216,12 +214,11 @@ async fn failover_time(site: &Site<'_>, segment_count: i64) -> Duration {
     lose_all_disks(site).await;
 
     // The partition continues after segments that are made up. It needs only the snapshot of the last one.
-    let (objects, topic_id) = (site.objects(), site.topic_id(ARCHIVE).await);
+    let objects = site.objects();
+    let topic_id = site.topic_id(ARCHIVE).await;
     objects.exempt.set(Some(topic_id));
-    let (key, mut manifest) = (
-        objects.manifest_key(topic_id, 0).unwrap(),
-        objects.manifest(topic_id, 0),
-    );
+    let key = objects.manifest_key(topic_id, 0).unwrap();
+    let mut manifest = objects.manifest(topic_id, 0);
     let real = manifest.segments[0].clone();
     manifest.segments.extend((1..segment_count).map(|number| {
         let offsets = Offset(4 * number)..Offset(4 * number + 4);
@@ -278,7 +275,8 @@ async fn failover_time(site: &Site<'_>, segment_count: i64) -> Duration {
 fn leader_changes_as_quickly_with_100_000_remote_segments() {
     let time =
         |count| simulate_with_bucket(1, LAYOUT, async |site| failover_time(site, count).await);
-    let (few, many) = (time(2), time(100_000));
+    let few = time(2);
+    let many = time(100_000);
     assert!(
         many <= few && few < Duration::from_millis(500),
         "{few:?} and {many:?}"

@@ -233,7 +233,8 @@ impl Copier {
         if let Some(position) =
             (0..input.len().max(copies.len())).find(|at| input.get(*at) != copies.get(*at))
         {
-            let (expected, found) = (input.get(position), copies.get(position));
+            let expected = input.get(position);
+            let found = copies.get(position);
             panic!(
                 "partition {}: copy {position} is {found:?} instead of {expected:?}",
                 self.partition

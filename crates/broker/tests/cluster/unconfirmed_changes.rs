@@ -21,7 +21,8 @@ fn started(seed: u64) -> Cluster {
 
 /// Sends one request for a topic to `node`. The receiver gets its error code.
 fn create(cluster: &Cluster, node: u8, topic: String) -> oneshot::Receiver<Option<ErrorCode>> {
-    let (network, (answer, answered)) = (Arc::clone(&cluster.network), oneshot::channel());
+    let network = Arc::clone(&cluster.network);
+    let (answer, answered) = oneshot::channel();
     cluster.spawn(async move {
         let mut client = connect(&network, node).await.unwrap();
         let (code, _) = client.try_to_create_topic(&topic, 1, 1, &[]).await.unwrap();

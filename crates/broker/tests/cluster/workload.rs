@@ -188,7 +188,8 @@ impl Workload {
 
     /// Produces values one after the other. Never sends a value twice.
     pub(crate) async fn produce(self: Arc<Self>, partition: i32) {
-        let (mut leader, mut last) = (None, -1);
+        let mut leader = None;
+        let mut last = -1;
         for number in 0.. {
             if !self.goes_on() {
                 return;
@@ -218,7 +219,8 @@ impl Workload {
 
     /// Produces values one after the other as an idempotent producer, and retries each until it is acknowledged.
     pub(crate) async fn produce_idempotently(self: Arc<Self>, partition: i32) {
-        let (mut leader, mut last) = (None, -1);
+        let mut leader = None;
+        let mut last = -1;
         let producer_id = loop {
             let asked = self
                 .ask(&mut leader, partition, async |leader| {
@@ -282,7 +284,8 @@ impl Workload {
 
     /// Reads a partition again and again, and observes its high watermark.
     pub(crate) async fn consume(self: Arc<Self>, partition: i32) {
-        let (mut leader, mut position) = (None, 0);
+        let mut leader = None;
+        let mut position = 0;
         // The highest end that a leader named, and the leader's epoch.
         let mut latest = (0, 0);
         while self.goes_on() {

@@ -468,7 +468,8 @@ impl Cluster {
     /// Lets the nodes reach each other by names, before they start and after [`secure`](Self::secure).
     pub(crate) fn use_names(&mut self) {
         for machine in &mut self.machines {
-            let (id, old) = (machine.id, &machine.config);
+            let id = machine.id;
+            let old = &machine.config;
             let brokers = old
                 .listeners
                 .iter()
@@ -524,7 +525,8 @@ impl Cluster {
     /// Lets a node's process run only for a [`TIME_SLICE`] at a time, with random pauses of up to `pause_max`. `None`
     /// ends that.
     pub(crate) fn starve(&mut self, id: u8, pause_max: Option<Duration>) {
-        let (randomness, until) = (SeededRandomness::new(self.seed ^ u64::from(id)), self.time);
+        let randomness = SeededRandomness::new(self.seed ^ u64::from(id));
+        let until = self.time;
         self.machine(id).starvation = pause_max.map(|pause_max| Starvation {
             pause_max,
             randomness,
@@ -636,13 +638,15 @@ impl Cluster {
     /// Lets a node fail without ending the test.
     pub(crate) fn may_fail(&mut self, id: u8, may_fail: bool) {
         let machine = self.machine(id);
-        (machine.may_fail, machine.is_supervised) = (may_fail, false);
+        machine.may_fail = may_fail;
+        machine.is_supervised = false;
     }
 
     /// Starts a node again whenever it has failed.
     pub(crate) fn supervise(&mut self, id: u8) {
         let machine = self.machine(id);
-        (machine.may_fail, machine.is_supervised) = (true, true);
+        machine.may_fail = true;
+        machine.is_supervised = true;
     }
 
     /// Why a node did not start or has failed.
@@ -671,7 +675,9 @@ impl Cluster {
 
     /// Begins to start a node. The startup proceeds as simulated time passes.
     pub(crate) fn begin(&mut self, id: u8) {
-        let (seed, time, network) = (self.seed, self.time, Arc::clone(&self.network));
+        let seed = self.seed;
+        let time = self.time;
+        let network = Arc::clone(&self.network);
         let names = Arc::clone(&self.names);
         let machine = self.machine(id);
         assert!(machine.life.is_none(), "node {id} is already running");
@@ -679,20 +685,14 @@ impl Cluster {
         let seed = seed + (u64::from(id) << 8) + (machine.lives << 16);
         let runtime = runtime(seed);
         let node = Arc::<Mutex<Option<Node>>>::default();
-        let (started, config, disk) = (
-            Arc::clone(&node),
-            Arc::clone(&machine.config),
-            Arc::clone(&machine.disk),
-        );
-        let (pace, bucket) = (
-            machine.pace.clone(),
-            machine.bucket.clone().map(|bucket| bucket as _),
-        );
-        let (life, cluster_id, error_ms) = (
-            machine.lives,
-            machine.cluster_id.clone(),
-            Arc::clone(&machine.clock_error_ms),
-        );
+        let started = Arc::clone(&node);
+        let config = Arc::clone(&machine.config);
+        let disk = Arc::clone(&machine.disk);
+        let pace = machine.pace.clone();
+        let bucket = machine.bucket.clone().map(|bucket| bucket as _);
+        let life = machine.lives;
+        let cluster_id = machine.cluster_id.clone();
+        let error_ms = Arc::clone(&machine.clock_error_ms);
         let refusal = Arc::<Mutex<Option<String>>>::default();
         let refused = Arc::clone(&refusal);
         runtime.spawn(async move {
@@ -705,10 +705,8 @@ impl Cluster {
                 right: environment.clock,
                 error_ms,
             });
-            let (disk, offload) = (
-                Arc::clone(&environment.disk),
-                Arc::clone(&environment.offload),
-            );
+            let disk = Arc::clone(&environment.disk);
+            let offload = Arc::clone(&environment.offload);
             let open_store = move |folder: &Path| {
                 let store = FileStore::open(&*disk, offload, folder)?;
                 Ok(Arc::new(store) as Arc<dyn MetadataLogStore>)
@@ -1023,7 +1021,8 @@ impl Cluster {
 
     /// The network for Dohle's own client.
     pub(crate) fn network_of_clients(&self) -> Arc<dyn Connect> {
-        let (network, names) = (Arc::clone(&self.network), Arc::clone(&self.names));
+        let network = Arc::clone(&self.network);
+        let names = Arc::clone(&self.names);
         Arc::new(NodeNetwork {
             network,
             names,
@@ -1039,7 +1038,8 @@ impl Cluster {
 
     /// Starts a client, which runs as simulated time passes.
     pub(crate) fn spawn(&self, client: impl Future<Output = ()> + Send + 'static) {
-        let (network, time) = (Arc::clone(&self.network), self.time);
+        let network = Arc::clone(&self.network);
+        let time = self.time;
         let task = self.clients.spawn(async move {
             network.join(time);
             client.await;

@@ -346,7 +346,8 @@ fn pages_of_all_topics_are_full_and_miss_nothing() {
         simulate(5, |mut world: World| async move {
             world.configure(&settings);
             let node = world.start().await;
-            let (mut client, mut expected) = (world.connect(), Vec::new());
+            let mut client = world.connect();
+            let mut expected = Vec::new();
             for (name, partitions) in [("a", 3), ("b", 1), ("c", 1), ("d", 4), ("e", 1), ("f", 2)] {
                 client.create_topic(name, partitions, &[]).await.unwrap();
                 expected.extend((0..partitions).map(|index| (Some(name.to_owned()), index)));

@@ -37,7 +37,8 @@ pub(crate) fn replace_log(world: &World, topic: &str, batches: &[u8]) {
 
 /// A batch with the state of a transactional id that has few epochs left.
 fn worn_out_state(transactional_id: &str) -> Vec<u8> {
-    let (mut key, mut value) = (Writer::new(), Writer::new());
+    let mut key = Writer::new();
+    let mut value = Writer::new();
     key.int16(0);
     key.string(transactional_id, false);
     value.int16(1);
@@ -67,10 +68,13 @@ fn transactions_go_on_beyond_the_last_epoch_and_32_bit_offsets() {
             replace_log(&world, "__consumer_offsets", &[]);
             replace_log(&world, "__transaction_state", &worn_out_state("id"));
 
-            let (mut committed, mut values, mut producer_ids) = (-1, Vec::new(), Vec::new());
+            let mut committed = -1;
+            let mut values = Vec::new();
+            let mut producer_ids = Vec::new();
             for life in 0..4 {
                 let node = world.start().await;
-                let (mut client, mut groups) = (world.connect(), world.connect());
+                let mut client = world.connect();
+                let mut groups = world.connect();
                 let mut producer = begin(&mut client, "id", versions).await;
                 producer_ids.push(producer.id);
                 assert_eq!(stable_offset(&mut groups).await, committed);

@@ -331,7 +331,8 @@ fn create_during_deletions(target: DeleteTopicState) -> Uuid {
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
         let node = world.start().await;
-        let (mut owner, mut intruder) = (world.connect(), world.connect());
+        let mut owner = world.connect();
+        let mut intruder = world.connect();
         // Without a rule for the cluster, the client could delete every topic.
         let cluster = AclCreation {
             resource_type: 4,

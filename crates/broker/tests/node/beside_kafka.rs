@@ -126,7 +126,8 @@ fn offsets_in_transactions_have_the_sequence_0_and_are_never_taken_for_repetitio
             node.shutdown().await;
             for offsets in [[1, 2], [3, 4]] {
                 let node = world.start().await;
-                let (mut client, mut groups) = (world.connect(), world.connect());
+                let mut client = world.connect();
+                let mut groups = world.connect();
                 stable_offset(&mut groups).await;
                 for offset in offsets {
                     while producer
@@ -146,7 +147,8 @@ fn offsets_in_transactions_have_the_sequence_0_and_are_never_taken_for_repetitio
                 .log_directory()
                 .join("__consumer_offsets-0/00000000000000000000.log");
             let segment = world.disk.read_to_end(&path).unwrap();
-            let (mut rest, mut sequences) = (&segment[..], Vec::new());
+            let mut rest = &segment[..];
+            let mut sequences = Vec::new();
             while let Some(header) = BatchHeader::decode_complete(rest).unwrap() {
                 sequences.extend(
                     (header.is_transactional() && !header.is_control())
@@ -164,7 +166,8 @@ fn offsets_of_an_invalid_producer_are_refused_even_without_verification() {
     simulate(1, |mut world| async move {
         world.configure("transaction.partition.verification.enable=false");
         let _node = world.start().await;
-        let (mut client, mut groups) = (world.connect(), world.connect());
+        let mut client = world.connect();
+        let mut groups = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
         stable_offset(&mut groups).await;
         let mut producer = begin(

@@ -342,12 +342,10 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
             let finalized: Vec<_> = finalized
                 .map(|it| (it.name.as_str(), it.min_version_level, it.max_version_level))
                 .collect();
-            let (metadata, eligible, transaction, quorum) = (
-                "metadata.version",
-                "eligible.leader.replicas.version",
-                "transaction.version",
-                "kraft.version",
-            );
+            let metadata = "metadata.version";
+            let eligible = "eligible.leader.replicas.version";
+            let transaction = "transaction.version";
+            let quorum = "kraft.version";
             let finalized_levels = vec![
                 (eligible, 1, 1),
                 ("group.version", 1, 1),

@@ -21,7 +21,8 @@ async fn heartbeat(
 }
 
 fn plain(member_id: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
-    let (group_id, member_id) = ("group".to_owned(), member_id.to_owned());
+    let group_id = "group".to_owned();
+    let member_id = member_id.to_owned();
     ConsumerGroupHeartbeatRequest {
         group_id,
         member_id,

@@ -79,14 +79,12 @@ fn connect(world: &World) -> Client {
 }
 
 async fn user(world: &World, name: &str) -> Client {
-    let (mut client, account) = (
-        connect(world),
-        Account {
-            hash: None,
-            user: name.into(),
-            password: name.into(),
-        },
-    );
+    let mut client = connect(world);
+    let account = Account {
+        hash: None,
+        user: name.into(),
+        password: name.into(),
+    };
     authenticate(&mut client, &account, account.begin(""))
         .await
         .unwrap();
@@ -222,7 +220,8 @@ fn holder_of_a_token_has_the_rights_of_its_owner_but_cannot_manage_tokens() {
         let token = create(&mut user(&world, "alice").await, None, &[]).await;
         let not_allowed = [ErrorCode::DelegationTokenRequestNotAllowed.code(); 4];
         for hash in ScramHash::ALL {
-            let (mut holder, account) = (connect(&world), account_of(&token, hash));
+            let mut holder = connect(&world);
+            let account = account_of(&token, hash);
             assert!(
                 authenticate(&mut holder, &account, account.begin_with_token("nonce"))
                     .await
@@ -258,7 +257,8 @@ fn session_ends_with_its_token_unless_that_is_renewed() {
     simulate(2, |mut world: World| async move {
         secure(&mut world, ENABLED);
         let node = world.start().await;
-        let (mut alice, mut holder) = (user(&world, "alice").await, connect(&world));
+        let mut alice = user(&world, "alice").await;
+        let mut holder = connect(&world);
         let token = create(&mut alice, None, &[]).await;
         sleep(Duration::from_secs(6)).await;
         assert!((3000..=4000).contains(&log_in(&mut holder, &token).await.unwrap()));
@@ -290,7 +290,8 @@ fn tokens_of_other_users_need_acls() {
     simulate(3, |mut world: World| async move {
         secure(&mut world, ENABLED);
         let node = world.start().await;
-        let (mut alice, mut bob) = (user(&world, "alice").await, user(&world, "bob").await);
+        let mut alice = user(&world, "alice").await;
+        let mut bob = user(&world, "bob").await;
         let mut carol = user(&world, "carol").await;
         let denied = ErrorCode::DelegationTokenAuthorizationFailed.code();
         assert_eq!(

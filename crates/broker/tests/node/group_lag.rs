@@ -42,7 +42,8 @@ async fn start(world: &mut World) -> (Node, Client) {
     world.configure(&format!(
         "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
     ));
-    let (node, mut client) = (world.start().await, world.connect().with_id("tester"));
+    let node = world.start().await;
+    let mut client = world.connect().with_id("tester");
     for topic in [OPEN, HIDDEN] {
         client.create_topic(topic, 1, &[]).await.unwrap();
         client
@@ -535,7 +536,8 @@ fn rebalances_name_only_the_groups_and_topics_that_the_client_may_describe() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
-        let (_node, mut client) = (world.start().await, world.connect().with_id("tester"));
+        let _node = world.start().await;
+        let mut client = world.connect().with_id("tester");
         for group in [OPEN, HIDDEN] {
             while client.find_coordinator(group).await.unwrap().is_err()
                 || client

@@ -304,7 +304,8 @@ fn abandoned_request_takes_no_mark_from_its_successor() {
         let mut admin = world.connect();
         admin.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
         let mut session = Session::idle(&world, 0).await;
-        let (mut other, abandoned) = (world.connect(), session.request(Vec::new()));
+        let mut other = world.connect();
+        let abandoned = session.request(Vec::new());
         other
             .send(ApiKey::Fetch, VERSION, &abandoned)
             .await

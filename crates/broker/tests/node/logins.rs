@@ -104,11 +104,9 @@ async fn log_in(
 
 /// Sets the password of a user for SCRAM-SHA-512, or removes it.
 async fn set_password(world: &World, user: &str, password: Option<&str>) -> io::Result<()> {
-    let (name, hash, salt) = (
-        user.to_owned(),
-        ScramHash::Sha512,
-        Bytes::from_static(b"salt"),
-    );
+    let name = user.to_owned();
+    let hash = ScramHash::Sha512;
+    let salt = Bytes::from_static(b"salt");
     let mut request = AlterUserScramCredentialsRequest::default();
     match password {
         None => request.deletions.push(ScramCredentialDeletion {

@@ -43,10 +43,8 @@ fn summary(response: &DescribeOpenTransactionsResponse) -> (i32, Vec<String>) {
             .iter()
             .map(|topic| topic.name.as_str())
             .collect();
-        let (client_id, principal) = (
-            open.client_id.as_ref().unwrap(),
-            open.principal.as_ref().unwrap(),
-        );
+        let client_id = open.client_id.as_ref().unwrap();
+        let principal = open.principal.as_ref().unwrap();
         format!(
             "{} of {client_id} as {principal} in {}",
             open.transactional_id,
@@ -62,7 +60,8 @@ fn oldest_transactions_that_a_client_may_see_are_reported_with_their_clients() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
-        let (node, mut viewer) = (world.start().await, world.connect());
+        let node = world.start().await;
+        let mut viewer = world.connect();
         let topics = [HIDDEN, "orders"];
         for topic in topics {
             viewer.create_topic(topic, 1, &[]).await.unwrap();

@@ -221,10 +221,8 @@ fn invalid_deletions_keep_all_records() {
         while client.find_coordinator(GROUP).await.unwrap().is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        let (policy, topic) = (
-            ErrorCode::PolicyViolation.code(),
-            ErrorCode::InvalidTopicException.code(),
-        );
+        let policy = ErrorCode::PolicyViolation.code();
+        let topic = ErrorCode::InvalidTopicException.code();
         assert_eq!(
             delete_one(&mut client, "compacted", 0, 0).await,
             (-1, policy)
@@ -498,10 +496,8 @@ fn requests_to_move_replicas_are_checked() {
             .log_dir
             .clone();
         let long = "x".repeat(240);
-        let (not_found, too_long) = (
-            ErrorCode::LogDirNotFound.code(),
-            ErrorCode::InvalidTopicException.code(),
-        );
+        let not_found = ErrorCode::LogDirNotFound.code();
+        let too_long = ErrorCode::InvalidTopicException.code();
         let cases = [
             (home.clone(), TOPIC, 0, 0),
             (format!("{home}/"), TOPIC, 0, not_found),

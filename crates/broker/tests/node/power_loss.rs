@@ -147,7 +147,8 @@ fn acknowledged_and_flushed_records_survive_with_further_seeds() {
 #[test]
 fn same_seed_gives_the_same_run() {
     for seed in [3, 77] {
-        let (first, second) = (simulate(seed, live_and_die), simulate(seed, live_and_die));
+        let first = simulate(seed, live_and_die);
+        let second = simulate(seed, live_and_die);
         assert_eq!(first, second, "seed {seed}");
     }
 }

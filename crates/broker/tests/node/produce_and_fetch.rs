@@ -443,7 +443,8 @@ fn topic_determines_timestamps_and_compression() {
 fn fetch_waits_until_there_are_records() {
     simulate(7, |mut world: World| async move {
         let node = world.start().await;
-        let (mut reader, mut writer) = (world.connect(), world.connect());
+        let mut reader = world.connect();
+        let mut writer = world.connect();
         writer.create_topic(TOPIC, 1, &[]).await.unwrap();
         let wait = |max_wait_ms, min_bytes| FetchRequest {
             max_wait_ms,
@@ -496,7 +497,8 @@ fn fetch_waits_until_there_are_records() {
 fn woken_fetch_without_a_session_has_the_response_of_a_new_one() {
     simulate(7, |mut world: World| async move {
         let node = world.start().await;
-        let (mut reader, mut writer) = (world.connect(), world.connect());
+        let mut reader = world.connect();
+        let mut writer = world.connect();
         writer.create_topic(TOPIC, 4, &[]).await.unwrap();
         let request = FetchRequest {
             max_wait_ms: 60_000,
@@ -889,10 +891,8 @@ fn invalid_magic_fails_the_whole_request() {
                 )
             })
             .collect();
-        let (corrupt, message) = (
-            code(ErrorCode::CorruptMessage),
-            Some("Invalid magic found in record: 3"),
-        );
+        let corrupt = code(ErrorCode::CorruptMessage);
+        let message = Some("Invalid magic found in record: 3");
         assert_eq!(answers, [(0, corrupt, message), (1, corrupt, message)]);
         assert_eq!(
             produce(&mut client, TOPIC, ALL, batch()).await.base_offset,

@@ -202,7 +202,8 @@ fn connections_that_ignore_their_delays_share_the_limit_of_their_user() {
             produce(&mut client, 10_000).await;
             let began = Instant::now();
             let hurry = async |id| {
-                let (mut client, mut in_minute) = (world.connect().with_id(id), 0);
+                let mut client = world.connect().with_id(id);
+                let mut in_minute = 0;
                 while began.elapsed().as_secs() < 70 {
                     let mut size_bytes = 10_000;
                     if resource == "Fetch" {
@@ -281,7 +282,8 @@ fn consumer_with_large_fetches_gets_its_turn_beside_one_with_small_fetches() {
         let began = Instant::now();
         let consume = async |(after_s, max_bytes)| {
             sleep(Duration::from_secs(after_s)).await;
-            let (mut client, mut total) = (world.connect(), 0);
+            let mut client = world.connect();
+            let mut total = 0;
             while began.elapsed().as_secs() < 100 {
                 total += fetch_up_to(&mut client, (0, -1), max_bytes).await.1;
             }

@@ -300,7 +300,8 @@ fn no_api_shows_or_does_more_if_a_name_appears_twice() {
         let node = world.start().await;
         let mut client = world.connect();
         let (open_id, hidden_id) = hide(&mut client).await;
-        let (open, hidden) = (Entry::Open, Entry::Hidden(hidden_id));
+        let open = Entry::Open;
+        let hidden = Entry::Hidden(hidden_id);
         for (api, min, max) in ADVERTISED {
             let served_from = if api == ApiKey::Produce {
                 PRODUCE_SERVED_FROM

@@ -32,7 +32,8 @@ async fn start(world: &mut World) -> (Node, Client) {
     world.configure(&format!(
         "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
     ));
-    let (node, mut client) = (world.start().await, world.connect());
+    let node = world.start().await;
+    let mut client = world.connect();
     for topic in [OPEN, HIDDEN] {
         client.create_topic(topic, 1, &[]).await.unwrap();
         while client.find_coordinator(GROUP).await.unwrap().is_err()
@@ -108,7 +109,8 @@ fn each_entry_of_a_request_for_offsets_is_restricted_by_itself() {
                 topics.collect::<Vec<_>>(),
             )
         });
-        let (open, hidden) = ((OPEN, false, 7, 0), (HIDDEN, true, -1, TOPIC_DENIED));
+        let open = (OPEN, false, 7, 0);
+        let hidden = (HIDDEN, true, -1, TOPIC_DENIED);
         let expected = [
             (GROUP, 0, vec![open, hidden]),
             (HIDDEN, GROUP_DENIED, Vec::new()),

@@ -96,7 +96,8 @@ struct Worker {
 impl Worker {
     /// Joins the group, and sends heartbeats at the coordinator's pace until the partition is assigned.
     async fn join(world: &World, id: &'static str) -> Self {
-        let (mut client, mut epoch) = (world.connect().with_id(id), 0);
+        let mut client = world.connect().with_id(id);
+        let mut epoch = 0;
         while client.find_coordinator(GROUP).await.unwrap().is_err() {
             sleep(RETRY).await;
         }
@@ -188,11 +189,10 @@ fn two_workers_get_different_records_of_one_partition() {
         for first in [0, 2, 4] {
             produce(&mut client, first..first + 2).await;
         }
-        let (mut one, mut other) = (
-            Worker::join(&world, "one").await,
-            Worker::join(&world, "other").await,
-        );
-        (one.session.max_records, other.session.max_records) = (1, 1);
+        let mut one = Worker::join(&world, "one").await;
+        let mut other = Worker::join(&world, "other").await;
+        one.session.max_records = 1;
+        other.session.max_records = 1;
         other.session.acquire_mode = RECORD_LIMIT;
         assert_eq!(
             one.fetch().await,
@@ -292,10 +292,8 @@ fn record_goes_to_another_worker_when_its_lock_expires_unless_it_is_renewed() {
     simulate(5, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..2).await;
-        let (mut slow, mut other) = (
-            Worker::join(&world, "slow").await,
-            Worker::join(&world, "other").await,
-        );
+        let mut slow = Worker::join(&world, "slow").await;
+        let mut other = Worker::join(&world, "other").await;
         let began = Instant::now();
         assert_eq!(slow.fetch().await, [(0, 1), (1, 1)]);
         sleep(LOCK / 3).await;
@@ -317,10 +315,8 @@ fn closed_session_or_connection_releases_its_records_at_once() {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..1).await;
         let mut leaving = Worker::join(&world, "leaving").await;
-        let (mut dying, mut last) = (
-            Worker::join(&world, "dying").await,
-            Worker::join(&world, "last").await,
-        );
+        let mut dying = Worker::join(&world, "dying").await;
+        let mut last = Worker::join(&world, "last").await;
         assert_eq!(leaving.fetch().await, [(0, 1)]);
         assert_eq!((dying.fetch().await, last.fetch().await), (vec![], vec![]));
         leaving.leave().await;
@@ -460,7 +456,8 @@ fn worker_is_held_to_its_byte_rate_and_still_gets_every_record() {
             .unwrap();
         let mut worker = Worker::join(&world, "one").await;
         worker.session.max_records = 100;
-        let (began, mut accepted) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut accepted = Vec::new();
         while lag(&mut client).await != 0 {
             let fetched: Vec<_> = worker
                 .fetch()

@@ -180,10 +180,8 @@ impl World {
             clock: Arc::clone(&self.first.clock),
             ..fresh
         };
-        let (disk, offload) = (
-            Arc::clone(&environment.disk),
-            Arc::clone(&environment.offload),
-        );
+        let disk = Arc::clone(&environment.disk);
+        let offload = Arc::clone(&environment.offload);
         let open_store = move |folder: &Path| {
             let store = FileStore::open(&*disk, offload, folder)?;
             Ok(Arc::new(store) as Arc<dyn MetadataLogStore>)

@@ -91,10 +91,8 @@ fn only_broker_names_itself_while_it_is_fenced() {
     simulate(3, |mut world: World| async move {
         world.configure("listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093");
         let _node = world.start().await;
-        let (mut client, mut broker) = (
-            world.connect(),
-            Client::new(world.network.connect("CONTROLLER").unwrap()),
-        );
+        let mut client = world.connect();
+        let mut broker = Client::new(world.network.connect("CONTROLLER").unwrap());
         // The controller refuses all epochs but the broker's.
         for broker_epoch in 0..20 {
             let request = BrokerHeartbeatRequest {

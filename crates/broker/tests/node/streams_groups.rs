@@ -101,7 +101,8 @@ impl Member {
             tasks.iter().map(ids).collect()
         };
         let next = &mut self.next;
-        (next.member_epoch, next.topology) = (response.member_epoch, None);
+        next.member_epoch = response.member_epoch;
+        next.topology = None;
         next.endpoint_information_epoch = response.endpoint_information_epoch;
         next.active_tasks = response
             .active_tasks
@@ -154,7 +155,8 @@ async fn start(world: &mut World, settings: &str) -> (Node, Client) {
     world.configure(&format!(
         "group.streams.initial.rebalance.delay.ms=0\n{settings}"
     ));
-    let (node, mut client) = (world.start().await, world.connect());
+    let node = world.start().await;
+    let mut client = world.connect();
     client.create_topic("lines", 4, &[]).await.unwrap();
     while client.find_coordinator(GROUP).await.unwrap().is_err() {
         sleep(Duration::from_millis(100)).await;
@@ -412,8 +414,10 @@ fn members_learn_each_others_partitions_follow_the_groups_settings_and_outlast_a
 
         let before = describe(&mut client).await;
         node.shutdown().await;
-        let (_node, mut client) = (world.start().await, world.connect());
-        (one.client, two.client) = (world.connect(), world.connect());
+        let _node = world.start().await;
+        let mut client = world.connect();
+        one.client = world.connect();
+        two.client = world.connect();
         settle(&mut [&mut one, &mut two]).await;
         assert_eq!(describe(&mut client).await, before);
     });

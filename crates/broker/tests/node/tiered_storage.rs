@@ -36,7 +36,8 @@ pub(crate) async fn start_tiered(world: &mut World, topic: &str, lines: &str) ->
     world.configure(&format!(
         "remote.log.storage.system.enable=true\nremote.log.manager.task.interval.ms=500\n{lines}"
     ));
-    let (node, mut client) = (world.start().await, world.connect());
+    let node = world.start().await;
+    let mut client = world.connect();
     let settings = [
         ("remote.storage.enable", "true"),
         ("retention.ms", "-1"),
@@ -153,7 +154,8 @@ fn offsets_and_times_are_found_in_the_bucket_also_after_a_power_loss() {
         assert_eq!(list_offset(&mut client, TOPIC, PENDING_UPLOAD).await, Ok(0));
         fill(&mut client).await;
         world.cut_the_power(node).await;
-        let (_node, mut client) = (world.start().await, world.connect());
+        let _node = world.start().await;
+        let mut client = world.connect();
         await_offset(&mut client, TOPIC, LATEST_TIERED, 29).await;
         for (timestamp, offset) in [
             (EARLIEST, 0),
@@ -193,14 +195,12 @@ fn hanging_bucket_delays_no_local_record_of_the_same_fetch() {
             partitions: partitions.into(),
             ..Default::default()
         }];
-        let (request, began) = (
-            FetchRequest {
-                topics,
-                min_bytes: 1,
-                ..Default::default()
-            },
-            Instant::now(),
-        );
+        let request = FetchRequest {
+            topics,
+            min_bytes: 1,
+            ..Default::default()
+        };
+        let began = Instant::now();
         let fetch = async |client: &mut Client| {
             let response: FetchResponse = client.call(ApiKey::Fetch, 12, &request).await.unwrap();
             let answers = response.responses[0].partitions.iter();
@@ -244,7 +244,8 @@ fn outage_is_a_transient_error_and_keeps_the_local_records() {
         fill(&mut client).await;
         world.bucket.set_outage(true);
         node.shutdown().await;
-        let (_node, mut client) = (world.start().await, world.connect());
+        let _node = world.start().await;
+        let mut client = world.connect();
         produce(&mut client, 30..40, 100).await;
         assert_eq!(
             client
@@ -286,7 +287,8 @@ fn damaged_or_missing_object_is_an_error_until_it_is_back() {
             } else {
                 world.bucket.damage(&key)
             }
-            let (_node, mut client) = (world.start().await, world.connect());
+            let _node = world.start().await;
+            let mut client = world.connect();
             sleep(Duration::from_secs(3)).await;
             assert_eq!(
                 read(&mut client, 5).await,
@@ -386,7 +388,8 @@ fn manifest_from_the_return_to_tiering_deletes_nothing_when_it_is_put_back() {
         // The second leader finds the manifest that the first one has made of it.
         for _ in 0..2 {
             let unclaimed = world.bucket.content(&key);
-            let (node, mut client) = (world.start().await, world.connect());
+            let node = world.start().await;
+            let mut client = world.connect();
             while world.bucket.content(&key) == unclaimed {
                 sleep(Duration::from_millis(100)).await;
             }
@@ -394,7 +397,8 @@ fn manifest_from_the_return_to_tiering_deletes_nothing_when_it_is_put_back() {
             node.shutdown().await;
         }
         world.bucket.insert(&key, newest);
-        let (_node, mut client) = (world.start().await, world.connect());
+        let _node = world.start().await;
+        let mut client = world.connect();
         assert_eq!(read(&mut client, 0).await, Ok(10));
     });
 }
@@ -444,7 +448,8 @@ fn quotas_hold_and_a_node_without_memory_or_disk_to_spare_still_reads() {
         world
             .disk
             .set_capacity_bytes(Some(world.disk.used_bytes() + 500_000));
-        let (began, mut offset) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut offset = 0;
         while offset < 12 {
             offset = read(&mut client, offset).await.unwrap();
         }
@@ -463,7 +468,8 @@ fn tiering_can_be_turned_off_after_the_bucket_is_gone() {
         fill(&mut client).await;
         node.shutdown().await;
         world.configure("");
-        let (_node, mut client) = (world.start().await, world.connect());
+        let _node = world.start().await;
+        let mut client = world.connect();
         assert_eq!(
             read(&mut client, 0).await,
             Err(ErrorCode::NotLeaderOrFollower)
@@ -486,7 +492,8 @@ fn replica_without_files_waits_for_a_missing_manifest() {
             .unwrap();
         let key = keys(&world, "manifest").remove(0);
         let manifest = world.bucket.remove(&key).unwrap();
-        let (_node, mut client) = (world.start().await, world.connect());
+        let _node = world.start().await;
+        let mut client = world.connect();
         sleep(Duration::from_secs(5)).await;
         assert_eq!(
             read(&mut client, 0).await,

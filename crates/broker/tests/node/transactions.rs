@@ -204,7 +204,8 @@ fn consumers_see_committed_transactions_of_every_generation() {
 fn offsets_for_an_unknown_topic_id_are_refused_and_the_transaction_goes_on() {
     simulate(9, |mut world: World| async move {
         let node = world.start().await;
-        let (mut client, mut groups) = (world.connect(), world.connect());
+        let mut client = world.connect();
+        let mut groups = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
         while client.find_coordinator(GROUP).await.unwrap().is_err() {
             sleep(Duration::from_millis(10)).await;

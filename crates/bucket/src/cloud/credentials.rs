@@ -79,7 +79,8 @@ impl CurrentClient {
                 Err(error) => tracing::warn!("{error}; the earlier credentials stay in use"),
             }
         }
-        (*time, *last_content) = (Instant::now(), content);
+        *time = Instant::now();
+        *last_content = content;
     }
 }
 
@@ -110,7 +111,8 @@ fn build(
 /// Finds a setting in a properties file, with or without `rsm.config.storage.`. AWS' own files have the same names
 /// with underscores, in a section for each profile.
 pub(super) fn in_file(text: &str, profile: &str, setting: &str) -> Option<String> {
-    let (mut section, mut found) = (profile, None);
+    let mut section = profile;
+    let mut found = None;
     for line in text.lines().map(str::trim) {
         if line.starts_with('[') {
             section = line.trim_matches(['[', ']', ' ']);

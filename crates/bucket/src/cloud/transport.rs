@@ -86,10 +86,8 @@ impl Transport {
             .parse()
             .map_err(|error| SettingsError(format!("{endpoint} is no URL: {error}")))?;
         // A client serves all hosts of its scheme.
-        let (any_https, any_http) = (
-            Uri::from_static("https://localhost"),
-            Uri::from_static("http://localhost"),
-        );
+        let any_https = Uri::from_static("https://localhost");
+        let any_http = Uri::from_static("http://localhost");
         Ok(Self {
             store: client(&endpoint, proxies)?,
             issuers: client(&any_https, proxies),
@@ -135,7 +133,8 @@ impl Transport {
         if !request.method().is_safe() && request.body().content_length() == 0 {
             request.headers_mut().insert(CONTENT_LENGTH, 0.into());
         }
-        let (started, mut retries) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut retries = 0;
         loop {
             let result = self.attempt(request.clone()).await;
             retries += 1;

@@ -151,7 +151,8 @@ async fn only_a_missing_object_counts_as_one() {
 async fn listings_have_all_pages() {
     let [s3, gcs, azure] = all();
     for (server, _) in [&s3, &gcs] {
-        let (marker, object) = (contents("f/"), contents("f/k"));
+        let marker = contents("f/");
+        let object = contents("f/k");
         server.answer(
             200,
             &format!("<R>{marker}{object}<NextContinuationToken>next</NextContinuationToken></R>"),
@@ -235,7 +236,8 @@ async fn retries_are_few_and_short() {
 async fn a_slow_link_works_while_it_makes_progress() {
     let (server, bucket) = s3("storage.s3.endpoint.url=http://store");
     *server.time_per_byte.lock() = Duration::from_micros(20);
-    let (content, started) = ("x".repeat(4 << 20), Instant::now());
+    let content = "x".repeat(4 << 20);
+    let started = Instant::now();
     server.answer(200, "");
     server.answer(200, &content);
     bucket.put("k", content.clone().into()).await.unwrap();

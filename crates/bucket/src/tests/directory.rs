@@ -31,10 +31,8 @@ fn leftovers(disk: &dyn Disk, root: &Path) -> Vec<String> {
 
 #[tokio::test]
 async fn a_directory_keeps_the_contract_and_ends_empty() {
-    let (root, environment) = (
-        tempfile::tempdir().unwrap(),
-        Environment::live(Handle::current(), Handle::current()),
-    );
+    let root = tempfile::tempdir().unwrap();
+    let environment = Environment::live(Handle::current(), Handle::current());
     let settings = format!("storage.root={}/ key.prefix=p/q/", root.path().display());
     let handles = [open(&settings, &environment), open(&settings, &environment)];
     keeps_the_contract(&handles).await;

@@ -105,7 +105,8 @@ impl Server {
             .ok()?;
         let time_per_byte = *self.time_per_byte.lock();
         loop {
-            let (mut bytes, mut size) = (BytesMut::new(), None);
+            let mut bytes = BytesMut::new();
+            let mut size = None;
             while size != Some(bytes.len()) {
                 bytes.reserve(1 << 16);
                 let read = poll_fn(|context| stream.poll_read(context, &mut bytes, 1 << 16)).await;

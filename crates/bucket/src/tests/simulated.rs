@@ -75,7 +75,9 @@ async fn each_fault_has_its_effect() {
 #[tokio::test(start_paused = true)]
 async fn a_seed_repeats_its_run() {
     let run = async |seed| {
-        let (bucket, started, mut trace) = (SimulatedBucket::new(seed), Instant::now(), Vec::new());
+        let bucket = SimulatedBucket::new(seed);
+        let started = Instant::now();
+        let mut trace = Vec::new();
         bucket.set_faults(Faults::each(10));
         for key in 0..50 {
             trace.push((

@@ -121,7 +121,8 @@ fn a_ca_whose_certificates_would_not_work_is_refused_before_anything_is_written(
 
 #[test]
 fn files_that_do_not_work_are_found_when_they_are_read_back() {
-    let (folder, other) = (Folder::filled(), Folder::filled());
+    let folder = Folder::filled();
+    let other = Folder::filled();
     let member = crate::members::Member::node("broker-2.example.com").unwrap();
     let password = String::from_utf8(folder.read("broker-2.example.com/password")).unwrap();
     let now_s = folder.certificate("broker-2.example.com/node.pem").life.0;

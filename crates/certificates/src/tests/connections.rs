@@ -147,7 +147,8 @@ async fn clients_without_a_certificate_recognise_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn users_cannot_pose_as_nodes_and_other_clusters_are_strangers() {
-    let (folder, other) = (Folder::filled(), Folder::filled());
+    let folder = Folder::filled();
+    let other = Folder::filled();
     let node = options(&folder, "broker-1.example.com/tls.properties");
     let alice = options(&folder, "alice/client.properties");
     assert!(connect(&alice, &alice, "alice").await.is_err());

@@ -55,7 +55,8 @@ fn names_are_checked() {
 
 #[test]
 fn an_authority_is_never_replaced() {
-    let (folder, other) = (Folder::filled(), Folder::filled());
+    let folder = Folder::filled();
+    let other = Folder::filled();
     let key = folder.read("ca/ca.key");
     folder.write("ca/ca.key", &other.read("ca/ca.key"));
     refused(

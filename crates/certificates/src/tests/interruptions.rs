@@ -60,7 +60,8 @@ fn keys_that_do_not_fit_their_certificates_are_replaced() {
 #[test]
 fn files_change_together_or_not_at_all() {
     let folder = Folder::new();
-    let (first, second) = (folder.path("first"), folder.path("second"));
+    let first = folder.path("first");
+    let second = folder.path("second");
     folder.write("first", b"old");
     // Left by an interrupted run.
     folder.write(".first.tmp", b"half");

@@ -48,10 +48,8 @@ fn the_same_command_changes_nothing_until_certificates_expire_soon() {
 #[test]
 fn all_members_of_the_folder_are_renewed_on_request() {
     let folder = Folder::filled();
-    let (authority, alice) = (
-        folder.read("ca/ca.pem"),
-        folder.certificate("alice/user.pem"),
-    );
+    let authority = folder.read("ca/ca.pem");
+    let alice = folder.certificate("alice/user.pem");
     let report = folder.run(1, "--renew --days 30").unwrap();
     assert_eq!(
         report.matches("renewed, because --renew was given").count(),

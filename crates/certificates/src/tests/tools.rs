@@ -86,7 +86,8 @@ fn an_authority_of_openssl_can_be_used() {
     if output(&folder, "ca", command).is_none() {
         return;
     }
-    let (key, certificate) = (folder.read("ca/ca.key"), folder.read("ca/ca.pem"));
+    let key = folder.read("ca/ca.key");
+    let certificate = folder.read("ca/ca.pem");
     folder.run(0, "--node broker-1.example.com").unwrap();
     assert_eq!(
         (folder.read("ca/ca.key"), folder.read("ca/ca.pem")),

@@ -37,10 +37,8 @@ impl ClientService {
                 .with_context(|| format!("{property}: this broker advertises no listener {name}"));
         }
         let rank = |listener: &&Listener| {
-            let (has_sasl, is_for_brokers) = (
-                listener.protocol.has_sasl(),
-                listener.name == config.inter_broker_listener_name,
-            );
+            let has_sasl = listener.protocol.has_sasl();
+            let is_for_brokers = listener.name == config.inter_broker_listener_name;
             (
                 requires_certificate(config, listener),
                 !has_sasl,

@@ -98,7 +98,8 @@ fn facts_of(id: i32) -> Option<ProcessFacts> {
     #[cfg(target_os = "linux")]
     if !dohle_seams::os::is_portable() {
         let process = procfs::process::Process::new(id).ok()?;
-        let (stat, arguments) = (process.stat().ok()?, process.cmdline().unwrap_or_default());
+        let stat = process.stat().ok()?;
+        let arguments = process.cmdline().unwrap_or_default();
         let is_shell_command = is_shell_command(arguments.iter().map(String::as_str));
         return Some(ProcessFacts {
             parent: stat.ppid,
@@ -108,7 +109,8 @@ fn facts_of(id: i32) -> Option<ProcessFacts> {
     }
     let line = ps(id, &["ppid=", "pgid=", "args="])?;
     let mut words = line.split_whitespace();
-    let (parent, group) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    let parent = words.next()?.parse().ok()?;
+    let group = words.next()?.parse().ok()?;
     Some(ProcessFacts {
         parent,
         group,

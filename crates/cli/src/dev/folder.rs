@@ -50,10 +50,8 @@ impl Folder {
             process.wait()?;
             bail!("there is no temporary folder: set TMPDIR, or name a folder with --data");
         }
-        let (path, cluster_id) = (
-            OsString::from_vec(path).into(),
-            LiveRandomness.uuid().to_string(),
-        );
+        let path = OsString::from_vec(path).into();
+        let cluster_id = LiveRandomness.uuid().to_string();
         Ok(Self {
             path,
             cluster_id,

@@ -87,7 +87,8 @@ impl Layout {
     pub(super) fn properties(&self, id: u8, log_dir: &Path) -> anyhow::Result<Vec<String>> {
         let log_dir = log_dir.to_str().filter(|path| !path.contains(','));
         let log_dir = log_dir.context("the path of the folder must be UTF-8 without commas")?;
-        let (node_count, controllers) = (self.ports.len(), &self.ports[..self.controller_count()]);
+        let node_count = self.ports.len();
+        let controllers = &self.ports[..self.controller_count()];
         let voters = controllers
             .iter()
             .zip(1..)

@@ -54,7 +54,8 @@ pub(super) fn reserve(first: u16, node_count: u8) -> anyhow::Result<Vec<NodePort
         .collect::<anyhow::Result<Vec<_>>>()?;
     if dohle_seams::os::is_portable() {
         for ports in &mut all {
-            (ports.broker._reservation, ports.controller._reservation) = (None, None);
+            ports.broker._reservation = None;
+            ports.controller._reservation = None;
         }
     }
     Ok(all)

@@ -71,7 +71,8 @@ impl<'a> Probe<'a> {
     /// it cannot be, so this returns at once.
     pub(super) async fn wait_for_node(&self, id: u8) -> anyhow::Result<()> {
         let is_in_sync = |metadata: &MetadataResponse| {
-            let (own, running) = (i32::from(id), self.cluster.running());
+            let own = i32::from(id);
+            let running = self.cluster.running();
             let is_running = |replica: &i32| running.iter().any(|id| i32::from(*id) == *replica);
             let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             let mut own_partitions = partitions.filter(|it| it.replica_nodes.contains(&own));

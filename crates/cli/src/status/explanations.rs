@@ -127,10 +127,8 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, Cl
     let mut rows = Vec::new();
     for (id, lag) in &lags.groups {
         let mut add = |place: String, it: Lag| {
-            let (is_partial, sign) = (
-                it.unknown_partition_count > 0,
-                if lag.is_age_estimated { "about " } else { "" },
-            );
+            let is_partial = it.unknown_partition_count > 0;
+            let sign = if lag.is_age_estimated { "about " } else { "" };
             let age = it.age.map(|age| {
                 if age.is_zero() {
                     "0 s".to_owned()
@@ -205,7 +203,8 @@ pub(super) async fn transactions(
     for transaction in &open.transactions {
         let description = &transaction.description;
         let timeout = Duration::from_millis(description.timeout_ms.unsigned_abs().into());
-        let (open_for, timeout) = (rounded_time(transaction.open_for), rounded_time(timeout));
+        let open_for = rounded_time(transaction.open_for);
+        let timeout = rounded_time(timeout);
         output.paragraph();
         output.line(format_args!("transaction {}", transaction.id));
         output.line(format_args!(
@@ -418,7 +417,8 @@ pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<Repor
 
 pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
     let described = admin.describe_clients().await?;
-    let (mut output, json) = (Output::default(), json::clients(&described));
+    let mut output = Output::default();
+    let json = json::clients(&described);
     output.note_findings(described.findings());
     let ClusterClients {
         clients,

@@ -138,7 +138,8 @@ mod tests {
 
     #[test]
     fn text_points_to_the_commands_that_it_leaves_out_and_json_has_all() {
-        let (commands, mut output) = (AbortCommands::reaching("a:9092", None), Output::default());
+        let commands = AbortCommands::reaching("a:9092", None);
+        let mut output = Output::default();
         let found = Vec::from_iter((0..3).map(|index| hanging("orders", index)));
         commands.write(&mut output, &found, 1);
         let expected = "

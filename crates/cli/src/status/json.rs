@@ -67,9 +67,11 @@ pub(super) fn cluster(
     builds: &BTreeMap<i32, String>,
     findings: &[Finding],
 ) -> Value {
-    let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
+    let counts = cluster.replica_counts();
+    let liveness = cluster.liveness();
     let brokers = list(&cluster.brokers, |broker| {
-        let (id, own) = (broker.node.id, broker.state.as_ref().ok());
+        let id = broker.node.id;
+        let own = broker.state.as_ref().ok();
         let counts = counts.get(&id).copied().unwrap_or_default();
         let directories = own.filter(|own| !own.log_dirs.is_empty()).map(|own| {
             list(&own.log_dirs, |it| {

@@ -253,7 +253,8 @@ fn cell(member: Option<&Member>) -> String {
 
 fn described(migration: &Migration, health: &ClusterHealth, step: &Step) -> String {
     let (title, stopped, commands) = instructions(migration, step);
-    let (mut text, node) = (format!("{title}\n"), step.node);
+    let mut text = format!("{title}\n");
+    let node = step.node;
     match &step.verdict {
         Verdict::Safe => {
             text.push_str("  safe\n");
@@ -333,10 +334,8 @@ fn instructions(
         (false, None) => "controller.properties",
     };
     let storage = |command: &str| format!("dohle storage {command} --config {file}");
-    let (start_dohle, start_kafka) = (
-        format!("dohle server --config {file}"),
-        format!("kafka-server-start.sh {file}"),
-    );
+    let start_dohle = format!("dohle server --config {file}");
+    let start_kafka = format!("kafka-server-start.sh {file}");
     let (title, stopped, commands): (String, _, &[&str]) = match action {
         Action::ReplaceBroker => (
             format!("replace broker {node} by Dohle"),

@@ -35,7 +35,8 @@ fn row(mirror: &MirrorDescription) -> [String; 6] {
             .count();
         topics.extend((count > 0).then(|| format!("{count} {}", state.name())));
     }
-    let (lag, absent) = (mirror.current_lag(), || "-".to_owned());
+    let lag = mirror.current_lag();
+    let absent = || "-".to_owned();
     [
         mirror.name.clone(),
         if mirror.is_catching_up() {
@@ -74,7 +75,8 @@ pub(super) mod tests {
 
     /// A cluster with a mirror that is healthy before the change.
     pub(in crate::status) fn mirroring(change: Change) -> ClusterHealth {
-        let (name, state) = ("main".to_owned(), MirrorState::Mirroring.code());
+        let name = "main".to_owned();
+        let state = MirrorState::Mirroring.code();
         let led = |partition_index| DescribedPartition {
             partition_index,
             leader_epoch: 1,
@@ -209,11 +211,10 @@ pub(super) mod tests {
     }
 
     fn lose_source(mirror: &mut DescribedMirror, topic: &mut DescribedTopic) {
-        (mirror.source_problem, mirror.offsets_age_ms) = (Some("\u{1b}[2J".to_owned()), 360_000);
-        (
-            topic.partitions[0].contact_age_ms,
-            topic.partitions[0].lag_ms,
-        ) = (360_000, 360_000);
+        mirror.source_problem = Some("\u{1b}[2J".to_owned());
+        mirror.offsets_age_ms = 360_000;
+        topic.partitions[0].contact_age_ms = 360_000;
+        topic.partitions[0].lag_ms = 360_000;
     }
 
     #[test]
@@ -225,8 +226,8 @@ pub(super) mod tests {
         );
         let fail_over: Change = |mirror, topic| {
             lose_source(mirror, topic);
-            (mirror.state, topic.state) =
-                (MirrorState::Stopped.code(), MirrorState::Stopped.code());
+            mirror.state = MirrorState::Stopped.code();
+            topic.state = MirrorState::Stopped.code();
         };
         check(fail_over, 0, "main stopped 1 - - -");
     }
@@ -234,11 +235,9 @@ pub(super) mod tests {
     #[test]
     fn first_copy_pause_and_recent_stop_are_no_problems() {
         let first_copy: Change = |mirror, topic| {
-            (
-                mirror.offsets_age_ms,
-                topic.has_caught_up,
-                topic.partitions[0].lag_ms,
-            ) = (-1, false, 600_000);
+            mirror.offsets_age_ms = -1;
+            topic.has_caught_up = false;
+            topic.partitions[0].lag_ms = 600_000;
         };
         check(first_copy, 0, "main catching up 1 6 10 min unknown");
         check(

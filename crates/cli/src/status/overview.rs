@@ -28,7 +28,8 @@ pub(super) struct Overview {
 
 impl Overview {
     pub(super) async fn ask(admin: &Admin) -> Result<Self, ClientError> {
-        let (as_of, health) = (as_of_now(), admin.describe_health().await?);
+        let as_of = as_of_now();
+        let health = admin.describe_health().await?;
         let programs = admin.describe_programs(&health).await;
         let migration = migration::observe(&health, &programs);
         Ok(Self {
@@ -44,7 +45,8 @@ impl Overview {
     pub(super) async fn into_report(mut self, admin: &Admin, aborts: &AbortCommands) -> Report {
         admin.examine_hanging_transactions(&mut self.health).await;
         admin.examine_applications(&mut self.health).await;
-        let (mut report, mut commands) = (self.shown(), Output::default());
+        let mut report = self.shown();
+        let mut commands = Output::default();
         if let Some(hanging) = &self.health.hanging_transactions {
             aborts.write(&mut commands, &hanging.found, OVERVIEW_COMMANDS_MAX);
         }
@@ -102,7 +104,8 @@ pub(super) async fn wait(
     limit: Option<Duration>,
     aborts: &AbortCommands,
 ) -> Result<Report, ClientError> {
-    let (begun, mut told) = (Instant::now(), String::new());
+    let begun = Instant::now();
+    let mut told = String::new();
     loop {
         let answer = Overview::ask(admin).await;
         let is_late = limit.is_some_and(|limit| begun.elapsed() >= limit);

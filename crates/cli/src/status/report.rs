@@ -148,7 +148,8 @@ fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
             .map(str::to_owned)
             .to_vec(),
     ];
-    let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
+    let counts = cluster.replica_counts();
+    let liveness = cluster.liveness();
     for broker in &cluster.brokers {
         let counts = counts.get(&broker.node.id).copied().unwrap_or_default();
         let (state, data) = match &broker.state {
@@ -202,15 +203,13 @@ fn brokers_by_build(builds: &BTreeMap<i32, String>) -> String {
 }
 
 fn directory(directory: &LogDirDescription) -> String {
-    let (path, used) = (
-        &directory.path,
-        size(
-            directory
-                .replicas
-                .iter()
-                .map(|replica| replica.size_bytes)
-                .sum::<i64>(),
-        ),
+    let path = &directory.path;
+    let used = size(
+        directory
+            .replicas
+            .iter()
+            .map(|replica| replica.size_bytes)
+            .sum::<i64>(),
     );
     match (&directory.error, directory.usable_bytes) {
         (Some(_), _) => format!("{path} has failed"),
@@ -261,7 +260,8 @@ fn share_groups(cluster: &ClusterHealth) -> String {
         "REDELIVERED",
         "DEAD LETTERS",
     ];
-    let (mut rows, mut notes) = (vec![headings.map(str::to_owned).to_vec()], String::new());
+    let mut rows = vec![headings.map(str::to_owned).to_vec()];
+    let mut notes = String::new();
     for group in groups.iter().take(SHARE_GROUPS_MAX) {
         let given_up = match group.dead_letters_given_up {
             0 => String::new(),
@@ -392,7 +392,8 @@ pub(super) mod tests {
     }
 
     fn log_dir(path: &str, usable_bytes: u64) -> LogDirDescription {
-        let (total_bytes, usable_bytes) = (Some(100_000_000_000), Some(usable_bytes));
+        let total_bytes = Some(100_000_000_000);
+        let usable_bytes = Some(usable_bytes);
         let replicas = vec![ReplicaInfo {
             size_bytes: 1_234_567,
             ..Default::default()
@@ -587,7 +588,8 @@ no problems
     #[test]
     fn brokers_that_only_this_client_cannot_reach_are_unknown_and_not_down() {
         let mut cluster = healthy();
-        (cluster.brokers[1].state, cluster.brokers[2].state) = (silence(), silence());
+        cluster.brokers[1].state = silence();
+        cluster.brokers[2].state = silence();
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         let problems: Vec<_> = text.lines().filter(|line| line.starts_with("- ")).collect();
         assert_eq!(
@@ -823,10 +825,8 @@ no problems
 
     #[test]
     fn wrong_dead_letter_topic_is_named_and_does_not_fail_the_command() {
-        let (group_id, dead_letter_topic_problem) = (
-            "workers".to_owned(),
-            "the topic dlq.x does not exist".to_owned(),
-        );
+        let group_id = "workers".to_owned();
+        let dead_letter_topic_problem = "the topic dlq.x does not exist".to_owned();
         let group = ShareGroupHealth {
             group_id: group_id.clone(),
             dead_letter_topic_problem,

@@ -262,10 +262,8 @@ pub(super) mod tests {
                 .map(id)
                 .collect()
         };
-        let (brokers, members) = (
-            brokers.split(' ').map(member).collect(),
-            voters.split(' ').map(member).collect(),
-        );
+        let brokers = brokers.split(' ').map(member).collect();
+        let members = voters.split(' ').map(member).collect();
         Migration {
             brokers,
             voters: members,

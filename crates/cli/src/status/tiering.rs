@@ -18,7 +18,8 @@ const TOPICS_MAX: usize = 10;
 
 /// The section of the report. It is empty without tiered storage.
 pub(super) fn section(cluster: &ClusterHealth) -> String {
-    let (storage, mut output) = (&cluster.remote_storage, Output::default());
+    let storage = &cluster.remote_storage;
+    let mut output = Output::default();
     let locations: BTreeSet<_> = storage
         .buckets
         .values()
@@ -42,10 +43,8 @@ pub(super) fn section(cluster: &ClusterHealth) -> String {
 
 /// The subcommand.
 pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<Report, ClientError> {
-    let (storage, mut output) = (
-        admin.describe_remote_storage(topic).await?,
-        Output::default(),
-    );
+    let storage = admin.describe_remote_storage(topic).await?;
+    let mut output = Output::default();
     add_buckets(&mut output, &storage);
     let descriptions = match topic {
         Some(name) => [(
@@ -245,7 +244,9 @@ mod tests {
     }
 
     fn led() -> RemoteEntry {
-        let (local_bytes, remote_bytes, pending_bytes) = (20_000_000, 53_000_000_000, 1_200_000);
+        let local_bytes = 20_000_000;
+        let remote_bytes = 53_000_000_000;
+        let pending_bytes = 1_200_000;
         RemoteEntry {
             partition_count: 1,
             local_bytes,

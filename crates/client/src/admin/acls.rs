@@ -87,10 +87,8 @@ impl ResourcePattern {
 
 impl fmt::Display for ResourcePattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (resource, pattern) = (
-            resource_type_name(self.resource_type),
-            self.pattern_type.name(),
-        );
+        let resource = resource_type_name(self.resource_type);
+        let pattern = self.pattern_type.name();
         write!(
             f,
             "ResourcePattern(resourceType={resource}, name={}, patternType={pattern})",

@@ -218,7 +218,8 @@ impl fmt::Display for ApplicationFinding {
                 } else {
                     client_id
                 };
-                let (batches, age) = (counted(count, "batch"), rounded_time(*age));
+                let batches = counted(count, "batch");
+                let age = rounded_time(*age);
                 write!(
                     f,
                     "the topic {topic} has refused {batches}, last of {client} on {address}, {age} ago: {cause}"
@@ -261,7 +262,8 @@ impl RecentRebalances {
                 .into_iter()
                 .filter_map(|is_slow| causes().find(|it| it.is_slow_poll() == is_slow))
             {
-                let (group, cause) = (group.clone(), cause.clone());
+                let group = group.clone();
+                let cause = cause.clone();
                 findings.push(Finding::Application(ApplicationFinding::Rebalanced {
                     group,
                     cause,
@@ -285,10 +287,8 @@ impl RecentRebalances {
 /// With the consumer protocol, a client keeps its member id while it lives, so one return tells. With the classic one,
 /// only its client id and its host stay the same.
 fn rejoining_member(rebalances: &[Rebalance]) -> Option<(RebalanceMember, usize)> {
-    let (mut gone, mut returns) = (
-        BTreeMap::new(),
-        BTreeMap::<_, (&RebalanceMember, usize, bool)>::new(),
-    );
+    let mut gone = BTreeMap::new();
+    let mut returns = BTreeMap::<_, (&RebalanceMember, usize, bool)>::new();
     for cause in rebalances.iter().rev().flat_map(|it| &it.causes) {
         let Some(member) = &cause.member else {
             continue;
@@ -449,11 +449,9 @@ mod tests {
     /// The findings of a group whose history has these causes, oldest first, each with a member id.
     fn found(history: &[(RebalanceReason, &str)]) -> Vec<String> {
         let rebalance = |(reason, id): &(RebalanceReason, &str)| {
-            let (id, client_id, host) = (
-                (*id).to_owned(),
-                "billing".to_owned(),
-                "10.0.0.7".to_owned(),
-            );
+            let id = (*id).to_owned();
+            let client_id = "billing".to_owned();
+            let host = "10.0.0.7".to_owned();
             let member = Some(RebalanceMember {
                 id,
                 instance_id: None,

@@ -258,8 +258,9 @@ impl Admin {
 /// Adds up what several brokers say about the same client.
 fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
     let mut merged = ClusterClients::default();
-    let (mut clients, mut denials, mut failed_logins) =
-        (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut clients = BTreeMap::new();
+    let mut denials = BTreeMap::new();
+    let mut failed_logins = BTreeMap::new();
     let mut refusals = BTreeMap::new();
     for (broker, response) in responses {
         merged.omitted += usize::try_from(response.omitted_clients).unwrap_or(0);
@@ -361,11 +362,10 @@ fn add_denial(denials: &mut BTreeMap<DenialKey, Denial>, entry: DenialEntry) {
     let denial = denial.or_insert_with_key(|key| {
         let ([principal, address, api, resource_name], [operation, resource_type], denying_acl) =
             key.clone();
-        let (operation, resource_type) = (
-            Operation::from_code(operation),
-            ResourceType::from_code(resource_type),
-        );
-        let (count, age) = (0, Duration::MAX);
+        let operation = Operation::from_code(operation);
+        let resource_type = ResourceType::from_code(resource_type);
+        let count = 0;
+        let age = Duration::MAX;
         Denial {
             principal,
             address,
@@ -439,10 +439,8 @@ fn throttle(broker: i32, entry: ThrottleEntry) -> Throttle {
         rate,
         delay_ms,
     } = entry;
-    let (limit, delay) = (
-        Some(limit).filter(|limit| *limit > 0.0),
-        time_in(delay_ms).unwrap_or_default(),
-    );
+    let limit = Some(limit).filter(|limit| *limit > 0.0);
+    let delay = time_in(delay_ms).unwrap_or_default();
     Throttle {
         broker,
         key,
@@ -461,10 +459,8 @@ mod tests {
 
     #[test]
     fn denied_idempotent_producer_learns_of_both_permissions() {
-        let (operation, resource_type) = (
-            Operation::IdempotentWrite.code(),
-            ResourceType::Cluster.code(),
-        );
+        let operation = Operation::IdempotentWrite.code();
+        let resource_type = ResourceType::Cluster.code();
         let denials = vec![DenialEntry {
             operation,
             resource_type,
@@ -497,7 +493,8 @@ mod tests {
             ..client("slowed", 1, 0)
         };
         let response = |clients, age_ms| {
-            let (operation, resource_type) = (Operation::Write.code(), ResourceType::Topic.code());
+            let operation = Operation::Write.code();
+            let resource_type = ResourceType::Topic.code();
             let denial = DenialEntry {
                 api: "Produce".to_owned(),
                 operation,

@@ -216,7 +216,8 @@ impl Admin {
         };
         let is_group = |resource: &ConfigResource| resource.kind == ConfigResourceType::Group;
         let (groups, others): (Vec<_>, Vec<_>) = resources.iter().cloned().partition(is_group);
-        let (cluster, mut results) = (self.cluster.operation("describeConfigs"), Results::new());
+        let cluster = self.cluster.operation("describeConfigs");
+        let mut results = Results::new();
         for part in std::iter::once(&others[..]).chain(groups.chunks(DESCRIBED_GROUPS_MAX)) {
             results.extend(ask_for_resources(&cluster, part.to_vec(), request, read).await);
         }
@@ -240,7 +241,8 @@ impl Admin {
                             config_operation: if value.is_some() { SET } else { DELETE },
                             value,
                         });
-                let (resource_type, resource_name) = (resource.kind as i8, resource.name.clone());
+                let resource_type = resource.kind as i8;
+                let resource_name = resource.name.clone();
                 AlterConfigsResource {
                     resource_type,
                     resource_name,

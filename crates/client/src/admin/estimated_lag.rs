@@ -187,7 +187,8 @@ impl Admin {
                 .map(|group| group.group_id.clone())
                 .collect()
         };
-        let (sharing, committing) = (ids(&is_share), ids(&|group| !is_share(group)));
+        let sharing = ids(&is_share);
+        let committing = ids(&|group| !is_share(group));
         let active_sharing = ids(&|group| is_share(group) && group.group_state != "Empty");
         let active_streams = ids(&|group| is_streams(group) && group.group_state != "Empty");
         let active_consuming =

@@ -495,8 +495,8 @@ impl fmt::Display for Finding {
                 controllers,
                 voters,
             } => {
-                let (voters, others) =
-                    (counted(*voters, "voter"), named("controller", controllers));
+                let voters = counted(*voters, "voter");
+                let others = named("controller", controllers);
                 write!(
                     f,
                     "the metadata quorum survives no failure: it has {voters}, and lacks the vote of {others}"

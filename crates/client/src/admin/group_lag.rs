@@ -79,10 +79,8 @@ impl Lag {
     /// What the numbers do not show.
     #[must_use]
     pub fn findings(&self) -> Vec<LagFinding> {
-        let (unanswered, uncommitted) = (
-            self.unanswered_partition_count(),
-            self.uncommitted_partition_count,
-        );
+        let unanswered = self.unanswered_partition_count();
+        let uncommitted = self.uncommitted_partition_count;
         let findings = [
             (self.deleted_unread > 0).then_some(LagFinding::DeletedUnread(self.deleted_unread)),
             (self.beyond_end_partition_count > 0)
@@ -376,7 +374,8 @@ fn results(response: DescribeGroupLagResponse) -> Result<Results<String, GroupLa
 
 fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
     let partitions = topic.partitions.into_iter().map(|it| {
-        let (offset, end_offset) = (known(it.committed_offset), known(it.end_offset));
+        let offset = known(it.committed_offset);
+        let end_offset = known(it.end_offset);
         let lag = Lag::in_partition(
             offset,
             (known(it.log_start_offset), end_offset),

@@ -100,7 +100,8 @@ impl Admin {
         states: &[String],
         types: &[String],
     ) -> Result<Vec<GroupListing>, ClientError> {
-        let (cluster, route) = (self.cluster.operation("listGroups"), Route::Node(broker));
+        let cluster = self.cluster.operation("listGroups");
+        let route = Route::Node(broker);
         // A broker without the filter ignores it, and has classic groups only.
         if !types.is_empty()
             && !types
@@ -218,7 +219,8 @@ async fn describe(
     node: i32,
     ids: Vec<String>,
 ) -> Result<Results<String, ConsumerGroupDescription>, ClientError> {
-    let (route, coordinator) = (Route::Node(node), cluster.node(node).await?);
+    let route = Route::Node(node);
+    let coordinator = cluster.node(node).await?;
     let mut results = Results::new();
     let request = ConsumerGroupDescribeRequest {
         group_ids: ids,
@@ -312,10 +314,8 @@ fn classic_member(member: describe_groups_response::DescribedGroupMember) -> Mem
 fn classic_assignment(assignment: &Bytes) -> BTreeSet<PartitionName> {
     let mut reader = Reader::new(assignment);
     let decoded = reader.int16().and_then(|version| {
-        let (min, max) = (
-            ConsumerProtocolAssignment::MIN_VERSION,
-            ConsumerProtocolAssignment::MAX_VERSION,
-        );
+        let min = ConsumerProtocolAssignment::MIN_VERSION;
+        let max = ConsumerProtocolAssignment::MAX_VERSION;
         ConsumerProtocolAssignment::decode(&mut reader, version.clamp(min, max))
     });
     let topics = decoded

@@ -275,9 +275,11 @@ impl Admin {
             .into_iter()
             .filter(|(.., topic)| !topic.is_some_and(is_settled))
             .collect();
-        let (mut brokers, mut requirements, mut waiting) =
-            (Vec::new(), BTreeSet::new(), Vec::new());
-        let (mut remote_storage, mut mirrors) = (RemoteStorage::default(), Vec::new());
+        let mut brokers = Vec::new();
+        let mut requirements = BTreeSet::new();
+        let mut waiting = Vec::new();
+        let mut remote_storage = RemoteStorage::default();
+        let mut mirrors = Vec::new();
         let mut damage = ClusterDamage::default();
         for (node, answers) in examined {
             let state = answers.map(|answers| {

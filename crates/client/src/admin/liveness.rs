@@ -91,7 +91,9 @@ impl Liveness {
     /// What is wrong with the brokers: one finding for each that is down, and one for all whose condition is unknown.
     #[must_use]
     pub fn findings_of_brokers(&self) -> Vec<Finding> {
-        let (mut findings, mut unreachable, mut first_reason) = (Vec::new(), Vec::new(), None);
+        let mut findings = Vec::new();
+        let mut unreachable = Vec::new();
+        let mut first_reason = None;
         for (node, down) in &self.brokers {
             let Some(reason) = down.as_ref().map(ToString::to_string) else {
                 continue;

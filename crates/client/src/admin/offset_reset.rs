@@ -113,10 +113,8 @@ impl Admin {
         let plan =
             |group: &str, committed: CommittedOffsets| -> Result<OffsetResetPlan, ClientError> {
                 let partitions = partitions_of(group, &committed);
-                let (starts, ends) = (
-                    require_all(&starts, &partitions)?,
-                    require_all(&ends, &partitions)?,
-                );
+                let starts = require_all(&starts, &partitions)?;
+                let ends = require_all(&ends, &partitions)?;
                 let found = found
                     .as_ref()
                     .map(|found| require_all(found, &partitions))
@@ -124,7 +122,8 @@ impl Admin {
                     .unwrap_or_default();
                 let resets = partitions.into_iter().map(|partition| {
                     let committed = committed.get(&partition).map(|it| it.offset);
-                    let (start, end) = (starts[&partition], ends[&partition]);
+                    let start = starts[&partition];
+                    let end = ends[&partition];
                     let wanted = match target {
                         ResetTarget::Earliest => Some(start),
                         ResetTarget::Latest => Some(end),

@@ -260,13 +260,11 @@ impl Admin {
             readers,
         )
         .await;
-        let (
-            ends,
-            GroupLags {
-                groups,
-                mut failures,
-            },
-        ) = (results_for(partitions.clone(), ends), readers?);
+        let ends = results_for(partitions.clone(), ends);
+        let GroupLags {
+            groups,
+            mut failures,
+        } = readers?;
         if let Some((_, error)) = failures.pop_first() {
             return Err(error);
         }

@@ -186,7 +186,8 @@ fn merge(responses: Vec<(i32, DescribeOutOfSyncReplicasResponse)>) -> Vec<OutOfS
             _ => true,
         };
         if explains_more {
-            (known.cause, known.detail) = (own.cause, own.detail);
+            known.cause = own.cause;
+            known.detail = own.detail;
         }
     }
     replicas.into_values().collect()

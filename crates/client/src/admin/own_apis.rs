@@ -29,7 +29,8 @@ impl Admin {
         let calls = brokers
             .into_iter()
             .map(|id| async move { (id, cluster.call(Route::Node(id), request).await) });
-        let (mut responses, mut unanswered) = (Vec::new(), Vec::new());
+        let mut responses = Vec::new();
+        let mut unanswered = Vec::new();
         for (id, response) in join_all(calls).await {
             match response.and_then(|response| {
                 ClientError::check(error_code(&response), None).map(|()| response)

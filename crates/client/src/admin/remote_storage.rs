@@ -466,10 +466,8 @@ impl Admin {
         &self,
         broker: i32,
     ) -> Result<DescribeRemoteStorageResponse, ClientError> {
-        let (cluster, request) = (
-            self.cluster.operation("describeRemoteStorage"),
-            DescribeRemoteStorageRequest::default(),
-        );
+        let cluster = self.cluster.operation("describeRemoteStorage");
+        let request = DescribeRemoteStorageRequest::default();
         match cluster
             .ask(Route::Node(broker), &request, |it| {
                 ClientError::check(it.error_code, None)

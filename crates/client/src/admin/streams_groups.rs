@@ -291,7 +291,8 @@ impl Admin {
             CoordinatorKind::Group,
             ids,
             |node, group_ids| async move {
-                let (route, coordinator) = (Route::Node(node), cluster.node(node).await?);
+                let route = Route::Node(node);
+                let coordinator = cluster.node(node).await?;
                 // Unlike `require`, this does not wait for a broker that has died and is no longer the coordinator.
                 if include_topology_description
                     && cluster
@@ -299,8 +300,8 @@ impl Admin {
                         .await?
                         < DESCRIPTIONS_FROM
                 {
-                    let (feature, api) =
-                        ("topology descriptions".to_owned(), "StreamsGroupDescribe");
+                    let feature = "topology descriptions".to_owned();
+                    let api = "StreamsGroupDescribe";
                     return Err(ClientError::TooOld {
                         feature,
                         api,

@@ -99,13 +99,12 @@ impl Brokers {
     }
 
     fn answer(&self, id: i32, frame: &Bytes) -> (ApiKey, Bytes) {
-        let (reader, mut response) = (&mut Reader::new(frame), Writer::new());
+        let reader = &mut Reader::new(frame);
+        let mut response = Writer::new();
         let header = RequestHeader::decode(reader).unwrap();
-        let (key, version, writer) = (
-            ApiKey::from_code(header.api_key).unwrap(),
-            header.api_version,
-            &mut response,
-        );
+        let key = ApiKey::from_code(header.api_key).unwrap();
+        let version = header.api_version;
+        let writer = &mut response;
         encode_response_header(writer, key, version, header.correlation_id);
         match key {
             ApiKey::ApiVersions => {
@@ -214,7 +213,8 @@ impl Brokers {
             } else {
                 ErrorCode::None
             };
-            let (host, port) = (HOST.to_owned(), self.port(node_id));
+            let host = HOST.to_owned();
+            let port = self.port(node_id);
             Coordinator {
                 key,
                 node_id,
@@ -390,10 +390,8 @@ async fn each_coordinator_gets_one_request_and_each_group_its_own_result() {
             .into_values()
             .map(|result| result.map_err(|error| error.code().unwrap()))
             .collect();
-        let (active, denied) = (
-            Err(ErrorCode::NonEmptyGroup),
-            Err(ErrorCode::GroupAuthorizationFailed),
-        );
+        let active = Err(ErrorCode::NonEmptyGroup);
+        let denied = Err(ErrorCode::GroupAuthorizationFailed);
         assert_eq!(errors, [Ok(()), Ok(()), active, Ok(()), denied]);
         assert_eq!(
             [1, 2].map(|id| brokers.count(id, ApiKey::DeleteGroups)),
@@ -431,7 +429,9 @@ fn calls_can_move_between_threads(
     producer: &ProducerState,
 ) {
     fn is_send(_: impl Send) {}
-    let (partitions, brokers, execution) = (&BTreeSet::new(), &BTreeSet::new(), Execution::Apply);
+    let partitions = &BTreeSet::new();
+    let brokers = &BTreeSet::new();
+    let execution = Execution::Apply;
     is_send(async {
         drop(admin.describe_health().await);
         drop(admin.describe_api_versions().await);

@@ -113,7 +113,8 @@ impl Admin {
 
 /// A transactional id that belongs to each of `count` partitions, in their order.
 fn id_for_each_partition(count: usize) -> Vec<String> {
-    let (mut ids, mut number) = (BTreeMap::new(), 0_u64);
+    let mut ids = BTreeMap::new();
+    let mut number = 0_u64;
     while ids.len() < count {
         let id = format!("{PROBE}-{number}");
         let hash = string_hash(&id)

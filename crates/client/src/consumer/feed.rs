@@ -45,7 +45,8 @@ impl Feed {
 
     /// Lets reading end if no record arrives for so long, from now on.
     pub(super) fn wait_at_most(&mut self, patience: Duration) {
-        (self.patience, self.waits_since) = (patience, Instant::now());
+        self.patience = patience;
+        self.waits_since = Instant::now();
     }
 
     /// See [`Fetcher::reset`].
@@ -97,7 +98,8 @@ impl Feed {
             "a partition is given up only when it is known how much of it the sink has taken"
         );
         if starts != self.assignment() {
-            (self.fetched, self.taken) = (Vec::new(), 0);
+            self.fetched = Vec::new();
+            self.taken = 0;
             self.fetcher.assign(starts);
         }
     }
@@ -150,7 +152,8 @@ impl Feed {
         if self.busy_since.is_some() {
             let rest = &self.fetched[self.taken..];
             self.taken += sink.take(&rest[..rest.len().min(self.records_max)]).await;
-            (self.busy_since, self.waits_since) = (None, Instant::now());
+            self.busy_since = None;
+            self.waits_since = Instant::now();
         }
     }
 }

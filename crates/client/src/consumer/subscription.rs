@@ -82,7 +82,8 @@ impl TopicLookup {
             topics: named.map(|topic| vec![topic]),
             ..Default::default()
         };
-        let (mut topics, mut missing) = (Topics::new(), None);
+        let mut topics = Topics::new();
+        let mut missing = None;
         let found = match operation.call(Route::Any, &request).await {
             Err(error) if error.is_temporary() => Vec::new(),
             other => other?.topics,

@@ -223,7 +223,8 @@ impl Coordinator {
     }
 
     fn join(&self, mut request: JoinGroupRequest) -> JoinGroupResponse {
-        let (protocol, mut other) = (request.protocols.remove(0), Writer::new());
+        let protocol = request.protocols.remove(0);
+        let mut other = Writer::new();
         other.int16(0);
         ConsumerProtocolSubscription {
             topics: vec!["payments".to_owned()],
@@ -470,7 +471,8 @@ async fn cluster_without_the_consumer_protocol_is_named_with_the_remedy() {
 async fn next_fetch_waits_for_the_throttle_time() {
     let (mut coordinator, mut consumer) = Coordinator::with_consumer(CLASSIC).await;
     while_reading(&mut consumer, async {
-        let (fetch, throttled) = (coordinator.next(ApiKey::Fetch).await, Instant::now());
+        let fetch = coordinator.next(ApiKey::Fetch).await;
+        let throttled = Instant::now();
         fetch.answer(&FetchResponse {
             throttle_time_ms: 200,
             ..Default::default()

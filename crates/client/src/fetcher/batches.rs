@@ -89,7 +89,8 @@ impl Unpacked {
         if unpacked.error.is_none()
             && let Err(cause) = unpacked.take(partition, data, checks_crcs)
         {
-            let ((topic, index), offset) = (partition, unpacked.next.offset);
+            let (topic, index) = partition;
+            let offset = unpacked.next.offset;
             let text = format!(
                 "Record batch for partition {topic}-{index} at offset {offset} is invalid, cause: {cause}"
             );
@@ -109,7 +110,8 @@ impl Unpacked {
     ) -> Result<(), CorruptBatch> {
         let mut aborted = AbortedTransactions::of(data);
         let mut rest = data.records.clone().unwrap_or_default();
-        let (first_offset, size_bytes) = (self.next.offset, rest.len());
+        let first_offset = self.next.offset;
+        let size_bytes = rest.len();
         // A response may end within a batch. The next one begins with it.
         while let Some(header) = BatchHeader::decode_complete(&rest)? {
             // The checksum covers neither the length nor the base offset.

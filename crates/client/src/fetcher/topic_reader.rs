@@ -158,8 +158,9 @@ impl TopicReader {
             .iter()
             .map(|it| (it.partition_index, it.leader_id))
             .collect();
-        (self.topic_id, self.is_internal, self.is_stale) =
-            (topic.topic_id, topic.is_internal, false);
+        self.topic_id = topic.topic_id;
+        self.is_internal = topic.is_internal;
+        self.is_stale = false;
         Ok(())
     }
 
@@ -297,8 +298,8 @@ impl TopicReader {
         if self.is_stale {
             self.refresh().await?;
         }
-        let (mut results, mut requests) =
-            (Results::new(), BTreeMap::<_, Vec<FetchPosition>>::new());
+        let mut results = Results::new();
+        let mut requests = BTreeMap::<_, Vec<FetchPosition>>::new();
         for position in positions {
             match self.leader(position.partition) {
                 Ok(leader) => requests
@@ -411,7 +412,8 @@ impl TopicReader {
         is_limited: bool,
     ) -> Result<FetchedPartition, ClientError> {
         ClientError::check_topic(data.error_code, &self.topic)?;
-        let (mut aborted, mut batches) = (AbortedTransactions::of(data), Vec::new());
+        let mut aborted = AbortedTransactions::of(data);
+        let mut batches = Vec::new();
         let mut rest = data.records.clone().unwrap_or_default();
         loop {
             let header = match BatchHeader::decode_complete(&rest) {
@@ -477,14 +479,12 @@ mod tests {
             .producer(7, 0, 0)
             .transactional();
         builder.record(0, None, None, &[]);
-        let (batch, marker) = (
-            builder.build(),
-            TransactionMarker {
-                is_commit: false,
-                coordinator_epoch: 0,
-            }
-            .encode(7, 0, 0),
-        );
+        let batch = builder.build();
+        let marker = TransactionMarker {
+            is_commit: false,
+            coordinator_epoch: 0,
+        }
+        .encode(7, 0, 0);
         let data = PartitionData {
             records: Some(
                 [

@@ -56,8 +56,9 @@ impl Membership {
         }
         ClientError::check(joined.error_code, None)?;
         self.member_id = joined.member_id;
-        (self.generation, self.is_expelled, self.last_heartbeat) =
-            (joined.generation_id, false, Instant::now());
+        self.generation = joined.generation_id;
+        self.is_expelled = false;
+        self.last_heartbeat = Instant::now();
         self.group_topics.clear();
         let chosen = self
             .assignors

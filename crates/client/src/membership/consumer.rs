@@ -66,7 +66,8 @@ impl Membership {
         topics: &[String],
     ) -> Result<BTreeSet<PartitionName>, ClientError> {
         if self.member_id.is_empty() {
-            (self.member_id, self.generation) = (LiveRandomness.uuid().to_string(), 0);
+            self.member_id = LiveRandomness.uuid().to_string();
+            self.generation = 0;
         }
         self.assignment().topics = topics.to_vec();
         loop {
@@ -120,10 +121,8 @@ impl Membership {
     /// Sends a heartbeat with all fields, so that a lost one needs no special care. Returns whether the partitions must
     /// change.
     pub(super) async fn report_assignment(&mut self) -> Result<bool, ClientError> {
-        let (identity, rebalance_timeout_ms) = (
-            self.bare_heartbeat(self.generation),
-            milliseconds(self.rebalance_timeout),
-        );
+        let identity = self.bare_heartbeat(self.generation);
+        let rebalance_timeout_ms = milliseconds(self.rebalance_timeout);
         let rack_id = self.rack.clone();
         let assignment = self.assignment();
         let owned = assignment
@@ -145,7 +144,8 @@ impl Membership {
             ClientError::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer)
         });
         let answer = answer.map_err(with_remedy)?;
-        (self.generation, self.last_heartbeat) = (answer.member_epoch, Instant::now());
+        self.generation = answer.member_epoch;
+        self.last_heartbeat = Instant::now();
         self.heartbeat_interval =
             Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
         let assignment = self.assignment();

@@ -89,7 +89,8 @@ pub(super) fn subscriber(assignor: Assignor, bytes: &Bytes) -> Result<Subscriber
 
 /// Reads the user data of `StickyAssignor`: partitions, and their generation unless the member is old.
 fn former_assignment(user_data: &Bytes) -> Result<(BTreeSet<PartitionName>, i32), DecodeError> {
-    let (mut reader, mut partitions) = (Reader::new(user_data), BTreeSet::new());
+    let mut reader = Reader::new(user_data);
+    let mut partitions = BTreeSet::new();
     for _ in 0..reader.int32()? {
         let topic = reader.string(false)?;
         for _ in 0..reader.int32()? {

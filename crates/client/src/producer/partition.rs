@@ -99,8 +99,9 @@ impl Partition {
     /// The time from which the next batch may leave, and the leader. `None` if there is no batch or no leader, or a
     /// response must arrive first.
     pub(super) fn due(&self, linger: Duration, batch_bytes: usize) -> Option<(Instant, BrokerId)> {
-        let (first, leader, (in_flight, receiver)) =
-            (self.queue.front()?, self.leader?, self.in_flight);
+        let first = self.queue.front()?;
+        let leader = self.leader?;
+        let (in_flight, receiver) = self.in_flight;
         let goes_alone = first.was_sent
             || self.has_gap
             || self.next_sequence.is_some() && !self.is_known_to_broker;
@@ -126,8 +127,9 @@ impl Partition {
     /// Numbers all batches anew from 0. None of them is in the log, because the broker has refused the first one for
     /// its gap.
     pub(super) fn begin_epoch(&mut self, producer: ProducerIdAndEpoch) {
-        (self.next_sequence, self.is_known_to_broker, self.has_gap) =
-            (Some((producer, 0)), false, false);
+        self.next_sequence = Some((producer, 0));
+        self.is_known_to_broker = false;
+        self.has_gap = false;
         self.queue
             .iter_mut()
             .for_each(|batch| batch.sequence = None);
@@ -135,7 +137,8 @@ impl Partition {
 
     /// Takes the batch that is [due](Self::due) for an attempt. `producer` is `None` unless the producer is idempotent.
     pub(super) fn take(&mut self, producer: Option<ProducerIdAndEpoch>) -> Option<Batch> {
-        let (leader, mut batch) = (self.leader?, self.queue.pop_front()?);
+        let leader = self.leader?;
+        let mut batch = self.queue.pop_front()?;
         if let (None, Some(producer)) = (batch.sequence, producer) {
             let next = self.next_sequence.get_or_insert((producer, 0));
             batch.sequence = Some(*next);
@@ -159,8 +162,9 @@ impl Partition {
             .err()
             .filter(|error| error.code() != Some(ErrorCode::DuplicateSequenceNumber))
         else {
-            (self.is_known_to_broker, self.last_error, self.last_success) =
-                (true, None, Some(Instant::now()));
+            self.is_known_to_broker = true;
+            self.last_error = None;
+            self.last_success = Some(Instant::now());
             return Some(batch.end(Ok(())));
         };
         let place = self
@@ -180,10 +184,12 @@ impl Partition {
             Some(ErrorCode::UnknownProducerId | ErrorCode::OutOfOrderSequenceNumber)
                 if batch.sequence.is_some() && !self.is_in_transaction =>
             {
-                (self.has_gap, self.leader) = (true, None);
+                self.has_gap = true;
+                self.leader = None;
             }
             _ if error.is_transient() => {
-                (self.leader, self.last_error) = (None, Some(error.clone()));
+                self.leader = None;
+                self.last_error = Some(error.clone());
                 if batch.failures >= settings.retries {
                     return Some(batch.end(Err(error)));
                 }
@@ -214,11 +220,9 @@ impl Partition {
             .last_error
             .as_ref()
             .map_or_else(String::new, |error| format!(". {}", error.message()));
-        let (count, index, age) = (
-            batch.records.len(),
-            batch.partition,
-            batch.created.elapsed().as_millis(),
-        );
+        let count = batch.records.len();
+        let index = batch.partition;
+        let age = batch.created.elapsed().as_millis();
         let text = format!(
             "Expiring {count} record(s) for {topic}-{index}:{age} ms has passed since batch creation{cause}"
         );
@@ -327,7 +331,8 @@ mod tests {
     #[test]
     fn failed_batches_are_sent_again_in_order_with_their_sequences() {
         let mut partition = partition(3);
-        let (first, second) = (send(&mut partition).unwrap(), send(&mut partition).unwrap());
+        let first = send(&mut partition).unwrap();
+        let second = send(&mut partition).unwrap();
         assert_eq!(
             answer(&mut partition, first, ErrorCode::NotEnoughReplicas),
             None
@@ -398,7 +403,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn batch_does_not_age_while_those_before_it_succeed() {
-        let (mut partition, timeout) = (partition(2), Duration::from_secs(120));
+        let mut partition = partition(2);
+        let timeout = Duration::from_secs(120);
         let batch = send(&mut partition).unwrap();
         tokio::time::advance(timeout).await;
         answer(&mut partition, batch, ErrorCode::None);

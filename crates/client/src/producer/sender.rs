@@ -81,7 +81,8 @@ impl Producer {
 
     /// Gives up the batches whose `delivery.timeout.ms` is over.
     fn expire(&mut self) {
-        let (now, mut expired) = (Instant::now(), Vec::new());
+        let now = Instant::now();
+        let mut expired = Vec::new();
         for partition in self.partitions.values_mut() {
             while partition
                 .expiry(self.settings.delivery_timeout)
@@ -173,7 +174,8 @@ impl Producer {
                 self.begin_epoch(index).await;
             }
             let (size_bytes, batches) = requests.entry(leader).or_default();
-            let (producer, request_bytes) = (self.producer, self.settings.request_bytes);
+            let producer = self.producer;
+            let request_bytes = self.settings.request_bytes;
             let partition = self.partition(index);
             if *size_bytes == 0
                 || *size_bytes + partition.next_bytes().unwrap_or(0) <= request_bytes
@@ -389,7 +391,8 @@ impl Producer {
         let event = select_all(events).await.0;
         match event {
             Event::Metadata(metadata) => {
-                (self.lookup, self.refreshed) = (None, Instant::now());
+                self.lookup = None;
+                self.refreshed = Instant::now();
                 if let Err(error) = metadata.and_then(|metadata| self.update(metadata)) {
                     self.note_failure(&error, |partition| partition.leader.is_none());
                 }
@@ -457,7 +460,8 @@ impl Producer {
             .values_mut()
             .filter(|partition| is_affected(partition))
         {
-            (partition.leader, partition.last_error) = (None, Some(error.clone()));
+            partition.leader = None;
+            partition.last_error = Some(error.clone());
         }
     }
 

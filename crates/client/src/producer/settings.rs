@@ -104,10 +104,8 @@ impl Settings {
                 "{IN_FLIGHT} is lowered to {in_flight_max}, because the producer is idempotent"
             ));
         }
-        let (linger, request_timeout) = (
-            properties.milliseconds("linger.ms", 5)?,
-            properties.milliseconds("request.timeout.ms", 30_000)?,
-        );
+        let linger = properties.milliseconds("linger.ms", 5)?;
+        let request_timeout = properties.milliseconds("request.timeout.ms", 30_000)?;
         let delivery_timeout = match properties.get("delivery.timeout.ms") {
             Some(_) => properties.milliseconds("delivery.timeout.ms", 0)?,
             None => DELIVERY_TIMEOUT.max(linger + request_timeout),

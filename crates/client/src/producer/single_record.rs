@@ -81,7 +81,8 @@ pub(crate) async fn produce_batch(
     let cluster = cluster.operation_within("produce", patience);
     // This connects, so that a leader that cannot be reached leaves no doubt about the record.
     cluster.version_of::<ProduceRequest>(route).await?;
-    let (name, topic_id) = (described.topic().to_owned(), described.topic_id());
+    let name = described.topic().to_owned();
+    let topic_id = described.topic_id();
     let partition_data = vec![PartitionProduceData {
         index,
         records: Some(batch),

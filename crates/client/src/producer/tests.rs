@@ -15,7 +15,8 @@ type Outcomes = mpsc::UnboundedReceiver<Result<(), ClientError>>;
 /// Sends so many records, each in a request of its own and without retries, while `script` plays the broker and gets
 /// the outcomes.
 async fn produce(count: usize, lines: &str, script: impl AsyncFnOnce(ScriptedBroker, Outcomes)) {
-    let (broker, (report, outcomes)) = (ScriptedBroker::start().await, mpsc::unbounded_channel());
+    let broker = ScriptedBroker::start().await;
+    let (report, outcomes) = mpsc::unbounded_channel();
     let properties = broker.properties(&format!("retries=0\nbatch.size=1\n{lines}"));
     let mut producer = Producer::new(&properties, "test", "orders", |_| {}).unwrap();
     let producing = async {
@@ -70,10 +71,8 @@ async fn request_behind_another_keeps_its_whole_request_timeout() {
 async fn throttle_time_delays_the_next_request_and_ends_none_that_is_under_way() {
     let lines = "request.timeout.ms=30000\nmax.in.flight.requests.per.connection=2";
     produce(3, lines, async |mut broker, mut outcomes| {
-        let (first, second) = (
-            broker.next(ApiKey::Produce).await,
-            broker.next(ApiKey::Produce).await,
-        );
+        let first = broker.next(ApiKey::Produce).await;
+        let second = broker.next(ApiKey::Produce).await;
         let throttled = Instant::now();
         accept(first, 60_000);
         outcomes.recv().await.unwrap().unwrap();

@@ -33,10 +33,8 @@ impl Acknowledgements {
         offsets: OffsetRange,
         kind: Option<AcknowledgeType>,
     ) {
-        let (ranges, code) = (
-            self.0.entry(partition).or_default(),
-            kind.map_or(GAP, |kind| kind as i8),
-        );
+        let ranges = self.0.entry(partition).or_default();
+        let code = kind.map_or(GAP, |kind| kind as i8);
         match ranges.last_mut() {
             Some((last, last_code)) if *last_code == code && last.end() + 1 == *offsets.start() => {
                 *last = *last.start()..=*offsets.end();
@@ -89,7 +87,8 @@ mod tests {
 
     #[test]
     fn neighbours_of_one_type_form_a_batch_and_batches_ascend() {
-        let (mut all, partition) = (Acknowledgements::default(), (Uuid::ZERO, 0));
+        let mut all = Acknowledgements::default();
+        let partition = (Uuid::ZERO, 0);
         all.add(partition, 2..=3, None);
         assert_eq!(all.records(partition), None);
         for offset in [0, 1, 4] {

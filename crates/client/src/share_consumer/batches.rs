@@ -68,7 +68,8 @@ impl Unpacked {
     pub(super) fn of(partition: &PartitionName, data: PartitionData, checks_crcs: bool) -> Self {
         let mut acquired = data.acquired_records;
         acquired.sort_by_key(|range| range.first_offset);
-        let (mut unpacked, mut remaining) = (Self::default(), Remaining(acquired.into()));
+        let mut unpacked = Self::default();
+        let mut remaining = Remaining(acquired.into());
         if let Err(cause) = unpacked.take(
             partition,
             data.records.unwrap_or_default(),
@@ -80,7 +81,8 @@ impl Unpacked {
                 .first()
                 .map(|offsets| *offsets.start())
                 .or(remaining.first());
-            let ((topic, index), offset) = (partition, offset.unwrap_or_default());
+            let (topic, index) = partition;
+            let offset = offset.unwrap_or_default();
             let rejected = unpacked.damaged.last().map_or_else(String::new, |last| {
                 format!(". Its records from offset {offset} to {} are rejected, and not delivered again", last.end())
             });

@@ -116,10 +116,8 @@ impl ShareSession {
                 partitions,
             })
             .collect();
-        let (share_session_epoch, max_records) = (
-            self.take_epoch(),
-            limits.max_records.try_into().unwrap_or(i32::MAX),
-        );
+        let share_session_epoch = self.take_epoch();
+        let max_records = limits.max_records.try_into().unwrap_or(i32::MAX);
         self.partitions = partitions;
         Request::Fetch(ShareFetchRequest {
             group_id: Some(self.settings.group.clone()),

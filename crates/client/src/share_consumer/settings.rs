@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn each_property_that_a_consumer_reads_is_read_refused_or_named() {
-        let (properties, topic) = (file(""), Subscription::Topic("t".to_owned()));
+        let properties = file("");
+        let topic = Subscription::Topic("t".to_owned());
         ASKED.take();
         Consumer::new(&properties, "test", topic, Some("g"), None, |_| {}).unwrap();
         let of_consumer = ASKED.take();

@@ -46,7 +46,8 @@ impl ModuleText {
         let mut options = BTreeMap::new();
         while !rest.is_empty() {
             let (name, after) = rest.split_once('=')?;
-            let (name, (value, after)) = (name.trim(), value(after.trim_start())?);
+            let name = name.trim();
+            let (value, after) = value(after.trim_start())?;
             if !is_made_of(name, "._-") || options.insert(name.to_owned(), value).is_some() {
                 return None;
             }

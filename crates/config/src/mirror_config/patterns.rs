@@ -80,7 +80,8 @@ fn compile(patterns: impl Iterator<Item = String>) -> Result<RegexSet, String> {
 
 /// Divides a list at its commas, except for those within brackets, as in `a{1,3}`, or behind a backslash.
 fn split(list: &str) -> Vec<String> {
-    let (mut closing, mut is_escaped) = (None, false);
+    let mut closing = None;
+    let mut is_escaped = false;
     let parts = list.split(|letter| {
         match (letter, closing) {
             _ if is_escaped => is_escaped = false,

@@ -180,7 +180,8 @@ impl MirrorSecurity {
                 ));
             }
         }
-        let (has_tls, has_login) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
+        let has_tls = protocol.ends_with("SSL");
+        let has_login = protocol.starts_with("SASL");
         let is_unused = |name: &str| {
             (name.starts_with("ssl.") && !has_tls) || (name.starts_with("sasl.") && !has_login)
         };

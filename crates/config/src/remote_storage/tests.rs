@@ -202,7 +202,8 @@ fn either_copy_lag_makes_a_segment_due() {
 
 #[test]
 fn default_of_the_broker_never_compacts_a_tiered_topic() {
-    let (server, tiered) = (server("log.cleanup.policy=compact,delete"), map(TIERED));
+    let server = server("log.cleanup.policy=compact,delete");
+    let tiered = map(TIERED);
     let defaults = &server.topic_defaults;
     assert_eq!(
         TopicConfig::resolve(defaults, &tiered).cleanup_policy,

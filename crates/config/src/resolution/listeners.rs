@@ -64,7 +64,8 @@ impl Resolution<'_> {
             advertised.as_deref().unwrap_or(&endpoints),
             &controller_names,
         );
-        let (mut brokers, mut controllers) = (Vec::new(), Vec::new());
+        let mut brokers = Vec::new();
+        let mut controllers = Vec::new();
         for endpoint in endpoints {
             let is_controllers = controller_names.contains(&endpoint.name);
             let named = advertised

@@ -36,7 +36,8 @@ impl Resolution<'_> {
                 .get(name)
                 .map_or("", |setting| setting.value.trim())
         };
-        let (mut ids, mut addresses) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut addresses = Vec::new();
         for entry in founders::entries(text(FOUNDERS)) {
             match parse_voter(entry) {
                 Ok((id, ..)) if ids.contains(&id) => {
@@ -67,7 +68,8 @@ impl Resolution<'_> {
             self.values.list("controller.quorum.voters").is_empty(),
             || format!("{FOUNDERS} founds a dynamic quorum: remove controller.quorum.voters"),
         );
-        let (node_id, is_controller) = (self.number("node.id"), self.roles().controller);
+        let node_id = self.number("node.id");
+        let is_controller = self.roles().controller;
         self.require(FOUNDERS, is_controller || !ids.contains(&node_id), || {
             format!("{FOUNDERS} lists this node.id ({node_id}), but process.roles lacks the controller role")
         });

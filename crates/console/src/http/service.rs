@@ -226,10 +226,8 @@ impl Service {
 
 /// Runs a page function within its time.
 fn run(page: &PageFunction, request: Request) -> LocalBoxFuture<'static, PageResult> {
-    let (viewer, running) = (
-        Arc::clone(request.viewer()),
-        timeout(PAGE_TIME_MAX, page(request)),
-    );
+    let viewer = Arc::clone(request.viewer());
+    let running = timeout(PAGE_TIME_MAX, page(request));
     let finished = async move {
         match running.await.map_err(|_| {
             PageError::new(StatusCode::GATEWAY_TIMEOUT, "The request took too long.")

@@ -196,10 +196,8 @@ async fn log_in(console: &Console) -> Received {
 
 /// A stream of events whose first event has arrived.
 async fn open_events(console: &Console, headers: &[&str]) -> (TcpStream, String) {
-    let (mut stream, mut text) = (
-        open(console, "GET /events", headers, "").await,
-        String::new(),
-    );
+    let mut stream = open(console, "GET /events", headers, "").await;
+    let mut text = String::new();
     while !text.ends_with("data: b\n\n") {
         text.push(stream.read_u8().await.unwrap().into());
     }
@@ -256,10 +254,8 @@ async fn only_known_hosts_are_served() {
 
 #[tokio::test]
 async fn console_without_a_login_refuses_an_undeclared_proxy() {
-    let (open, declared) = (
-        start(Identity::Anonymous, ""),
-        start(Identity::Anonymous, "proxy.url=https://ops.example"),
-    );
+    let open = start(Identity::Anonymous, "");
+    let declared = start(Identity::Anonymous, "proxy.url=https://ops.example");
     let cookie = log_in(&declared).await.cookie();
     for header in [
         "X-Forwarded-For: 192.0.2.1",
@@ -504,14 +500,16 @@ async fn credentials_of_the_operator_need_the_start_token() {
 #[tokio::test]
 async fn cookie_is_random_and_protected_and_ends_with_the_logout() {
     let console = start(Identity::Operator, "");
-    let (first, second) = (log_in(&console).await, log_in(&console).await);
+    let first = log_in(&console).await;
+    let second = log_in(&console).await;
     assert!(
         first
             .header("set-cookie")
             .unwrap()
             .ends_with("; Path=/; Max-Age=43200; HttpOnly; SameSite=Strict")
     );
-    let (first, second) = (first.cookie(), second.cookie());
+    let first = first.cookie();
+    let second = second.cookie();
     assert!(first != second && first.split_once('=').unwrap().1.len() == 64);
     post(&console, "/things/a", &[&first], "value=1").await;
     let (stream, _) = open_events(&console, &[&first]).await;
@@ -848,10 +846,8 @@ async fn form_that_has_taken_effect_in_part_is_not_applied_again() {
 
 #[tokio::test]
 async fn pages_do_not_wait_for_the_timeouts_of_a_cluster_that_hangs() {
-    let (silent, mut properties) = (
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-        Properties::default(),
-    );
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut properties = Properties::default();
     properties.set(
         "bootstrap.servers",
         &silent.local_addr().unwrap().to_string(),

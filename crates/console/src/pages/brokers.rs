@@ -85,12 +85,11 @@ fn nodes(request: &Request, cluster: &ClusterHealth) -> Markup {
 const NEEDS_DESCRIBE: &str = "They need the permission Describe on the cluster.";
 
 fn brokers(request: &Request, cluster: &ClusterHealth) -> Markup {
-    let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
+    let counts = cluster.replica_counts();
+    let liveness = cluster.liveness();
     let rows = cluster.brokers.iter().map(|broker| {
-        let (node, counts) = (
-            &broker.node,
-            counts.get(&broker.node.id).copied().unwrap_or_default(),
-        );
+        let node = &broker.node;
+        let counts = counts.get(&broker.node.id).copied().unwrap_or_default();
         let is_known = liveness.confirms(&[node.id]);
         let replicas = request
             .path()

@@ -155,11 +155,14 @@ impl<'a> Group<'a> {
         if self.is_streams_group() {
             return streams::membership(self).await;
         }
-        let (admin, ids) = (self.request.admin(), [self.id.to_owned()]);
+        let admin = self.request.admin();
+        let ids = [self.id.to_owned()];
         if self.lag.is_share_group() {
             let group = only(admin.describe_share_groups(&ids).await)?;
-            let (coordinator_id, epoch) = (group.coordinator.id, Some(group.group_epoch));
-            let (assignor, members) = (String::new(), group.members);
+            let coordinator_id = group.coordinator.id;
+            let epoch = Some(group.group_epoch);
+            let assignor = String::new();
+            let members = group.members;
             return Ok(Membership {
                 coordinator_id,
                 assignor,
@@ -176,7 +179,8 @@ impl<'a> Group<'a> {
                 .iter_mut()
                 .for_each(|member| member.assignment.clear());
         }
-        let (coordinator_id, epoch) = (group.coordinator.id, group.group_epoch);
+        let coordinator_id = group.coordinator.id;
+        let epoch = group.group_epoch;
         Ok(Membership {
             coordinator_id,
             assignor: group.assignor,

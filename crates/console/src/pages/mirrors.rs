@@ -113,10 +113,8 @@ async fn show(request: Request) -> PageResult {
 }
 
 fn failures(request: &Request, mirror: &MirrorDescription) -> Markup {
-    let (listing, failures) = (
-        Listing::prefixed(&request.current_url(), "failed-", ""),
-        Vec::from_iter(mirror.failures()),
-    );
+    let listing = Listing::prefixed(&request.current_url(), "failed-", "");
+    let failures = Vec::from_iter(mirror.failures());
     let rows = listing
         .visible(&failures)
         .iter()
@@ -139,10 +137,8 @@ fn failures(request: &Request, mirror: &MirrorDescription) -> Markup {
 }
 
 fn remarks(request: &Request, mirror: &MirrorDescription) -> Markup {
-    let (listing, mut remarks) = (
-        Listing::prefixed(&request.current_url(), "findings-", ""),
-        Vec::from_iter(&mirror.remarks),
-    );
+    let listing = Listing::prefixed(&request.current_url(), "findings-", "");
+    let mut remarks = Vec::from_iter(&mirror.remarks);
     remarks.sort_by_key(|it| Reverse(it.severity));
     let rows = listing.visible(&remarks).iter().map(|it| {
         let tone = match it.severity {

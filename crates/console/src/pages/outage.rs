@@ -45,10 +45,8 @@ pub(super) async fn around(request: Request, page: PageFunction) -> PageResult {
 }
 
 fn unreachable(request: &Request, error: &ClientError) -> PageError {
-    let (cause, servers) = (
-        ui::capitalized(error.message()),
-        request.bootstrap_servers(),
-    );
+    let cause = ui::capitalized(error.message());
+    let servers = request.bootstrap_servers();
     let message = format!(
         "{}. Check that a broker runs at {servers}{ADVERTISED}",
         cause.trim_end_matches('.')
@@ -97,7 +95,8 @@ async fn next_doubt(request: &Request) -> Result<Arc<Liveness>, ClientError> {
 
 /// The doubts in few words. The overview has their details.
 fn summary(liveness: &Liveness) -> String {
-    let (mut down, mut sentences) = (Vec::new(), Vec::new());
+    let mut down = Vec::new();
+    let mut sentences = Vec::new();
     for doubt in liveness.doubts() {
         match doubt {
             Finding::BrokerDown { broker, .. } => down.push(broker.to_string()),

@@ -431,10 +431,8 @@ mod tests {
     /// The arguments for a form, if the entity may consume 5 bytes per second so far.
     fn arguments(query: &str) -> Result<String, PageError> {
         let values = Parameters::parse(query.as_bytes()).unwrap();
-        let (entity, present) = (
-            read_entity(&values)?,
-            Quotas::from([("consumer_byte_rate".to_owned(), 5.0)]),
-        );
+        let entity = read_entity(&values)?;
+        let present = Quotas::from([("consumer_byte_rate".to_owned(), 5.0)]);
         let quotas = NewQuotas {
             changes: read_changes(&values, &entity, &present)?,
             entity,

@@ -74,10 +74,8 @@ async fn list(request: Request) -> PageResult {
         Ok(view) => view,
         Err(error) => return rejected(error),
     };
-    let (job, selector) = (
-        Job::admit(&request, JobKind::Page).await?,
-        view.selector(&request),
-    );
+    let job = Job::admit(&request, JobKind::Page).await?;
+    let selector = view.selector(&request);
     let without_silent = |cluster: Cluster| match request.liveness() {
         Some(liveness) => Admin::new(cluster).in_view_of(liveness).cluster().clone(),
         None => cluster,

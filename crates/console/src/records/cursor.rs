@@ -15,8 +15,10 @@ impl Cursor {
     /// Reads what [`Display`] writes.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (mut rest, mut bounds) = (&bytes[..], BTreeMap::new());
-        let (mut partition, mut bound) = (0_i64, 0_i64);
+        let mut rest = &bytes[..];
+        let mut bounds = BTreeMap::new();
+        let mut partition = 0_i64;
+        let mut bound = 0_i64;
         for _ in 0..take_number(&mut rest)? {
             partition = partition.checked_add(take_number(&mut rest)?)?;
             for _ in 0..take_number(&mut rest)? {
@@ -44,14 +46,17 @@ impl Display for Cursor {
             .chunk_by(|first, second| first.0 + 1 == second.0)
             .collect();
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        let (mut bytes, mut next_partition, mut last_bound) = (Vec::new(), 0, 0);
+        let mut bytes = Vec::new();
+        let mut next_partition = 0;
+        let mut last_bound = 0;
         put_number(&mut bytes, count(runs.len()));
         for run in runs {
             put_number(&mut bytes, run[0].0 - next_partition);
             put_number(&mut bytes, count(run.len()));
             for &(partition, bound) in run {
                 put_number(&mut bytes, bound - last_bound);
-                (next_partition, last_bound) = (partition + 1, bound);
+                next_partition = partition + 1;
+                last_bound = bound;
             }
         }
         formatter.write_str(&URL_SAFE_NO_PAD.encode(bytes))

@@ -136,7 +136,8 @@ impl Draft {
     }
 
     pub(crate) fn record(&self, timestamp_ms: i64) -> Result<ProducerRecord, DraftError> {
-        let (key, value) = (self.key.bytes("key")?, self.value.bytes("value")?);
+        let key = self.key.bytes("key")?;
+        let value = self.value.bytes("value")?;
         Ok(ProducerRecord {
             key,
             value,
@@ -194,10 +195,8 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
         .iter()
         .map(|it| text_of(it.1.as_deref()))
         .collect::<Option<_>>()?;
-    let (key, value) = (
-        text_of(record.key.as_deref())?,
-        text_of(record.value.as_deref())?,
-    );
+    let key = text_of(record.key.as_deref())?;
+    let value = text_of(record.value.as_deref())?;
     // The tool's default serves unless it occurs in what it has to separate.
     let mut separator = |property: &str, choices: [&'static str; 2], texts: &[&[String]]| {
         let is_free = |choice: &&str| {

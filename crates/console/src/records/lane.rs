@@ -103,7 +103,8 @@ impl Lane {
 
     /// The offsets that the next fetch is about. They lie on one side of the last stable offset.
     fn asked(&self) -> Range<i64> {
-        let (Range { start, end }, stable) = (self.unfetched.clone(), self.last_stable_offset);
+        let Range { start, end } = self.unfetched.clone();
+        let stable = self.last_stable_offset;
         match self.direction {
             Direction::OldestFirst => start..if start < stable { end.min(stable) } else { end },
             Direction::NewestFirst => {
@@ -241,8 +242,11 @@ impl Lane {
 
     /// Frees its memory. It remembers the time of its next entry, and fetches that again when its turn has come.
     pub(super) fn release(&mut self) {
-        (self.entries, self.batches) = (VecDeque::new(), VecDeque::new());
-        (self.unfetched, self.held_bytes, self.is_active) = (self.remaining.clone(), 0, false);
+        self.entries = VecDeque::new();
+        self.batches = VecDeque::new();
+        self.unfetched = self.remaining.clone();
+        self.held_bytes = 0;
+        self.is_active = false;
     }
 
     /// Gives up the offsets before a new log start offset. Returns whether that explains why the last fetch was out of

@@ -145,7 +145,8 @@ impl Merge {
 
     /// The next partition, and those others that will soon be needed. The first one gets a batch of any size.
     fn positions(&self) -> Vec<FetchPosition> {
-        let (mut positions, mut round_bytes) = (Vec::new(), 0);
+        let mut positions = Vec::new();
+        let mut round_bytes = 0;
         for (rank, partition) in &self.order {
             let lane = &self.lanes[partition];
             let has_room =
@@ -305,7 +306,8 @@ mod tests {
 
     impl Leader {
         fn append(&mut self, partition: i32, base_offset: i64, times: &[i64], value_bytes: usize) {
-            let (mut builder, value) = (BatchBuilder::new(Compression::None), vec![0; value_bytes]);
+            let mut builder = BatchBuilder::new(Compression::None);
+            let value = vec![0; value_bytes];
             times
                 .iter()
                 .for_each(|time| builder.record(*time, None, Some(&value), &[]));
@@ -328,7 +330,8 @@ mod tests {
                     .last_stable_offset
                     .filter(|_| is_committed)
                     .unwrap_or(i64::MAX);
-                let (mut batches, mut size_bytes) = (Vec::new(), 0);
+                let mut batches = Vec::new();
+                let mut size_bytes = 0;
                 for batch in self.logs[&position.partition]
                     .iter()
                     .filter(|it| it.header.last_offset() >= position.offset)
@@ -356,7 +359,8 @@ mod tests {
 
         /// Reads all pages, each with a new merge that starts at the cursor of the last one.
         async fn read(&mut self, direction: Direction, page_count: usize) -> Vec<Entry> {
-            let (mut entries, mut cursor) = (Vec::new(), Cursor::default());
+            let mut entries = Vec::new();
+            let mut cursor = Cursor::default();
             let mut selector = Selector::new(Selection::default(), None);
             loop {
                 let extents = self.logs.iter().map(|(partition, log)| {
@@ -394,10 +398,8 @@ mod tests {
                             }
                         }
                         Some(Step::Unpack(partition, batch, offsets)) => {
-                            let (count_max, deadline) = (
-                                page_end - entries.len(),
-                                Instant::now() + Duration::from_secs(600),
-                            );
+                            let count_max = page_end - entries.len();
+                            let deadline = Instant::now() + Duration::from_secs(600);
                             let wanted = Wanted {
                                 partition,
                                 offsets,

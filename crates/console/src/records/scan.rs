@@ -286,7 +286,9 @@ impl Scan {
                     );
                 }
             }
-            (self.is_starting, self.started, self.fetched_bytes) = (false, Instant::now(), 0);
+            self.is_starting = false;
+            self.started = Instant::now();
+            self.fetched_bytes = 0;
             self.first_remaining_count = self.merge.remaining_count();
         }
         // A scan that has passed no offset would stop at the same place again.
@@ -334,7 +336,8 @@ impl Scan {
         } else {
             RETRY_TIME
         };
-        let (mut out_of_range, mut must_wait) = (Vec::new(), is_throttled);
+        let mut out_of_range = Vec::new();
+        let mut must_wait = is_throttled;
         let downloading = self.reader.downloading(positions, &results).await;
         for (partition, result) in results {
             match result {

@@ -195,7 +195,8 @@ impl Selector {
             count_max,
             deadline,
         } = wanted;
-        let (header, visibility) = (batch.header, self.selection.visibility);
+        let header = batch.header;
+        let visibility = self.selection.visibility;
         let whole = |content| {
             let offsets =
                 header.base_offset.max(offsets.start)..(header.last_offset() + 1).min(offsets.end);
@@ -248,17 +249,16 @@ impl Selector {
         if direction == Direction::NewestFirst {
             records.reverse();
         }
-        let (mut records, mut held_bytes, mut examined_bytes) =
-            (records.into_iter().peekable(), 0, 0);
+        let mut records = records.into_iter().peekable();
+        let mut held_bytes = 0;
+        let mut examined_bytes = 0;
         while let Some(record) = records.next() {
             let bound = direction.back(&(record.offset..record.offset + 1));
             examined_bytes += memory_of(&record);
             self.take_turns(memory_of(&record)).await;
             if let Some(reason) = too_large(&record, &budget) {
-                let (offsets, content) = (
-                    record.offset..record.offset + 1,
-                    Content::Unreadable(reason),
-                );
+                let offsets = record.offset..record.offset + 1;
+                let content = Content::Unreadable(reason);
                 selected.entries.push(Entry {
                     partition,
                     offsets,
@@ -577,7 +577,8 @@ mod tests {
 
     #[tokio::test]
     async fn deadline_leaves_the_rest_of_a_small_batch() {
-        let (direction, deadline) = (Direction::OldestFirst, Instant::now());
+        let direction = Direction::OldestFirst;
+        let deadline = Instant::now();
         let wanted = Wanted {
             partition: 0,
             offsets: 0..10,
@@ -602,14 +603,10 @@ mod tests {
         for size_bytes in [3_000_000, 700_000, 700_000, 700_000] {
             builder.record(0, None, Some(&vec![0; size_bytes]), &[]);
         }
-        let (batch, mut selector) = (
-            fetched(builder.build(), None),
-            Selector::new(Selection::default(), None).within(&budget),
-        );
-        let (direction, deadline) = (
-            Direction::OldestFirst,
-            Instant::now() + Duration::from_secs(600),
-        );
+        let batch = fetched(builder.build(), None);
+        let mut selector = Selector::new(Selection::default(), None).within(&budget);
+        let direction = Direction::OldestFirst;
+        let deadline = Instant::now() + Duration::from_secs(600);
         let wanted = Wanted {
             partition: 0,
             offsets: 0..10,

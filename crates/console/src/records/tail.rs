@@ -200,7 +200,8 @@ impl Tail {
             size_bytes: 0,
             deadline: Instant::now() + ROUND_TIME_MAX,
         };
-        let (mut fetched_bytes, mut out_of_range) = (0, Vec::new());
+        let mut fetched_bytes = 0;
+        let mut out_of_range = Vec::new();
         self.lag = 0;
         for FetchPosition { partition, .. } in positions {
             match results.remove(&partition) {
@@ -252,7 +253,8 @@ impl Tail {
             {
                 break;
             }
-            let (direction, deadline) = (Direction::OldestFirst, round.deadline);
+            let direction = Direction::OldestFirst;
+            let deadline = round.deadline;
             let wanted = Wanted {
                 partition,
                 offsets: offset..i64::MAX,

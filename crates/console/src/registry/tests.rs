@@ -494,10 +494,8 @@ async fn an_unreachable_registry_is_asked_once_in_a_period() {
 
 #[tokio::test(start_paused = true)]
 async fn the_wait_for_a_silent_registry_is_counted() {
-    let (mut decoder, start) = (
-        decoder(&Arc::default(), &[("url", "http://silent")]),
-        tokio::time::Instant::now(),
-    );
+    let mut decoder = decoder(&Arc::default(), &[("url", "http://silent")]);
+    let start = tokio::time::Instant::now();
     assert!(
         shown(&mut decoder, Part::Value, ORDER)
             .await

@@ -53,7 +53,9 @@ impl LivenessCache {
 
     async fn ask(&self, admin: &Admin) -> LivenessResult {
         let (answered, answer) = oneshot::channel::<()>();
-        let (client, is_slow, begun) = (admin.clone(), Arc::clone(&self.is_slow), Instant::now());
+        let client = admin.clone();
+        let is_slow = Arc::clone(&self.is_slow);
+        let begun = Instant::now();
         let was_slow = is_slow.load(Ordering::Relaxed);
         // The round outlasts a page that gives up, to find out whether the cluster is only slow.
         let round = spawn_local(async move {

@@ -49,7 +49,8 @@ impl Sessions {
                 "Too many viewers are logged in. Try again later.",
             ));
         }
-        let (cookie, viewer) = (Secret::random(), Arc::new(viewer));
+        let cookie = Secret::random();
+        let viewer = Arc::new(viewer);
         self.0
             .borrow_mut()
             .push((cookie.clone(), Arc::clone(&viewer)));
@@ -119,7 +120,8 @@ mod tests {
 
     /// How long a session lasts whose viewer sends a request after each `pause`.
     async fn duration_with_requests_every(pause: Duration) -> Duration {
-        let (sessions, began) = (Sessions::default(), Instant::now());
+        let sessions = Sessions::default();
+        let began = Instant::now();
         let cookie = sessions.begin(viewer("alice")).unwrap();
         let viewer = sessions.find(cookie.text()).unwrap();
         while tokio::time::timeout(pause, viewer.ended()).await.is_err() {
@@ -167,7 +169,8 @@ mod tests {
 
     #[test]
     fn viewers_share_no_state() {
-        let (first, second) = (viewer("alice"), viewer("alice"));
+        let first = viewer("alice");
+        let second = viewer("alice");
         first.state::<AtomicBool>().store(true, Ordering::Relaxed);
         assert!(first.state::<AtomicBool>().load(Ordering::Relaxed));
         assert!(!second.state::<AtomicBool>().load(Ordering::Relaxed));

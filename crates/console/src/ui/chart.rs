@@ -100,7 +100,8 @@ impl Axes {
 
     /// Returns the paths of the line and of the area below it.
     fn paths(&self, points: &[(i64, f64)]) -> (String, String) {
-        let (mut line, mut area) = (String::new(), String::new());
+        let mut line = String::new();
+        let mut area = String::new();
         let shown = &points[points.partition_point(|(time_ms, _)| *time_ms < self.start_ms)..];
         for run in shown.chunk_by(|earlier, later| later.0 - earlier.0 < GAP_MIN_MS) {
             let mut corners = String::new();
@@ -155,7 +156,8 @@ impl Chart<'_> {
 
     fn plot(&self) -> Markup {
         let axes = self.axes();
-        let (minutes, strip_ms) = (axes.span_ms / MINUTE_MS, axes.span_ms / STRIPS);
+        let minutes = axes.span_ms / MINUTE_MS;
+        let strip_ms = axes.span_ms / STRIPS;
         let description = format!(
             "{} in the last {minutes} minutes, up to {}",
             self.title,

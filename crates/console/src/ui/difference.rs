@@ -79,7 +79,8 @@ fn align<'a>(old: &[&'a str], new: &[&'a str]) -> Alignment<'a> {
         Vec::new()
     };
     let mut cells_left = CELLS_MAX;
-    let (mut old_start, mut new_start) = (0, 0);
+    let mut old_start = 0;
+    let mut new_start = 0;
     for (old_index, new_index) in anchors {
         alignment.add_part(
             &old[old_start..old_index],
@@ -87,7 +88,8 @@ fn align<'a>(old: &[&'a str], new: &[&'a str]) -> Alignment<'a> {
             &mut cells_left,
         );
         alignment.add(Change::Kept, &old[old_index..=old_index]);
-        (old_start, new_start) = (old_index + 1, new_index + 1);
+        old_start = old_index + 1;
+        new_start = new_index + 1;
     }
     alignment.add_part(&old[old_start..], &new[new_start..], &mut cells_left);
     alignment
@@ -95,7 +97,8 @@ fn align<'a>(old: &[&'a str], new: &[&'a str]) -> Alignment<'a> {
 
 /// The positions of the most lines that occur once in each text, and in the same order in both.
 fn anchors(old: &[&str], new: &[&str]) -> Vec<(usize, usize)> {
-    let (in_old, in_new) = (unique_positions(old), unique_positions(new));
+    let in_old = unique_positions(old);
+    let in_new = unique_positions(new);
     let pairs: Vec<(usize, usize)> = old
         .iter()
         .filter_map(|line| in_old[line].zip(*in_new.get(line)?))
@@ -166,7 +169,8 @@ impl<'a> Alignment<'a> {
         // Numbers stand for the lines, so that the length of a line does not count in each cell.
         let numbers: HashMap<&str, usize> = old.iter().chain(new).copied().zip(0..).collect();
         let numbered = |lines: &[&str]| Vec::from_iter(lines.iter().map(|line| numbers[line]));
-        let (old_numbers, new_numbers) = (numbered(old), numbered(new));
+        let old_numbers = numbered(old);
+        let new_numbers = numbered(new);
         // How many lines the rests of the texts have in common. The shorter text has at most 2,000.
         let width = new.len() + 1;
         let mut common = vec![0_u16; (old.len() + 1) * width];
@@ -179,12 +183,14 @@ impl<'a> Alignment<'a> {
                 };
             }
         }
-        let (mut row, mut column) = (0, 0);
+        let mut row = 0;
+        let mut column = 0;
         while row < old.len() && column < new.len() {
             let cell = row * width + column;
             if old_numbers[row] == new_numbers[column] {
                 self.lines.push((Change::Kept, old[row]));
-                (row, column) = (row + 1, column + 1);
+                row = row + 1;
+                column = column + 1;
             } else if common[cell + width] >= common[cell + 1] {
                 self.lines.push((Change::Removed, old[row]));
                 row += 1;

@@ -76,7 +76,8 @@ impl Listing {
     /// The place of each of so many items in the chosen order. Not generic, so that sorting is compiled once instead of
     /// for each page.
     fn places(&self, count: usize, ascending: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
-        let (mut order, is_descending) = (Vec::from_iter(0..count), self.is_descending());
+        let mut order = Vec::from_iter(0..count);
+        let is_descending = self.is_descending();
         order.sort_by(|&left, &right| {
             if is_descending {
                 ascending(right, left)

@@ -271,7 +271,8 @@ impl<const N: usize> Render for Table<'_, N> {
 }
 
 fn pager(label: &str, listing: &Listing, total: usize) -> Markup {
-    let (page, last) = (listing.page(total), total.div_ceil(PAGE_ROWS));
+    let page = listing.page(total);
+    let last = total.div_ceil(PAGE_ROWS);
     let step = |text: &str, target: usize| {
         html! {
             @if target == page { span.button.disabled aria-hidden="true" { (text) } }

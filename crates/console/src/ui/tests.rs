@@ -129,10 +129,8 @@ fn numbers(query: &[(&str, &str)]) -> (Vec<u32>, String) {
 #[test]
 fn equal_items_keep_their_order_in_both_directions() {
     let sorted = |order| {
-        let (url, mut items) = (
-            Url::root("").with("sort", order),
-            ["c1", "a1", "d1", "b1", "a2", "c2", "b2"],
-        );
+        let url = Url::root("").with("sort", order);
+        let mut items = ["c1", "a1", "d1", "b1", "a2", "c2", "b2"];
         Listing::new(&url, "name").sort(&mut items, |left, right| left[..1].cmp(&right[..1]));
         items
     };

@@ -213,7 +213,8 @@ impl Balancer {
             .copied()
             .collect();
         if !step.cancelled.is_empty() {
-            (state.queue, state.next_repair) = (None, now);
+            state.queue = None;
+            state.next_repair = now;
             state.pauses.note_change(&self.settings, now);
         }
         self.active = Some(state);
@@ -284,7 +285,8 @@ impl Balancer {
             );
         }
         if !changes.reassigned.is_empty() || changes.of_brokers || has_new_loss {
-            (state.queue, state.next_repair) = (None, now);
+            state.queue = None;
+            state.next_repair = now;
         }
         state
     }
@@ -484,7 +486,8 @@ impl Balancer {
             "automatic balancing begins"
         );
         state.total = moves.len();
-        (state.queue, state.imbalanced_since) = (Some(moves.into()), BTreeMap::new());
+        state.queue = Some(moves.into());
+        state.imbalanced_since = BTreeMap::new();
         state.next_progress = now + PROGRESS_INTERVAL;
         Some(trigger)
     }
@@ -530,7 +533,8 @@ impl Balancer {
             "an imbalance has lasted; planning with the partitions that have not been moved lately"
         );
         // Racks or a single large partition may leave nothing to improve.
-        (state.imbalanced_since, state.next_measurement) = (BTreeMap::new(), now + RETRY);
+        state.imbalanced_since = BTreeMap::new();
+        state.next_measurement = now + RETRY;
         true
     }
 }

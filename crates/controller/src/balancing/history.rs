@@ -222,15 +222,11 @@ mod tests {
             .into(),
             moving.into(),
         ];
-        let (image, mut history) = (
-            Image::from_records(0, &records).unwrap(),
-            History::default(),
-        );
+        let image = Image::from_records(0, &records).unwrap();
+        let mut history = History::default();
         for second in 0..3_u8 {
-            let (image, now) = (
-                Arc::new(image.at(second.into())),
-                Duration::from_secs(second.into()),
-            );
+            let image = Arc::new(image.at(second.into()));
+            let now = Duration::from_secs(second.into());
             history.observe(&image, &BalanceRun::default(), &|_, _| Mover::User, now);
             let key = (TopicId(topic_id), PartitionIndex(0));
             assert_eq!(history.foreign_moves, [key]);

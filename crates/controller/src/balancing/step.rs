@@ -68,7 +68,8 @@ impl Controller {
         if rate.is_none() {
             run.rates.clear();
         }
-        (run.trigger, run.planned) = (step.trigger, step.planned);
+        run.trigger = step.trigger;
+        run.planned = step.planned;
         run.preview.clone_from(&step.preview);
         self.change(|context| balance_run_records(context.image, &run));
     }
@@ -106,7 +107,8 @@ fn start(
     planned: &Move,
     run: &mut BalanceRun,
 ) -> Option<Vec<MetadataRecord>> {
-    let (image, index) = (context.image, key.1);
+    let image = context.image;
+    let index = key.1;
     let (topic, partition) =
         find(image, key).filter(|(topic, _)| !is_exempt(image, topic, step.trigger))?;
     if partition.replicas != planned.from || is_in_progress(partition) || partition.leader.is_none()
@@ -162,7 +164,8 @@ fn start(
     records.push(change.into());
     run.moves.insert(key, planned.clone());
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
-    let (from, to) = (ids(&planned.from), ids(&planned.to));
+    let from = ids(&planned.from);
+    let to = ids(&planned.to);
     tracing::info!(topic = %topic.name, partition = %index, ?from, ?to, "automatic balancing moves a partition");
     Some(records)
 }

@@ -93,7 +93,8 @@ impl Survey {
         absent: &BTreeSet<BrokerId>,
         stays: &dyn Fn(PartitionKey, bool) -> bool,
     ) -> Self {
-        let (loads, is_complete) = (reports.by_partition(), reports.missing(image).is_empty());
+        let loads = reports.by_partition();
+        let is_complete = reports.missing(image).is_empty();
         // The partitions of a silent leader are not empty.
         let known_bytes = loads
             .values()
@@ -101,7 +102,8 @@ impl Survey {
         let mean_bytes = known_bytes / i64::try_from(loads.len().max(1)).unwrap_or(i64::MAX);
         let unreported = [if is_complete { 0 } else { mean_bytes }, 0, 0];
         let mut ids: BTreeSet<BrokerId> = image.brokers().map(|broker| broker.id).collect();
-        let (mut partitions, mut keys) = (Vec::new(), Vec::new());
+        let mut partitions = Vec::new();
+        let mut keys = Vec::new();
         let mut arriving = BTreeMap::<BrokerId, u64>::new();
         for (number, topic) in (0..).zip(image.topics()) {
             for (index, partition) in topic.partitions() {
@@ -273,8 +275,8 @@ impl Survey {
                 },
             )
         });
-        let (moves, racks): (Vec<(PartitionKey, Move)>, _) =
-            (moves.collect(), self.cluster.racks());
+        let moves: Vec<(PartitionKey, Move)> = moves.collect();
+        let racks = self.cluster.racks();
         let is_worse =
             |it: &Move| racks.spread(it.to.iter().copied()) > racks.spread(it.from.iter().copied());
         let worse = moves

@@ -78,11 +78,10 @@ struct Alteration<'a> {
 
 impl Alteration<'_> {
     fn decide(&mut self) -> Result<(), ApiError> {
-        let (image, request) = (self.context.image, self.request);
-        let (mirror, named) = (
-            || find(image, &request.name),
-            request.topics.as_deref().unwrap_or_default(),
-        );
+        let image = self.context.image;
+        let request = self.request;
+        let mirror = || find(image, &request.name);
+        let named = request.topics.as_deref().unwrap_or_default();
         match check_request(image, request)? {
             MirrorOperation::Create => self.create()?,
             MirrorOperation::Alter => self.alter(mirror()?)?,
@@ -145,10 +144,8 @@ impl Alteration<'_> {
 
     /// A mirror with the name and the source of the request, and without settings.
     fn new_mirror(&self) -> Result<MirrorImage, ApiError> {
-        let (name, source_cluster_id) = (
-            self.request.name.clone(),
-            self.request.source_cluster_id.clone(),
-        );
+        let name = self.request.name.clone();
+        let source_cluster_id = self.request.source_cluster_id.clone();
         if TopicName::from(name.as_str()).validate().is_err() {
             return Err(invalid(
                 "The name of a mirror has 1 to 249 ASCII letters, digits, '.', '_' and '-'.",
@@ -213,7 +210,8 @@ impl Alteration<'_> {
     }
 
     fn alter(&mut self, mirror: &MirrorImage) -> Result<(), ApiError> {
-        let (image, altered) = (self.context.image, self.configured(mirror.clone())?);
+        let image = self.context.image;
+        let altered = self.configured(mirror.clone())?;
         if !self.request.may_truncate {
             check_retention_stays(image, &altered)?;
         }
@@ -222,8 +220,9 @@ impl Alteration<'_> {
     }
 
     fn reverse(&mut self, named: &[AlteredTopic]) -> Result<(), ApiError> {
-        let (image, may_truncate, now_ms) =
-            (self.context.image, self.request.may_truncate, self.now_ms);
+        let image = self.context.image;
+        let may_truncate = self.request.may_truncate;
+        let now_ms = self.now_ms;
         let mut mirror = self.configured(
             image
                 .mirrors()
@@ -253,7 +252,8 @@ impl Alteration<'_> {
     }
 
     fn change_state(&mut self, mirror: &MirrorImage, state: MirrorState) -> Result<(), ApiError> {
-        let (image, now_ms) = (self.context.image, self.now_ms);
+        let image = self.context.image;
+        let now_ms = self.now_ms;
         if state.follows_source() && !mirror.state.follows_source() {
             return Err(invalid(format!(
                 "The mirror {} is stopped, which cannot be undone.",
@@ -286,7 +286,8 @@ impl Alteration<'_> {
     }
 
     fn recover(&mut self, mirror: &MirrorImage) {
-        let (image, now_ms) = (self.context.image, self.now_ms);
+        let image = self.context.image;
+        let now_ms = self.now_ms;
         let selected = self.selected(mirror, |topic| {
             failures::failed(image, topic.id).next().is_some()
         });
@@ -307,10 +308,8 @@ fn check_request(image: &Image, request: &AlterMirrorRequest) -> Result<MirrorOp
                        supports it, run `kafka-features upgrade --feature dohle.version=2`.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
-    let (named, mut seen) = (
-        request.topics.as_deref().unwrap_or_default(),
-        BTreeSet::new(),
-    );
+    let named = request.topics.as_deref().unwrap_or_default();
+    let mut seen = BTreeSet::new();
     let lacks_offsets = |topic: &AlteredTopic| {
         ![0, topic.partitions.as_ref().map_or(0, Vec::len)].contains(&topic.recovery_offsets.len())
     };

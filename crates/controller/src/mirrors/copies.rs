@@ -37,14 +37,17 @@ pub(super) fn change(
     value: Option<&str>,
     acl_ids: &AclIds,
 ) -> Change {
-    let (image, name, key) = (context.image, &mirror.stored.name, copy.key());
+    let image = context.image;
+    let name = &mirror.stored.name;
+    let key = copy.key();
     if mirror.stored.state != MirrorState::Mirroring {
         return Err(invalid(format!(
             "The mirror is {}.",
             mirror.stored.state.name()
         )));
     }
-    let (is_copied, present) = (image.mirrors().has_copied(name, &key), copy.value_in(image));
+    let is_copied = image.mirrors().has_copied(name, &key);
+    let present = copy.value_in(image);
     if !is_copied && present.as_deref() == value {
         return Ok(Vec::new());
     }
@@ -142,7 +145,8 @@ pub(super) fn copy_record(
 /// Tells another mirror of the same source what a mirror has added that is about to be deleted. Otherwise the other one
 /// would add again what an operator removes.
 pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
-    let (mirrors, name) = (image.mirrors(), &mirror.name);
+    let mirrors = image.mirrors();
+    let name = &mirror.name;
     let heir = mirrors
         .all()
         .find(|it| it.name != *name && it.source_cluster_id == mirror.source_cluster_id);

@@ -46,10 +46,8 @@ pub(super) fn store(
     report: &FailedPartition,
     now_ms: i64,
 ) -> Change {
-    let (id, index) = (
-        TopicId(report.topic_id),
-        PartitionIndex(report.partition_index),
-    );
+    let id = TopicId(report.topic_id);
+    let index = PartitionIndex(report.partition_index);
     let mirrored = image.mirrors().topic(id);
     let mirrored =
         mirrored.filter(|it| it.mirror_name == mirror.stored.name && it.state.follows_source());
@@ -183,7 +181,8 @@ fn recover_partition(
     failure: &MirrorFailure,
     now_ms: i64,
 ) -> Change {
-    let (name, cause) = (&topic.name, failure.cause);
+    let name = &topic.name;
+    let cause = failure.cause;
     if !cause.is_recoverable() {
         return Err(invalid(format!(
             "{name}-{index} cannot recover. {}",

@@ -148,7 +148,8 @@ pub(crate) fn narrow_grants(
 }
 
 fn narrow(context: &Context<'_>, mirror: &MirrorImage, grants: &BTreeSet<&Acl>) -> Change {
-    let (image, name) = (context.image, &mirror.name);
+    let image = context.image;
+    let name = &mirror.name;
     let mut narrowed = BTreeSet::new();
     for grant in grants {
         let topics = granted_topics(image, grant).filter(|topic| belongs_to(image, topic, name));

@@ -73,7 +73,8 @@ pub(super) fn topic_state_record(
 
 /// Makes a topic of a source read-only, or writable again.
 pub(super) fn set_read_only(image: &Image, topic: &TopicImage, is_read_only: bool) -> Change {
-    let (id, name) = (topic.id, &topic.name);
+    let id = topic.id;
+    let name = &topic.name;
     if let Some(mirrored) = image
         .mirrors()
         .topic(id)

@@ -146,7 +146,8 @@ fn change_states(
         records.extend(mirror_state_record(mirror, MirrorState::Stopped));
     }
     for report in &request.stopped {
-        let (id, mirrored_end_sum) = (TopicId(report.topic_id), report.mirrored_end_sum);
+        let id = TopicId(report.topic_id);
+        let mirrored_end_sum = report.mirrored_end_sum;
         let Some(topic) = own(id).filter(|topic| topic.state == MirrorState::Stopping) else {
             continue;
         };

@@ -257,7 +257,8 @@ impl Balanced {
     }
 
     fn write_journal(&mut self, text: &str) {
-        let (resource_name, name) = (JOURNAL_SUBSCRIPTION.to_owned(), "metrics".to_owned());
+        let resource_name = JOURNAL_SUBSCRIPTION.to_owned();
+        let name = "metrics".to_owned();
         let journal = ConfigRecord {
             resource_type: CLIENT_METRICS,
             resource_name,
@@ -404,7 +405,8 @@ fn another_throttle_applies_to_moves_in_progress() {
 fn exempt_topic_leaves_only_an_absent_broker() {
     let mut it = Balanced::new();
     it.begin_to_fill();
-    let (name, value) = ("auto.balance.enable".to_owned(), Some("false".to_owned()));
+    let name = "auto.balance.enable".to_owned();
+    let value = Some("false".to_owned());
     let exempt = ConfigRecord {
         resource_type: 2,
         resource_name: "t".to_owned(),
@@ -669,7 +671,8 @@ fn rates_stay_for_as_long_as_a_command_may_restore_them() {
     let mut it = Balanced::new();
     it.begin_to_fill();
     for (value, has_rate) in [(Some("run".to_owned()), true), (None, false)] {
-        let (resource_name, name) = (JOURNAL_SUBSCRIPTION.to_owned(), "metrics".to_owned());
+        let resource_name = JOURNAL_SUBSCRIPTION.to_owned();
+        let name = "metrics".to_owned();
         let journal = ConfigRecord {
             resource_type: CLIENT_METRICS,
             resource_name,

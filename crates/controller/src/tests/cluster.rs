@@ -129,10 +129,8 @@ impl Cluster {
 
     /// Continues with a snapshot of the committed metadata.
     pub(super) fn restart(&mut self) {
-        let (offset, records) = (
-            self.committed.metadata_offset(),
-            self.committed.to_records(),
-        );
+        let offset = self.committed.metadata_offset();
+        let records = self.committed.to_records();
         self.committed = Arc::new(Image::from_records(offset, &records).unwrap());
         self.fail_over();
     }

@@ -697,8 +697,9 @@ fn settings_that_kafka_3_9_has_stored_do_not_block_other_changes() {
         cluster.committed.metadata_offset() + 1,
     );
     for (name, value) in [("message.format.version", "3.0"), ("segment.bytes", "1024")] {
-        let (resource_name, name, value) =
-            ("t".to_owned(), name.to_owned(), Some(value.to_owned()));
+        let resource_name = "t".to_owned();
+        let name = name.to_owned();
+        let value = Some(value.to_owned());
         replay
             .apply(
                 &ConfigRecord {

@@ -70,7 +70,8 @@ fn ask(
 
 #[track_caller]
 fn refuses(cluster: &mut Cluster, topic: CreatePartitionsTopic, code: ErrorCode, message: &str) {
-    let (before, name) = (cluster.committed.at(0), topic.name.clone());
+    let before = cluster.committed.at(0);
+    let name = topic.name.clone();
     assert_eq!(
         ask(cluster, vec![topic], false),
         [(name, code.code(), message.to_owned())]
@@ -205,10 +206,8 @@ fn duplicate_topics_and_validation_change_nothing() {
     let mut cluster = cluster();
     let before = cluster.committed.at(0);
     let named_twice = vec![more("t", 3), more("r", 0), more("t", 4)];
-    let (invalid, increase) = (
-        ErrorCode::InvalidRequest.code(),
-        ErrorCode::InvalidPartitions.code(),
-    );
+    let invalid = ErrorCode::InvalidRequest.code();
+    let increase = ErrorCode::InvalidPartitions.code();
     let refused = ask(&mut cluster, named_twice, false);
     assert_eq!(
         (refused[0].0.as_str(), refused[0].1, refused[0].2.as_str()),

@@ -36,10 +36,8 @@ struct Fixture {
 }
 
 fn user(name: &str) -> Requester {
-    let (principal, address) = (
-        Principal::new(Principal::USER, name),
-        Ipv4Addr::LOCALHOST.into(),
-    );
+    let principal = Principal::new(Principal::USER, name);
+    let address = Ipv4Addr::LOCALHOST.into();
     let client = ClientIdentity {
         principal,
         address,
@@ -244,7 +242,8 @@ fn no_token_is_created_that_a_node_could_not_use() {
     assert_eq!(refusal(SETTINGS, 13), ErrorCode::UnsupportedVersion);
 
     let mut fixture = Fixture::new(SETTINGS, METADATA_VERSION_LEVEL);
-    let (mut of_group, mut for_group) = (request(-1), request(-1));
+    let mut of_group = request(-1);
+    let mut for_group = request(-1);
     of_group.owner_principal_type = Some("Group".to_owned());
     for_group.renewers[0].principal_type = "Group".to_owned();
     for request in [of_group, for_group] {

@@ -59,7 +59,8 @@ fn id(cluster: &Cluster, name: &str) -> Uuid {
 #[test]
 fn topics_are_deleted_by_name_and_by_id() {
     let mut cluster = cluster(true);
-    let (a, b) = (id(&cluster, "a"), id(&cluster, "b"));
+    let a = id(&cluster, "a");
+    let b = id(&cluster, "b");
     assert_eq!(
         delete(&mut cluster, &[(Some("a"), Uuid::ZERO), (None, b)]),
         [answer(Some("a"), a, 0, None), answer(Some("b"), b, 0, None)]
@@ -94,7 +95,8 @@ fn topics_are_deleted_by_name_and_by_id() {
 #[test]
 fn invalid_deletions_are_rejected() {
     let mut cluster = cluster(true);
-    let (a, b) = (id(&cluster, "a"), id(&cluster, "b"));
+    let a = id(&cluster, "a");
+    let b = id(&cluster, "b");
     let both = Some("You may not specify both topic name and topic id.");
     let neither = Some("Neither topic name nor id were specified.");
     let no_name = Some("This server does not host this topic-partition.");
@@ -162,7 +164,8 @@ fn invalid_deletions_are_rejected() {
 #[test]
 fn rejected_topic_does_not_affect_the_others() {
     let mut cluster = cluster(true);
-    let (a, d) = (id(&cluster, "a"), id(&cluster, "d"));
+    let a = id(&cluster, "a");
+    let d = id(&cluster, "d");
     let answers = delete(
         &mut cluster,
         &[(Some("a"), Uuid::ZERO), (None, a), (Some("d"), Uuid::ZERO)],

@@ -46,10 +46,8 @@ fn cluster() -> Cluster {
 fn state(cluster: &Cluster) -> String {
     let partition = cluster.partition("t", 0);
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
-    let (eligible, last) = (
-        ids(&partition.eligible_leader_replicas),
-        ids(&partition.last_known_elr),
-    );
+    let eligible = ids(&partition.eligible_leader_replicas);
+    let last = ids(&partition.last_known_elr);
     let leader = partition
         .leader
         .map_or("none".to_owned(), |leader| leader.to_string());
@@ -122,7 +120,8 @@ fn set_level(cluster: &mut Cluster, level: i16) -> Vec<MetadataRecord> {
 }
 
 fn config(name: &str, value: Option<&str>) -> MetadataRecord {
-    let (name, value) = (name.to_owned(), value.map(str::to_owned));
+    let name = name.to_owned();
+    let value = value.map(str::to_owned);
     ConfigRecord {
         resource_type: BROKER,
         resource_name: name,

@@ -80,7 +80,9 @@ fn broker_without_leaderships_may_shut_down_immediately() {
 #[test]
 fn broker_shuts_down_once_all_others_know_about_the_new_leaders() {
     let mut cluster = Cluster::of(&[]);
-    let (first, second, third) = (cluster.join(1), cluster.join(2), cluster.join(3));
+    let first = cluster.join(1);
+    let second = cluster.join(2);
+    let third = cluster.join(3);
     cluster.create_assigned("x", &[&[1, 2], &[2, 1], &[1, 3]]);
     let response = cluster.heartbeat(1, first, |request| request.want_shut_down = true);
     assert!(!response.should_shut_down && !response.is_fenced);
@@ -111,7 +113,8 @@ fn broker_shuts_down_once_all_others_know_about_the_new_leaders() {
 #[test]
 fn after_a_failover_shutdown_waits_for_heartbeats_of_all_brokers() {
     let mut cluster = Cluster::of(&[]);
-    let (first, second) = (cluster.join(1), cluster.join(2));
+    let first = cluster.join(1);
+    let second = cluster.join(2);
     cluster.create_assigned("x", &[&[1, 2]]);
     cluster.heartbeat(1, first, |request| request.want_shut_down = true);
     cluster.heartbeat(2, second, |_| {});

@@ -171,7 +171,8 @@ impl Fixture {
 
     /// The leader of the first partition, and its report.
     fn report(&self, name: &str, cause: MirrorFailureCause) -> (i32, FailedPartition) {
-        let (topic_id, leader_epoch) = (self.id(name).0, self.epochs(name)[0]);
+        let topic_id = self.id(name).0;
+        let leader_epoch = self.epochs(name)[0];
         let report = FailedPartition {
             topic_id,
             leader_epoch,
@@ -251,7 +252,8 @@ impl Fixture {
     }
 
     fn reverse(&mut self, name: &str, id: TopicId, source_base_epoch: i32) -> Outcome {
-        let (name, source_topic_id) = (name.to_owned(), Uuid([9; 16]));
+        let name = name.to_owned();
+        let source_topic_id = Uuid([9; 16]);
         let topic = AlteredTopic {
             name,
             topic_id: id.0,
@@ -377,13 +379,11 @@ fn only_the_coordinator_changes_topics_and_only_those_of_the_mirror() {
         (Mirroring, vec![100_007])
     );
 
-    let (former, deletion) = (
-        it.id("t"),
-        DeleteTopicsRequest {
-            topic_names: vec!["t".to_owned()],
-            ..Default::default()
-        },
-    );
+    let former = it.id("t");
+    let deletion = DeleteTopicsRequest {
+        topic_names: vec!["t".to_owned()],
+        ..Default::default()
+    };
     it.0.controller
         .delete_topics(&deletion, &Requester::Node, it.0.now);
     it.0.commit();
@@ -400,7 +400,8 @@ fn only_the_coordinator_changes_topics_and_only_those_of_the_mirror() {
 
 #[test]
 fn broker_that_is_down_gets_replicas_within_its_memory() {
-    let (mut it, mut small) = (Fixture::new(), registration(3, 1));
+    let mut it = Fixture::new();
+    let mut small = registration(3, 1);
     small.features.push(feature(PARTITION_BUDGET_FEATURE, 0, 1));
     it.0.register(&small).unwrap();
     it.copy(topic("u", 1, 0)).unwrap();
@@ -532,7 +533,9 @@ fn cut_over_stops_all_topics_or_none_and_lifts_the_restrictions() {
 #[test]
 fn reversal_needs_the_same_topic_with_lower_epochs() {
     let mut it = Fixture::new();
-    let (own, t, next_producer_id) = (it.id("own"), it.id("t"), it.0.committed.next_producer_id());
+    let own = it.id("own");
+    let t = it.id("t");
+    let next_producer_id = it.0.committed.next_producer_id();
     it.alter(request(ForceStop)).unwrap();
     it.alter(for_topic(MakeReadOnly, "own")).unwrap();
     assert_eq!(

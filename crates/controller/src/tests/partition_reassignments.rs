@@ -66,7 +66,8 @@ fn ask(
 fn assignment(cluster: &Cluster) -> String {
     let partition = cluster.partition("t", 0);
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
-    let (replicas, adding) = (ids(&partition.replicas), ids(&partition.adding_replicas));
+    let replicas = ids(&partition.replicas);
+    let adding = ids(&partition.adding_replicas);
     format!(
         "{replicas:?} +{adding:?} -{:?}",
         ids(&partition.removing_replicas)
@@ -240,7 +241,8 @@ fn cancellation_that_would_lose_records_requires_unclean_elections() {
     let mut partition = cluster.partition("s", 0).clone();
     assert_eq!(partition.adding_replicas, [BrokerId(3)]);
     // Broker 1 was out of sync for a while, so only the new replica has the records written in the meantime.
-    (partition.isr, partition.leader) = (vec![BrokerId(3)], Some(BrokerId(3)));
+    partition.isr = vec![BrokerId(3)];
+    partition.leader = Some(BrokerId(3));
     cluster.replace_partition("s", 0, &partition);
     let response = ask(&mut cluster, "s", 0, None, true);
     let result = &response.responses[0].partitions[0];

@@ -333,7 +333,8 @@ fn perform(cluster: &mut Cluster, ask: &Ask) {
 fn check(image: &Image) {
     for (topic, index, partition) in image.partitions() {
         let what = format!("{}-{index}: {partition:?}", topic.name);
-        let (isr, eligible) = (&partition.isr, &partition.eligible_leader_replicas);
+        let isr = &partition.isr;
+        let eligible = &partition.eligible_leader_replicas;
         assert!(
             !isr.is_empty() || !eligible.is_empty() || !partition.last_known_elr.is_empty(),
             "at least one replica can lead again; {what}"

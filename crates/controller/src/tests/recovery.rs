@@ -159,7 +159,8 @@ fn first_election_waits_for_all_replicas_and_prefers_the_epoch_to_the_length() {
 fn unclean_election_waits_for_a_starting_replica_but_not_for_ever() {
     let (mut cluster, _) = rebuilt();
     register(&mut cluster, 1);
-    let (starting, since) = (register(&mut cluster, 2), cluster.now);
+    let starting = register(&mut cluster, 2);
+    let since = cluster.now;
     report(&mut cluster, 1, (0, 5));
     while waits(&mut cluster) {
         cluster.now += Duration::from_secs(1);

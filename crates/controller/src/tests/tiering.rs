@@ -127,7 +127,8 @@ fn every_controller_needs_this_release_and_no_way_back() {
             min_supported_version: 0,
             max_supported_version: *max,
         });
-        let (features, incarnation_id) = (features.collect(), incarnation(number));
+        let features = features.collect();
+        let incarnation_id = incarnation(number);
         let request = ControllerRegistrationRequest {
             controller_id: 2,
             incarnation_id,
@@ -175,7 +176,8 @@ fn no_request_turns_tiering_off_without_consent_to_the_deletion() {
 
 #[test]
 fn earlier_brokers_register_only_without_tiered_topics() {
-    let (mut cluster, mut earlier) = (cluster(), registration(2, 1));
+    let mut cluster = cluster();
+    let mut earlier = registration(2, 1);
     earlier
         .features
         .iter_mut()

@@ -71,7 +71,8 @@ fn updates_are_checked_individually() {
             "Invalid update version {level} for feature {feature}. {reason}"
         ))
     };
-    let (mv, gv) = ("metadata.version", "group.version");
+    let mv = "metadata.version";
+    let gv = "group.version";
     let unset_type = "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
                       unsafe downgrade.";
     let unknown_type = "The controller does not support the given upgrade type.";
@@ -387,7 +388,8 @@ fn share_groups_wait_until_every_node_supports_them() {
             min_supported_version: 0,
             max_supported_version: max_supported_version.into(),
         };
-        let (features, incarnation_id) = (vec![feature], Uuid([max_supported_version; 16]));
+        let features = vec![feature];
+        let incarnation_id = Uuid([max_supported_version; 16]);
         let request = ControllerRegistrationRequest {
             controller_id: 7,
             incarnation_id,

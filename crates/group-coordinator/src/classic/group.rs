@@ -448,7 +448,8 @@ impl ClassicGroup {
 
     /// Continues with members that already have their assignments, from a consumer group.
     pub(crate) fn start_stable(&mut self, generation_id: i32) {
-        (self.state, self.generation_id) = (GroupState::Stable, generation_id);
+        self.state = GroupState::Stable;
+        self.generation_id = generation_id;
         self.protocol_name = self.select_protocol();
         self.subscribed_topics = self.compute_subscribed_topics();
     }

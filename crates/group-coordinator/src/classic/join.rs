@@ -618,7 +618,8 @@ impl ClassicGroup {
         if !in_phase || self.pending_syncs.is_empty() {
             return;
         }
-        let (timeout, mut causes) = (self.rebalance_timeout(), Vec::new());
+        let timeout = self.rebalance_timeout();
+        let mut causes = Vec::new();
         for member_id in std::mem::take(&mut self.pending_syncs) {
             causes.push(
                 self.cause_of(RebalanceReason::MissedSync, &member_id)

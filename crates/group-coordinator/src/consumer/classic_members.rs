@@ -163,7 +163,8 @@ pub(crate) fn heartbeat(
         draft.update_epoch();
         draft.update_target(&mut effects.memory);
     }
-    let (group, current) = (&draft.group, draft.group.current_assignment(&id));
+    let group = &draft.group;
+    let current = draft.group.current_assignment(&id);
     let can_move = current.epoch < group.assignment_epoch()
         || match current.state {
             MemberState::Stable => false,

@@ -46,10 +46,8 @@ impl ConsumerDraft<'_> {
             return Ok(());
         }
         let is_new = former.is_none();
-        let (former, member) = (
-            former.unwrap_or_else(|| Arc::new(blank_member())),
-            Arc::new(member),
-        );
+        let former = former.unwrap_or_else(|| Arc::new(blank_member()));
+        let member = Arc::new(member);
         self.write(ConsumerRecord::Member(
             Arc::clone(id),
             Some(Arc::clone(&member)),
@@ -100,7 +98,8 @@ impl ConsumerDraft<'_> {
                 .cause_of(RebalanceReason::StaticMemberReplaced, successor);
             self.remove_member(successor, cause);
         }
-        let (member, target) = (self.member(former), self.group.target(former).clone());
+        let member = self.member(former);
+        let target = self.group.target(former).clone();
         let current = CurrentAssignment {
             epoch: JOIN_EPOCH,
             previous_epoch: JOIN_EPOCH,

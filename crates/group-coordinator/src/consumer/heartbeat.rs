@@ -268,7 +268,8 @@ impl ConsumerDraft<'_> {
                 return Err(ErrorCode::CoordinatorLoadInProgress.into());
             }
         }
-        let (current, sent) = (group.current_assignment(id), request.member_epoch);
+        let current = group.current_assignment(id);
+        let sent = request.member_epoch;
         let has_missed_response = || {
             let is_assigned =
                 |reported: &Partitions| reported.iter().all(|it| current.assigned.contains_key(it));
@@ -288,7 +289,8 @@ impl ConsumerDraft<'_> {
         id: &Arc<str>,
         heartbeat: &mut Heartbeat,
     ) -> Result<(), GroupError> {
-        let (request, mut member) = (&mut heartbeat.request, self.member(id));
+        let request = &mut heartbeat.request;
+        let mut member = self.member(id);
         member.instance_id = request.instance_id.clone().or(member.instance_id);
         member.rack_id = request.rack_id.take().or(member.rack_id);
         // An election looks at all members, so only a changed vote starts one.
@@ -327,7 +329,9 @@ impl ConsumerDraft<'_> {
         outcome: &HeartbeatOutcome,
         effects: &mut GroupEffects,
     ) -> HeartbeatReply {
-        let (id, now, next_target) = (&outcome.id, self.now.instant, self.next_target());
+        let id = &outcome.id;
+        let now = self.now.instant;
+        let next_target = self.next_target();
         let settings = self.settings;
         let holds_heartbeats = settings
             .holds_heartbeats

@@ -80,7 +80,8 @@ impl ConsumerDraft<'_> {
             );
             GroupError::new(ErrorCode::GroupIdNotFound, message)
         })?;
-        let (number, metadata_hash) = (classic.generation_id, self.metadata_hash());
+        let number = classic.generation_id;
+        let metadata_hash = self.metadata_hash();
         let rebalances = classic.rebalances.clone();
         self.write(ConsumerRecord::Epoch(Some(GroupEpoch {
             number,

@@ -99,7 +99,8 @@ impl CurrentAssignment {
             next.state = MemberState::UnrevokedPartitions;
         } else {
             next.pending_revocation.clear();
-            (next.epoch, next.state) = (input.target_epoch, MemberState::Stable);
+            next.epoch = input.target_epoch;
+            next.state = MemberState::Stable;
             let missing = input
                 .target
                 .iter()

@@ -94,8 +94,10 @@ impl From<regex::Error> for PatternError {
 }
 
 fn translate(pattern: &str) -> Result<String, PatternError> {
-    let (mut rest, mut out) = (pattern, String::new());
-    let (mut depth, mut names) = (0_usize, Vec::new());
+    let mut rest = pattern;
+    let mut out = String::new();
+    let mut depth = 0_usize;
+    let mut names = Vec::new();
     loop {
         out.push_str(repetition(&mut rest)?);
         let Some(next) = take(&mut rest) else {

@@ -104,10 +104,8 @@ impl<G: ModernGroup> Draft<'_, G> {
         if self.causes.is_empty() {
             return;
         }
-        let (number, metadata_hash) = (
-            self.group.epoch().number.saturating_add(1),
-            self.metadata_hash(),
-        );
+        let number = self.group.epoch().number.saturating_add(1);
+        let metadata_hash = self.metadata_hash();
         let own = &self.group.epoch().rebalances;
         // A new group continues the history of the one that it replaces.
         let mut rebalances = self
@@ -168,7 +166,8 @@ impl<G: ModernGroup> Draft<'_, G> {
         if !memory.is_limited() {
             return true;
         }
-        let (size, present) = (size(&self.group), self.group.target_size());
+        let size = size(&self.group);
+        let present = self.group.target_size();
         let sessions = self.sessions.get_mut(self.group.id());
         let admitted = sessions
             .as_ref()
@@ -245,7 +244,8 @@ impl<G: ModernGroup> Draft<'_, G> {
         if self.records.is_empty() && self.metadata != MetadataRefresh::Done {
             return;
         }
-        let (next_target, group_id) = (self.next_target(), Arc::clone(self.group.id()));
+        let next_target = self.next_target();
+        let group_id = Arc::clone(self.group.id());
         self.remember_metadata();
         if let Some(sessions) = self.sessions.get_mut(&group_id) {
             sessions.revision += 1;

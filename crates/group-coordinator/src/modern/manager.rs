@@ -130,7 +130,8 @@ impl<G: ModernGroup> ModernGroupManager<G> {
         group_id: &Arc<str>,
         member_id: &Arc<str>,
     ) -> Option<MissedDeadline> {
-        let (sessions, now) = (self.sessions.get_mut(group_id)?, context.now.instant);
+        let sessions = self.sessions.get_mut(group_id)?;
+        let now = context.now.instant;
         let group = groups.get(group_id).and_then(G::of);
         let Some(group) = group.filter(|group| group.has_member(member_id)) else {
             sessions.members.remove(member_id);

@@ -17,7 +17,8 @@ pub(crate) trait CommittingGroup: ModernGroup {
     /// Whether the sender of a commit may change the offsets. An older epoch suffices for partitions that the member
     /// has had since then (KIP-1251).
     fn validate_commit(&self, commit: &Commit) -> Result<(), ErrorCode> {
-        let (epoch, is_transactional) = (commit.generation_id, commit.transaction.is_some());
+        let epoch = commit.generation_id;
+        let is_transactional = commit.transaction.is_some();
         // The producer of a transaction may be an old one, which does not know the member.
         let is_anonymous =
             epoch == -1 && commit.member_id.is_empty() && commit.instance_id.is_none();

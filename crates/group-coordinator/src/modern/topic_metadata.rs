@@ -132,7 +132,8 @@ impl<G: ModernGroup> Draft<'_, G> {
         let Some(sessions) = self.sessions.get_mut(self.group.id()) else {
             return;
         };
-        let (settings, has_hidden_matches) = (self.settings, self.has_hidden_matches);
+        let settings = self.settings;
+        let has_hidden_matches = self.has_hidden_matches;
         if self.metadata == MetadataRefresh::Done {
             sessions.metadata = Some(KnownMetadata {
                 settings,

@@ -54,13 +54,16 @@ impl SavedOffsets {
     /// # Errors
     /// If it is malformed.
     pub fn decode_all(backup: &Bytes) -> Result<Vec<Self>, DecodeError> {
-        let (mut reader, mut all) = (Reader::new(backup), Vec::new());
+        let mut reader = Reader::new(backup);
+        let mut all = Vec::new();
         while reader.remaining() > 0 {
-            let (group_id, topic, mut partitions) =
-                (reader.string(true)?, reader.string(true)?, Vec::new());
+            let group_id = reader.string(true)?;
+            let topic = reader.string(true)?;
+            let mut partitions = Vec::new();
             for _ in 0..reader.int32()? {
-                let (topic_id, partition, offset) =
-                    (reader.uuid()?, reader.int32()?, reader.int64()?);
+                let topic_id = reader.uuid()?;
+                let partition = reader.int32()?;
+                let offset = reader.int64()?;
                 partitions.push(SavedOffset {
                     topic_id,
                     partition,
@@ -93,8 +96,10 @@ impl SavedOffsets {
                     topic_id,
                     ..Default::default()
                 });
-                let (group_id, topic) = (self.group_id.as_str().into(), self.topic.as_str().into());
-                let (mut key, mut value) = (Writer::new(), Writer::new());
+                let group_id = self.group_id.as_str().into();
+                let topic = self.topic.as_str().into();
+                let mut key = Writer::new();
+                let mut value = Writer::new();
                 GroupRecord::Offset(OffsetRecord {
                     group_id,
                     topic,

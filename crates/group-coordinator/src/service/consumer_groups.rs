@@ -112,7 +112,8 @@ impl GroupCoordinator {
         &self,
         change: MetadataChange,
     ) -> impl Future<Output = ()> + Send + use<> {
-        let (runtime, change) = (&self.0.runtime, Arc::new(change));
+        let runtime = &self.0.runtime;
+        let change = Arc::new(change);
         let report = |partition| {
             runtime.request(partition, |responder| {
                 GroupRequest::MetadataChanged(Arc::clone(&change), responder)

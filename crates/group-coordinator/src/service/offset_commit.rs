@@ -77,7 +77,8 @@ impl GroupCoordinator {
         };
         let (response, mut commit) = self.commit_of(equivalent_version, commit);
         if let Some(commit) = &mut commit {
-            let (producer_id, producer_epoch) = (request.producer_id, request.producer_epoch);
+            let producer_id = request.producer_id;
+            let producer_epoch = request.producer_epoch;
             commit.transaction = Some(TransactionalProducer {
                 producer_id,
                 producer_epoch,

@@ -34,8 +34,9 @@ impl GroupCoordinator {
         mirrored: &TopicFilter,
         persister: &impl SharePersister,
     ) -> Vec<RefusedGroup> {
-        let (mut codes, mut shares, mut by_shard) =
-            (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut codes = Vec::new();
+        let mut shares = Vec::new();
+        let mut by_shard = BTreeMap::<_, Vec<_>>::new();
         for group in groups {
             match self.commit_of_copy(&group) {
                 None => codes.push((group.group_id, ErrorCode::UnknownTopicOrPartition)),
@@ -132,7 +133,8 @@ impl GroupCoordinator {
 
     /// `None` if a partition does not exist.
     fn commit_of_copy(&self, group: &CopiedGroup) -> Option<CopiedCommit> {
-        let (mut topics, mut overrides_before_ms) = (Vec::new(), Vec::new());
+        let mut topics = Vec::new();
+        let mut overrides_before_ms = Vec::new();
         for offsets in group
             .offsets
             .chunk_by(|left, right| left.topic_id == right.topic_id)
@@ -206,7 +208,8 @@ impl GroupCoordinator {
     ) -> Result<(), GroupError> {
         let group_id = Arc::<str>::from(commit.group_id);
         let initialized = self.initialized_share_partitions(&group_id).await?;
-        let (mut starts, mut overridden) = (Vec::new(), BTreeSet::new());
+        let mut starts = Vec::new();
+        let mut overridden = BTreeSet::new();
         for (topic, before_ms) in commit.topics.into_iter().zip(overrides_before_ms) {
             overridden.extend((before_ms == i64::MAX).then_some(TopicId(topic.topic_id)));
             starts.extend(topic.partitions.iter().map(|copied| StartOffset {
@@ -219,11 +222,12 @@ impl GroupCoordinator {
             .iter()
             .map(|start| persister.progress(&group_id, start.partition))
             .collect();
-        let (stored, mut changed) = (join_all(reads).await, Vec::new());
+        let stored = join_all(reads).await;
+        let mut changed = Vec::new();
         let mut outcome = Ok(());
         for (start, stored) in starts.into_iter().zip(stored) {
-            let ((stored, complete_count), is_initialized) =
-                (stored?, initialized.binary_search(&start.partition).is_ok());
+            let (stored, complete_count) = stored?;
+            let is_initialized = initialized.binary_search(&start.partition).is_ok();
             // Acknowledgements do not always move the stored start offset.
             let is_ahead = start.offset >= 0 && (stored, complete_count.max(0)) > (start.offset, 0);
             if is_initialized && is_ahead && !overridden.contains(&start.partition.0) {

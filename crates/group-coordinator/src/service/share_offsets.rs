@@ -89,7 +89,8 @@ impl GroupCoordinator {
                 .or_default()
                 .extend(topic.partitions);
         }
-        let (mut responses, mut offsets) = (Vec::new(), BTreeMap::new());
+        let mut responses = Vec::new();
+        let mut offsets = BTreeMap::new();
         for (topic_name, partitions) in requested {
             let topic = self.0.cluster.topic(&topic_name);
             let mut response = AlteredTopic {
@@ -103,10 +104,8 @@ impl GroupCoordinator {
                     .as_ref()
                     .filter(|it| (0..it.partition_count).contains(&partition_index))
                 {
-                    let (partition, offset) = (
-                        (topic.id, PartitionIndex(partition_index)),
-                        asked.start_offset,
-                    );
+                    let partition = (topic.id, PartitionIndex(partition_index));
+                    let offset = asked.start_offset;
                     offsets.insert(
                         partition,
                         StartOffset {

@@ -78,7 +78,8 @@ impl GroupCoordinator {
         initialization: Initialization,
         persister: &impl SharePersister,
     ) -> JoinHandle<()> {
-        let (coordinator, persister) = (self.clone(), persister.clone());
+        let coordinator = self.clone();
+        let persister = persister.clone();
         self.0.tasks.spawn(async move {
             let outcomes = coordinator.initialize_partitions(&initialization, Progress::Kept, &persister).await;
             let group_id = Arc::clone(&initialization.lock.group_id);
@@ -102,7 +103,8 @@ impl GroupCoordinator {
 
     /// Initializes the partitions that have lost their state. After a failure, a later heartbeat starts another check.
     pub(super) fn restore_lost_state(&self, check: StateCheck, persister: &impl SharePersister) {
-        let (coordinator, persister) = (self.clone(), persister.clone());
+        let coordinator = self.clone();
+        let persister = persister.clone();
         self.0.tasks.spawn(async move {
             let group_id = Arc::clone(&check.lock.group_id);
             let restored = async {
@@ -128,7 +130,8 @@ impl GroupCoordinator {
         initialization: Initialization,
         persister: &impl SharePersister,
     ) -> Result<Outcomes<Partition>, GroupError> {
-        let (coordinator, persister) = (self.clone(), persister.clone());
+        let coordinator = self.clone();
+        let persister = persister.clone();
         self.run_to_end(async move {
             let outcomes = coordinator
                 .initialize_partitions(&initialization, Progress::Replaced, &persister)
@@ -155,13 +158,12 @@ impl GroupCoordinator {
         deletion: Deletion,
         persister: &impl SharePersister,
     ) -> Result<Outcomes<TopicId>, GroupError> {
-        let (coordinator, persister) = (self.clone(), persister.clone());
+        let coordinator = self.clone();
+        let persister = persister.clone();
         self.run_to_end(async move {
             let outcomes = coordinator.delete_partitions(&deletion, &persister).await;
-            let (partition, deleted) = (
-                coordinator.partition_for(&deletion.lock.group_id),
-                succeeded(&outcomes),
-            );
+            let partition = coordinator.partition_for(&deletion.lock.group_id);
+            let deleted = succeeded(&outcomes);
             coordinator
                 .share_request(partition, |reply| {
                     ShareRequest::Deleted(deletion.lock, deleted, reply)
@@ -185,7 +187,8 @@ impl GroupCoordinator {
         let Some(deletion) = self.start_change(group_id, start).await? else {
             return Ok(None);
         };
-        let (coordinator, persister) = (self.clone(), persister.clone());
+        let coordinator = self.clone();
+        let persister = persister.clone();
         self.run_to_end(async move {
             coordinator
                 .delete_partitions(&deletion, &persister)

@@ -62,7 +62,8 @@ pub(crate) fn assign_pools(pools: &Pools, previous: &[&Partitions]) -> Vec<Parti
 fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partitions> {
     let sharing = previous.len().div_ceil(partitions.len());
     let places = sharing * partitions.len();
-    let (quota, mut extras) = (places / previous.len(), places % previous.len());
+    let quota = places / previous.len();
+    let mut extras = places % previous.len();
     let mut vacancies: BTreeMap<Partition, usize> = partitions
         .iter()
         .map(|partition| (*partition, sharing))

@@ -171,10 +171,8 @@ impl ShareGroupManager {
         heartbeat: Heartbeat,
     ) -> Result<HeartbeatReply, GroupError> {
         let request = &heartbeat.request;
-        let (sent_epoch, is_complete) = (
-            request.member_epoch,
-            request.subscribed_topic_names.is_some(),
-        );
+        let sent_epoch = request.member_epoch;
+        let is_complete = request.subscribed_topic_names.is_some();
         let awaits_retry = self.awaits_retry(context, &request.group_id);
         let mut draft = self.sessions.draft(groups, context, &request.group_id);
         let id = draft.admit_member(request)?;
@@ -362,7 +360,8 @@ impl ShareDraft<'_> {
     /// Moves a member to its target, without the topics that it has given up since that was computed. Returns whether
     /// its assignment has changed.
     fn reconcile(&mut self, id: &Arc<str>, has_new_epoch: bool) -> bool {
-        let (group, epoch) = (&*self.group, self.group.assignment_epoch());
+        let group = &*self.group;
+        let epoch = self.group.assignment_epoch();
         let current = group.current_assignment(id);
         if current.epoch == epoch && !has_new_epoch {
             return false;

@@ -133,7 +133,8 @@ impl ShareGroupManager {
             fencing_epoch,
         }: InitializationOutcome,
     ) -> Result<(), GroupError> {
-        let (group_id, now) = (self.locks.release(lock)?, context.now.instant);
+        let group_id = self.locks.release(lock)?;
+        let now = context.now.instant;
         let mut draft = self.sessions.draft(groups, context, &group_id);
         draft.update_state_partitions(|state| {
             partitions

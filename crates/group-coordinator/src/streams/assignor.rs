@@ -109,7 +109,8 @@ struct Task {
 
 /// Returns the tasks of a topology, ordered by subtopology and then by partition.
 fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopology) -> Vec<Task> {
-    let (mut tasks, mut ranges) = (Vec::new(), BTreeMap::new());
+    let mut tasks = Vec::new();
+    let mut ranges = BTreeMap::new();
     for (id, subtopology) in topology.subtopologies() {
         let start = tasks.len();
         tasks.extend((0..subtopology.task_count).map(|partition| Task {

@@ -65,10 +65,8 @@ impl StreamsDraft<'_> {
             );
             self.erase_member(successor);
         }
-        let (member, target) = (
-            Arc::clone(&self.group.members[former]),
-            self.group.target(former).clone(),
-        );
+        let member = Arc::clone(&self.group.members[former]);
+        let target = self.group.target(former).clone();
         let current = CurrentAssignment {
             epoch: JOIN_EPOCH,
             previous_epoch: JOIN_EPOCH,

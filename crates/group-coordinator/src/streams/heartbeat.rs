@@ -264,7 +264,8 @@ impl StreamsDraft<'_> {
         }
         let group = StreamsGroup::require(&request.group_id, self.former)?;
         let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
-        let (current, sent) = (group.current_assignment(id), request.member_epoch);
+        let current = group.current_assignment(id);
+        let sent = request.member_epoch;
         let has_missed_response = || {
             // A task that the lost response has promoted is still a standby or warm-up task for the member.
             let has_kept = |reported: &TasksTuple| {
@@ -431,9 +432,11 @@ impl StreamsDraft<'_> {
         }: &HeartbeatOutcome,
         effects: &mut GroupEffects,
     ) -> Option<[Vec<TaskIds>; 3]> {
-        let (now, interval) = (self.now.instant, self.settings.heartbeat_interval);
+        let now = self.now.instant;
+        let interval = self.settings.heartbeat_interval;
         let (group, sessions) = self.group_and_sessions();
-        let (assigned, session) = (&group.current_assignment(id).assigned, sessions.of(id, now));
+        let assigned = &group.current_assignment(id).assigned;
+        let session = sessions.of(id, now);
         session.has_heard_from_member = true;
         session.has_acknowledged = match reported {
             Some(reported) => reported == assigned,
@@ -471,7 +474,8 @@ impl StreamsDraft<'_> {
         };
         let member = &self.group.members[heartbeat.request.member_id.as_str()];
         let mut statuses = Vec::new();
-        let (own, known) = (member.topology_epoch, configuration.topology.epoch());
+        let own = member.topology_epoch;
+        let known = configuration.topology.epoch();
         if own < known {
             let detail = format!(
                 "The member's topology epoch {own} is behind the group's topology epoch {known}."

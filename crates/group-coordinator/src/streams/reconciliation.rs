@@ -111,7 +111,8 @@ impl CurrentAssignment {
 
     /// Takes one step. `revocation_epoch` is the member's epoch if that step is a revocation.
     fn next(&self, input: &ReconciliationInput<'_>, revocation_epoch: i32) -> Self {
-        let (held, target) = (&self.assigned, input.target);
+        let held = &self.assigned;
+        let target = input.target;
         // A standby or warm-up task that only changes its role is not revoked.
         let revoked = TasksTuple {
             active: held.active.difference(&target.active).cloned().collect(),
@@ -137,10 +138,8 @@ impl CurrentAssignment {
             );
             tasks
         };
-        let (standby, warmup) = (
-            replicas(&held.standby, &target.standby),
-            replicas(&held.warmup, &target.warmup),
-        );
+        let standby = replicas(&held.standby, &target.standby);
+        let warmup = replicas(&held.warmup, &target.warmup);
         let assigned = TasksTuple {
             active,
             standby,

@@ -56,7 +56,8 @@ impl Topology {
     }
 
     pub(crate) fn from_record(record: StreamsGroupTopologyValue) -> Self {
-        let (mut readers, mut required_topics) = (BTreeMap::new(), BTreeSet::new());
+        let mut readers = BTreeMap::new();
+        let mut required_topics = BTreeSet::new();
         for subtopology in &record.subtopologies {
             let id: Arc<str> = subtopology.subtopology_id.as_str().into();
             readers

@@ -138,7 +138,8 @@ impl Client {
             request.subscribed_topic_regex = Some(self.pattern.clone());
             request.server_assignor.clone_from(&self.assignor);
         }
-        let (client_id, client_address) = ("client".to_owned(), Ipv4Addr::LOCALHOST.into());
+        let client_id = "client".to_owned();
+        let client_address = Ipv4Addr::LOCALHOST.into();
         Box::new(Heartbeat {
             request,
             client_id,
@@ -158,8 +159,9 @@ impl Client {
     fn receive(&mut self, reply: Result<HeartbeatReply, ErrorCode>) -> Result<(), ErrorCode> {
         self.is_known = reply.is_ok();
         let HeartbeatReply { response, hold } = reply?;
-        (self.epoch, self.interval_ms, self.hold) =
-            (response.member_epoch, response.heartbeat_interval_ms, hold);
+        self.epoch = response.member_epoch;
+        self.interval_ms = response.heartbeat_interval_ms;
+        self.hold = hold;
         if let Some(assignment) = response.assignment {
             self.held = assignment
                 .topic_partitions
@@ -190,7 +192,10 @@ impl Client {
     }
 
     fn start_over(&mut self) {
-        (self.epoch, self.held, self.is_known, self.hold) = (0, Partitions::new(), false, None);
+        self.epoch = 0;
+        self.held = Partitions::new();
+        self.is_known = false;
+        self.hold = None;
     }
 
     fn numbers(&self) -> Vec<i32> {
@@ -200,7 +205,8 @@ impl Client {
 
 /// A stable group whose only member has all four partitions in epoch 2.
 fn group_of_one() -> (Machine, Client) {
-    let (mut machine, mut first) = (Machine::with_topic(), Client::new("first"));
+    let mut machine = Machine::with_topic();
+    let mut first = Client::new("first");
     machine.settle(&mut [&mut first]);
     assert_eq!((first.epoch, first.held.len()), (2, 4));
     (machine, first)

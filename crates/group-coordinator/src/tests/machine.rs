@@ -228,10 +228,12 @@ impl Machine {
             .for_each(|reply| reply.send(outcome));
         if self.append_result.is_ok() {
             for record in effects.records {
-                let (mut key, mut value) = (Writer::new(), Writer::new());
+                let mut key = Writer::new();
+                let mut value = Writer::new();
                 let has_value = GroupRecord::encode(&record, &mut key, &mut value);
                 let offset = i64::try_from(self.log.len()).unwrap();
-                let (key, value) = (key.into_bytes(), has_value.then(|| value.into_bytes()));
+                let key = key.into_bytes();
+                let value = has_value.then(|| value.into_bytes());
                 assert_eq!(
                     self.kafka.replay(&key, value.as_ref()),
                     Ok(()),
@@ -330,10 +332,8 @@ impl Machine {
     }
 
     pub(crate) fn join(&mut self, join: Join) -> Ticket {
-        let (ticket, reply) = (
-            self.ticket(),
-            self.request(|responder| GroupRequest::Join(Box::new(join), responder)),
-        );
+        let ticket = self.ticket();
+        let reply = self.request(|responder| GroupRequest::Join(Box::new(join), responder));
         self.joins.insert(ticket, reply);
         ticket
     }
@@ -398,10 +398,8 @@ impl Machine {
         assigned: &[String],
     ) -> Ticket {
         let sync = sync_of(member_id, generation_id, assigned);
-        let (ticket, reply) = (
-            self.ticket(),
-            self.request(|responder| GroupRequest::Sync(Box::new(sync), responder)),
-        );
+        let ticket = self.ticket();
+        let reply = self.request(|responder| GroupRequest::Sync(Box::new(sync), responder));
         self.syncs.insert(ticket, reply);
         ticket
     }

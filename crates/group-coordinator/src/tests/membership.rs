@@ -642,10 +642,8 @@ fn late_assignment_of_an_earlier_group_with_the_same_id_is_ignored() {
     let (id, join) = machine.join_dynamic("2");
     machine.advance(seconds(3));
     let generation_id = machine.join_reply(join).unwrap().generation_id;
-    let (leader, assignments) = (
-        "client-1".to_owned(),
-        [("client-1".into(), Bytes::from("old"))].into(),
-    );
+    let leader = "client-1".to_owned();
+    let assignments = [("client-1".into(), Bytes::from("old"))].into();
     let assigned = GroupCompletion::Assigned {
         group_id: GROUP.into(),
         generation_id,

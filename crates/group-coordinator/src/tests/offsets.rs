@@ -101,7 +101,8 @@ fn oversized_metadata_fails_only_its_partition() {
     let mut machine = Machine::new();
     let mut commit = commit_of("", -1, "topic", 5);
     let mut second = commit.topics[0].partitions[0].clone();
-    (second.index, second.partition) = (1, 1);
+    second.index = 1;
+    second.partition = 1;
     // 4096 characters of three bytes each fit; one more does not.
     second.metadata = "\u{20ac}".repeat(4097);
     commit.topics[0].partitions[0].metadata = "\u{20ac}".repeat(4096);

@@ -66,7 +66,8 @@ fn a_member_that_leaves_is_named_with_its_client_and_its_reason() {
     let mut machine = Machine::prompt();
     machine.join(static_join("pod", "1"));
     machine.advance(Duration::ZERO);
-    let (group_instance_id, reason) = (Some("pod".to_owned()), Some("closing".to_owned()));
+    let group_instance_id = Some("pod".to_owned());
+    let reason = Some("closing".to_owned());
     let members = vec![MemberIdentity {
         member_id: String::new(),
         group_instance_id,

@@ -147,7 +147,8 @@ fn run(seed: u64) -> usize {
                 machine.sync(&client.id.clone(), client.generation_id, &all);
             }
             6 | 7 => {
-                let (id, generation_id) = (client.id.clone(), client.generation_id);
+                let id = client.id.clone();
+                let generation_id = client.generation_id;
                 let topic = if pick(2) == 0 { "topic" } else { "other" };
                 let _ = machine.commit(commit_of(&id, generation_id, topic, step));
             }
@@ -156,7 +157,8 @@ fn run(seed: u64) -> usize {
             }
             9 => {
                 if pick(3) == 0 {
-                    let (id, instance) = (client.id.clone(), client.instance.clone());
+                    let id = client.id.clone();
+                    let instance = client.instance.clone();
                     let _ = machine.leave(&id, instance.as_deref());
                 }
             }

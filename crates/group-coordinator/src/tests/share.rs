@@ -226,7 +226,8 @@ impl Service {
     }
 
     async fn within(budget: Option<Arc<CoordinatorBudget>>) -> Self {
-        let (logs, cluster) = (Arc::<MemoryLogs>::default(), Arc::<Cluster>::default());
+        let logs = Arc::<MemoryLogs>::default();
+        let cluster = Arc::<Cluster>::default();
         let config = GroupCoordinatorConfig {
             offsets_topic_partitions: 1,
             share_group_size_max: 4,
@@ -421,10 +422,8 @@ impl Worker {
     }
 
     fn subscribe(&mut self, topics: &[&str]) {
-        (self.topics, self.is_known) = (
-            topics.iter().map(|name| (*name).to_owned()).collect(),
-            false,
-        );
+        self.topics = topics.iter().map(|name| (*name).to_owned()).collect();
+        self.is_known = false;
     }
 
     fn request(&self) -> ShareGroupHeartbeatRequest {
@@ -473,13 +472,16 @@ impl Worker {
     }
 
     fn start_over(&mut self) {
-        (self.epoch, self.assigned, self.is_known) = (0, Partitions::new(), false);
+        self.epoch = 0;
+        self.assigned = Partitions::new();
+        self.is_known = false;
     }
 }
 
 /// A group whose only member has both partitions of "jobs" in epoch 2.
 async fn group_of_one() -> (Service, Worker) {
-    let (service, mut first) = (Service::with_jobs().await, Worker::new("first"));
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
     assert_eq!(first.next(&service).await, (2, 2));
     (service, first)
 }

@@ -142,7 +142,8 @@ impl Shard {
         api_version: i16,
         request: StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsHeartbeatReply, GroupError> {
-        let (client_id, client_address) = ("client".to_owned(), Ipv4Addr::LOCALHOST.into());
+        let client_id = "client".to_owned();
+        let client_address = Ipv4Addr::LOCALHOST.into();
         let info = RequestInfo {
             client_id,
             client_address,
@@ -267,8 +268,8 @@ impl Client {
         request: StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsGroupHeartbeatResponse, ErrorCode> {
         let response = shard.send(request)?.response;
-        (self.epoch, self.endpoint_epoch) =
-            (response.member_epoch, response.endpoint_information_epoch);
+        self.epoch = response.member_epoch;
+        self.endpoint_epoch = response.endpoint_information_epoch;
         if response.active_tasks.is_some() {
             let roles = [
                 &response.active_tasks,
@@ -297,7 +298,8 @@ impl Client {
     }
 
     fn start_over(&mut self) {
-        (self.epoch, self.tasks) = (0, TasksTuple::EMPTY);
+        self.epoch = 0;
+        self.tasks = TasksTuple::EMPTY;
     }
 
     /// The partitions of the active tasks, and those of the standby tasks.
@@ -309,7 +311,8 @@ impl Client {
 
 /// A stable group whose only member has all four tasks in epoch 2.
 fn group_of_one() -> (Shard, Client) {
-    let (mut shard, mut first) = (Shard::new(), Client::new("first"));
+    let mut shard = Shard::new();
+    let mut first = Client::new("first");
     shard.settle(&mut [&mut first]);
     assert_eq!((first.epoch, first.tasks.active.len()), (2, 4));
     (shard, first)

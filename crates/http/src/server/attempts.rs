@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn failures_of_a_user_are_limited_for_a_minute() {
-        let (mut attempts, now) = (LoginAttempts::default(), Instant::now());
+        let mut attempts = LoginAttempts::default();
+        let now = Instant::now();
         assert_eq!(
             (0..10)
                 .filter(|_| attempts.admit(now, address(1), "alice"))
@@ -69,7 +70,8 @@ mod tests {
 
     #[test]
     fn changing_the_name_or_the_address_meets_other_limits() {
-        let (mut attempts, now) = (LoginAttempts::default(), Instant::now());
+        let mut attempts = LoginAttempts::default();
+        let now = Instant::now();
         let mut admitted = |from| {
             (0..100)
                 .filter(|user| attempts.admit(now, address(from), &user.to_string()))
@@ -84,7 +86,8 @@ mod tests {
 
     #[test]
     fn successful_logins_do_not_count() {
-        let (mut attempts, now) = (LoginAttempts::default(), Instant::now());
+        let mut attempts = LoginAttempts::default();
+        let now = Instant::now();
         for _ in 0..10 {
             assert!(attempts.admit(now, address(1), "alice"));
             attempts.succeeded(address(1), "alice");

@@ -40,7 +40,8 @@ impl CompactedTransactions {
     }
 
     fn aborted_around(&self, header: &BatchHeader) -> Option<&AbortedTransaction> {
-        let (producer_id, offset) = (ProducerId(header.producer_id), Offset(header.base_offset));
+        let producer_id = ProducerId(header.producer_id);
+        let offset = Offset(header.base_offset);
         let (_, latest) = self.aborted.range(..=(producer_id, offset)).next_back()?;
         (latest.producer_id == producer_id && latest.last_offset >= offset).then_some(latest)
     }

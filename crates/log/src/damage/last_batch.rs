@@ -68,15 +68,16 @@ impl LogReader {
         let Some(epoch) = self.unlisted_last_epoch()? else {
             return Ok(None);
         };
-        let (mut start, mut before) = (None, None);
+        let mut start = None;
+        let mut before = None;
         for segment in self.segments.load().iter().rev() {
             let mut start_in_segment = None;
             segment.for_each_batch(segment.base_offset(), |header, _| {
                 if header.partition_leader_epoch == epoch.0 {
                     start_in_segment.get_or_insert(Offset(header.base_offset));
                 } else {
-                    (start_in_segment, before) =
-                        (None, Some(LeaderEpoch(header.partition_leader_epoch)));
+                    start_in_segment = None;
+                    before = Some(LeaderEpoch(header.partition_leader_epoch));
                 }
             })?;
             start = start_in_segment.or(start);

@@ -467,7 +467,8 @@ impl LogDirectory {
     pub fn folders_with_suffix(&self, suffix: &str) -> io::Result<Vec<SuffixedFolder>> {
         let folder = |name: &str| {
             let (partition, unique) = split_name(name, suffix)?;
-            let (partition, unique) = (parse_partition(partition)?, unique.to_owned());
+            let partition = parse_partition(partition)?;
+            let unique = unique.to_owned();
             Some(SuffixedFolder {
                 partition,
                 unique,
@@ -764,7 +765,8 @@ impl LogDirectory {
 
     fn write_with_copy(&self, name: &str, offsets: &[(TopicPartition, Offset)]) -> io::Result<()> {
         self.protect_checkpoints()?;
-        let (file, entries) = (self.path.join(name), lines(pairs(offsets)));
+        let file = self.path.join(name);
+        let entries = lines(pairs(offsets));
         // The copy comes first, so that it never brings back an entry that was removed on purpose.
         self.write(&copy_of(&file), &entries)?;
         self.write(&file, &entries)

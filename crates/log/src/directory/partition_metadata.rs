@@ -39,7 +39,8 @@ impl PartitionMetadata {
     #[must_use]
     pub fn belongs_to(&self, topic_id: TopicId) -> bool {
         self.topic_id == topic_id || {
-            let (found, expected) = (self.topic_id.to_string(), topic_id.to_string());
+            let found = self.topic_id.to_string();
+            let expected = topic_id.to_string();
             found
                 .bytes()
                 .zip(expected.bytes())

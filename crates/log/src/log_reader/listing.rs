@@ -178,7 +178,8 @@ fn walk(
     has_aborted: bool,
     waiting: Waiting,
 ) -> io::Result<Walked> {
-    let (mut listed, mut transactional) = (Vec::new(), Vec::new());
+    let mut listed = Vec::new();
+    let mut transactional = Vec::new();
     let end = slice.position + slice.size_bytes as u64;
     let mut walk =
         BatchWalk::new(Arc::clone(&slice.file), slice.position, end, LOOKUP_BYTES).waiting(waiting);

@@ -116,7 +116,8 @@ impl ProducerAccount {
         if has_room && self.refusals.is_empty() && self.unnoted_refusal_ms.is_none() {
             return true;
         }
-        let (producer_id, sequence) = (ProducerId(header.producer_id), header.base_sequence);
+        let producer_id = ProducerId(header.producer_id);
+        let sequence = header.base_sequence;
         if sequence < 0 || producers.contains(producer_id) {
             return true;
         }

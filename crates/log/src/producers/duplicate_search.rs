@@ -49,7 +49,9 @@ impl PartitionLog {
         let Some(mut end) = self.producers.forgotten_before(header) else {
             return Ok(None);
         };
-        let (mut step, mut searched_bytes, mut left) = (FIRST_STEP, 0, BATCHES_REMEMBERED - 1);
+        let mut step = FIRST_STEP;
+        let mut searched_bytes = 0;
+        let mut left = BATCHES_REMEMBERED - 1;
         for segment in self.reader.segments.load().iter().rev() {
             end = end.min(segment.next_offset());
             while end > segment.base_offset() && left > 0 && searched_bytes < SEARCHED_BYTES_MAX {

@@ -140,7 +140,8 @@ pub(crate) fn restore(
 
 /// Returns the state at the base of the last of `segments`, which begin with the first of the log. Changes no file.
 pub(crate) fn before_last(segments: &[Arc<Segment>]) -> io::Result<ProducerStates> {
-    let (mut from, mut found) = (segments.len(), None);
+    let mut from = segments.len();
+    let mut found = None;
     while from > 0 && found.is_none() {
         from -= 1;
         found = match segments[from].read_snapshot() {
@@ -174,7 +175,8 @@ fn rebuild_indexes(
     end: Offset,
     mut account: Option<&mut ProducerAccount>,
 ) -> io::Result<()> {
-    let (mut from, mut producers) = (segments[0].base_offset(), ProducerStates::default());
+    let mut from = segments[0].base_offset();
+    let mut producers = ProducerStates::default();
     for (at, segment) in segments
         .iter()
         .enumerate()
@@ -187,7 +189,8 @@ fn rebuild_indexes(
             .newest(segment.base_offset())?
             .filter(|(offset, _)| *offset >= from)
         {
-            (from, producers) = (offset, states);
+            from = offset;
+            producers = states;
         }
         for segment in &segments[..=at] {
             replay(&mut producers, segment, from, account.as_deref_mut())?;

@@ -35,7 +35,8 @@ pub(crate) fn repair_fetched<'a>(
     if topic_partition.topic.as_str() != CONSUMER_OFFSETS {
         return Cow::Borrowed(records);
     }
-    let (mut copy, mut position) = (None, 0);
+    let mut copy = None;
+    let mut position = 0;
     for header in batch_headers(records) {
         let end = position + header.size_bytes();
         if lacks_sequence(&header) {
@@ -87,10 +88,8 @@ pub(crate) fn repair_log(topic_partition: &TopicPartition, folder: &Folder) -> i
 /// Replaces a segment's file as a whole, because a power failure could tear a sequence from its checksum. Every
 /// release, and Kafka, removes an unfinished copy.
 fn repair_segment(folder: &Folder, base_offset: Offset) -> io::Result<()> {
-    let (path, copy_path) = (
-        folder.file(base_offset, "log"),
-        folder.file_as(base_offset, "log", FileRole::Cleaned),
-    );
+    let path = folder.file(base_offset, "log");
+    let copy_path = folder.file_as(base_offset, "log", FileRole::Cleaned);
     let file = folder.disk.open(&path, OpenMode::Read)?;
     if !needs_repair(&file)? {
         return Ok(());

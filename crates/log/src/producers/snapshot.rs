@@ -22,7 +22,8 @@ pub(crate) fn write(
     offset: Offset,
     states: &ProducerStates,
 ) -> io::Result<Option<Arc<dyn DiskFile>>> {
-    let (path, bytes) = (folder.file(offset, "snapshot"), encode(states));
+    let path = folder.file(offset, "snapshot");
+    let bytes = encode(states);
     match folder.disk.open(&path, OpenMode::CreateNew) {
         Ok(file) => {
             file.write_vectored_at(&[IoSlice::new(&bytes)], 0)?;

@@ -204,7 +204,8 @@ impl ProducerStates {
         let entry = self
             .in_epoch_of(header)
             .filter(|_| header.base_sequence >= 0)?;
-        let (first, last) = (header.base_sequence, header.last_sequence());
+        let first = header.base_sequence;
+        let last = header.last_sequence();
         let is_same =
             |batch: &&BatchMetadata| batch.first_sequence() == first && batch.last_sequence == last;
         entry
@@ -246,10 +247,8 @@ impl ProducerStates {
 
     /// Checks that no newer instance of the producer has written.
     pub(crate) fn check_epoch(&self, header: &BatchHeader) -> Result<(), ProducerStateError> {
-        let (producer_id, sent) = (
-            ProducerId(header.producer_id),
-            ProducerEpoch(header.producer_epoch),
-        );
+        let producer_id = ProducerId(header.producer_id);
+        let sent = ProducerEpoch(header.producer_epoch);
         match self.producers.get(&producer_id) {
             Some(entry) if sent < entry.epoch => Err(ProducerStateError::InvalidEpoch {
                 producer_id,
@@ -268,7 +267,8 @@ impl ProducerStates {
         let Some(entry) = self.producers.get(&producer_id) else {
             return Ok(());
         };
-        let (sent, first) = (ProducerEpoch(header.producer_epoch), header.base_sequence);
+        let sent = ProducerEpoch(header.producer_epoch);
+        let first = header.base_sequence;
         let (last, expected) = if sent > entry.epoch {
             (-1, 0)
         } else {
@@ -305,12 +305,14 @@ impl ProducerStates {
         let producer_id = ProducerId(header.producer_id);
         let Some(entry) = self.producers.get(&producer_id) else {
             if marker.coordinator_epoch < NO_COORDINATOR {
-                let (sent, current) = (marker.coordinator_epoch, NO_COORDINATOR);
+                let sent = marker.coordinator_epoch;
+                let current = NO_COORDINATOR;
                 return Err(ProducerStateError::CoordinatorFenced { sent, current });
             }
             return Ok(true);
         };
-        let (sent, current) = (ProducerEpoch(header.producer_epoch), entry.epoch);
+        let sent = ProducerEpoch(header.producer_epoch);
+        let current = entry.epoch;
         if has_new_epoch && sent == current && entry.transaction_start.is_none() {
             return Ok(false);
         }
@@ -324,7 +326,8 @@ impl ProducerStates {
             });
         }
         if marker.coordinator_epoch < entry.coordinator_epoch {
-            let (sent, current) = (marker.coordinator_epoch, entry.coordinator_epoch);
+            let sent = marker.coordinator_epoch;
+            let current = entry.coordinator_epoch;
             return Err(ProducerStateError::CoordinatorFenced { sent, current });
         }
         Ok(true)
@@ -344,10 +347,8 @@ impl ProducerStates {
             };
         }
         let producer_id = ProducerId(header.producer_id);
-        let (epoch, base_offset) = (
-            ProducerEpoch(header.producer_epoch),
-            Offset(header.base_offset),
-        );
+        let epoch = ProducerEpoch(header.producer_epoch);
+        let base_offset = Offset(header.base_offset);
         let before = self.producers.get(&producer_id).map(|entry| **entry);
         let mut entry = before.unwrap_or_else(|| ProducerEntry::new(epoch, header.max_timestamp));
         let mut aborted = None;

@@ -47,7 +47,8 @@ pub fn precedes(sequence: i32, other: i32) -> bool {
 impl VerificationStates {
     /// Begins a verification for a producer, or joins the one that is open. Returns its number.
     pub(crate) fn begin(&mut self, header: &BatchHeader, bumps_epochs: bool, now_ms: i64) -> u32 {
-        let (epoch, sequence) = (ProducerEpoch(header.producer_epoch), header.base_sequence);
+        let epoch = ProducerEpoch(header.producer_epoch);
+        let sequence = header.base_sequence;
         let VerificationEntries { open, count } = &mut **self.0.get_or_insert_default();
         let verification = open
             .entry(ProducerId(header.producer_id))
@@ -128,10 +129,8 @@ impl VerificationStates {
     /// transaction before the one that is asked about. If each transaction has a new epoch, the marker of the
     /// former has the epoch of the latter.
     pub(crate) fn end(&mut self, header: &BatchHeader) {
-        let (producer_id, epoch) = (
-            ProducerId(header.producer_id),
-            ProducerEpoch(header.producer_epoch),
-        );
+        let producer_id = ProducerId(header.producer_id);
+        let epoch = ProducerEpoch(header.producer_epoch);
         if let Some(verifications) = &mut self.0
             && let Entry::Occupied(open) = verifications.open.entry(producer_id)
         {
@@ -178,8 +177,8 @@ mod tests {
 
     #[test]
     fn only_a_current_confirmation_lets_a_transaction_begin() {
-        let (mut verifications, mut producers) =
-            (VerificationStates::default(), ProducerStates::default());
+        let mut verifications = VerificationStates::default();
+        let mut producers = ProducerStates::default();
         let refused = Err(ProducerStateError::TransactionState(ProducerId(7)));
         let first = batch(0, 0, TransactionCheck::IsOpen);
         assert_eq!(verifications.check(&first, &producers), refused);
@@ -227,8 +226,8 @@ mod tests {
 
     #[test]
     fn transaction_may_begin_where_the_sequences_wrap_around() {
-        let (mut verifications, producers) =
-            (VerificationStates::default(), ProducerStates::default());
+        let mut verifications = VerificationStates::default();
+        let producers = ProducerStates::default();
         let number = verifications.begin(
             &batch(0, i32::MAX, TransactionCheck::IsOpen).header,
             false,
@@ -248,8 +247,8 @@ mod tests {
 
     #[test]
     fn marker_of_the_transaction_before_leaves_the_verification_open() {
-        let (mut verifications, mut producers) =
-            (VerificationStates::default(), ProducerStates::default());
+        let mut verifications = VerificationStates::default();
+        let mut producers = ProducerStates::default();
         producers.update(&batch(1, 0, TransactionCheck::IsOpen).header, None);
         let next = batch(2, 0, TransactionCheck::IsOpen);
         let number = verifications.begin(&next.header, true, 0);
@@ -276,8 +275,8 @@ mod tests {
 
     #[test]
     fn producers_with_a_new_epoch_for_each_transaction_begin_with_sequence_0() {
-        let (mut verifications, producers) =
-            (VerificationStates::default(), ProducerStates::default());
+        let mut verifications = VerificationStates::default();
+        let producers = ProducerStates::default();
         let number = verifications.begin(&batch(1, 4, TransactionCheck::IsOpen).header, true, 0);
         let result =
             verifications.check(&batch(1, 4, TransactionCheck::Verified(number)), &producers);

@@ -167,7 +167,8 @@ pub(crate) fn has_right_crc(
         let batch = file.read_region(position, size)?;
         return Ok(batch.len() == size && crc_is_right(&batch));
     }
-    let (mut crc, mut at) = (0, COVERED_FROM);
+    let mut crc = 0;
+    let mut at = COVERED_FROM;
     let mut buffer = vec![0; SWEEP_BYTES];
     while at < size {
         let wanted = SWEEP_BYTES.min(size - at);
@@ -224,7 +225,8 @@ mod tests {
             CHUNK_BYTES,
         ] {
             let bytes = [vec![1; before], valid.clone(), broken.clone(), batch(8, 10)].concat();
-            let (file, size) = (file(&bytes), bytes.len() as u64);
+            let file = file(&bytes);
+            let size = bytes.len() as u64;
             let find = |from: usize, end: u64, offsets: Range<i64>| {
                 let offsets = Offset(offsets.start)..Offset(offsets.end);
                 let found = find_valid_batch(&file, from as u64..end, &offsets).unwrap();

@@ -473,7 +473,8 @@ impl LogLoader<'_> {
         let Some(header) = walk.header()? else {
             return Ok(base);
         };
-        let (first, last) = (Offset(header.base_offset), Offset(header.last_offset()));
+        let first = Offset(header.base_offset);
+        let last = Offset(header.last_offset());
         // The checksum does not cover the offset, which may be damaged instead. It is, if no earlier release has used
         // the log since the last start.
         let may_be_last =

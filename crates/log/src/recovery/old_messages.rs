@@ -31,10 +31,8 @@ pub fn first_old_segment(disk: &dyn Disk, partition_folder: &Path) -> io::Result
         let Some(base_offset) = base_offset_of(&entry.name, "log") else {
             continue;
         };
-        let (segment, is_suspect) = (
-            partition_folder.join(&entry.name),
-            epochs_start.is_none_or(|start| base_offset.0 < start),
-        );
+        let segment = partition_folder.join(&entry.name);
+        let is_suspect = epochs_start.is_none_or(|start| base_offset.0 < start);
         if unless_deleted(has_old_message(disk, &segment, is_suspect))? {
             return Ok(Some(segment));
         }

@@ -127,7 +127,8 @@ impl LogReader {
         timestamp: i64,
         offsets: Range<Offset>,
     ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
-        let (remote, mut from) = (self.remote_log()?, offsets.start);
+        let remote = self.remote_log()?;
+        let mut from = offsets.start;
         while let Some(offset) = remote.find_timestamp(timestamp, from, offsets.end)? {
             let (chunk, end) = remote.chunk(offset, offsets.end)?;
             let failed = |error| self.chunk_error(&chunk, error);

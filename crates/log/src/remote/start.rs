@@ -177,8 +177,8 @@ impl PartitionLog {
     /// # Errors
     /// The disk's error, after which the log must be reopened.
     pub fn restart_among_remote(&mut self, offset: Offset, now_ms: i64) -> io::Result<()> {
-        let (log_start_offset, epochs) =
-            (self.reader.log_start_offset(), self.reader.leader_epochs());
+        let log_start_offset = self.reader.log_start_offset();
+        let epochs = self.reader.leader_epochs();
         self.restart_with(
             &LogState {
                 log_start_offset,

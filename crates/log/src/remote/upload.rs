@@ -177,7 +177,8 @@ impl LogReader {
     pub fn local_tail(&self, offset: Offset) -> LocalTail {
         let mut tail = LocalTail::default();
         for (newer_count, segment) in self.segments.load().iter().rev().enumerate() {
-            let (base, end) = (segment.base_offset(), segment.next_offset());
+            let base = segment.base_offset();
+            let end = segment.next_offset();
             if end <= offset {
                 break;
             }
@@ -275,7 +276,9 @@ impl SegmentPart {
         let bytes = segment
             .file()?
             .read_region(first.position, max_bytes.max(first.size_bytes()).min(left))?;
-        let (mut size, mut end, mut max_timestamp) = (0, segment.base_offset(), -1);
+        let mut size = 0;
+        let mut end = segment.base_offset();
+        let mut max_timestamp = -1;
         let damaged = |size: usize| {
             let position = first.position + size as u64;
             io::Error::new(
@@ -293,20 +296,16 @@ impl SegmentPart {
                 return Err(damaged(size));
             }
             size += header.size_bytes();
-            (end, max_timestamp) = (
-                Offset(header.last_offset() + 1),
-                max_timestamp.max(header.max_timestamp),
-            );
+            end = Offset(header.last_offset() + 1);
+            max_timestamp = max_timestamp.max(header.max_timestamp);
         }
         let has_gap = has_gap(&bytes[..size], offset) || (size == left && end < self.offsets.end);
         if size == left {
             end = self.offsets.end;
         } else {
             // The next chunk is found by its offset, and that search passes over damaged batches.
-            let (next, position) = (
-                segment.find(end, Waiting::ForDisk)?,
-                first.position + size as u64,
-            );
+            let next = segment.find(end, Waiting::ForDisk)?;
+            let position = first.position + size as u64;
             if end <= offset
                 || next.is_none_or(|next| next.position != position || next.base_offset < end)
             {
@@ -349,7 +348,8 @@ impl SegmentPart {
     /// # Errors
     /// The disk's error.
     pub fn end(&self) -> Result<SegmentEnd, ReadError> {
-        let (failed, mut aborted) = (ReadError::of(self.segment()), Vec::new());
+        let failed = ReadError::of(self.segment());
+        let mut aborted = Vec::new();
         let markers = self.offsets.start..Offset(i64::MAX);
         self.segment()
             .find_aborted(&markers, Waiting::ForDisk, &mut aborted)

@@ -105,10 +105,8 @@ impl SegmentIndex {
         {
             return Ok(None);
         }
-        let (offset_count, time_count) = (
-            offset_bytes / OFFSET_ENTRY_BYTES,
-            time_bytes / TIME_ENTRY_BYTES,
-        );
+        let offset_count = offset_bytes / OFFSET_ENTRY_BYTES;
+        let time_count = time_bytes / TIME_ENTRY_BYTES;
         if offset_count > 0 {
             let file = index.open(&index.offset_path())?;
             let (offset, position) = offset_entry(&entry_at::<OFFSET_ENTRY_BYTES>(
@@ -404,7 +402,8 @@ impl SegmentIndex {
         if !all && self.unwritten_offsets() < UNWRITTEN_MAX {
             return Ok(());
         }
-        let (offset_path, time_path) = (self.offset_path(), self.time_path());
+        let offset_path = self.offset_path();
+        let time_path = self.time_path();
         let Entries::Memory {
             offsets,
             times,
@@ -470,7 +469,8 @@ impl SegmentIndex {
     pub(crate) fn seal(&mut self) -> io::Result<()> {
         self.write(true)?;
         if let Entries::Memory { offsets, times, .. } = &self.entries {
-            let (offset_count, time_count) = (offsets.len(), times.len());
+            let offset_count = offsets.len();
+            let time_count = times.len();
             self.set_sizes(
                 offset_count * OFFSET_ENTRY_BYTES,
                 time_count * TIME_ENTRY_BYTES,
@@ -529,7 +529,8 @@ fn around<const N: usize, E: Copy>(
     holds: impl Fn(&E) -> bool,
 ) -> io::Result<(Option<E>, Option<E>)> {
     // `holds` is true for all entries before `low`, and false from `high` on.
-    let (mut low, mut high) = (0, count);
+    let mut low = 0;
+    let mut high = count;
     while (high - low) * N > SEARCH_BLOCK_BYTES {
         let middle = low + (high - low) / 2;
         if holds(&parse(&entry_at(file, waiting, middle)?)) {

@@ -102,7 +102,8 @@ impl Segment {
         {
             return Ok(Some(batch));
         }
-        let (mut is_first, mut last_passed) = (true, None);
+        let mut is_first = true;
+        let mut last_passed = None;
         let wanted = |batch: &BatchPosition| {
             if batch.last_offset < offset {
                 last_passed = Some(*batch);

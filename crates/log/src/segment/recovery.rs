@@ -241,8 +241,10 @@ impl Segment {
         }
         tracing::warn!(path = %self.path("index").display(), "an index does not match its segment; rebuilding it");
         let size_bytes = self.size_bytes();
-        let (mut offsets, mut times) = (Vec::new(), Vec::new());
-        let (mut max_timestamp, mut bytes_since_entry) = ((-1, 0), 0);
+        let mut offsets = Vec::new();
+        let mut times = Vec::new();
+        let mut max_timestamp = (-1, 0);
+        let mut bytes_since_entry = 0;
         self.for_each_position(|batch| {
             let Some(relative) = self.relative(batch.last_offset) else {
                 return;

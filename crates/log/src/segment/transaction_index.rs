@@ -251,7 +251,8 @@ impl TransactionIndex {
         waiting: Waiting,
         offset: Offset,
     ) -> io::Result<usize> {
-        let (mut low, mut high) = (0, self.written);
+        let mut low = 0;
+        let mut high = self.written;
         while low < high {
             let middle = low + (high - low) / 2;
             if read(file, waiting, middle, 1)?[0].last_offset < offset {

@@ -41,7 +41,8 @@ impl TruncationCause {
 
     /// The unique part of a folder's name.
     fn unique_name(self, now_ms: i64, random: u64) -> String {
-        let (time, random) = (now_ms.unsigned_abs() & DIGITS_MASK, random & DIGITS_MASK);
+        let time = now_ms.unsigned_abs() & DIGITS_MASK;
+        let random = random & DIGITS_MASK;
         format!("{}{time:0DIGITS$x}{random:0DIGITS$x}", self.mark())
     }
 

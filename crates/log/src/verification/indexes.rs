@@ -41,7 +41,9 @@ impl<const N: usize> Entries<N> {
             Err(error) => return Err(error),
         };
         let left = file.as_ref().map_or(Ok(0), |file| file.size_bytes())?;
-        let (position, buffer, at) = (0, Vec::new(), 0);
+        let position = 0;
+        let buffer = Vec::new();
+        let at = 0;
         let mut entries = Self {
             path,
             file,

@@ -438,7 +438,8 @@ impl SegmentScan<'_> {
 
     /// Checks a batch with a correct CRC.
     fn check_batch(&mut self, position: u64, header: &BatchHeader, batch: &[u8]) {
-        let (first, last) = (Offset(header.base_offset), Offset(header.last_offset()));
+        let first = Offset(header.base_offset);
+        let last = Offset(header.last_offset());
         let expected = self.sofar.next_offset;
         let found = |problem: String, consequence: String| {
             Finding::new(&self.path, problem, consequence)
@@ -529,7 +530,8 @@ impl SegmentScan<'_> {
     /// Reports the messages of formats 0 and 1 that begin at `position`, and returns the position after them.
     fn skip_old_messages(&mut self, position: u64) -> io::Result<u64> {
         let first = self.sofar.next_offset;
-        let (mut at, mut count) = (position, 0_u64);
+        let mut at = position;
+        let mut count = 0_u64;
         while let Some(size) =
             old_message_size(&self.file.read_region(at, BatchHeader::SIZE_BYTES)?)
         {
@@ -542,7 +544,8 @@ impl SegmentScan<'_> {
                 .max(self.offsets.start)
                 .min(self.offsets.end.plus(-1))
                 .plus(1);
-            (at, count) = (at + size as u64, count + 1);
+            at = at + size as u64;
+            count = count + 1;
         }
         let problem = format!("{count} messages have format 0 or 1, which is not supported");
         let consequence = "the partition cannot be read. Copy the topic with an Apache Kafka that still knows the format";
@@ -600,10 +603,8 @@ impl<'a> EpochCheck<'a> {
     }
 
     fn check(&mut self, header: &BatchHeader, folder: &Path) -> Option<Finding> {
-        let (epoch, offset) = (
-            LeaderEpoch(header.partition_leader_epoch),
-            Offset(header.base_offset),
-        );
+        let epoch = LeaderEpoch(header.partition_leader_epoch);
+        let offset = Offset(header.base_offset);
         while self
             .entries
             .get(1)

@@ -68,7 +68,8 @@ impl Transactions {
         if !header.is_transactional() {
             return;
         }
-        let (producer_id, offset) = (ProducerId(header.producer_id), Offset(header.base_offset));
+        let producer_id = ProducerId(header.producer_id);
+        let offset = Offset(header.base_offset);
         if !header.is_control() {
             self.open.entry(producer_id).or_insert(offset);
             return;

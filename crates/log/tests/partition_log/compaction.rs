@@ -54,7 +54,8 @@ fn batch(written: &[Keyed], codec: Compression, producer: Option<(i64, i32)>) ->
 fn content(log: &PartitionLog) -> (Vec<BatchHeader>, Vec<(i64, Keyed)>) {
     let reader = log.reader();
     let mut offset = reader.log_start_offset();
-    let (mut headers, mut found) = (Vec::new(), Vec::new());
+    let mut headers = Vec::new();
+    let mut found = Vec::new();
     while offset < reader.log_end_offset() {
         let slice = reader
             .read(offset, 700, reader.log_end_offset(), true, Waiting::ForDisk)
@@ -585,10 +586,8 @@ fn overtaken_compaction_leaves_no_files() {
     append_all(&mut log, &[batch(&[(1, Some(1))], Compression::None, None)]);
     log.roll(NOW).unwrap();
     flush(&mut log);
-    let (before, compaction) = (
-        names(&disk),
-        log.compaction(Offset(1), NOW).unwrap().unwrap(),
-    );
+    let before = names(&disk);
+    let compaction = log.compaction(Offset(1), NOW).unwrap().unwrap();
     let keys = compaction
         .read_keys(&memory(BUFFER_BYTES), &|_| true)
         .unwrap();

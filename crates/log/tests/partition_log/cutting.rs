@@ -85,7 +85,8 @@ fn truncation_to_the_end_removes_an_epoch_without_records() {
     let disk = disk(1);
     let mut log = open(&disk);
     fill(&mut log, 10);
-    let (before, end) = (log.reader().latest_epoch(), log.reader().log_end_offset());
+    let before = log.reader().latest_epoch();
+    let end = log.reader().log_end_offset();
     log.assign_leader_epoch(LeaderEpoch(9), end);
     log.truncate_to(end).unwrap();
     assert_eq!(
@@ -145,7 +146,8 @@ fn start_beyond_the_end_empties_a_log_only_if_it_may_have_lost_records() {
         fill(&mut log, 10);
         log.close().unwrap();
         drop(log);
-        let (recovery_point, log_start_offset) = (Offset(recovery_point), Offset(75));
+        let recovery_point = Offset(recovery_point);
+        let log_start_offset = Offset(75);
         let options = OpenOptions {
             clean_shutdown,
             recovery_point,

@@ -51,7 +51,8 @@ fn closed_log_has_kafkas_files() {
     let mut before = (-1, -1);
     for entry in index.chunks(8) {
         let number = |bytes: &[u8]| i32::from_be_bytes(bytes.try_into().unwrap());
-        let (offset, position) = (number(&entry[..4]), number(&entry[4..]));
+        let offset = number(&entry[..4]);
+        let position = number(&entry[4..]);
         assert!(offset > before.0 && position > before.1 + 300);
         before = (offset, position);
         let header = BatchHeader::decode(&log_bytes[usize::try_from(position).unwrap()..]).unwrap();

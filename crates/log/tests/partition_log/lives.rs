@@ -181,7 +181,8 @@ impl Life {
     /// The records that consumers with `read_committed` may see, and the offset at which they must stop.
     fn expected(&self) -> (Vec<(i64, Keyed)>, usize) {
         let mut outcomes: BTreeMap<i64, bool> = BTreeMap::new();
-        let (mut visible, mut stable) = (Vec::new(), self.history.len());
+        let mut visible = Vec::new();
+        let mut stable = self.history.len();
         for (offset, entry) in self.history.iter().enumerate().rev() {
             match entry {
                 Entry::Marker(producer, is_commit) => {
@@ -488,7 +489,8 @@ impl Life {
     fn check_times(&self, read_bytes: usize) {
         let reader = self.log.reader();
         let end = reader.log_end_offset();
-        let (mut offset, mut times) = (reader.log_start_offset(), Vec::new());
+        let mut offset = reader.log_start_offset();
+        let mut times = Vec::new();
         while offset < end {
             let slice = reader
                 .read(offset, read_bytes, end, true, Waiting::ForDisk)
@@ -533,7 +535,8 @@ impl Life {
         let copy = disk(1);
         let mut follower = PartitionLog::open(options(&copy, self.settings.config())).unwrap();
         let reader = self.log.reader();
-        let (start, end) = (reader.log_start_offset(), reader.log_end_offset());
+        let start = reader.log_start_offset();
+        let end = reader.log_end_offset();
         follower.restart_at(start, self.now).unwrap();
         while follower.reader().log_end_offset() < end {
             let from = follower.reader().log_end_offset();

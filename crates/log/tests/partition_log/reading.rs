@@ -265,7 +265,8 @@ fn unreadable_segment_is_named_and_the_others_stay_readable() {
         let disk = disk(1);
         let mut log = open(&disk);
         fill(&mut log, 40);
-        let (reader, file) = (log.reader(), path("00000000000000000036.log"));
+        let reader = log.reader();
+        let file = path("00000000000000000036.log");
         damage(&disk, &file);
         let end = reader.log_end_offset();
         let read = |offset| reader.read(Offset(offset), 1000, end, true, Waiting::ForDisk);

@@ -136,7 +136,8 @@ impl Life {
             ..options(&self.disk, self.config.clone())
         };
         self.log = PartitionLog::open(options).unwrap();
-        let (start, end) = (self.log.reader().log_start_offset().0, self.end());
+        let start = self.log.reader().log_start_offset().0;
+        let end = self.end();
         assert!(
             end >= self.flushed,
             "{end} is before {}, which was flushed",

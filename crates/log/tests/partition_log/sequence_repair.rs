@@ -111,7 +111,8 @@ fn full_disk_postpones_the_repair() {
 
 #[test]
 fn damage_is_neither_hidden_nor_cut_off() {
-    let (disk, segment) = (written_with(-1, 1), path("00000000000000000000.log"));
+    let disk = written_with(-1, 1);
+    let segment = path("00000000000000000000.log");
     let mut bytes = disk.read_to_end(&segment).unwrap();
     bytes[100] ^= 1;
     bytes.extend(b"not a batch");
@@ -127,7 +128,8 @@ fn damage_is_neither_hidden_nor_cut_off() {
 
 #[test]
 fn follower_repairs_what_it_copies() {
-    let (fetched, disk) = (content(&written_with(-1, 1)), disk(1));
+    let fetched = content(&written_with(-1, 1));
+    let disk = disk(1);
     let mut log = open_offsets(&disk, true).unwrap();
     let mut damaged = fetched.clone();
     damaged[100] ^= 1;

@@ -96,7 +96,8 @@ fn only_uploaded_segments_are_deleted_and_the_start_survives_the_loss_of_small_f
 
 #[test]
 fn copy_in_another_directory_has_both_starts() {
-    let (disk, folder) = (disk(1), "/elsewhere/orders-0");
+    let disk = disk(1);
+    let folder = "/elsewhere/orders-0";
     let mut log = tiered(&disk);
     log.remove_uploaded_segments(Offset(100)).unwrap();
     log.raise_log_start_offset(Offset(7)).unwrap();
@@ -160,7 +161,8 @@ fn interrupted_restart_neither_raises_the_start_nor_passes_for_a_finished_one() 
 }
 
 fn uploaded(log: &PartitionLog, mut offset: Offset) -> Result<Vec<u8>, ReadError> {
-    let (sealed, mut bytes) = (log.reader().sealed_segment(offset).unwrap(), Vec::new());
+    let sealed = log.reader().sealed_segment(offset).unwrap();
+    let mut bytes = Vec::new();
     while offset < sealed.offsets.end {
         let chunk = sealed.chunk(offset, 700)?;
         assert_eq!(batches_of(chunk.bytes.clone()).concat(), chunk.bytes);
@@ -172,7 +174,8 @@ fn uploaded(log: &PartitionLog, mut offset: Offset) -> Result<Vec<u8>, ReadError
 
 #[test]
 fn upload_has_the_bytes_of_the_segment_and_refuses_damaged_ones() {
-    let (disk, file) = (disk(1), path("00000000000000000000.log"));
+    let disk = disk(1);
+    let file = path("00000000000000000000.log");
     let log = tiered(&disk);
     let bytes = disk.read_to_end(&file).unwrap();
     let first_size = batches_of(bytes.clone().into())[0].len();

@@ -128,7 +128,8 @@ pub(crate) enum Entry {
 
 /// Epoch and next sequence of a producer. Each transaction of the producers with odd numbers has a new epoch.
 pub(crate) fn standing(history: &[Entry], producer: i64) -> (i16, i32) {
-    let (mut epoch, mut sequence) = (0, 0);
+    let mut epoch = 0;
+    let mut sequence = 0;
     for entry in history {
         match entry {
             Entry::Record(by, _) if *by == producer => sequence += 1,
@@ -357,7 +358,8 @@ impl Life {
         let mut follower = PartitionLog::open(options(&copy, config())).unwrap();
         let reader = self.log.reader();
         while follower.reader().log_end_offset() < reader.log_end_offset() {
-            let (from, end) = (follower.reader().log_end_offset(), reader.log_end_offset());
+            let from = follower.reader().log_end_offset();
+            let end = reader.log_end_offset();
             let fetched = bytes_of(&reader.read(from, 900, end, true, Waiting::ForDisk).unwrap());
             follower
                 .append_as_follower(&fetched, LeaderEpoch(3), NOW)

@@ -17,7 +17,8 @@ pub(crate) fn verify(disk: &Arc<SimulatedDisk>, folder: &str) -> (CheckedAmount,
     let StoredLogs {
         logs, mut findings, ..
     } = StoredLogs::find(&disk, Path::new(folder)).unwrap();
-    let (mut verified, progress) = (CheckedAmount::default(), AtomicU64::new(0));
+    let mut verified = CheckedAmount::default();
+    let progress = AtomicU64::new(0);
     for log in &logs {
         verified.add(&log.verify(&progress, &mut |finding| findings.push(finding)));
     }

@@ -75,10 +75,8 @@ pub(super) fn balance_run(image: &Image) -> BalanceRun {
 }
 
 pub(super) fn balance_run_records(image: &Image, run: &BalanceRun) -> Vec<MetadataRecord> {
-    let (stored, wanted) = (
-        image.broker_overrides(Some(BALANCE_RUN_BROKER_ID)),
-        run.to_settings(),
-    );
+    let stored = image.broker_overrides(Some(BALANCE_RUN_BROKER_ID));
+    let wanted = run.to_settings();
     let record = |(name, value): (&String, Option<&String>)| ConfigRecord {
         resource_type: BROKER,
         resource_name: BALANCE_RUN_BROKER_ID.to_string(),
@@ -173,7 +171,8 @@ fn parse_move(partition: &str, value: &str) -> Option<(PartitionKey, Move)> {
             .map(|id| id.parse().ok().map(BrokerId))
             .collect::<Option<Vec<_>>>()
     };
-    let ((topic, index), (from, to)) = (partition.split_once('.')?, value.split_once('>')?);
+    let (topic, index) = partition.split_once('.')?;
+    let (from, to) = value.split_once('>')?;
     let topic = TopicId(Uuid(u128::from_str_radix(topic, 16).ok()?.to_be_bytes()));
     Some((
         (topic, PartitionIndex(index.parse().ok()?)),

@@ -64,7 +64,8 @@ fn apply(image: &Arc<Image>, record: impl Into<MetadataRecord>) -> Result<Delta,
 }
 
 fn topic_in(state: MirrorState) -> MirrorRecord {
-    let (mirror_name, state) = ("m".to_owned(), state.code());
+    let mirror_name = "m".to_owned();
+    let state = state.code();
     let topic = TopicEntry {
         topic_id: ID.0,
         mirror_name,
@@ -161,10 +162,8 @@ fn entries_of_a_topic_outlast_its_mirror_but_not_the_topic() {
 
 #[test]
 fn no_truncation_is_forgotten_however_many_follow() {
-    let (mut image, key) = (
-        apply(&cluster(2), everything()).unwrap().to,
-        (ID, PartitionIndex(0)),
-    );
+    let mut image = apply(&cluster(2), everything()).unwrap().to;
+    let key = (ID, PartitionIndex(0));
     let ends = (10..30).chain([25]);
     for truncation in ends.zip(1..).map(|(end, at_ms)| Truncation {
         end: Offset(end),

@@ -74,7 +74,8 @@ fn check_touched(delta: &Delta) {
             || delta.touched.broker_configs().count() > 0
     );
     for name in ["resource0", "resource1"] {
-        let (before, after) = (&delta.from, &delta.to);
+        let before = &delta.from;
+        let after = &delta.to;
         let metrics = before.client_metrics(name) != after.client_metrics(name);
         assert!(
             !metrics

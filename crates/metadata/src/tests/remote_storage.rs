@@ -36,10 +36,8 @@ fn topic(number: usize) -> MetadataRecord {
 /// Creates and deletes topics. Returns the number of records for their notes.
 fn delete(image: &mut Arc<Image>, numbers: Range<usize>, is_tiered: bool, now_ms: i64) -> usize {
     let setting = |number: usize| {
-        let (name, value) = (
-            "remote.storage.enable".to_owned(),
-            Some(is_tiered.to_string()),
-        );
+        let name = "remote.storage.enable".to_owned();
+        let value = Some(is_tiered.to_string());
         ConfigRecord {
             resource_type: TOPIC,
             resource_name: number.to_string(),
@@ -75,7 +73,8 @@ fn delete(image: &mut Arc<Image>, numbers: Range<usize>, is_tiered: bool, now_ms
 
 #[test]
 fn claim_follows_the_first_founding_unless_one_is_stored() {
-    let (mut image, origin) = (Arc::<Image>::default(), Uuid([1; 16]));
+    let mut image = Arc::<Image>::default();
+    let origin = Uuid([1; 16]);
     assert_eq!(image.bucket_claim("c"), None);
     let rebuilt = FoundingKind::Rebuilt(Rebuild {
         origin,

@@ -88,12 +88,10 @@ fn leader_change_increments_both_epochs_and_isr_change_only_the_partition_epoch(
         ],
     )
     .to;
-    let (leader, epochs) = (
-        partition(&elected).leader,
-        (
-            partition(&elected).leader_epoch,
-            partition(&elected).partition_epoch,
-        ),
+    let leader = partition(&elected).leader;
+    let epochs = (
+        partition(&elected).leader_epoch,
+        partition(&elected).partition_epoch,
     );
     assert_eq!(
         (leader, epochs),

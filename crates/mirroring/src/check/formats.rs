@@ -81,7 +81,8 @@ pub(super) async fn check(
     topics: &Selection<'_>,
     report: &Report,
 ) -> Result<(), StepError> {
-    let (mut leaders, mut count) = (BTreeMap::<i32, LedPartitions<'_>>::new(), 0);
+    let mut leaders = BTreeMap::<i32, LedPartitions<'_>>::new();
+    let mut count = 0;
     for (name, topic) in topics {
         count += topic.partitions.len();
         for partition in topic

@@ -87,7 +87,8 @@ pub(super) async fn check_groups(
     topics: &Selection<'_>,
     report: &Report,
 ) -> Result<(), StepError> {
-    let (mut all, mut readers) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut readers = Vec::new();
     for broker in source.brokers() {
         let mut listed = source
             .ask(Some(broker), &ListGroupsRequest::default())

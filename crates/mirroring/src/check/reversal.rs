@@ -43,10 +43,8 @@ pub(super) fn judge<'a>(
         .iter()
         .filter(|copy| copy.source_cluster_id == here.cluster_id)
         .filter_map(|copy| {
-            let (own, there) = (
-                here.image.topic(&copy.name)?,
-                topics.get(copy.name.as_str())?,
-            );
+            let own = here.image.topic(&copy.name)?;
+            let there = topics.get(copy.name.as_str())?;
             let follows = here
                 .image
                 .mirrors()
@@ -177,7 +175,8 @@ async fn mirrored_ends<'a>(
 ) -> Result<Vec<LogStart<'a>>, StepError> {
     let mut asked = BTreeMap::<&str, Vec<_>>::new();
     for LogStart { topic, index, .. } in partitions {
-        let (partition, leader_epoch) = (*index, base_epochs[topic] - 1);
+        let partition = *index;
+        let leader_epoch = base_epochs[topic] - 1;
         asked
             .entry(topic)
             .or_default()
@@ -253,7 +252,8 @@ pub(super) async fn compare_retention(
         report,
         ..
     } = check;
-    let (mut differing, mut longer) = (Vec::new(), Vec::new());
+    let mut differing = Vec::new();
+    let mut longer = Vec::new();
     for topics in reversible.chunks_mut(NAMES_PER_REQUEST) {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let asked = request(

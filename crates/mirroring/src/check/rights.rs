@@ -38,7 +38,8 @@ pub(super) async fn check_topics(
         include_topic_authorized_operations: true,
         ..metadata_request(Some(&names))
     };
-    let (mut denied, mut unknown) = (Vec::new(), Vec::new());
+    let mut denied = Vec::new();
+    let mut unknown = Vec::new();
     for topic in source.ask(None, &request).await?.topics {
         let permits =
             |operation: Operation| topic.topic_authorized_operations & (1 << operation.code()) != 0;
@@ -71,10 +72,8 @@ pub(super) async fn check_groups(
 ) -> Result<usize, StepError> {
     let patterns = &source.config().groups_include;
     let ask = |broker: BrokerId| async move {
-        let (reach, list) = (
-            format!("reach broker {broker} of the source"),
-            format!("list the groups of broker {broker}"),
-        );
+        let reach = format!("reach broker {broker} of the source");
+        let list = format!("list the groups of broker {broker}");
         report
             .step(Error, &reach, async {
                 Ok(source.connection(Some(broker)).await?)
@@ -87,7 +86,8 @@ pub(super) async fn check_groups(
     let mut answers = stream::iter(source.brokers())
         .map(ask)
         .buffer_unordered(BROKERS_AT_ONCE);
-    let (mut count, mut unmatched) = (0, patterns.unmatched(std::iter::empty()));
+    let mut count = 0;
+    let mut unmatched = patterns.unmatched(std::iter::empty());
     while let Some(groups) = answers.next().await {
         let groups = groups.unwrap_or_default();
         let unmatched_here =

@@ -67,7 +67,8 @@ pub(super) async fn check_topics(
     topics: &Selection<'_>,
     report: &Report,
 ) -> Result<(), StepError> {
-    let (names, mut short): (Vec<_>, Vec<&str>) = (topics.keys().copied().collect(), Vec::new());
+    let names: Vec<_> = topics.keys().copied().collect();
+    let mut short: Vec<&str> = Vec::new();
     for chunk in names.chunks(NAMES_PER_REQUEST) {
         for topic in source
             .ask(
@@ -176,10 +177,8 @@ pub(super) fn judge_distance(
     if round_trip < DISTANT_FROM {
         return;
     }
-    let (time_ms, needed_bytes) = (
-        round_trip.as_millis(),
-        round_trip.as_millis() * WANTED_BYTES_PER_MS,
-    );
+    let time_ms = round_trip.as_millis();
+    let needed_bytes = round_trip.as_millis() * WANTED_BYTES_PER_MS;
     let remedy = "Set it to -1 there, or raise mirror.num.replica.fetchers.";
     match send_buffer_bytes.map(u128::try_from) {
         Some(Ok(size_bytes)) if size_bytes < needed_bytes => {

@@ -118,14 +118,12 @@ fn partition_counts_as_searched_only_if_it_is_empty_or_has_shown_a_batch() {
         partitions: partitions.collect(),
         ..Default::default()
     };
-    let (start, mut tally) = (
-        |index| LogStart {
-            index,
-            topic: "a",
-            offset: 5,
-        },
-        Tally::default(),
-    );
+    let start = |index| LogStart {
+        index,
+        topic: "a",
+        offset: 5,
+    };
+    let mut tally = Tally::default();
     let again = tally.count(
         (0..6).map(start).collect(),
         &FetchResponse {
@@ -142,7 +140,8 @@ fn partition_counts_as_searched_only_if_it_is_empty_or_has_shown_a_batch() {
 #[test]
 fn only_a_stopped_copy_of_this_very_topic_with_later_epochs_is_reversible() {
     let randomness = SeededRandomness::new(1);
-    let (own, topic_id): (Uuid, Uuid) = (randomness.uuid(), randomness.uuid());
+    let own: Uuid = randomness.uuid();
+    let topic_id: Uuid = randomness.uuid();
     let partitions = vec![MetadataResponsePartition {
         leader_epoch: 103,
         ..Default::default()

@@ -78,10 +78,8 @@ impl Coordinator {
         called_off: impl Future<Output = ()>,
     ) -> CutOverMirrorResponse {
         // A negated timeout asks for a dry run. Release 0.2.0 refuses that, whereas it would ignore a field, and stop.
-        let (is_dry_run, timeout) = (
-            request.timeout_ms < 0,
-            Duration::from_millis(request.timeout_ms.unsigned_abs().into()),
-        );
+        let is_dry_run = request.timeout_ms < 0;
+        let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
         let Ok(quiet_time) = u64::try_from(request.quiet_ms).map(Duration::from_millis) else {
             return refusal(
                 ErrorCode::InvalidRequest,
@@ -102,11 +100,9 @@ impl Coordinator {
                 "A pattern for groups is invalid.".to_owned(),
             );
         };
-        let (deadline, image, mirror) = (
-            Instant::now() + timeout,
-            self.local.broker.image.load_full(),
-            &*request.name,
-        );
+        let deadline = Instant::now() + timeout;
+        let image = self.local.broker.image.load_full();
+        let mirror = &*request.name;
         let names = request.topics.clone().unwrap_or_else(|| {
             image
                 .mirrors()
@@ -138,7 +134,8 @@ impl Coordinator {
             stopping_topics,
             ..Default::default()
         };
-        let (definition, stops_mirror) = (image.mirrors().get(mirror), selection.is_whole_mirror);
+        let definition = image.mirrors().get(mirror);
+        let stops_mirror = selection.is_whole_mirror;
         if selection.topics.is_empty()
             && (!stops_mirror || definition.is_some_and(|it| it.state == MirrorState::Stopped))
         {
@@ -238,7 +235,8 @@ struct Attempt<'a> {
 
 impl Attempt<'_> {
     async fn run(&mut self, quiet_time: Duration) -> Result<(), Obstacles> {
-        let (coordinator, selection) = (self.coordinator, self.selection);
+        let coordinator = self.coordinator;
+        let selection = self.selection;
         require_none(selection.obstacles_in_states(&coordinator.local.broker.image.load()))?;
         let finished = coordinator.read_ends(EndKind::HighWatermark).await?;
         let groups = coordinator.read_groups(true).await?;
@@ -309,7 +307,8 @@ impl Attempt<'_> {
         groups: &SourceGroups,
         ends: &SourceEnds,
     ) -> Result<(), Obstacles> {
-        let (started_at, in_groups) = (Instant::now(), self.selection.obstacles_in_groups(groups));
+        let started_at = Instant::now();
+        let in_groups = self.selection.obstacles_in_groups(groups);
         loop {
             sleep(POLL_INTERVAL).await;
             let in_records = self.obstacles_in_records(ends).await;
@@ -431,7 +430,8 @@ impl Attempt<'_> {
         if self.selection.is_whole_mirror || groups.groups.is_empty() {
             return Ok(groups);
         }
-        let (mut snapshot, mut reason) = (coordinator.snapshot_of(groups).await?, String::new());
+        let mut snapshot = coordinator.snapshot_of(groups).await?;
+        let mut reason = String::new();
         let reached = coordinator.until_reached(&mut snapshot, |finding| reason = finding.message);
         if let Ok(Some(copy)) = timeout(OTHER_OFFSETS_PATIENCE, reached).await {
             coordinator
@@ -545,7 +545,8 @@ impl Attempt<'_> {
         &mut self,
         groups: SourceGroups,
     ) -> Result<(SourceGroups, BTreeMap<String, ErrorCode>), Obstacles> {
-        let (coordinator, selection) = (self.coordinator, self.selection);
+        let coordinator = self.coordinator;
+        let selection = self.selection;
         let ids = BTreeSet::from_iter(selection.ids());
         let has_copies = coordinator
             .history

@@ -174,7 +174,8 @@ impl SourceEnds {
         metadata: MetadataResponse,
         is_included: impl Fn(&str) -> bool,
     ) -> BTreeMap<BrokerId, LedPartitions> {
-        let (image, mut leaders) = (&self.image, BTreeMap::<_, LedPartitions>::new());
+        let image = &self.image;
+        let mut leaders = BTreeMap::<_, LedPartitions>::new();
         let unpaused = image
             .mirrors()
             .topics_of(mirror)

@@ -60,7 +60,8 @@ pub(super) struct SourceGroup {
 
 impl SourceGroup {
     fn add(&mut self, topic: String, partitions: impl Iterator<Item = (i16, SourceOffset)>) {
-        let (topic, mut offsets) = (TopicName::from(topic), Vec::new());
+        let topic = TopicName::from(topic);
+        let mut offsets = Vec::new();
         for (code, offset) in partitions {
             match SourceError::check(code) {
                 Ok(()) => offsets.extend((offset.offset >= 0).then_some(offset)),
@@ -141,10 +142,8 @@ pub(crate) async fn topics_of_groups(
 }
 
 fn unread(group: ListedGroup) -> (String, SourceGroup) {
-    let (is_share_group, is_empty) = (
-        group.group_type.eq_ignore_ascii_case("share"),
-        is_empty(&group.group_state),
-    );
+    let is_share_group = group.group_type.eq_ignore_ascii_case("share");
+    let is_empty = is_empty(&group.group_state);
     (
         group.group_id,
         SourceGroup {
@@ -381,7 +380,8 @@ impl GroupReader<'_> {
             ..Default::default()
         };
         if version < SEVERAL_GROUPS_FROM {
-            (request.group_id, request.topics) = (ids.pop().unwrap_or_default(), None);
+            request.group_id = ids.pop().unwrap_or_default();
+            request.topics = None;
             let response = self
                 .source
                 .ask_at_most(Some(broker), version, &request)
@@ -434,8 +434,9 @@ impl GroupReader<'_> {
                 .or_insert(answered(described.error_code));
             for topic in described.topics {
                 let partitions = topic.partitions.iter().map(|it| {
-                    let (partition, offset, is_drained) =
-                        (it.partition_index, it.start_offset, it.lag == 0);
+                    let partition = it.partition_index;
+                    let offset = it.start_offset;
+                    let is_drained = it.lag == 0;
                     (
                         it.error_code,
                         SourceOffset {

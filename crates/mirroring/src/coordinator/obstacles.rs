@@ -35,7 +35,8 @@ impl Selection<'_> {
     }
 
     pub(super) fn obstacles_in_states(&self, image: &Image) -> Vec<String> {
-        let (mirrors, mut obstacles) = (image.mirrors(), Vec::new());
+        let mirrors = image.mirrors();
+        let mut obstacles = Vec::new();
         // Even if the topics are resumed, their ACLs do not follow then.
         if mirrors
             .get(self.mirror)
@@ -196,10 +197,8 @@ impl Selection<'_> {
     }
 
     pub(super) fn moved_offsets(&self, before: &SourceGroups, after: &SourceGroups) -> Vec<String> {
-        let (ids, none) = (
-            BTreeSet::from_iter(before.groups.keys().chain(after.groups.keys())),
-            BTreeMap::new(),
-        );
+        let ids = BTreeSet::from_iter(before.groups.keys().chain(after.groups.keys()));
+        let none = BTreeMap::new();
         let has_moved = |id: &&String| {
             let [before, after] = [before, after].map(|read| {
                 let offsets = read.groups.get(*id).map_or(&none, |group| &group.offsets);

@@ -45,8 +45,8 @@ impl Coordinator {
     pub(super) async fn copy_offsets(&self) {
         loop {
             self.until_copying().await;
-            let (started_at, interval) =
-                (Instant::now(), self.source.config().offsets_sync_interval);
+            let started_at = Instant::now();
+            let interval = self.source.config().offsets_sync_interval;
             let is_complete = self.copy_snapshot().await.is_some();
             sleep_until(
                 started_at
@@ -136,7 +136,8 @@ impl Coordinator {
         snapshot: &Snapshot,
         mut copy: OffsetCopy,
     ) -> BTreeMap<String, ErrorCode> {
-        let (read_at, count) = (snapshot.groups.started_at, copy.groups.len());
+        let read_at = snapshot.groups.started_at;
+        let count = copy.groups.len();
         history.read_at = history.read_at.max(Some(read_at));
         let unread = snapshot.groups.problems();
         let has_all = unread.is_empty()
@@ -236,7 +237,8 @@ impl Coordinator {
             copy_number,
             ..Default::default()
         };
-        let (started_at, mut refused) = (Instant::now(), BTreeMap::new());
+        let started_at = Instant::now();
+        let mut refused = BTreeMap::new();
         loop {
             let mut by_coordinator = BTreeMap::<_, Vec<_>>::new();
             for group in &groups {
@@ -311,7 +313,8 @@ impl Coordinator {
 
 /// How many of the groups go into the next request.
 fn batch_length(groups: &[&CopiedGroup]) -> usize {
-    let (mut offsets, mut bytes) = (0, 0);
+    let mut offsets = 0;
+    let mut bytes = 0;
     let last = groups.iter().position(|group| {
         offsets += group.offsets.len();
         bytes += group.group_id.len()

@@ -58,7 +58,8 @@ impl Progress {
         image: Arc<Image>,
         topics: &[TopicId],
     ) -> Self {
-        let (asked_at, brokers) = (Instant::now(), unfenced_brokers(&image));
+        let asked_at = Instant::now();
+        let brokers = unfenced_brokers(&image);
         let request = SyncMirrorRequest {
             metadata_offset: image.metadata_offset(),
             topics: topics.iter().map(|id| id.0).collect(),
@@ -88,10 +89,8 @@ impl Progress {
     }
 
     pub(super) fn add(&mut self, reported: PartitionProgress) {
-        let (topic, index) = (
-            TopicId(reported.topic_id),
-            PartitionIndex(reported.partition_index),
-        );
+        let topic = TopicId(reported.topic_id);
+        let index = PartitionIndex(reported.partition_index);
         let partition = self
             .image
             .topic_by_id(topic)
@@ -146,7 +145,8 @@ pub(super) async fn ask(
     broker: BrokerId,
     request: SyncMirrorRequest,
 ) -> Result<SyncMirrorResponse, DestinationError> {
-    let (image, own_id) = (local.broker.image.load_full(), local.broker.id());
+    let image = local.broker.image.load_full();
+    let own_id = local.broker.id();
     let request = SyncMirrorRequest {
         name: local.name.clone(),
         coordinator_epoch: image.broker(own_id).map_or(-1, |own| own.epoch.0),

@@ -51,8 +51,9 @@ impl Snapshot {
         mirror: &str,
         progress: &Progress,
     ) -> Result<OffsetCopy, DescribedFinding> {
-        let (image, mut copy, mut reached) =
-            (&progress.image, OffsetCopy::default(), BTreeMap::new());
+        let image = &progress.image;
+        let mut copy = OffsetCopy::default();
+        let mut reached = BTreeMap::new();
         copy.metadata_offset = image.metadata_offset();
         let mut topics_with_offsets = self
             .groups

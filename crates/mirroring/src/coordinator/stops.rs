@@ -58,7 +58,8 @@ pub(super) fn decide(
     progress: &Progress,
     topics: &[TopicId],
 ) -> (Vec<StoppedTopic>, Vec<DescribedFinding>) {
-    let (mut stopped, mut findings) = (Vec::new(), Vec::new());
+    let mut stopped = Vec::new();
+    let mut findings = Vec::new();
     // Such a broker might still commit a copied offset.
     for (broker, reason) in &progress.silent {
         findings.push(warning(format!(

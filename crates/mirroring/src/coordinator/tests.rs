@@ -37,8 +37,10 @@ const SOURCE_ID: TopicId = TopicId(Uuid([3; 16]));
 const BASE_EPOCH: i32 = 100_000;
 
 fn entry(id: TopicId, state: MirrorState) -> TopicEntry {
-    let (topic_id, mirror_name, state, source_topic_id) =
-        (id.0, MIRROR.to_owned(), state.code(), SOURCE_ID.0);
+    let topic_id = id.0;
+    let mirror_name = MIRROR.to_owned();
+    let state = state.code();
+    let source_topic_id = SOURCE_ID.0;
     TopicEntry {
         topic_id,
         mirror_name,
@@ -71,7 +73,9 @@ fn image_after(change: MirrorRecord) -> Arc<Image> {
                 .into(),
             )
             .unwrap();
-        let (replicas, isr, directories) = (vec![1], vec![1], vec![Uuid::ONE]);
+        let replicas = vec![1];
+        let isr = vec![1];
+        let directories = vec![Uuid::ONE];
         let partition = PartitionRecord {
             partition_id: 0,
             topic_id,
@@ -452,13 +456,11 @@ fn a_cut_over_needs_the_groups_of_its_topics_at_rest() {
         read.groups.values_mut().for_each(change);
         selection.obstacles_in_groups(&read)
     };
-    let (whole, output) = (
-        whole_mirror(),
-        Selection {
-            topics: [("output".into(), OUTPUT)].into(),
-            ..whole_mirror()
-        },
-    );
+    let whole = whole_mirror();
+    let output = Selection {
+        topics: [("output".into(), OUTPUT)].into(),
+        ..whole_mirror()
+    };
     assert!(
         obstacles(&whole, |_| {}).is_empty()
             && obstacles(&output, |it| it.is_empty = Some(false)).is_empty()

@@ -96,7 +96,8 @@ impl Coordinator {
 
     /// Tells the controller up to which time topics have all records.
     pub(super) async fn note_caught_up_topics(&self) {
-        let (mut targets, mut known_ends_at) = (BTreeMap::new(), None);
+        let mut targets = BTreeMap::new();
+        let mut known_ends_at = None;
         loop {
             sleep(POLL_INTERVAL).await;
             let image = self

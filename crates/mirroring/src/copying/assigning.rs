@@ -52,7 +52,8 @@ impl SourceLeaders {
             .topics
             .get(name)
             .ok_or_else(|| self.error.clone().map(Problem::Transient))?;
-        let (id, expected) = (topic.topic_id, mirrored.source_topic_id.0);
+        let id = topic.topic_id;
+        let expected = mirrored.source_topic_id.0;
         let is_another = id != expected && !id.is_zero() && !expected.is_zero();
         if is_another || topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Err(Some(Problem::TopicDeleted));
@@ -105,17 +106,16 @@ pub(super) async fn run(shared: Arc<Shared>) {
 async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
     let mut backoff = LEADERS_BACKOFF;
     loop {
-        let (idle_since, interval) = (
-            Instant::now(),
-            shared.source.load().config().metadata_refresh_interval,
-        );
+        let idle_since = Instant::now();
+        let interval = shared.source.load().config().metadata_refresh_interval;
         // Also without an error, because a leader that is cut off from its cluster does not know of its successor.
         let _ = timeout(interval, shared.needs_leaders.notified()).await;
         if idle_since.elapsed() > backoff.current_pause() {
             backoff.reset();
         }
         let names: BTreeSet<_> = {
-            let (image, led) = (shared.image.load(), shared.led.lock());
+            let image = shared.image.load();
+            let led = shared.led.lock();
             let copied = led
                 .iter()
                 .filter(|(key, _)| copied_topic(&image, **key).is_some());
@@ -206,7 +206,8 @@ fn led_partitions(shared: &Shared, image: &Image) -> BTreeMap<PartitionKey, Arc<
 
 impl Lanes {
     fn assign(&mut self, shared: &Arc<Shared>, leaders: &SourceLeaders) {
-        let (image, source) = (shared.image.load_full(), shared.source.load_full());
+        let image = shared.image.load_full();
+        let source = shared.source.load_full();
         if !Arc::ptr_eq(&source, &self.source) {
             *self = Self {
                 source,
@@ -257,8 +258,8 @@ impl Lanes {
         self.running.retain(|key, _| wanted.contains_key(key));
         for (key @ (leader, ..), assignment) in wanted {
             let (sender, _) = self.running.entry(key).or_insert_with(|| {
-                let ((sender, receiver), mut task) =
-                    (watch::channel(Assignment::new()), JoinSet::new());
+                let (sender, receiver) = watch::channel(Assignment::new());
+                let mut task = JoinSet::new();
                 let lane = Lane::new(
                     Arc::clone(shared),
                     Arc::clone(&self.source),

@@ -283,7 +283,8 @@ pub fn inspect_batches(
     source_end: Offset,
     base_epoch: LeaderEpoch,
 ) -> (usize, Option<BatchObstacle>) {
-    let (mut size_bytes, mut first) = (0, None);
+    let mut size_bytes = 0;
+    let mut first = None;
     let obstacle = loop {
         let header = match BatchHeader::decode_complete(&records[size_bytes..]) {
             Ok(Some(header)) => header,

@@ -255,10 +255,8 @@ impl Lane {
             self.by_source_id.insert(route.source_topic_id, key.0);
             self.partitions.entry(key).or_insert_with(|| {
                 self.waiting.insert(key, Instant::now());
-                let (source_epoch, fetch_size) = (
-                    route.source_epoch,
-                    FetchSize::new(self.source.config().fetch_max_bytes),
-                );
+                let source_epoch = route.source_epoch;
+                let fetch_size = FetchSize::new(self.source.config().fetch_max_bytes);
                 LanePartition {
                     source_epoch,
                     route,
@@ -330,7 +328,8 @@ impl Lane {
     }
 
     fn fetch_request(&mut self, until: Instant) -> FetchRequest {
-        let (config, shared) = (self.source.config(), &self.shared);
+        let config = self.source.config();
+        let shared = &self.shared;
         let lanes = shared.lane_count.load(Ordering::Relaxed)
             * shared.image.load().mirrors().all().count().max(1);
         let rate = usize::try_from(config.throttled_rate).unwrap_or(usize::MAX);
@@ -374,15 +373,19 @@ impl Lane {
             sleep_until(at).await;
         }
         let has_ids = self.has_topic_ids();
-        let (request, sent_at) = (self.fetch_request(until), Instant::now());
+        let request = self.fetch_request(until);
+        let sent_at = Instant::now();
         let response = connection
             .request_at_most(self.fetch_version_max(), &request)
             .await?;
-        (self.fetches, self.has_departures) = (self.fetches + 1, false);
+        self.fetches = self.fetches + 1;
+        self.has_departures = false;
         // Otherwise, a partition that the response leaves out has not changed.
         let is_refused = !self.session.on_response(&response)
             || (response.throttle_time_ms > 0 && response.responses.is_empty());
-        let (now, mut size_bytes, mut has_moved) = (Instant::now(), 0, false);
+        let now = Instant::now();
+        let mut size_bytes = 0;
+        let mut has_moved = false;
         for topic in response.responses {
             let id = self.by_name.get(topic.topic.as_str()).or_else(|| {
                 self.by_source_id

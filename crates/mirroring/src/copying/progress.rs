@@ -91,10 +91,12 @@ impl Progress {
 
     /// Notes that the log ends at `end` after a fetch that was sent at `sent_at`.
     pub(super) fn confirm(&mut self, end: Offset, source_end: Offset, sent_at: Instant) {
-        (self.source_end, self.confirmed_at, self.problem) =
-            (Some(source_end), Some(sent_at), None);
+        self.source_end = Some(source_end);
+        self.confirmed_at = Some(sent_at);
+        self.problem = None;
         if end >= source_end {
-            (self.complete_at, self.target) = (Some(sent_at), None);
+            self.complete_at = Some(sent_at);
+            self.target = None;
             return;
         }
         if let Some((_, at)) = self.target.take_if(|(target, _)| end >= *target) {
@@ -158,7 +160,8 @@ mod tests {
 
     #[test]
     fn lag_is_zero_while_quiet_bounded_while_trailing_and_grows_in_silence() {
-        let (mut progress, start) = (Progress::default(), Instant::now());
+        let mut progress = Progress::default();
+        let start = Instant::now();
         assert_eq!(progress.status(Offset(0), start).lag, None);
         progress.confirm(Offset(0), Offset(0), start);
         assert_eq!(
@@ -185,9 +188,11 @@ mod tests {
 
     #[test]
     fn start_waits_for_offsets_that_were_read_after_it_but_not_for_ever() {
-        let (mut progress, now) = (Progress::default(), Instant::now());
+        let mut progress = Progress::default();
+        let now = Instant::now();
         assert_eq!(progress.due_start(Offset(5), Some(now), now), None);
-        let (read_at, now) = (Some(now + SECOND), now + 2 * SECOND);
+        let read_at = Some(now + SECOND);
+        let now = now + 2 * SECOND;
         assert_eq!(progress.due_start(Offset(9), read_at, now), Some(Offset(5)));
         assert_eq!(progress.due_start(Offset(9), read_at, now), None);
         assert_eq!(

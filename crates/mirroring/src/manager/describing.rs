@@ -33,7 +33,8 @@ impl MirrorManager {
         names: Option<&[String]>,
         include_partitions: bool,
     ) -> DescribeMirrorsResponse {
-        let (mirrors, mut response) = (image.mirrors(), DescribeMirrorsResponse::default());
+        let mirrors = image.mirrors();
+        let mut response = DescribeMirrorsResponse::default();
         let names = names.map(BTreeSet::from_iter);
         let is_wanted = |name: &String| names.as_ref().is_none_or(|names| names.contains(name));
         let mut views = BTreeMap::new();

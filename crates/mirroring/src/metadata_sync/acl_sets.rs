@@ -140,14 +140,12 @@ impl<'a> WantedAcls<'a> {
         self.offered.check(EFFORT_FACTOR)?;
         if !self.copied.contains(&acl) && !self.acls.contains(&acl) {
             // Grants must not take the room of denials.
-            let (stored, factor) = (
-                self.stored.with(&acl),
-                if acl.permission == Permission::Deny {
-                    2
-                } else {
-                    1
-                },
-            );
+            let stored = self.stored.with(&acl);
+            let factor = if acl.permission == Permission::Deny {
+                2
+            } else {
+                1
+            };
             if stored.check(factor).is_err()
                 || MirrorCopy::Acl(acl.clone()).key().len() > MirrorCopy::KEY_LENGTH_MAX
             {

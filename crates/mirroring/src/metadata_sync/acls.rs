@@ -165,7 +165,8 @@ impl Round<'_> {
         &mut self,
         resources: Vec<DescribeAclsResource>,
     ) -> Result<BTreeSet<Acl>, SyncError> {
-        let (mut storable, mut volume) = (BTreeSet::new(), Volume::default());
+        let mut storable = BTreeSet::new();
+        let mut volume = Volume::default();
         for (named, entry) in resources
             .iter()
             .flat_map(|named| named.acls.iter().map(move |entry| (named, entry)))
@@ -184,11 +185,9 @@ impl Round<'_> {
                 Permission::from_code(entry.permission_type).ok_or(SyncError::UnknownPermission)?;
             let pattern = PatternType::from_code(named.pattern_type)
                 .filter(|_| !named.resource_name.is_empty());
-            let (name, principal, host) = (
-                named.resource_name.clone(),
-                entry.principal.clone(),
-                entry.host.clone(),
-            );
+            let name = named.resource_name.clone();
+            let principal = entry.principal.clone();
+            let host = entry.host.clone();
             let is_host_usable = !is_network(&host)
                 || (features::has_cidr_hosts(self.target.image) && host.parse::<Cidr>().is_ok());
             let literal = PatternType::Literal;
@@ -658,7 +657,8 @@ impl Round<'_> {
             .filter(|acl| !is_for_topics(acl))
             .partition(|acl| is_denial(acl));
         for acl in denials.into_iter().chain(grants) {
-            let (names, is_new) = (Names::of(acl), !present.contains(acl));
+            let names = Names::of(acl);
+            let is_new = !present.contains(acl);
             let is_included = match acl.resource {
                 ResourceType::Group if is_denial(acl) && names.has_prefix_in(&group_grants) => true,
                 ResourceType::Group => names.is_prefix || self.config.includes_group(&acl.name),

@@ -61,7 +61,8 @@ impl Round<'_> {
             );
             GroupConfigs::new()
         });
-        let (mut wanted, mut known) = (BTreeMap::new(), BTreeSet::new());
+        let mut wanted = BTreeMap::new();
+        let mut known = BTreeSet::new();
         for (group, configs) in described {
             match configs {
                 Ok(configs) => {
@@ -96,7 +97,8 @@ impl Round<'_> {
         &mut self,
         is_gone: impl Fn(&MirrorCopy) -> bool,
     ) -> BTreeSet<MirrorCopy> {
-        let (image, name) = (self.target.image, self.target.name);
+        let image = self.target.image;
+        let name = self.target.name;
         let has_stopped = image.mirrors().may_have_moved_groups(name);
         let kept: BTreeSet<_> = self
             .copies()
@@ -134,7 +136,8 @@ impl Round<'_> {
             .collect();
         let image = self.target.image;
         for (copy, value) in wanted {
-            let (key, present) = (copy.key(), copy.value_in(image));
+            let key = copy.key();
+            let present = copy.value_in(image);
             let is_copied = image.mirrors().has_copied(self.target.name, &key);
             match present {
                 Some(present) if present == value => {}

@@ -144,7 +144,8 @@ pub(super) async fn group_configs(
     if groups.len() > COPIES_MAX {
         return Err(SyncError::TooManyGroups);
     }
-    let (mut found, mut size_bytes) = (GroupConfigs::new(), 0);
+    let mut found = GroupConfigs::new();
+    let mut size_bytes = 0;
     let mut answers = configs(source, GROUP, groups.iter().cloned().collect());
     while let Some(results) = answers.next().await {
         for result in results? {
@@ -202,7 +203,8 @@ async fn configured_groups(source: &SourceCluster) -> Result<Vec<String>, SyncEr
             .ask(Some(broker), &ListGroupsRequest::default())
             .await
     });
-    let (mut lists, mut groups) = (lists.buffered(REQUESTS_IN_FLIGHT).boxed(), Vec::new());
+    let mut lists = lists.buffered(REQUESTS_IN_FLIGHT).boxed();
+    let mut groups = Vec::new();
     while let Some(list) = lists.next().await {
         let list = list?;
         SyncError::check(list.error_code, "Describe")?;

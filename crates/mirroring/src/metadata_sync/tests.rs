@@ -276,7 +276,8 @@ impl Cluster {
     }
 
     fn alter(&self, operation: MirrorOperation, request: AlterMirrorRequest) {
-        let (name, source_cluster_id) = ("m".to_owned(), "source".to_owned());
+        let name = "m".to_owned();
+        let source_cluster_id = "source".to_owned();
         let request = AlterMirrorRequest {
             name,
             source_cluster_id,
@@ -441,13 +442,11 @@ impl Cluster {
 
 #[test]
 fn topic_gets_the_effective_settings_of_an_old_kafka() {
-    let (cluster, mut source) = (
-        Cluster::new(&[]),
-        Source {
-            configs: None,
-            ..source(&["a"], &[])
-        },
-    );
+    let cluster = Cluster::new(&[]);
+    let mut source = Source {
+        configs: None,
+        ..source(&["a"], &[])
+    };
     assert!(
         cluster
             .settle(&source)
@@ -506,7 +505,8 @@ fn topic_gets_the_effective_settings_of_an_old_kafka() {
 
 #[test]
 fn nothing_comes_from_another_topic_of_the_same_name() {
-    let (cluster, mut source) = (Cluster::new(&[]), source(&["a", "b", "own"], &[]));
+    let cluster = Cluster::new(&[]);
+    let mut source = source(&["a", "b", "own"], &[]);
     cluster.create_own_topic();
     assert!(
         cluster
@@ -532,7 +532,8 @@ fn nothing_comes_from_another_topic_of_the_same_name() {
 
 #[test]
 fn large_changes_are_divided() {
-    let (cluster, mut source) = (Cluster::new(&[]), source(&["a", "b", "c"], &[]));
+    let cluster = Cluster::new(&[]);
+    let mut source = source(&["a", "b", "c"], &[]);
     source
         .topics
         .iter_mut()
@@ -551,10 +552,8 @@ fn large_changes_are_divided() {
 
 #[test]
 fn denials_come_first_and_go_last() {
-    let (cluster, first) = (
-        Cluster::new(&[]),
-        ["allow * read topic a", "deny eve read topic a"],
-    );
+    let cluster = Cluster::new(&[]);
+    let first = ["allow * read topic a", "deny eve read topic a"];
     cluster.settle(&source(&["a"], &first));
     let second = ["deny eve read topic *", "allow * read topic *"];
     assert!(
@@ -665,10 +664,8 @@ fn copied_grants_are_narrowed_for_a_new_topic_of_this_cluster() {
 
 #[test]
 fn copied_denial_covers_a_new_topic_until_the_source_removes_it() {
-    let (cluster, acls) = (
-        Cluster::new(&[]),
-        ["deny eve read topic o~", "allow * read topic o~"],
-    );
+    let cluster = Cluster::new(&[]);
+    let acls = ["deny eve read topic o~", "allow * read topic o~"];
     cluster.create_own_acl(acls[1]);
     cluster.settle(&source(&["other"], &acls));
     cluster.create_own_topic();
@@ -684,10 +681,8 @@ fn copied_denial_covers_a_new_topic_until_the_source_removes_it() {
 
 #[test]
 fn new_topic_is_never_left_without_acls_where_that_opens_it() {
-    let (cluster, grants) = (
-        Cluster::with(&[], true),
-        ["allow bob read topic o~", "allow eve read topic *"],
-    );
+    let cluster = Cluster::with(&[], true);
+    let grants = ["allow bob read topic o~", "allow eve read topic *"];
     cluster.settle(&source(&["other"], &grants));
     cluster.create_own_topic();
     cluster.assert_acls(&grants);
@@ -701,10 +696,8 @@ fn new_topic_is_never_left_without_acls_where_that_opens_it() {
 
 #[test]
 fn part_that_an_operator_has_removed_does_not_return_within_the_whole() {
-    let (cluster, source) = (
-        Cluster::new(&[]),
-        source(&["one", "other"], &["allow eve read topic o~"]),
-    );
+    let cluster = Cluster::new(&[]);
+    let source = source(&["one", "other"], &["allow eve read topic o~"]);
     cluster.create_own_topic();
     cluster.settle(&source);
     let filter = DeleteAclsFilter {
@@ -734,10 +727,8 @@ fn part_that_an_operator_has_removed_does_not_return_within_the_whole() {
 
 #[test]
 fn team_that_has_moved_keeps_its_rights_on_the_topics_that_it_creates() {
-    let (cluster, grants) = (
-        Cluster::new(&[]),
-        ["allow bob read topic o~", "allow eve read topic *"],
-    );
+    let cluster = Cluster::new(&[]);
+    let grants = ["allow bob read topic o~", "allow eve read topic *"];
     cluster.settle(&source(&["a", "other"], &grants));
     let topics = Some(vec![AlteredTopic {
         name: "other".to_owned(),
@@ -797,10 +788,8 @@ fn denial_stays_with_the_grant_that_it_limits_when_a_prefix_moves_and_the_source
 
 #[test]
 fn denial_within_a_moved_prefix_stays_if_the_source_removes_it_before_the_grant() {
-    let (cluster, acls) = (
-        Cluster::new(&[]),
-        ["allow * read topic o~", "deny eve read topic ow~"],
-    );
+    let cluster = Cluster::new(&[]);
+    let acls = ["allow * read topic o~", "deny eve read topic ow~"];
     cluster.settle(&source(&["a", "other"], &acls));
     let topics = Some(vec![AlteredTopic {
         name: "other".to_owned(),
@@ -821,10 +810,8 @@ fn denial_within_a_moved_prefix_stays_if_the_source_removes_it_before_the_grant(
 
 #[test]
 fn denial_that_stays_for_a_moved_prefix_is_named_if_the_source_lifts_it() {
-    let (cluster, acls) = (
-        Cluster::new(&[]),
-        ["allow * read topic o~", "deny eve read topic *"],
-    );
+    let cluster = Cluster::new(&[]);
+    let acls = ["allow * read topic o~", "deny eve read topic *"];
     cluster.settle(&source(&["a", "other"], &acls));
     let topics = Some(vec![AlteredTopic {
         name: "other".to_owned(),
@@ -852,7 +839,8 @@ fn denial_that_stays_for_a_moved_prefix_is_named_if_the_source_lifts_it() {
 
 #[test]
 fn new_denial_reaches_the_topics_that_a_grant_has_come_to_cover() {
-    let (cluster, grant) = (Cluster::with(&[], true), "allow * read topic o~");
+    let cluster = Cluster::with(&[], true);
+    let grant = "allow * read topic o~";
     cluster.settle(&source(&["other"], &[grant]));
     cluster.create_own_topic();
     cluster.settle(&source(
@@ -871,18 +859,17 @@ fn new_denial_reaches_the_topics_that_a_grant_has_come_to_cover() {
 
 #[test]
 fn grant_has_one_mirror_even_if_two_have_added_it() {
-    let (cluster, grant) = (Cluster::new(&[]), "allow bob read topic *");
+    let cluster = Cluster::new(&[]);
+    let grant = "allow bob read topic *";
     cluster.settle(&source(&[], &[grant]));
     let mut controller = cluster.controller.lock();
     let configs = vec![AlteredConfig {
         name: "bootstrap.servers".to_owned(),
         value: Some("other:9092".to_owned()),
     }];
-    let (name, source_cluster_id, operation) = (
-        "n".to_owned(),
-        "other".to_owned(),
-        MirrorOperation::Create.code(),
-    );
+    let name = "n".to_owned();
+    let source_cluster_id = "other".to_owned();
+    let operation = MirrorOperation::Create.code();
     let creation = AlterMirrorRequest {
         name: name.clone(),
         source_cluster_id,
@@ -923,7 +910,8 @@ fn removal_reaches_the_original_of_an_acl_after_a_reversal() {
     let own = ["allow eve read topic own", "deny dan read topic own"];
     // After a failover of some topics, the other cluster still mirrors this one.
     for (is_mutual, following) in [(false, 3), (true, 2)] {
-        let (cluster, mut source) = (Cluster::new(&[]), source(&["own"], &shared));
+        let cluster = Cluster::new(&[]);
+        let mut source = source(&["own"], &shared);
         let mirror = DescribedMirror {
             source_cluster_id: "here".to_owned(),
             state: 1,
@@ -938,7 +926,8 @@ fn removal_reaches_the_original_of_an_acl_after_a_reversal() {
             .iter()
             .chain(&own)
             .for_each(|acl| cluster.create_own_acl(acl));
-        let (name, topic_id) = ("own".to_owned(), cluster.image().topic("own").unwrap().id.0);
+        let name = "own".to_owned();
+        let topic_id = cluster.image().topic("own").unwrap().id.0;
         let topic = AlteredTopic {
             name,
             topic_id,
@@ -1059,12 +1048,10 @@ fn stopped_topic_and_its_users_keep_their_rights() {
 
 #[test]
 fn nothing_returns_from_a_source_that_mirrors_this_cluster() {
-    let (cluster, mut source) = (
-        Cluster::new(&[]),
-        source(
-            &["a", "b"],
-            &["allow bob read topic *", "allow bob read group g"],
-        ),
+    let cluster = Cluster::new(&[]);
+    let mut source = source(
+        &["a", "b"],
+        &["allow bob read topic *", "allow bob read group g"],
     );
     let here = || "here".to_owned();
     source.quotas = Some(vec![(Some("bob"), 1.0)]);
@@ -1095,7 +1082,8 @@ fn nothing_returns_from_a_source_that_mirrors_this_cluster() {
 
 #[test]
 fn mirror_changes_only_its_own_quotas_and_settings_of_groups() {
-    let (cluster, mut source) = (Cluster::new(&[]), source(&[], &[]));
+    let cluster = Cluster::new(&[]);
+    let mut source = source(&[], &[]);
     let entity = vec![altered::EntityData {
         entity_type: "user".to_owned(),
         entity_name: Some("own".to_owned()),
@@ -1137,7 +1125,8 @@ fn mirror_changes_only_its_own_quotas_and_settings_of_groups() {
         ),
         (Some(Vec::new()), Ok(Vec::new()), "9"),
     ] {
-        (source.quotas, source.groups) = (quotas, GroupConfigs::from([("g".to_owned(), group)]));
+        source.quotas = quotas;
+        source.groups = GroupConfigs::from([("g".to_owned(), group)]);
         cluster.settle(&source);
         let image = cluster.image();
         let rates = image
@@ -1158,7 +1147,8 @@ fn mirror_changes_only_its_own_quotas_and_settings_of_groups() {
 
 #[test]
 fn group_keeps_its_settings_when_the_source_is_tidied_up_after_a_stop() {
-    let (cluster, mut source) = (Cluster::new(&[]), source(&["a", "b"], &[]));
+    let cluster = Cluster::new(&[]);
+    let mut source = source(&["a", "b"], &[]);
     let setting = (
         "share.isolation.level".to_owned(),
         "read_committed".to_owned(),
@@ -1187,10 +1177,8 @@ fn group_keeps_its_settings_when_the_source_is_tidied_up_after_a_stop() {
 
 #[test]
 fn user_of_a_stopped_topic_keeps_its_group_although_the_operator_has_granted_the_topic() {
-    let (cluster, acls) = (
-        Cluster::new(&[]),
-        ["allow ann read topic a", "allow ann read group g"],
-    );
+    let cluster = Cluster::new(&[]);
+    let acls = ["allow ann read topic a", "allow ann read group g"];
     cluster.create_own_acl(acls[0]);
     cluster.settle(&source(&["a", "b"], &acls));
     let topics = Some(vec![AlteredTopic {
@@ -1269,8 +1257,9 @@ fn change_other_mirror(cluster: &Cluster, name: &str, operation: MirrorOperation
         value: Some("source:9092".to_owned()),
     };
     let configs = Vec::from_iter((operation == MirrorOperation::Create).then_some(servers));
-    let (name, source_cluster_id, operation) =
-        (name.to_owned(), "source".to_owned(), operation.code());
+    let name = name.to_owned();
+    let source_cluster_id = "source".to_owned();
+    let operation = operation.code();
     let request = AlterMirrorRequest {
         name,
         source_cluster_id,
@@ -1327,7 +1316,8 @@ fn remove_all_acls(cluster: &Cluster) {
 
 #[test]
 fn acl_that_was_removed_here_does_not_return_through_another_mirror_of_its_source() {
-    let (cluster, grant) = (Cluster::new(&[]), "allow ann read group g");
+    let cluster = Cluster::new(&[]);
+    let grant = "allow ann read group g";
     remove_copies_of_another_mirror(&cluster, &[grant]);
     assert!(
         cluster
@@ -1340,7 +1330,8 @@ fn acl_that_was_removed_here_does_not_return_through_another_mirror_of_its_sourc
 #[test]
 fn acl_that_is_removed_here_does_not_return_although_its_mirror_is_deleted() {
     for is_removed_first in [true, false] {
-        let (cluster, grant) = (Cluster::new(&[]), "allow ann read group g");
+        let cluster = Cluster::new(&[]);
+        let grant = "allow ann read group g";
         add_copies_of_another_mirror(&cluster, &[grant]);
         if is_removed_first {
             remove_all_acls(&cluster);

@@ -102,7 +102,8 @@ impl Round<'_> {
         topic: &MetadataResponseTopic,
         selection: &mut Selection,
     ) -> Result<(), TopicObstacle> {
-        let (image, partitions) = (self.target.image, &topic.partitions);
+        let image = self.target.image;
+        let partitions = &topic.partitions;
         let (topic_id, source_topic_id, state) = match image.topic(name) {
             None if self.is_running() => (Uuid::ZERO, topic.topic_id, MirrorState::Mirroring),
             None => return Ok(()),
@@ -163,7 +164,8 @@ impl Round<'_> {
         mut topic: CopiedTopic,
         configs: Result<Vec<DescribeConfigsResourceResult>, SyncError>,
     ) -> Option<CopiedTopic> {
-        let (image, name) = (self.target.image, &topic.name);
+        let image = self.target.image;
+        let name = &topic.name;
         match configs {
             Ok(configs) => topic.configs = self.setting_changes(name, configs),
             // With this cluster's defaults, compaction or retention could remove records that the source keeps.
@@ -195,7 +197,8 @@ fn partition_count(topic: &CopiedTopic) -> usize {
 
 /// Divides changes into requests. A large topic gets one of its own.
 pub(super) fn batches(topics: Vec<CopiedTopic>) -> Vec<Vec<CopiedTopic>> {
-    let (mut batches, mut room) = (Vec::<Vec<_>>::new(), 0);
+    let mut batches = Vec::<Vec<_>>::new();
+    let mut room = 0;
     for topic in topics {
         let size = 2 + partition_count(&topic) + topic.configs.len();
         match batches.last_mut().filter(|_| size <= room) {

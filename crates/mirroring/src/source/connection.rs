@@ -143,7 +143,8 @@ impl SourceConnection {
     }
 
     fn note_progress(&self) {
-        let (mut pace, received) = (self.pace.lock(), self.client.received_bytes());
+        let mut pace = self.pace.lock();
+        let received = self.client.received_bytes();
         if pace.quiet.is_none_or(|(bytes, _)| bytes != received) {
             pace.quiet = Some((received, Instant::now()));
         }

@@ -77,7 +77,8 @@ impl Dialer {
         address: Address,
         broker: Option<BrokerId>,
     ) -> Result<SourceConnection, SourceError> {
-        let (patience, address) = (self.config().request_timeout, &address);
+        let patience = self.config().request_timeout;
+        let address = &address;
         let stalled = |_| {
             SourceError::Settings("the secrets of the mirror could not be read in time".to_owned())
         };

@@ -40,11 +40,9 @@ struct Script {
 impl Script {
     fn answer(&mut self, request: &bytes::Bytes) -> (Vec<u8>, Duration) {
         let header = RequestHeader::decode(&mut Reader::new(request)).unwrap();
-        let (key, version, mut writer) = (
-            ApiKey::from_code(header.api_key).unwrap(),
-            header.api_version,
-            Writer::new(),
-        );
+        let key = ApiKey::from_code(header.api_key).unwrap();
+        let version = header.api_version;
+        let mut writer = Writer::new();
         encode_response_header(&mut writer, key, version, header.correlation_id);
         match key {
             ApiKey::ApiVersions => {
@@ -127,10 +125,8 @@ impl Connect for Broker {
         self.0.lock().connections += 1;
         Box::pin(async move {
             let network = SimulatedNetwork::new(1);
-            let (mut acceptor, stream) = (
-                network.listen("source", address)?,
-                network.connect("source")?,
-            );
+            let mut acceptor = network.listen("source", address)?;
+            let stream = network.connect("source")?;
             tokio::spawn(
                 self.clone()
                     .serve(poll_fn(|context| acceptor.poll_accept(context)).await?),
@@ -247,10 +243,8 @@ async fn source_is_found_again_although_callers_give_up_early() {
 #[tokio::test(start_paused = true)]
 async fn slow_response_outlasts_the_request_timeout_and_silence_does_not() {
     let (script, source) = start().await;
-    let (connection, request) = (
-        source.connect(BROKER).await.unwrap(),
-        metadata_request(None),
-    );
+    let connection = source.connect(BROKER).await.unwrap();
+    let request = metadata_request(None);
     script.lock().pause = 20 * SECOND;
     assert!(
         join_all([(); 2].map(|()| connection.request(&request)))

@@ -148,10 +148,8 @@ pub(super) fn highest_common(
             ))),
         };
     };
-    let (min, max) = (
-        peer.api_keys[index].min_version,
-        peer.api_keys[index].max_version,
-    );
+    let min = peer.api_keys[index].min_version;
+    let max = peer.api_keys[index].max_version;
     let version = max.min(own.max);
     if version < min || version < own.min {
         return Err(CallError::Unsupported(format!(
@@ -202,13 +200,11 @@ mod tests {
             min_version: 0,
             max_version: 1,
         }];
-        let (kafka, dohle) = (
-            ApiVersionsResponse {
-                api_keys,
-                ..Default::default()
-            },
-            ApiVersionsResponse::default(),
-        );
+        let kafka = ApiVersionsResponse {
+            api_keys,
+            ..Default::default()
+        };
+        let dohle = ApiVersionsResponse::default();
         for key in [ApiKey::FollowMetadata, ApiKey::Consensus] {
             let is_sent = |peer| highest_common(peer, key, VersionRange::new(0, 0)).is_ok();
             assert!(is_sent(&dohle) && !is_sent(&kafka), "{key:?}");

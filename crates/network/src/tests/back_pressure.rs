@@ -408,7 +408,8 @@ async fn any_large_request_waits_while_unread_responses_far_exceed_a_limited_mem
     const PRODUCE: i16 = 0;
     const FETCH: i16 = 1;
     let simulation = with_limited_memory(6, 1_000_000);
-    let (mut clients, name) = (Vec::new(), "a".repeat(20_000));
+    let mut clients = Vec::new();
+    let name = "a".repeat(20_000);
     let mut started_with = async |key, name: &str| {
         let mut client = simulation.network.connect(CLIENTS).unwrap();
         client

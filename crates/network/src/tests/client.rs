@@ -139,7 +139,8 @@ async fn give_up(body: &'static [u8]) {
     let network = SimulatedNetwork::new(4);
     let mut acceptor = network.listen(CLIENTS, address(9092)).unwrap();
     let client = network.connect(CLIENTS).unwrap();
-    let (here, there) = (client.local_address().ip(), client.peer_address().ip());
+    let here = client.local_address().ip();
+    let there = client.peer_address().ip();
     let client = Client::new(Box::new(client), "node 2", &Handle::current());
     network.cut(here, there);
     call(&client, 0, body, SECOND).await.unwrap_err();

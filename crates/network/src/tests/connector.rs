@@ -52,10 +52,8 @@ async fn connect(answers: &[&[u8]]) -> (String, u128) {
         .iter()
         .map(|answer| answer.iter().copied().map(address).collect())
         .collect();
-    let (connector, began) = (
-        Connector::new(Arc::new(Network(Mutex::new(answers.into_iter())))),
-        Instant::now(),
-    );
+    let connector = Connector::new(Arc::new(Network(Mutex::new(answers.into_iter()))));
+    let began = Instant::now();
     let handshakes = |stream: Box<dyn ByteStream>| async move {
         match stream.peer_address() {
             peer if peer == address(HANGING) => std::future::pending().await,

@@ -46,15 +46,14 @@ impl Service for Strict {
 
     async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
         let header = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
-        let (key, version) = (
-            ApiKey::from_code(header.api_key).unwrap(),
-            header.api_version,
-        );
+        let key = ApiKey::from_code(header.api_key).unwrap();
+        let version = header.api_version;
         assert!(
             version <= VERSION || key == ApiKey::ApiVersions,
             "{key:?} in version {version}"
         );
-        let (mut state, mut writer) = (self.0.lock(), Response::writer());
+        let mut state = self.0.lock();
+        let mut writer = Response::writer();
         encode_response_header(&mut writer, key, version, header.correlation_id);
         match key {
             ApiKey::ApiVersions => {
@@ -143,7 +142,8 @@ impl Credentials for Alice {
 }
 
 async fn start() -> (Server, Arc<Strict>, Client) {
-    let (network, service) = (SimulatedNetwork::new(1), Arc::<Strict>::default());
+    let network = SimulatedNetwork::new(1);
+    let service = Arc::<Strict>::default();
     let acceptor = Box::new(network.listen(CLIENTS, address(9092)).unwrap());
     let listeners = vec![ListenerOptions {
         name: CLIENTS.to_owned(),
@@ -156,7 +156,8 @@ async fn start() -> (Server, Arc<Strict>, Client) {
         &Handle::current(),
     );
     let stream: Box<dyn crate::ByteStream> = Box::new(network.connect(CLIENTS).unwrap());
-    let (here, there) = (stream.local_address().ip(), stream.peer_address().ip());
+    let here = stream.local_address().ip();
+    let there = stream.peer_address().ip();
     network.set_delay(here, there, ONE_WAY);
     network.set_delay(there, here, ONE_WAY);
     let options = ClientOptions {

@@ -384,7 +384,8 @@ async fn many_connections_at_once() {
     *live.service.parts.lock() = vec![TestPart::Region(file, 100, 200_000)];
     let mut clients = Vec::new();
     for number in 0..16 {
-        let (live, bytes) = (Arc::clone(&live), bytes[100..200_100].to_vec());
+        let live = Arc::clone(&live);
+        let bytes = bytes[100..200_100].to_vec();
         clients.push(tokio::spawn(async move {
             let mut client = live.connect().await;
             for turn in 0..30 {

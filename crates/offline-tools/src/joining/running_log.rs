@@ -100,7 +100,8 @@ fn for_each_batch(
     take: &mut dyn FnMut(Bytes) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
     let file = disk.open(path, OpenMode::Read)?;
-    let (size, mut position) = (file.size_bytes()?, 0);
+    let size = file.size_bytes()?;
+    let mut position = 0;
     while size - position >= BatchHeader::SIZE_BYTES as u64 {
         let damaged = move || ReadError::DamagedBatch {
             path: path.to_owned(),

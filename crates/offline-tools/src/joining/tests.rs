@@ -32,8 +32,9 @@ fn level(name: &str, feature_level: i16) -> MetadataRecord {
 }
 
 fn setting(resource_type: i8, resource: &str, name: &str, value: &str) -> MetadataRecord {
-    let (resource_name, name, value) =
-        (resource.to_owned(), name.to_owned(), Some(value.to_owned()));
+    let resource_name = resource.to_owned();
+    let name = name.to_owned();
+    let value = Some(value.to_owned());
     ConfigRecord {
         resource_type,
         resource_name,
@@ -75,7 +76,8 @@ fn node(records: &[MetadataRecord]) -> Arc<SimulatedDisk> {
 /// Checks a node that holds its locks, and whose disk refuses every change.
 #[track_caller]
 fn check(disk: &SimulatedDisk, expected: &[&str]) {
-    let (before, config) = (all_files(disk, Path::new("/")), config(""));
+    let before = all_files(disk, Path::new("/"));
+    let config = config("");
     let _running = ["/d1/.lock", "/d2/.lock"].map(|path| disk.lock(Path::new(path)).unwrap());
     disk.fail_after(Some(0));
     let mut report = JoinReport::default();
@@ -145,7 +147,8 @@ fn metadata_transaction_is_an_obstacle_unless_it_ends_in_a_moment() {
         &node(std::slice::from_ref(&begin)),
         &["transaction is open"],
     );
-    let (disk, pauses) = (node(std::slice::from_ref(&begin)), Cell::new(0));
+    let disk = node(std::slice::from_ref(&begin));
+    let pauses = Cell::new(0);
     let mut report = JoinReport::default();
     report.check_cluster(&*disk, &config(""), 0, &|| {
         pauses.set(pauses.get() + 1);
@@ -280,10 +283,8 @@ fn topic_setting_that_would_lose_its_effect_is_an_obstacle() {
 
 #[test]
 fn what_changes_after_kafka_3_9_is_named() {
-    let (former, after) = (
-        "delegation.token.master.key=k\n",
-        "log.message.timestamp.after.max.ms",
-    );
+    let former = "delegation.token.master.key=k\n";
+    let after = "log.message.timestamp.after.max.ms";
     let text = report(&[kafka(21)], former);
     assert!(
         text.contains("Give its value to delegation.token.secret.key") && text.contains(after),
@@ -301,7 +302,8 @@ fn what_changes_after_kafka_3_9_is_named() {
 #[test]
 fn controller_that_is_no_voter_is_told_so() {
     for voter_id in [1, 2] {
-        let (mut value, mut batch) = (Writer::new(), BatchBuilder::default().control());
+        let mut value = Writer::new();
+        let mut batch = BatchBuilder::default().control();
         VotersRecord {
             version: 0,
             voters: vec![Voter {
@@ -318,9 +320,11 @@ fn controller_that_is_no_voter_is_told_so() {
         );
         let mut voters = batch.build().to_vec();
         // The offset, and the epoch of the leader.
-        (voters[7], voters[15]) = (1, 1);
+        voters[7] = 1;
+        voters[15] = 1;
         voters[12..15].fill(0);
-        let (disk, mut report) = (node(&[]), JoinReport::default());
+        let disk = node(&[]);
+        let mut report = JoinReport::default();
         put(&disk, LOG, &[log(&[]), voters].concat());
         report.check_cluster(&*disk, &config(""), 0, &|| {});
         assert_eq!(
@@ -342,7 +346,8 @@ fn what_cannot_be_read_is_an_obstacle() {
     let disk = node(&[]);
     disk.flip_bit(Path::new(LOG), 70);
     disk.break_file(Path::new("/d2/orders-0/00000000000000000007.log"));
-    let (config, mut report) = (config(""), JoinReport::default());
+    let config = config("");
+    let mut report = JoinReport::default();
     report.check_directories(&*disk, &config);
     report.check_cluster(&*disk, &config, 0, &|| {});
     let [segment, metadata] = &report.obstacles[..] else {

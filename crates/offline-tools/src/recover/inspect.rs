@@ -22,10 +22,8 @@ struct Found {
 impl Found {
     /// Whether this metadata makes `other` unnecessary.
     fn supersedes(&self, other: &Self) -> bool {
-        let (own, others) = (
-            self.metadata.image.founding_state(),
-            other.metadata.image.founding_state(),
-        );
+        let own = self.metadata.image.founding_state();
+        let others = other.metadata.image.founding_state();
         // A controller can be rebuilt in place.
         let rank = |it: &Self| {
             (

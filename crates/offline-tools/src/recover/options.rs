@@ -98,10 +98,8 @@ fn voter(text: &str) -> Result<(i32, (String, u16)), String> {
             && host
                 .chars()
                 .all(|it| it.is_ascii_alphanumeric() || ".-_:%".contains(it));
-        let (id, port) = (
-            id.parse().ok()?,
-            port.parse().ok().filter(|port| *port > 0)?,
-        );
+        let id = id.parse().ok()?;
+        let port = port.parse().ok().filter(|port| *port > 0)?;
         is_host.then(|| (id, (host.to_owned(), port)))
     });
     parsed.ok_or_else(|| "expected ID@HOST:PORT, such as 1@controller-1:9093".to_owned())

@@ -32,11 +32,9 @@ pub async fn run(
     if let Some(cluster_id) = &options.join {
         return run_join(options, node, cluster_id, open_bucket, terminal.out).await;
     }
-    let (config, out, has_mode) = (
-        node.config,
-        &mut *terminal.out,
-        options.rehearse || options.take_over,
-    );
+    let config = node.config;
+    let out = &mut *terminal.out;
+    let has_mode = options.rehearse || options.take_over;
     let brokers = brokers(options, config)?;
     if has_mode {
         ensure!(
@@ -183,7 +181,8 @@ async fn run_join(
     open_bucket: OpenBucket<'_>,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
-    let (config, own) = (node.config, node.config.node_id);
+    let config = node.config;
+    let own = node.config.node_id;
     let is_only_voter = matches!(config.static_voters[..], [(id, ..)] if id == own.0);
     ensure!(
         !is_only_voter && !config.controller_addresses.is_empty(),

@@ -27,8 +27,10 @@ pub(super) fn restored_image(
     claim: &BucketClaim,
     environment: &Environment,
 ) -> anyhow::Result<Image> {
-    let (plan, randomness) = (&restored.plan, &*environment.randomness);
-    let (id, mut records) = (randomness.uuid(), plan.image.to_records());
+    let plan = &restored.plan;
+    let randomness = &*environment.randomness;
+    let id = randomness.uuid();
+    let mut records = plan.image.to_records();
     let margin = PRODUCER_IDS_PER_GENERATION.saturating_mul(i64::from(claim.generation) + 1);
     let next_producer_id = plan.image.next_producer_id().saturating_add(margin);
     records.extend([
@@ -75,10 +77,8 @@ pub(super) fn restored_image(
         fenced: false,
     }));
     for topic in plan.image.topics() {
-        let (count, factor) = (
-            usize::try_from(plan.partition_count(topic))?,
-            replication_factor(topic),
-        );
+        let count = usize::try_from(plan.partition_count(topic))?;
+        let factor = replication_factor(topic);
         for (partition_id, mut replicas) in (0..).zip(place(
             &brokers,
             count,

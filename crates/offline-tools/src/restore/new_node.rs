@@ -96,19 +96,15 @@ impl NewNode<'_> {
         image: Option<Image>,
         offsets: Option<(&Plan, DirectoryId)>,
     ) -> anyhow::Result<()> {
-        let (
-            Environment {
-                disk,
-                randomness,
-                clock,
-                ..
-            },
-            config,
-        ) = (self.environment, self.config);
-        let (first, last) = (
-            config.log_dirs.first().context("log.dirs is empty")?,
-            &config.metadata_log_dir,
-        );
+        let Environment {
+            disk,
+            randomness,
+            clock,
+            ..
+        } = self.environment;
+        let config = self.config;
+        let first = config.log_dirs.first().context("log.dirs is empty")?;
+        let last = &config.metadata_log_dir;
         if let Some((plan, _)) = offsets {
             self.write_offsets(plan, first)
                 .with_context(|| format!("cannot write to {}", first.display()))?;
@@ -163,10 +159,8 @@ impl NewNode<'_> {
         let Some(topic) = plan.image.topic(OFFSETS_TOPIC) else {
             return Ok(());
         };
-        let (disk, metadata) = (
-            &self.environment.disk,
-            format!("version: 0\ntopic_id: {}\n", topic.id),
-        );
+        let disk = &self.environment.disk;
+        let metadata = format!("version: 0\ntopic_id: {}\n", topic.id);
         for (index, (_, saved)) in &plan.offsets {
             let folder = directory.join(format!("{OFFSETS_TOPIC}-{index}"));
             disk.create_directories(&folder)?;
@@ -187,12 +181,10 @@ fn is_of_offsets(folder: &str) -> bool {
 }
 
 fn segment(saved: &[SavedOffsets], now_ms: i64) -> anyhow::Result<Vec<u8>> {
-    let (mut records, mut bytes) = (
-        (0..)
-            .zip(saved.iter().flat_map(|it| it.to_records(now_ms)))
-            .peekable(),
-        Vec::new(),
-    );
+    let mut records = (0..)
+        .zip(saved.iter().flat_map(|it| it.to_records(now_ms)))
+        .peekable();
+    let mut bytes = Vec::new();
     while let Some(&(base_offset, _)) = records.peek() {
         let mut batch = BatchBuilder::default();
         while let Some((_, (key, value))) = records.next_if(|_| batch.size_bytes() < BATCH_BYTES) {

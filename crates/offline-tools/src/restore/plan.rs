@@ -157,7 +157,8 @@ impl Plan {
     }
 
     fn damage_of(&self, topic: &TopicImage) -> Vec<String> {
-        let (name, mut lines) = (&topic.name, Vec::new());
+        let name = &topic.name;
+        let mut lines = Vec::new();
         for index in (0..self.partition_count(topic)).map(PartitionIndex) {
             let survey = self.partitions.get(&(topic.id, index));
             lines.extend(
@@ -239,7 +240,8 @@ impl Plan {
         let Some(topic) = self.image.topic(&saved.topic) else {
             return false;
         };
-        let (id, count) = (topic.id, self.partition_count(topic));
+        let id = topic.id;
+        let count = self.partition_count(topic);
         saved
             .partitions
             .retain(|it| it.partition < count && (it.topic_id.is_zero() || it.topic_id == id.0));

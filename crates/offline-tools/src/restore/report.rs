@@ -173,15 +173,11 @@ pub(super) fn show_partitions(plan: &Plan, out: &mut dyn Write) -> io::Result<()
                 .get(&(topic.id, PartitionIndex(index)))
                 .cloned()
                 .unwrap_or_default();
-            let (name, start, end) = (
-                topic.name.as_str(),
-                survey.offsets.start.0,
-                survey.offsets.end.0,
-            );
-            let (size, newest) = (
-                size(survey.size_bytes),
-                survey.newest_ms.map_or("-".to_owned(), time),
-            );
+            let name = topic.name.as_str();
+            let start = survey.offsets.start.0;
+            let end = survey.offsets.end.0;
+            let size = size(survey.size_bytes);
+            let newest = survey.newest_ms.map_or("-".to_owned(), time);
             writeln!(
                 out,
                 "{name:width$}  {index:9}  {start:12}  {end:12}  {size:>6}  {newest}"
@@ -205,10 +201,8 @@ fn losses(plan: &Plan) -> Vec<String> {
         "Topics without tiering come back empty",
         |it| is_local(it) && !is_compacted(it),
     ));
-    let (deleted, mut unknown) = (
-        BTreeSet::from_iter(plan.image.deleted_remote_topics()),
-        BTreeMap::<_, u64>::new(),
-    );
+    let deleted = BTreeSet::from_iter(plan.image.deleted_remote_topics());
+    let mut unknown = BTreeMap::<_, u64>::new();
     for ((id, _), survey) in &plan.partitions {
         if plan.restored_topic(*id).is_none() && !deleted.contains(id) && survey.size_bytes > 0 {
             *unknown.entry(id).or_default() += survey.size_bytes;
@@ -227,7 +221,8 @@ fn losses(plan: &Plan) -> Vec<String> {
 }
 
 fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
-    let (image, mut lines) = (&plan.image, Vec::new());
+    let image = &plan.image;
+    let mut lines = Vec::new();
     for ((id, index), survey) in &plan.partitions {
         if let Some((topic, start)) = plan.restored_topic(*id).zip(survey.open_transaction)
             && !image

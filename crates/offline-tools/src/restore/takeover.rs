@@ -25,7 +25,8 @@ pub(super) async fn take_over(
     let least = source.metadata().await?.0.generation;
     let store = &despite_conflicts(async || {
         let (owner, version) = source.store().owner().await?;
-        let (folder, generation) = (source.folder.clone(), owner.max(least).saturating_add(1));
+        let folder = source.folder.clone();
+        let generation = owner.max(least).saturating_add(1);
         let store = Store::new(
             Arc::clone(&source.bucket),
             BucketClaim {
@@ -67,10 +68,8 @@ pub(super) async fn take_over(
     );
     with_progress("Fencing backups", fences.into_iter(), out).await?;
 
-    let (plan, generation) = (
-        Plan::read(source, defaults, false, out).await?,
-        store.claim().generation,
-    );
+    let plan = Plan::read(source, defaults, false, out).await?;
+    let generation = store.claim().generation;
     request.check(&plan)?;
     // These are the lowered offsets. The former ones would skip the new cluster's records in a later restore.
     let offsets = plan.offsets.iter().map(|(index, (taken_at_ms, saved))| {

@@ -39,11 +39,9 @@ fn former_image() -> Image {
     };
     let mut records = vec![MetadataRecord::from(version)];
     for (id, name) in [(1, "orders"), (2, "local"), (3, OFFSETS_TOPIC)] {
-        let (topic_id, replicas, directories) = (
-            Uuid([id; 16]),
-            vec![7, 8],
-            vec![DirectoryId::UNASSIGNED.0; 2],
-        );
+        let topic_id = Uuid([id; 16]);
+        let replicas = vec![7, 8];
+        let directories = vec![DirectoryId::UNASSIGNED.0; 2];
         records.push(
             TopicRecord {
                 name: name.to_owned(),
@@ -77,8 +75,9 @@ fn former_image() -> Image {
         (BROKER, "", "min.insync.replicas", "2"),
         (BROKER, "1", "ssl.keystore.password", "secret"),
     ] {
-        let (resource_name, name, value) =
-            (resource.to_owned(), name.to_owned(), Some(value.to_owned()));
+        let resource_name = resource.to_owned();
+        let name = name.to_owned();
+        let value = Some(value.to_owned());
         records.push(
             ConfigRecord {
                 resource_type,
@@ -142,9 +141,8 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
             .unwrap();
     }
     for (topic, index) in [(ORDERS, 0), (ORDERS, 1), (TopicId(Uuid([8; 16])), 0)] {
-        let (partition, all) = (store.partition(topic, PartitionIndex(index)), || {
-            Offset(0)..Offset(10)
-        });
+        let partition = store.partition(topic, PartitionIndex(index));
+        let all = || Offset(0)..Offset(10);
         let id = SegmentId {
             base_offset: Offset(0),
             leader_epoch: STORED_EPOCH,
@@ -191,10 +189,8 @@ async fn command(
     let line = format!("restore -c s {options}");
     let matches = RestoreOptions::augment_args(Command::new("restore"))
         .try_get_matches_from(line.split_whitespace());
-    let (options, mut out) = (
-        RestoreOptions::from_arg_matches(&matches.unwrap()).unwrap(),
-        Vec::new(),
-    );
+    let options = RestoreOptions::from_arg_matches(&matches.unwrap()).unwrap();
+    let mut out = Vec::new();
     let node = NewNode {
         environment: &world(1, Arc::clone(disk)),
         config: &config(""),
@@ -260,7 +256,8 @@ fn rebuilt_manifest_begins_no_later_than_the_former_one() {
 
 #[tokio::test(start_paused = true)]
 async fn plans_refusals_and_rehearsals_leave_the_bucket_unchanged() {
-    let (bucket, disk) = (SimulatedBucket::new(1), SimulatedDisk::new(1));
+    let bucket = SimulatedBucket::new(1);
+    let disk = SimulatedDisk::new(1);
     former_cluster(&bucket, "old").await;
     bucket.damage(&Subject::Offsets(0).key(&*former_cluster(&bucket, "other").await));
     let before = objects(&bucket);
@@ -312,11 +309,9 @@ async fn plans_refusals_and_rehearsals_leave_the_bucket_unchanged() {
 
 #[tokio::test(start_paused = true)]
 async fn a_takeover_fences_the_former_cluster_and_begins_above_it() {
-    let (bucket, disk, next_disk) = (
-        SimulatedBucket::new(1),
-        SimulatedDisk::new(1),
-        SimulatedDisk::new(2),
-    );
+    let bucket = SimulatedBucket::new(1);
+    let disk = SimulatedDisk::new(1);
+    let next_disk = SimulatedDisk::new(2);
     let former = former_cluster(&bucket, "old").await;
     command(&disk, &bucket, "--take-over --yes --brokers 1,2,3,4,5")
         .await
@@ -408,7 +403,8 @@ async fn a_restore_can_be_repeated_after_a_power_failure_at_any_write() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_partition_is_reported_and_a_lost_manifest_lowers_no_offset() {
-    let (bucket, disk) = (SimulatedBucket::new(1), SimulatedDisk::new(1));
+    let bucket = SimulatedBucket::new(1);
+    let disk = SimulatedDisk::new(1);
     let former = former_cluster(&bucket, "old").await;
     bucket.remove(&former.partition(ORDERS, PartitionIndex(0)).manifest_key());
     let output = command(&disk, &bucket, "--take-over --yes --accept-damage")
@@ -439,7 +435,8 @@ async fn a_lost_partition_is_reported_and_a_lost_manifest_lowers_no_offset() {
 
 #[tokio::test(start_paused = true)]
 async fn a_broker_with_another_bucket_does_not_join() {
-    let (bucket, disk) = (SimulatedBucket::new(1), SimulatedDisk::new(1));
+    let bucket = SimulatedBucket::new(1);
+    let disk = SimulatedDisk::new(1);
     let options = format!(
         "--join new --from {}",
         former_cluster(&bucket, "old").await.claim().folder

@@ -53,10 +53,8 @@ impl Configurations {
             .iter()
             .map(|(name, it)| (name.to_owned(), it.value.clone()))
             .collect();
-        let (broker, controller) = (
-            of_broker(&written, config),
-            of_controller(&written, config, metadata_dir),
-        );
+        let broker = of_broker(&written, config);
+        let controller = of_controller(&written, config, metadata_dir);
         for (name, value) in config.static_values() {
             let is_from_file = written
                 .get(name)

@@ -91,7 +91,8 @@ impl Files<'_> {
             .list(from)
             .with_context(|| format!("cannot read {}", from.display()))?
         {
-            let (source, copy) = (from.join(&entry.name), to.join(&entry.name));
+            let source = from.join(&entry.name);
+            let copy = to.join(&entry.name);
             if entry.is_directory {
                 self.create_folder(&source, &copy)?;
                 self.copy_contents(&source, &copy, None)?;
@@ -159,11 +160,10 @@ impl Files<'_> {
     }
 
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (source, copy) = (
-            self.disk.open(from, OpenMode::Read)?,
-            self.create(from, to)?,
-        );
-        let (size, mut position) = (source.size_bytes()?, 0);
+        let source = self.disk.open(from, OpenMode::Read)?;
+        let copy = self.create(from, to)?;
+        let size = source.size_bytes()?;
+        let mut position = 0;
         while position < size {
             let left = usize::try_from(size - position).unwrap_or(usize::MAX);
             let bytes = source.read_region(position, left.min(COPIED_BYTES))?;

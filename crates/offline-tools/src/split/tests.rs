@@ -52,14 +52,13 @@ fn load(disk: &SimulatedDisk, file: &str) -> ServerConfig {
 
 /// Runs `merge`, or `split` with the folder that follows.
 fn run(disk: &SimulatedDisk, command: &str) -> Result<String, String> {
-    let (file, mut out) = ("/etc/server.properties", Vec::new());
-    let (config, files) = (
-        load(disk, file),
-        Files {
-            disk,
-            inherit_access: &|_, _| Ok(()),
-        },
-    );
+    let file = "/etc/server.properties";
+    let mut out = Vec::new();
+    let config = load(disk, file);
+    let files = Files {
+        disk,
+        inherit_access: &|_, _| Ok(()),
+    };
     let result = match command.strip_prefix("split") {
         Some(folder) => {
             let metadata_dir = folder.strip_prefix(' ').map(PathBuf::from);
@@ -230,7 +229,8 @@ fn node_with_separate_metadata(seed: u64) -> Arc<SimulatedDisk> {
 fn separate_metadata_directory_stays_where_it_is_and_kafkas_broker_is_kept_out() {
     let disk = node_with_separate_metadata(1);
     let directories = || ["/d1", "/d2"].map(|path| all_files(&disk, Path::new(path)));
-    let (before, whole) = (directories(), load(&disk, "/etc/server.properties"));
+    let before = directories();
+    let whole = load(&disk, "/etc/server.properties");
     check_refusal(&disk, "split /m", "leave out --metadata-dir");
     assert!(
         run(&disk, "split")

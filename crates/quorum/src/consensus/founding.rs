@@ -68,7 +68,8 @@ enum Step {
 
 /// Decides by the answers of the founders, and of other controllers, which may be absent.
 fn decide(answers: &[(i32, Answer)]) -> Step {
-    let (mut voters, mut missing) = (Vec::new(), Vec::new());
+    let mut voters = Vec::new();
+    let mut missing = Vec::new();
     for (id, answer) in answers {
         match answer {
             Answer::Metadata | Answer::Member => return Step::Join,
@@ -100,7 +101,8 @@ fn founder_ids(config: &ServerConfig) -> String {
 impl ReplicaService {
     /// Tells the first founder whether this controller is empty. Even without metadata, it may know of a cluster.
     pub(crate) async fn answer_founder(&self, message: &ConsensusRequest) -> ConsensusResponse {
-        let (own_id, founders) = (self.own_key.id, founder_ids(&self.config));
+        let own_id = self.own_key.id;
+        let founders = founder_ids(&self.config);
         let reason = if message.cluster_id != *self.cluster_id {
             format!("it belongs to cluster {}", self.cluster_id)
         } else if self.changes.metrics.foundings.knows_cluster() || !self.has_empty_log().await {
@@ -138,7 +140,9 @@ impl ReplicaService {
     /// Founds the quorum if this controller is the first founder and all founders are empty. Returns once that is done,
     /// or is known to be wrong. Until then, it goes on asking.
     pub(crate) async fn found_quorum(self, link: Arc<dyn ReplicaLink>) {
-        let (config, link, foundings) = (&*self.config, &*link, &self.changes.metrics.foundings);
+        let config = &*self.config;
+        let link = &*link;
+        let foundings = &self.changes.metrics.foundings;
         let founders = config.founders();
         let Some((first, ..)) = founders.first() else {
             return;
@@ -338,10 +342,8 @@ mod tests {
     #[test]
     fn quorum_is_founded_only_if_all_founders_are_empty_and_nobody_knows_one() {
         let directory = DirectoryId(Uuid::ONE);
-        let (empty, silent) = (
-            Answer::Empty(directory),
-            Answer::Unknown("no answer".to_owned()),
-        );
+        let empty = Answer::Empty(directory);
+        let silent = Answer::Unknown("no answer".to_owned());
         let step = |founder: &Answer, server: &Answer| {
             decide(&[
                 (0, empty.clone()),

@@ -64,7 +64,8 @@ impl LostEntries {
         }
         // At once, because a vote may be asked for while the file is written.
         *self.end.lock() = Some(end);
-        let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
+        let disk = Arc::clone(&self.disk);
+        let path = self.path.clone();
         self.offload
             .run(move || disk.replace_file(&path, synced_end::encode(Some(end)).as_bytes()))
             .await?;
@@ -92,7 +93,8 @@ impl LostEntries {
             return Ok(false);
         }
         if written.is_some() {
-            let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
+            let disk = Arc::clone(&self.disk);
+            let path = self.path.clone();
             self.offload.run(move || disk.remove_file(&path)).await?;
         }
         *written = None;

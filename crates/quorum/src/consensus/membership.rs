@@ -92,8 +92,9 @@ impl Membership {
     /// Runs until the task is aborted.
     pub(crate) async fn run(self) {
         let own = self.changes.own_key;
-        let (mut ticks, mut observers_since, mut observes_since) =
-            (None, BTreeMap::new(), None::<Instant>);
+        let mut ticks = None;
+        let mut observers_since = BTreeMap::new();
+        let mut observes_since = None::<Instant>;
         let mut known_voters = Vec::new();
         let mut changes = self.changes.raft.server_metrics();
         loop {
@@ -191,7 +192,8 @@ impl Membership {
             ChangeMembers::RemoveNodes(gone)
         };
         if let Err(failure) = self.changes.change(change, deadline).await {
-            let (error, reason) = (failure.error_code(), failure.to_string());
+            let error = failure.error_code();
+            let reason = failure.to_string();
             tracing::warn!(%error, reason, "cannot tidy up the members of the metadata quorum");
         }
     }
@@ -264,10 +266,8 @@ impl Membership {
     /// The addresses of this voter, if they differ from those by which the others reach it.
     fn new_endpoints(&self) -> Option<Endpoints> {
         let own_key = self.changes.own_key;
-        let (Endpoints(recorded), Endpoints(used)) = (
-            self.metrics.recorded_endpoints_of(own_key),
-            self.metrics.endpoints_of(own_key),
-        );
+        let Endpoints(recorded) = self.metrics.recorded_endpoints_of(own_key);
+        let Endpoints(used) = self.metrics.endpoints_of(own_key);
         let is_static = self.metrics.quorum_kind() != QuorumKind::Dynamic;
         if is_static || recorded.is_empty() || !self.metrics.voter_keys().contains(&own_key) {
             return None;

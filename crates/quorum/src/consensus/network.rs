@@ -414,7 +414,8 @@ impl RaftNetworkV2<Types> for Peer {
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let (leader, before) = (request.vote, request.prev_log_id);
+        let leader = request.vote;
+        let before = request.prev_log_id;
         if self.lane == Lane::Heartbeats
             && self
                 .peers

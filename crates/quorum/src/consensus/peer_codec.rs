@@ -96,7 +96,8 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>) -> Bytes {
 pub(crate) fn decode_append(bytes: &Bytes) -> io::Result<AppendEntriesRequest<Types>> {
     decode(bytes, "a message with entries", |reader| {
         let vote = read_vote(reader)?;
-        let (prev_log_id, leader_commit) = (read_option(reader)?, read_option(reader)?);
+        let prev_log_id = read_option(reader)?;
+        let leader_commit = read_option(reader)?;
         let entries = reader.array(true, |reader| {
             decode_entry(&reader.bytes(true)?).map_err(malformed)
         })?;
@@ -168,7 +169,8 @@ pub(crate) fn encode_vote_response(response: &VoteResponse<Types>) -> Bytes {
 
 pub(crate) fn decode_vote_response(bytes: &Bytes) -> io::Result<VoteResponse<Types>> {
     decode(bytes, "the response to a request for a vote", |reader| {
-        let (vote, last) = (read_vote(reader)?, read_option(reader)?);
+        let vote = read_vote(reader)?;
+        let last = read_option(reader)?;
         Ok(VoteResponse::new(vote, last, reader.bool()?))
     })
 }
@@ -218,11 +220,13 @@ pub(crate) fn decode_transfer_response(bytes: &Bytes) -> io::Result<TransferLead
         |reader| match reader.int8()? {
             ACCEPTED => Ok(Ok(())),
             VOTE_CHANGED => {
-                let (expected, actual) = (read_vote(reader)?, read_vote(reader)?);
+                let expected = read_vote(reader)?;
+                let actual = read_vote(reader)?;
                 Ok(Err(TransferLeaderError::VoteChanged { expected, actual }))
             }
             LOG_NOT_FLUSHED => {
-                let (expected, actual) = (read_option(reader)?, read_option(reader)?);
+                let expected = read_option(reader)?;
+                let actual = read_option(reader)?;
                 Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual }))
             }
             _ => Err(DecodeError::Malformed("unknown result")),
@@ -291,10 +295,8 @@ mod tests {
 
     #[test]
     fn messages_are_read_again() {
-        let (vote, last) = (
-            Vote::new_committed(3, ReplicaKey::from(2)),
-            Some(log_id(2, 7)),
-        );
+        let vote = Vote::new_committed(3, ReplicaKey::from(2));
+        let last = Some(log_id(2, 7));
         let entry = Entry {
             log_id: log_id(3, 8),
             payload: Payload::Blank,

@@ -49,10 +49,8 @@ impl PeerFoundings {
     /// # Errors
     /// The reason why the two must exchange nothing.
     pub(crate) fn check(&self, own_id: i32, peer: i32, field: Option<&str>) -> Result<(), String> {
-        let (own, other) = (
-            self.publications.founding(),
-            FoundingState::from_field(field),
-        );
+        let own = self.publications.founding();
+        let other = FoundingState::from_field(field);
         self.knows_cluster
             .fetch_or(other.has_metadata(), Ordering::Relaxed);
         if own.conflicts_with(other) {

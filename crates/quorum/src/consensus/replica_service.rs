@@ -163,7 +163,8 @@ impl ReplicaService {
             let reason = format!("this is replica {}, not {receiver}", self.own_key);
             return refuse(ErrorCode::InvalidVoterKey, reason);
         }
-        let (directory, expected) = (self.changes.own_directory, message.expected_directory_id);
+        let directory = self.changes.own_directory;
+        let expected = message.expected_directory_id;
         if !expected.is_zero() && expected != directory.0 {
             let reason = format!(
                 "the voter has the directory id {expected}, but this controller has {directory}. The quorum has become dynamic, so \
@@ -196,12 +197,11 @@ impl ReplicaService {
     }
 
     async fn handle(&self, kind: Kind, message: &ConsensusRequest) -> io::Result<Bytes> {
-        let (confirmed, body, is_untold) = (
-            confirmed_end(message),
-            &message.body,
-            message.founding.is_none(),
-        );
-        let (raft, timeouts) = (&self.raft, &self.changes.metrics.timeouts);
+        let confirmed = confirmed_end(message);
+        let body = &message.body;
+        let is_untold = message.founding.is_none();
+        let raft = &self.raft;
+        let timeouts = &self.changes.metrics.timeouts;
         let held = match &self.way_back {
             Some(way_back) => Some(way_back.accepted_entries().await),
             None => None,
@@ -283,7 +283,8 @@ impl ReplicaService {
             Kind::Observe => Err(io::Error::other("only the active controller sends its log")),
             Kind::Snapshot => {
                 // The task goes on if the sender gives up, who may begin again while the library still reads the file.
-                let (service, part) = (self.clone(), peer_codec::decode_snapshot(body)?);
+                let service = self.clone();
+                let part = peer_codec::decode_snapshot(body)?;
                 self.history
                     .check_snapshot(&part.vote, part.meta.last_log_id)
                     .await?;
@@ -310,7 +311,8 @@ impl ReplicaService {
 
     /// Answers a pre-vote as the library does, but refuses it while the leader may only be late.
     async fn pre_vote(&self, request: VoteRequest<Types>) -> io::Result<VoteResponse<Types>> {
-        let (metrics, candidate) = (&self.changes.metrics, request.vote.leader_id.voted_for);
+        let metrics = &self.changes.metrics;
+        let candidate = request.vote.leader_id.voted_for;
         let mut response = self
             .raft
             .pre_vote(request)
@@ -382,16 +384,15 @@ impl ReplicaService {
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
-        let (disk, folder) = (Arc::clone(&self.environment.disk), self.folder.clone());
+        let disk = Arc::clone(&self.environment.disk);
+        let folder = self.folder.clone();
         let snapshot = SnapshotFile {
             disk: Arc::clone(&disk),
             path: received_path(&folder),
         };
-        let (path, room, size) = (
-            snapshot.path.clone(),
-            received.room.take(),
-            part.len() as u64,
-        );
+        let path = snapshot.path.clone();
+        let room = received.room.take();
+        let size = part.len() as u64;
         let write = move || {
             let written = write_part(&disk, &folder, &path, room, position, &part, is_last);
             if written.is_err() {

@@ -107,7 +107,8 @@ impl Timeouts {
     /// Whether a leader sends heartbeats. One that no majority answers would keep those that do answer from electing
     /// another. So it falls silent for long enough for an election, and then tries again.
     pub(crate) fn may_send_heartbeat(&self, latest: Confirmation, now: Instant) -> bool {
-        let (lease, silence) = (self.lease(now), self.max + 4 * self.election_range().1);
+        let lease = self.lease(now);
+        let silence = self.max + 4 * self.election_range().1;
         let mut state = self.state.lock();
         let since = state
             .confirmation
@@ -197,7 +198,8 @@ pub(crate) struct PendingAppend<'a> {
 
 impl Drop for PendingAppend<'_> {
     fn drop(&mut self) {
-        let (mut state, now) = (self.timeouts.state.lock(), Instant::now());
+        let mut state = self.timeouts.state.lock();
+        let now = Instant::now();
         state.unanswered -= 1;
         state.leaders.retain(|(known, _)| *known != self.leader);
         if !self.is_outdated {

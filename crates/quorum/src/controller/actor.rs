@@ -127,10 +127,8 @@ impl ControllerActor {
     /// at a level that it does not know. One that does not answer is taken to run this release: a cluster must be
     /// able to start without it.
     async fn agree_on_initial_levels(&mut self) {
-        let (own_id, deadline) = (
-            self.settings.config.node_id.0,
-            Instant::now() + FEATURES_WAIT_MAX,
-        );
+        let own_id = self.settings.config.node_id.0;
+        let deadline = Instant::now() + FEATURES_WAIT_MAX;
         let others = self
             .metrics
             .voter_endpoints()
@@ -180,11 +178,9 @@ impl ControllerActor {
         {
             self.agree_on_initial_levels().await;
         }
-        let (settings, image, now) = (
-            self.settings.clone(),
-            self.publications.image(),
-            self.epoch.elapsed(),
-        );
+        let settings = self.settings.clone();
+        let image = self.publications.image();
+        let now = self.epoch.elapsed();
         let mut controller = offload_if(is_large(&image), &*self.decisions, move || {
             let mut controller = Controller::new(settings, image, now);
             controller.activate();
@@ -294,7 +290,8 @@ impl ControllerActor {
             match timeout(MAJORITY_CHECK, &mut changing).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(failure)) => {
-                    let (error, reason) = (failure.error_code(), failure.to_string());
+                    let error = failure.error_code();
+                    let reason = failure.to_string();
                     tracing::warn!(%error, reason, "cannot make the metadata quorum dynamic");
                     break;
                 }
@@ -310,7 +307,8 @@ impl ControllerActor {
         term: u64,
         records: Vec<MetadataRecord>,
     ) -> Result<(), OperationError> {
-        let (before, proposed) = (self.publications.image(), Instant::now());
+        let before = self.publications.image();
+        let proposed = Instant::now();
         let batch = Batch {
             decided_in: term,
             decided_at_ms: self.settings.clock.now_ms(),

@@ -60,11 +60,10 @@ impl MetadataFeed {
         raft: Raft,
     ) -> Self {
         publications.keep_recent_entries();
-        let (offload, randomness) = (
-            Arc::clone(&environment.offload),
-            Arc::clone(&environment.randomness),
-        );
-        let (cluster_id, shared) = (cluster_id.into(), Arc::default());
+        let offload = Arc::clone(&environment.offload);
+        let randomness = Arc::clone(&environment.randomness);
+        let cluster_id = cluster_id.into();
+        let shared = Arc::default();
         Self {
             publications,
             metrics,
@@ -204,7 +203,8 @@ impl MetadataFeed {
         }
         let (image, end) = self.publications.image_with_point();
         let snapshot = shared.insert(self.encode(image).await).clone();
-        let (shared, offset) = (Arc::clone(&self.shared), snapshot.offset);
+        let shared = Arc::clone(&self.shared);
+        let offset = snapshot.offset;
         tokio::spawn(async move {
             sleep(SHARED_MAX).await;
             shared
@@ -243,7 +243,8 @@ impl MetadataFeed {
             ..Default::default()
         };
         if let Some(EncodedSnapshot { offset, records }) = snapshot {
-            (response.snapshot_offset, response.snapshot) = (offset, Some(records));
+            response.snapshot_offset = offset;
+            response.snapshot = Some(records);
         }
         response
     }

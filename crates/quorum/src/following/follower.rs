@@ -186,12 +186,14 @@ async fn keep_copy(
     publications: Arc<Publications>,
     kafka_quorum: watch::Receiver<Option<KafkaQuorumView>>,
 ) {
-    let (mut committed, mut has_failed) = (publications.committed_offset(), false);
+    let mut committed = publications.committed_offset();
+    let mut has_failed = false;
     while committed.changed().await.is_ok() {
         // Changes come in bursts, and during one the disk and the processor have better things to do.
         sleep(COPY_PAUSE).await;
         committed.mark_unchanged();
-        let ((image, point), files) = (publications.image_with_point(), files.clone());
+        let (image, point) = publications.image_with_point();
+        let files = files.clone();
         if kafka_quorum.borrow().is_some() || image.is_empty() {
             continue;
         }
@@ -308,7 +310,8 @@ impl FollowerTask {
                     delay = self.after_refusal.next_pause();
                 }
             }
-            (self.failures, self.followed) = (self.failures + 1, None);
+            self.failures = self.failures + 1;
+            self.followed = None;
             let now = Instant::now();
             let next = now + delay + jitter(RETRY_JITTER, &*self.environment.randomness);
             // A start that fails should end with the controller's reason.
@@ -481,15 +484,14 @@ impl FollowerTask {
             .iter()
             .chain(answer.entries.iter().map(|it| &it.records))
             .map(|it| it.len());
-        let (is_long, offload) = (
-            size_bytes.sum::<usize>() >= MANY_BYTES,
-            Arc::clone(&self.environment.offload),
-        );
+        let is_long = size_bytes.sum::<usize>() >= MANY_BYTES;
+        let offload = Arc::clone(&self.environment.offload);
         if is_long {
             // The time of the replay is no silence of the controller.
             *self.last_followed.lock() = Some(Instant::now() + ANSWER_MAX);
         }
-        let (image, entry_epoch) = (Arc::clone(&before), answer.entry_epoch);
+        let image = Arc::clone(&before);
+        let entry_epoch = answer.entry_epoch;
         let replay = move || replay_snapshot(image, &answer).map(|snapshot| (snapshot, answer));
         let (snapshot, answer) = offload_if(is_long, &*offload, replay).await?;
         if let Some(rebuilt) = snapshot
@@ -511,7 +513,8 @@ impl FollowerTask {
             ));
         }
         self.kafka_quorum.send_replace(None);
-        let (image, publications) = (Arc::clone(&before), Arc::clone(&self.publications));
+        let image = Arc::clone(&before);
+        let publications = Arc::clone(&self.publications);
         let replay = move || {
             replay_entries(image, snapshot, &answer, |delta| {
                 // The response describes only its last entry.
@@ -634,7 +637,8 @@ fn replay_snapshot(
         return Ok(None);
     };
     let offset = answer.snapshot_offset;
-    let (mut replay, mut replayed) = (Replay::new(Arc::default(), offset), Ok(()));
+    let mut replay = Replay::new(Arc::default(), offset);
+    let mut replayed = Ok(());
     codec::visit_records(snapshot, |record| {
         if replayed.is_ok() {
             replayed = replay.apply(&record);

@@ -260,8 +260,10 @@ impl Adoption {
         }: &AdoptionSource,
         open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
     ) -> io::Result<()> {
-        let (disk, folder) = (&self.disk, &self.folder);
-        let (kept, adoption) = (folder.join(KEPT_FOLDER), folder.join(ADOPTION_FOLDER));
+        let disk = &self.disk;
+        let folder = &self.folder;
+        let kept = folder.join(KEPT_FOLDER);
+        let adoption = folder.join(ADOPTION_FOLDER);
         let store_folder = adoption.join(STORE_FOLDER);
         // Earlier attempts, and an earlier release, may have left a part of these.
         for path in [&folder.join(RELEASE_FOLDER), &kept, &adoption] {
@@ -303,7 +305,8 @@ impl Adoption {
 
     /// The last step. Every part of it may have happened already.
     fn complete(&self) -> io::Result<()> {
-        let (disk, folder) = (&self.disk, &self.folder);
+        let disk = &self.disk;
+        let folder = &self.folder;
         let adoption = folder.join(ADOPTION_FOLDER);
         // Without a snapshot, the store of a voter has the whole log.
         if snapshot::newest(disk, &adoption, true)?.is_none()
@@ -425,10 +428,8 @@ fn replace_files(disk: &dyn Disk, prepared: &Path, folder: &Path) -> io::Result<
 
 /// Copies and syncs a file. Its name is not synced.
 fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
-    let (source, target) = (
-        disk.open(from, OpenMode::Read)?,
-        disk.open(to, OpenMode::CreateNew)?,
-    );
+    let source = disk.open(from, OpenMode::Read)?;
+    let target = disk.open(to, OpenMode::CreateNew)?;
     let mut position = 0;
     loop {
         let bytes = source.read_region(position, COPIED_BYTES)?;

@@ -271,7 +271,8 @@ impl KafkaObserver {
             };
         }
         if reply.leader_epoch != self.leader_epoch {
-            (self.leader_epoch, self.high_watermark) = (reply.leader_epoch, -1);
+            self.leader_epoch = reply.leader_epoch;
+            self.high_watermark = -1;
             // Another leader may have other batches there, and its snapshot of the same name has other bytes.
             self.held.clear();
             self.download = None;
@@ -353,7 +354,8 @@ impl KafkaObserver {
 
     fn hold(&mut self, bytes: Bytes) -> Result<(), KafkaResponseError> {
         for (header, bytes) in whole_batches(bytes)? {
-            let (fetched, epoch) = (self.fetched(), header.partition_leader_epoch);
+            let fetched = self.fetched();
+            let epoch = header.partition_leader_epoch;
             let continues = header.base_offset <= fetched.offset
                 && (fetched.epoch..=self.leader_epoch).contains(&epoch);
             let Some(last) =
@@ -428,7 +430,8 @@ impl KafkaObserver {
         );
         self.published = Arc::clone(&change.to);
         // Converted voters may give the entry another time than Kafka's.
-        let (offset, epoch) = (image.metadata_offset(), self.translator.epoch().into());
+        let offset = image.metadata_offset();
+        let epoch = self.translator.epoch().into();
         Ok(Some((
             change,
             MetadataProvenance {

@@ -166,7 +166,8 @@ impl Translator {
                 header.base_offset
             )));
         }
-        let (mut records, mut voters) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut voters = None;
         for record in records_of(batch)?
             .iter()
             .filter(|record| record.offset >= base_offset)
@@ -180,7 +181,8 @@ impl Translator {
         let (change, records) = self.advance(last_offset, records)?;
         self.epoch = self.epoch.max(header.partition_leader_epoch);
         self.last_written_at_ms = self.last_written_at_ms.max(header.max_timestamp);
-        let (epoch, timestamp_ms) = (self.epoch, header.max_timestamp);
+        let epoch = self.epoch;
+        let timestamp_ms = header.max_timestamp;
         Ok(Some(TranslatedBatch {
             base_offset,
             last_offset,

@@ -186,7 +186,8 @@ impl Recovery {
     /// # Errors
     /// The disk's error. The recovery can be planned again: it starts anew or continues, depending on how far it was.
     pub fn carry_out(&self, open_store: Opener<'_>) -> Result<PathBuf, RecoveryError> {
-        let (node, folder) = (&self.node, self.node.folder());
+        let node = &self.node;
+        let folder = self.node.folder();
         let done = match &self.work {
             Work::Complete(command) => self.complete(command),
             Work::Rebuild {
@@ -212,10 +213,12 @@ impl Recovery {
         bootstrap: &NewCluster,
         write: &dyn Fn(&Path) -> io::Result<()>,
     ) -> io::Result<PathBuf> {
-        let (disk, folder) = (&*self.node.disk, self.node.folder());
+        let disk = &*self.node.disk;
+        let folder = self.node.folder();
         let unfinished = folder.join(UNFINISHED);
         remove_folder(disk, &unfinished)?;
-        let (old, new) = (unfinished.join(OLD), unfinished.join(NEW));
+        let old = unfinished.join(OLD);
+        let new = unfinished.join(NEW);
         disk.create_directories(&old)?;
         disk.create_directories(&new)?;
         write(&new)?;
@@ -230,10 +233,13 @@ impl Recovery {
 
     /// The last two steps. Every part of them may have happened already.
     fn complete(&self, command: &str) -> io::Result<PathBuf> {
-        let (disk, directory, folder) =
-            (&*self.node.disk, &self.node.directory, self.node.folder());
+        let disk = &*self.node.disk;
+        let directory = &self.node.directory;
+        let folder = self.node.folder();
         let work = folder.join(command);
-        let (old, new, ready) = (work.join(OLD), work.join(NEW), work.join(READY));
+        let old = work.join(OLD);
+        let new = work.join(NEW);
+        let ready = work.join(READY);
         if disk.facts(&new)?.is_some() {
             let former = list(disk, &folder)?.into_iter().map(|entry| entry.name);
             for name in former.filter(|name| name != command && !name.starts_with(BEFORE_RECOVERY))

@@ -29,7 +29,8 @@ impl<G: Send + Sync + 'static> StoreBuilder<Types, LogStore, StateMachine, G> fo
             let environment = world(0, SimulatedDisk::new(0));
             let folder = PathBuf::from("/conformance");
             environment.disk.create_directories(&folder)?;
-            let (disk, offload) = (environment.disk, environment.offload);
+            let disk = environment.disk;
+            let offload = environment.offload;
             let synced_end = SyncedEnd::open(Arc::clone(&disk), Arc::clone(&offload), &folder)?;
             let log = LogStore::new(store, Arc::new(synced_end), Arc::clone(&offload));
             let publications = Arc::new(Publications::default());

@@ -72,7 +72,8 @@ impl LogStore {
         progress: &Arc<DiskProgress>,
         call: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
-        let (this, operation) = (self.clone(), Operation::begin(Arc::clone(progress)));
+        let this = self.clone();
+        let operation = Operation::begin(Arc::clone(progress));
         let work = move || {
             let _operation = operation;
             call(&this)
@@ -116,7 +117,8 @@ impl LogStore {
 
     /// The last change of the members in the log. Blocks.
     pub(crate) fn last_membership(&self) -> io::Result<Option<StoredMembership>> {
-        let (mut next, mut last) = (0, None);
+        let mut next = 0;
+        let mut last = None;
         loop {
             let entries = self.read(next..u64::MAX, SENT_BYTES_MAX)?;
             let Some(end) = entries.last().map(|entry| entry.log_id.index) else {
@@ -290,7 +292,8 @@ impl RaftLogStorage<Types> for LogStore {
             ..Change::default()
         })
         .await?;
-        let (synced_end, generation) = (Arc::clone(&self.synced_end), self.synced_end.generation());
+        let synced_end = Arc::clone(&self.synced_end);
+        let generation = self.synced_end.generation();
         self.call_when_synced(Box::new(move |result| {
             if let (Ok(()), Some(last)) = (&result, last) {
                 synced_end.advance(last, generation);

@@ -75,16 +75,15 @@ impl OwnLog {
                 .map(|bytes| codec::decode_log_id(&bytes))
                 .transpose()
         };
-        let (purged, committed_end) = (
-            position(StoredValue::Purged)?,
-            position(StoredValue::Committed)?,
-        );
+        let purged = position(StoredValue::Purged)?;
+        let committed_end = position(StoredValue::Committed)?;
         let mut contents = SnapshotContents {
             image: Arc::default(),
             membership: StoredMembership::default(),
             last_decided_at_ms: 0,
         };
-        let (mut last, mut committed) = (None, None);
+        let mut last = None;
+        let mut committed = None;
         if let Some((meta, snapshot)) = snapshot::newest(disk, folder, purged.is_some())?
             && let Some(end) = meta.last_log_id
         {

@@ -572,7 +572,8 @@ impl SnapshotFile {
         &self,
     ) -> io::Result<(Vec<MetadataRecord>, Option<InitialVoters>)> {
         let mut batches = self.batches()?;
-        let (mut records, mut founders) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut founders = None;
         while let Some((header, batch)) = batches.next()? {
             if !header.is_control() {
                 records.extend(self.metadata_records(&batch)?);

@@ -126,7 +126,8 @@ impl SyncedEnd {
     }
 
     async fn write(&self, written: &mut Option<Position>, end: Option<Position>) -> io::Result<()> {
-        let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
+        let disk = Arc::clone(&self.disk);
+        let path = self.path.clone();
         self.offload
             .run(move || disk.replace_file(&path, encode(end).as_bytes()))
             .await?;

@@ -758,7 +758,8 @@ fn release_refuses_tiered_topics_and_leaves_out_their_deletions() {
             .ask(registration_with_bucket(2))
             .await
             .unwrap();
-        let (name, value) = ("remote.storage.enable".to_owned(), Some("true".to_owned()));
+        let name = "remote.storage.enable".to_owned();
+        let value = Some("true".to_owned());
         let (name, configs) = ("old".to_owned(), vec![CreatableTopicConfig { name, value }]);
         let topic = CreatableTopic {
             name,
@@ -875,11 +876,9 @@ fn dead_letter_queues_are_released_only_to_a_kafka_that_has_them() {
     ] {
         let disk = SimulatedDisk::new(6);
         let mut log = usual_log();
-        let (resource_name, name, value) = (
-            "workers".to_owned(),
-            NAME.to_owned(),
-            Some("dlq.jobs".to_owned()),
-        );
+        let resource_name = "workers".to_owned();
+        let name = NAME.to_owned();
+        let value = Some("dlq.jobs".to_owned());
         log.push([
             feature("share.version", adopted_at),
             ConfigRecord {
@@ -920,10 +919,8 @@ fn metadata_of_kafka_4_4_is_released_to_4_3_unless_acls_for_networks_would_lose_
     let released = |is_at_least_4_4, more: Option<MetadataRecord>| {
         let disk = SimulatedDisk::new(7);
         let mut log = usual_log();
-        let (resource_name, name) = (
-            "orders".to_owned(),
-            "max.decompressed.message.bytes".to_owned(),
-        );
+        let resource_name = "orders".to_owned();
+        let name = "max.decompressed.message.bytes".to_owned();
         let limit = ConfigRecord {
             resource_type: 2,
             resource_name,
@@ -1030,13 +1027,15 @@ fn records_have_the_versions_of_their_metadata_version() {
 #[test]
 fn release_refuses_mirrors_and_read_only_topics_and_leaves_out_stopped_entries() {
     let release_with = |record: MirrorRecord| {
-        let (disk, mut log) = (SimulatedDisk::new(1), usual_log());
+        let disk = SimulatedDisk::new(1);
+        let mut log = usual_log();
         log.push([feature(features::DOHLE_VERSION, 2), record.into()]);
         write_folder(&disk, &log);
         adopt(&disk).unwrap();
         release(&disk).and_then(|()| kafkas_image(&disk))
     };
-    let (topic_id, state) = (Uuid([1; 16]), MirrorState::Stopped.code());
+    let topic_id = Uuid([1; 16]);
+    let state = MirrorState::Stopped.code();
     let mirrors = vec![MirrorEntry {
         name: "m".to_owned(),
         state,

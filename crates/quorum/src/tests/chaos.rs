@@ -208,11 +208,10 @@ impl World {
             .controllers
             .insert(node, quorum.controller());
         observed.lock().full.remove(&node);
-        let (mut deltas, mut active) = (quorum.subscribe(), quorum.active_in());
-        let (failed, disk_hangs) = (
-            quorum.failed(),
-            Arc::clone(&self.machines[&node].disk_hangs),
-        );
+        let mut deltas = quorum.subscribe();
+        let mut active = quorum.active_in();
+        let failed = quorum.failed();
+        let disk_hangs = Arc::clone(&self.machines[&node].disk_hangs);
         let watching = tokio::spawn(async move {
             tokio::pin!(failed);
             loop {
@@ -310,7 +309,8 @@ impl World {
             return;
         };
         let voters = changes.metrics.voter_keys();
-        let (voter_id, voter_directory_id) = (i32::from(node), self.key(node).directory.0);
+        let voter_id = i32::from(node);
+        let voter_directory_id = self.key(node).directory.0;
         let is_voter = voters.contains(&self.key(node));
         // The others might be no majority any more.
         if is_voter && self.lost_voters(&voters) > 0 {
@@ -470,7 +470,8 @@ impl World {
             return;
         };
         let metrics = quorum.service().changes.metrics;
-        let (voters, end) = (metrics.voter_keys(), metrics.last_index());
+        let voters = metrics.voter_keys();
+        let end = metrics.last_index();
         let leads = self.key(leader);
         let others = voters.iter().filter(|voter| **voter != self.key(node));
         let have_everything = others
@@ -572,7 +573,8 @@ impl World {
         if healed.is_err() {
             for (node, life) in &self.lives {
                 let service = life.quorum.service();
-                let (status, lost) = (service.changes.metrics.status(), service.lost_entries.end());
+                let status = service.changes.metrics.status();
+                let lost = service.lost_entries.end();
                 let voters = service.changes.metrics.voter_keys();
                 self.log(&format!(
                     "{node}: {status:?}, lost up to {lost:?}, voters {voters:?}"
@@ -654,11 +656,9 @@ fn broker(seed: u64, number: u16, world: &World) -> (MetadataFollower, JoinHandl
     });
     let follower =
         MetadataFollower::start(link, &machine.environment(), &machine.config, CLUSTER_ID);
-    let (mut deltas, failed, observed) = (
-        follower.subscribe(),
-        follower.failed(),
-        Arc::clone(&world.observed),
-    );
+    let mut deltas = follower.subscribe();
+    let failed = follower.failed();
+    let observed = Arc::clone(&world.observed);
     let watching = tokio::spawn(async move {
         tokio::pin!(failed);
         loop {

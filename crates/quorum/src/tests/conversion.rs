@@ -64,7 +64,8 @@ impl History {
 
     /// Committed metadata contains all that was committed at lower offsets, whoever has committed it.
     fn on_committed(&mut self, image: &Image) {
-        let (offset, names) = (image.metadata_offset(), settings(image));
+        let offset = image.metadata_offset();
+        let names = settings(image);
         if let Some((earlier, known)) = self.committed.range(..=offset).next_back() {
             assert!(
                 known.is_subset(&names),
@@ -132,7 +133,8 @@ impl Cluster {
                 ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
                     .unwrap()
                     .0;
-            let (directory, wire) = (founder(node).directory, Arc::clone(&wire));
+            let directory = founder(node).directory;
+            let wire = Arc::clone(&wire);
             (
                 node,
                 Machine {
@@ -146,7 +148,8 @@ impl Cluster {
         };
         let machines = (1..=size).map(machine).collect();
         let kraft = Kraft::found(size, is_dynamic, Arc::clone(&wire), Arc::clone(&history));
-        let (randomness, started) = (SeededRandomness::new(seed), Instant::now());
+        let randomness = SeededRandomness::new(seed);
+        let started = Instant::now();
         Self {
             randomness,
             started,
@@ -192,8 +195,9 @@ impl Cluster {
         let quorum = self.machines.get_mut(&node).unwrap().start().await;
         self.wire.connect(node, quorum.service());
         self.wire.feed_brokers(node, quorum.feed());
-        let (mut deltas, mut active, failed) =
-            (quorum.subscribe(), quorum.active_in(), quorum.failed());
+        let mut deltas = quorum.subscribe();
+        let mut active = quorum.active_in();
+        let failed = quorum.failed();
         let history = Arc::clone(&self.history);
         history.lock().on_committed(&deltas.image());
         let watching = tokio::spawn(async move {
@@ -240,7 +244,8 @@ impl Cluster {
     }
 
     fn adopt(&self, node: u16) -> Result<(), String> {
-        let (disk, config) = (self.disk(node), &self.machines[&node].config);
+        let disk = self.disk(node);
+        let config = &self.machines[&node].config;
         let adoption = Adoption::plan_voter(
             &(self.disk(node) as Arc<dyn Disk>),
             Path::new("/data"),
@@ -254,10 +259,8 @@ impl Cluster {
 
     /// Returns what Apache Kafka has got, unless only the last steps were left.
     fn release(&self, node: u16) -> Result<Option<ReleasedLog>, String> {
-        let (disk, config) = (
-            self.disk(node) as Arc<dyn Disk>,
-            &self.machines[&node].config,
-        );
+        let disk = self.disk(node) as Arc<dyn Disk>;
+        let config = &self.machines[&node].config;
         let release = Release::plan_voter(
             &disk,
             Path::new("/data"),
@@ -342,7 +345,8 @@ impl Cluster {
 
     /// Waits until a new setting is committed, by either side, and has spread.
     async fn commit(&mut self) {
-        let (deadline, first) = (Instant::now() + PROGRESS_MAX, self.changes + 1);
+        let deadline = Instant::now() + PROGRESS_MAX;
+        let first = self.changes + 1;
         loop {
             self.change();
             self.pass(6).await;

@@ -42,7 +42,8 @@ impl ControllerLink for Link {
         call: ControllerCall,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
-        let (version, body) = (call.versions.max, call.body(call.versions.max));
+        let version = call.versions.max;
+        let body = call.body(call.versions.max);
         let ControllerCall {
             api_key, client, ..
         } = call;
@@ -196,7 +197,8 @@ fn follower_has_the_same_metadata_as_the_quorum() {
 fn large_entry_is_kept_until_half_as_many_records_as_partitions_have_followed() {
     simulate(11, async {
         let cluster = Cluster::start(11).await;
-        let (controller, feed) = (cluster.quorum.controller(), cluster.quorum.feed());
+        let controller = cluster.quorum.controller();
+        let feed = cluster.quorum.feed();
         join(&controller, 1).await;
         let offset = controller.image().metadata_offset();
         let request = FollowMetadataRequest {
@@ -239,10 +241,8 @@ fn large_entry_is_kept_until_half_as_many_records_as_partitions_have_followed() 
 fn brokers_that_start_together_share_a_snapshot_and_get_the_later_entries() {
     simulate(12, async {
         let cluster = Cluster::start(12).await;
-        let (controller, feed) = (
-            cluster.quorum.controller(),
-            cluster.link.end.lock().0.clone(),
-        );
+        let controller = cluster.quorum.controller();
+        let feed = cluster.link.end.lock().0.clone();
         join(&controller, 1).await;
         for n in 0..60 {
             create_topic(&controller, &format!("t{n}")).await.unwrap();

@@ -88,7 +88,8 @@ impl KraftLeader {
     }
 
     pub(super) fn append(&mut self, records: &[MetadataRecord]) {
-        let (base, epoch) = (self.end_offset(), self.epoch);
+        let base = self.end_offset();
+        let epoch = self.epoch;
         let end_offset = base + i64::try_from(records.len()).unwrap();
         self.batches.push(Batch {
             end_offset,
@@ -160,7 +161,8 @@ impl KraftLeader {
             "a voter's id would acknowledge"
         );
         let asked = &request.topics[0].partitions[0];
-        let (offset, epoch) = (asked.fetch_offset, asked.last_fetched_epoch);
+        let offset = asked.fetch_offset;
+        let epoch = asked.last_fetched_epoch;
         assert!(
             offset >= 0 && (0..=asked.current_leader_epoch).contains(&epoch),
             "Kafka refuses {asked:?}"
@@ -235,7 +237,8 @@ impl KraftLeader {
             "a voter's id would keep the leader in office"
         );
         let asked = &request.topics[0].partitions[0];
-        let (end_offset, epoch) = (asked.snapshot_id.end_offset, asked.snapshot_id.epoch);
+        let end_offset = asked.snapshot_id.end_offset;
+        let epoch = asked.snapshot_id.epoch;
         let mut partition = fetch_snapshot_response::PartitionSnapshot {
             error_code: self.refusal(voter, asked.current_leader_epoch).code(),
             snapshot_id: fetch_snapshot_response::SnapshotId { end_offset, epoch },

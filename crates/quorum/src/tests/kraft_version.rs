@@ -127,7 +127,8 @@ async fn add(quorum: &Quorum, voter: ReplicaKey) {
     timeout(Duration::from_secs(30), observes)
         .await
         .expect("it becomes an observer");
-    let (voter_id, voter_directory_id) = (voter.id, voter.directory.0);
+    let voter_id = voter.id;
+    let voter_directory_id = voter.directory.0;
     let request = AddRaftVoterRequest {
         cluster_id: None,
         timeout_ms: 10_000,
@@ -161,7 +162,8 @@ fn former_static_voters_keep_their_directory_ids_through_snapshots_and_restarts_
 
             let quorums = start_all(&mut machines).await;
             let position = leader(&quorums).await;
-            let (leads, other) = (active(&quorums).await, key(&machines[(position + 1) % 3]));
+            let leads = active(&quorums).await;
+            let other = key(&machines[(position + 1) % 3]);
             let all: Vec<ReplicaKey> = machines.iter().map(key).collect();
             assert_eq!(voters(leads), all, "seed {seed}");
             let wrong = ReplicaKey {
@@ -225,7 +227,8 @@ fn former_static_voter_with_a_new_disk_has_no_vote_until_it_is_added() {
     simulate(5, async {
         let (mut machines, mut quorums) = upgraded(5).await;
         let leads = leader(&quorums).await;
-        let (replaced, third) = ((leads + 1) % 3, (leads + 2) % 3);
+        let replaced = (leads + 1) % 3;
+        let third = (leads + 2) % 3;
         let old = key(&machines[replaced]);
         for position in [replaced, third] {
             stop(&machines[position], quorums[position].take().unwrap());

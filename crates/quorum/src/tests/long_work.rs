@@ -13,7 +13,8 @@ fn decision_that_takes_longer_than_the_lease_is_committed_without_an_election() 
     simulate(1, async {
         let mut machines = machines(1);
         for machine in &mut machines {
-            (machine.work_max, machine.decision_time) = (Duration::from_millis(1), DECISION_TIME);
+            machine.work_max = Duration::from_millis(1);
+            machine.decision_time = DECISION_TIME;
         }
         let quorums = start_all(&mut machines).await;
         let active = quorums[leader(&quorums).await].as_ref().unwrap();

@@ -84,7 +84,8 @@ struct Controllers {
 impl Controllers {
     fn new() -> Self {
         let meanings = BTreeMap::from([(0, Meaning::default())]);
-        let (log, kind) = (KraftLeader::default(), ControllerKind::Kafka);
+        let log = KraftLeader::default();
+        let kind = ControllerKind::Kafka;
         let mut controllers = Self {
             log,
             meanings,
@@ -260,7 +261,8 @@ struct Link {
 
 impl Link {
     fn new(seed: u64) -> Arc<Self> {
-        let (controllers, random) = (Mutex::new(Controllers::new()), SeededRandomness::new(seed));
+        let controllers = Mutex::new(Controllers::new());
+        let random = SeededRandomness::new(seed);
         Arc::new(Self {
             controllers,
             active: Mutex::default(),
@@ -288,10 +290,8 @@ impl Link {
             .unwrap_or(u16::try_from(call.turn % usize::from(VOTERS)).unwrap());
         if let Some(denials) = &mut controllers.denials {
             *denials += 1;
-            let (error_code, version) = (
-                ErrorCode::ClusterAuthorizationFailed.code(),
-                self.fetch_version,
-            );
+            let error_code = ErrorCode::ClusterAuthorizationFailed.code();
+            let version = self.fetch_version;
             let body = encode(
                 &FetchResponse {
                     error_code,
@@ -319,7 +319,8 @@ impl Link {
             .inflated_epoch
             .filter(|_| voter == 2 && controllers.log.id != 2)
         {
-            (log.id, log.epoch) = (-1, epoch);
+            log.id = -1;
+            log.epoch = epoch;
         } else if deposed.is_none() && controllers.kind == ControllerKind::Dohle {
             let version = call.dohle.versions.max;
             let request =
@@ -378,8 +379,8 @@ impl Link {
 
     /// Waits until the follower has all that is committed.
     async fn caught_up(&self, follower: &MetadataFollower) {
-        let (mut subscription, committed) =
-            (follower.subscribe(), self.controllers.lock().log.committed);
+        let mut subscription = follower.subscribe();
+        let committed = self.controllers.lock().log.committed;
         let caught_up = async {
             while subscription.image().metadata_offset() + 1 < committed {
                 subscription.next().await.unwrap();
@@ -432,7 +433,8 @@ async fn follow_through_faults(seed: u64) {
     let mut subscription = follower.subscribe();
     let checks = async {
         while let Some(delta) = subscription.next().await {
-            let (controllers, end) = (link.controllers.lock(), delta.to.metadata_offset() + 1);
+            let controllers = link.controllers.lock();
+            let end = delta.to.metadata_offset() + 1;
             assert!(
                 end <= controllers.log.committed,
                 "seed {seed}: offset {end} is not committed"
@@ -461,7 +463,8 @@ async fn follow_through_faults(seed: u64) {
         }
         {
             let mut controllers = link.controllers.lock();
-            (controllers.deposed, controllers.inflated_epoch) = (None, None);
+            controllers.deposed = None;
+            controllers.inflated_epoch = None;
             controllers.create_topic();
             controllers.commit_all();
         }

@@ -27,7 +27,8 @@ fn sole_voter_leads_and_has_all_entries() {
                     id: 1,
                     directory: DIRECTORY,
                 };
-                let (endpoints, progress) = (Endpoints::default(), Progress::default());
+                let endpoints = Endpoints::default();
+                let progress = Progress::default();
                 let voter = ReplicaState {
                     replica,
                     endpoints,

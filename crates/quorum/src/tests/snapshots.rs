@@ -233,8 +233,10 @@ fn snapshot_never_replaces_a_newer_one() {
     for seed in 0..20 {
         simulate(seed, async {
             let environment = Machine::new(seed).environment();
-            let (disk, offload) = (&environment.disk, &environment.offload);
-            let (folder, elsewhere) = (PathBuf::from("/snapshots"), PathBuf::from("/elsewhere"));
+            let disk = &environment.disk;
+            let offload = &environment.offload;
+            let folder = PathBuf::from("/snapshots");
+            let elsewhere = PathBuf::from("/elsewhere");
             let contents = |offset: i64| SnapshotContents {
                 image: Arc::new(dohle_metadata::Image::default().at(offset)),
                 membership: StoredMembership::default(),

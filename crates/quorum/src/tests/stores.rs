@@ -54,7 +54,8 @@ fn durable_entries_survive_power_loss_and_the_log_has_no_gaps() {
             let disk = SimulatedDisk::new(seed);
             let store = open(&disk).unwrap();
             let random = SeededRandomness::new(seed);
-            let (mut next, mut durable) = (0, 0);
+            let mut next = 0;
+            let mut durable = 0;
             for _ in 0..random.next() % 40 {
                 store.write(append(next)).unwrap();
                 next += 1;

@@ -43,7 +43,8 @@ fn topic() -> MetadataRecord {
 }
 
 fn partition(partition_id: i32) -> PartitionRecord {
-    let (replicas, isr) = (vec![1, 2], vec![1]);
+    let replicas = vec![1, 2];
+    let isr = vec![1];
     PartitionRecord {
         partition_id,
         topic_id: TOPIC_ID,
@@ -64,7 +65,8 @@ fn partition_of(image: &Image, index: i32) -> &PartitionImage {
 }
 
 fn setting(resource_type: i8, resource: &str) -> MetadataRecord {
-    let (name, value) = ("retention.ms".to_owned(), Some("7".to_owned()));
+    let name = "retention.ms".to_owned();
+    let value = Some("7".to_owned());
     ConfigRecord {
         resource_type,
         resource_name: resource.to_owned(),
@@ -99,10 +101,8 @@ fn eligible_replicas_are_cleared_even_without_an_isr() {
             &mut translator,
             &[topic(), offline.into(), partition(1).into(), clear.into()],
         );
-        let (cleared, other) = (
-            partition_of(translator.image(), 0),
-            partition_of(translator.image(), 1),
-        );
+        let cleared = partition_of(translator.image(), 0);
+        let other = partition_of(translator.image(), 1);
         assert_eq!(
             (
                 cleared.eligible_leader_replicas.len(),
@@ -173,7 +173,8 @@ fn replicas_change_without_directories_while_none_is_known() {
         (vec![1, 4], Some(Vec::new())),
     ] {
         let expected = vec![DirectoryId::MIGRATING; replicas.len()];
-        let (topic_id, replicas) = (TOPIC_ID, Some(replicas));
+        let topic_id = TOPIC_ID;
+        let replicas = Some(replicas);
         let change = PartitionChangeRecord {
             topic_id,
             partition_id: 0,

@@ -245,10 +245,8 @@ fn leader_that_loses_its_vote_hands_over_and_follows_as_an_observer() {
             let mut active = leader(&quorums).await;
             join(&quorums[active].as_ref().unwrap().controller(), 1).await;
             for topic in ["two-voters", "one-voter"] {
-                let (removed, key) = (
-                    quorums[active].as_ref().unwrap(),
-                    chaos::founder(VOTERS[active]),
-                );
+                let removed = quorums[active].as_ref().unwrap();
+                let key = chaos::founder(VOTERS[active]);
                 let request = RemoveRaftVoterRequest {
                     cluster_id: None,
                     voter_id: key.id,
@@ -380,7 +378,8 @@ fn second_voter_is_added_over_a_slow_network() {
 
 #[test]
 fn new_cluster_starts_at_the_levels_that_all_running_voters_support() {
-    let (newest, lowered) = ([Some(33), Some(2), Some(1)], [Some(30), None, None]);
+    let newest = [Some(33), Some(2), Some(1)];
+    let lowered = [Some(30), None, None];
     for (earlier, running, expected) in [
         (vec![], 3, newest),
         (vec![], 2, newest),

@@ -239,11 +239,9 @@ impl ControllerLink for Line {
         call: ControllerCall,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
-        let (api_key, version, body) = (
-            call.api_key,
-            call.versions.max,
-            call.body(call.versions.max),
-        );
+        let api_key = call.api_key;
+        let version = call.versions.max;
+        let body = call.body(call.versions.max);
         let sent = async move {
             let nobody = || QuorumError::Unreachable("no controller is active".to_owned());
             let (port, service) = self.wire.active().ok_or_else(nobody)?;

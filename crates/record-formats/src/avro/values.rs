@@ -34,7 +34,8 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn value(&mut self, index: usize, depth: usize) -> Written {
-        let (schema, depth) = (self.schema, deeper(depth)?);
+        let schema = self.schema;
+        let depth = deeper(depth)?;
         let (kind, presentation) = schema.get(index);
         match kind {
             Type::Null => self.output.push("null"),

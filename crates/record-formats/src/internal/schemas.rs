@@ -74,8 +74,9 @@ fn schemas(table: &'static str) -> Vec<RecordSchema> {
             continue;
         };
         if schemas.last().is_none_or(|last| last.name != name) {
-            let (kind, versions, flexible_from) =
-                (id.parse().ok(), range(versions), flexible.parse().ok());
+            let kind = id.parse().ok();
+            let versions = range(versions);
+            let flexible_from = flexible.parse().ok();
             schemas.push(RecordSchema {
                 log,
                 kind,

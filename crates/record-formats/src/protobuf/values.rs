@@ -295,7 +295,8 @@ impl Writer<'_> {
     }
 
     fn value(&mut self, kind: Type, value: Value<'_>, depth: usize) -> Written {
-        let (schema, output) = (self.schema, &mut *self.output);
+        let schema = self.schema;
+        let output = &mut *self.output;
         match (kind, value) {
             (Type::Double, Value::Fixed64(bytes)) => output.double(f64::from_le_bytes(bytes)),
             (Type::Float, Value::Fixed32(bytes)) => output.float(f32::from_le_bytes(bytes)),

@@ -24,7 +24,8 @@ impl ReplicaManager {
             }
         };
         if due && directory.failure().is_none() {
-            let (manager, at) = (Arc::clone(self), Arc::clone(directory));
+            let manager = Arc::clone(self);
+            let at = Arc::clone(directory);
             let write = move || manager.write_checkpoint(&at, checkpoint);
             // Already reported: a failure has taken the directory offline.
             let _ = directory.pools().upkeep.run(write).await;
@@ -167,7 +168,8 @@ impl ReplicaManager {
             .directories()
             .iter()
             .map(|directory| {
-                let (manager, directory) = (Arc::clone(self), Arc::clone(directory));
+                let manager = Arc::clone(self);
+                let directory = Arc::clone(directory);
                 async move { manager.close_directory(&directory, broker_epoch).await }
             })
             .collect();
@@ -187,7 +189,8 @@ impl ReplicaManager {
         let jobs: Vec<_> = partitions
             .chunks(share)
             .map(|chunk| {
-                let (count, chunk) = (chunk.len(), chunk.to_vec());
+                let count = chunk.len();
+                let chunk = chunk.to_vec();
                 let close = move || {
                     chunk
                         .iter()
@@ -206,7 +209,8 @@ impl ReplicaManager {
             );
             return;
         }
-        let (manager, at) = (Arc::clone(self), Arc::clone(directory));
+        let manager = Arc::clone(self);
+        let at = Arc::clone(directory);
         let finish = move || {
             let _operation = at.operation();
             for checkpoint in Checkpoint::ALL {

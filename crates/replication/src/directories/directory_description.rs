@@ -120,10 +120,8 @@ impl ReplicaManager {
             reason,
         } in self.unopened_directories()
         {
-            let (path, content) = (
-                self.absolute(path),
-                Err(DescribeDirectoryError::Offline(Arc::clone(reason))),
-            );
+            let path = self.absolute(path);
+            let content = Err(DescribeDirectoryError::Offline(Arc::clone(reason)));
             let offline = DirectoryDescription {
                 path,
                 is_cordoned: false,

@@ -617,10 +617,8 @@ impl ReplicaManager {
             self.write_all_checkpoints(&it.target);
         }
         let topic_partition = it.partition.topic_partition();
-        let (from, to) = (
-            it.partition.directory().path().display(),
-            it.target.path().display(),
-        );
+        let from = it.partition.directory().path().display();
+        let to = it.target.path().display();
         match &error {
             MoveError::Stopped => {
                 tracing::info!(%topic_partition, %to, "stopped the move of a replica")
@@ -736,7 +734,8 @@ impl ReplicaManager {
         replaced: Vec<ReplacedFolder>,
         image: &Arc<Image>,
     ) -> Result<Vec<(TopicPartition, Arc<HostedDirectory>)>, StartError> {
-        let (manager, image) = (Arc::clone(self), Arc::clone(image));
+        let manager = Arc::clone(self);
+        let image = Arc::clone(image);
         let finish = move || {
             for ReplacedFolder {
                 directory,
@@ -884,7 +883,8 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
         slot = slots.acquire_owned() => Some(slot.expect("never closed")),
         () = it.cancelled.notified() => None,
     };
-    let (mut copy, mut attempts) = (None, 0);
+    let mut copy = None;
+    let mut attempts = 0;
     let ended = loop {
         let Some(manager) = manager.upgrade() else {
             return;
@@ -897,7 +897,8 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
             until.min(Instant::now() + THROTTLE_CHECK)
         } else {
             let step = {
-                let (manager, it) = (Arc::clone(&manager), Arc::clone(&it));
+                let manager = Arc::clone(&manager);
+                let it = Arc::clone(&it);
                 move || {
                     let next = manager.advance_move(&it, &mut copy, &mut attempts);
                     (copy, attempts, next)

@@ -191,8 +191,9 @@ impl ReplicaManager {
             .iter()
             .filter(|directory| directory.failure().is_none());
         let asked = online.map(|directory| {
-            let (manager, at, question) =
-                (Arc::clone(self), Arc::clone(directory), question.clone());
+            let manager = Arc::clone(self);
+            let at = Arc::clone(directory);
+            let question = question.clone();
             let question = move || question(&manager, &at);
             async move {
                 let answer = match patience {
@@ -237,7 +238,8 @@ pub async fn run_by_directory<A: Send + 'static, T: Send + 'static>(
         }
     }
     let running = groups.into_iter().map(|(directory, items)| {
-        let (pool, work) = (Arc::clone(pool_of(directory.pools())), work.clone());
+        let pool = Arc::clone(pool_of(directory.pools()));
+        let work = work.clone();
         let work_on_all = move || -> Vec<(usize, T)> {
             items
                 .into_iter()

@@ -192,7 +192,8 @@ impl HostedDirectory {
         if self.reserve().set(space, is_short) {
             self.notify();
         }
-        let (directory, free_bytes) = (self.path().display(), space.usable_bytes);
+        let directory = self.path().display();
+        let free_bytes = space.usable_bytes;
         let needed_bytes = space.resume_bytes();
         if is_short && !was_short {
             tracing::warn!(

@@ -27,7 +27,8 @@ pub(crate) fn is_needed(space: DiskSpace) -> bool {
 /// # Errors
 /// The disk's error. No space is then set aside.
 pub(crate) fn set_aside(disk: &dyn Disk, directory: &Path, space: DiskSpace) -> io::Result<()> {
-    let (path, bytes) = (directory.join(FILE), spare_bytes(space.total_bytes));
+    let path = directory.join(FILE);
+    let bytes = spare_bytes(space.total_bytes);
     if bytes == 0 || disk.facts(&path)?.is_some() {
         return Ok(());
     }
@@ -63,7 +64,8 @@ mod tests {
     #[test]
     fn space_is_released_only_on_a_full_disk() {
         let disk = SimulatedDisk::new(1);
-        let (directory, file) = (Path::new("/data"), Path::new("/data/.spare-space"));
+        let directory = Path::new("/data");
+        let file = Path::new("/data/.spare-space");
         disk.create_directories(directory).unwrap();
         disk.set_capacity_bytes(Some(100_000));
         disk.replace_file(Path::new("/data/others"), &[0; 90_000])

@@ -581,7 +581,9 @@ impl FetcherTask {
                     high_watermark: start,
                     log_start_offset: start,
                 };
-                let (offset, sent_at, records) = (position.offset, Instant::now(), Bytes::new());
+                let offset = position.offset;
+                let sent_at = Instant::now();
+                let records = Bytes::new();
                 partition.append_or_adopt_start(&FetchedRecords {
                     leader_epoch: epoch,
                     offset,
@@ -766,7 +768,8 @@ impl FetcherTask {
         if let Some(header) =
             headers.find(|header| header.partition_leader_epoch > position.leader_epoch.0)
         {
-            let (offset, epoch) = (header.base_offset, header.partition_leader_epoch);
+            let offset = header.base_offset;
+            let epoch = header.partition_leader_epoch;
             let reason = format!(
                 "the leader's batch at offset {offset} has the unknown or damaged leader epoch {epoch}"
             );
@@ -812,7 +815,8 @@ impl FetcherTask {
         if doubtful.position > 0 {
             return Ok(records.slice(..doubtful.position));
         }
-        let (expected, last) = (doubtful.expected_offset, doubtful.last_offset);
+        let expected = doubtful.expected_offset;
+        let last = doubtful.last_offset;
         let reason = format!(
             "the leader's batch at offset {expected} has a damaged offset, and claims to end at {last}"
         );
@@ -837,7 +841,8 @@ impl FetcherTask {
             "{reason}. Unless the leader repairs it, elect another leader, and copy this one's replica anew"
         );
         if self.failures.get(&partition.key()) == Some(&FAILURES_UNTIL_REPORT) {
-            let (topic_partition, leader) = (partition.topic_partition(), self.leader);
+            let topic_partition = partition.topic_partition();
+            let leader = self.leader;
             tracing::error!(%topic_partition, %leader, error, "cannot replicate a partition from its leader");
         }
         NextStep::Damaged(offset, error)
@@ -850,7 +855,8 @@ impl FetcherTask {
         partition: &Arc<Partition>,
         position: &FollowerPosition,
     ) -> Result<NextStep, PeerError> {
-        let (epoch, fetch_offset) = (position.leader_epoch, position.offset);
+        let epoch = position.leader_epoch;
+        let fetch_offset = position.offset;
         let leader_end = self.ask_for_offset(partition, epoch, LATEST).await?;
         let own_end = partition.reader().log_end_offset();
         let leader_start = if leader_end < own_end {
@@ -894,7 +900,8 @@ impl FetcherTask {
     ) -> Result<BTreeMap<TopicPartition, Result<Offset, Option<ErrorCode>>>, PeerError> {
         let mut topics: BTreeMap<&TopicName, Vec<ListOffsetsPartition>> = BTreeMap::new();
         for (partition, epoch) in partitions {
-            let (partition_index, current_leader_epoch) = (partition.index().0, epoch.0);
+            let partition_index = partition.index().0;
+            let current_leader_epoch = epoch.0;
             topics
                 .entry(&partition.topic_partition().topic)
                 .or_default()

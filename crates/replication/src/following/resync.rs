@@ -88,8 +88,8 @@ impl Partition {
         offsets: Range<Offset>,
         reason: &str,
     ) {
-        let (topic_partition, log_end_offset) =
-            (self.topic_partition(), self.reader().log_end_offset().0);
+        let topic_partition = self.topic_partition();
+        let log_end_offset = self.reader().log_end_offset().0;
         tracing::info!(%topic_partition, log_end_offset, reason, "copying a partition anew from its leader");
         log.forget_compaction();
         if let Role::Follower(follower) = &mut *self.role.write() {
@@ -161,7 +161,8 @@ impl Partition {
             return Err(FollowingError::Overtaken);
         }
         self.count_resync(fetched.records.len());
-        let (mut copy, leader_start) = (resync.copy.lock(), fetched.bounds.log_start_offset);
+        let mut copy = resync.copy.lock();
+        let leader_start = fetched.bounds.log_start_offset;
         let stored = self.store_in_copy(&mut copy, &folder, fetched, progress.is_copying());
         let required_end = fetched
             .bounds
@@ -271,8 +272,8 @@ impl Partition {
         let error = FollowingError::NoRoomForResync {
             needed_bytes: required_bytes + copied_bytes + copied_bytes / 4,
         };
-        let (topic_partition, directory) =
-            (self.topic_partition(), self.directory().path().display());
+        let topic_partition = self.topic_partition();
+        let directory = self.directory().path().display();
         tracing::warn!(%topic_partition, %directory, %error, "a replica stays out of sync until its disk has room");
         Err(error)
     }

@@ -190,7 +190,8 @@ impl ReplicaManager {
             .collect();
         let mut elsewhere = BTreeSet::new();
         if some_offline && !missing.is_empty() {
-            let (asked, missing) = (Arc::clone(&placements), Arc::new(missing));
+            let asked = Arc::clone(&placements);
+            let missing = Arc::new(missing);
             let moved = self.ask_directories(patience, move |manager, directory| {
                 let has_moved = |number: &usize| {
                     let placement = &asked[*number];
@@ -444,8 +445,8 @@ impl ReplicaManager {
         found: TopicId,
     ) -> Result<(), StartError> {
         if let Some(owner) = self.name_of_existing_topic(found) {
-            let (topic_partition, directory) =
-                (topic_partition.clone(), directory.path().to_owned());
+            let topic_partition = topic_partition.clone();
+            let directory = directory.path().to_owned();
             return Err(StartError::FolderTaken {
                 topic_partition,
                 directory,
@@ -476,7 +477,8 @@ impl ReplicaManager {
         self: &Arc<Self>,
         image: &Arc<Image>,
     ) -> Result<FoundFolders, StartError> {
-        let (manager, image) = (Arc::clone(self), Arc::clone(image));
+        let manager = Arc::clone(self);
+        let image = Arc::clone(image);
         self.environment()
             .offload
             .run(move || manager.explain_folders_now(&image))

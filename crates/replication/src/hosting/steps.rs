@@ -49,7 +49,8 @@ impl ReplicaManager {
         directory: Arc<HostedDirectory>,
         partitions: Vec<(Arc<Partition>, Placement)>,
     ) {
-        let (manager, following) = (Arc::clone(&self), partitions.clone());
+        let manager = Arc::clone(&self);
+        let following = partitions.clone();
         let follow = move || {
             following
                 .iter()
@@ -86,8 +87,8 @@ impl ReplicaManager {
         match image.leader.filter(|_| !is_withdrawn) {
             Some(leader) if leader != self.node_id() => {
                 let retains_deletes = placement.leader_retains_deletes;
-                let (leader_epoch, was_in_sync) =
-                    (image.leader_epoch, image.isr.contains(&self.node_id()));
+                let leader_epoch = image.leader_epoch;
+                let was_in_sync = image.isr.contains(&self.node_id());
                 let hands_over = self.hands_over(partition, image);
                 partition.follow(FollowedLeader {
                     leader,
@@ -111,7 +112,8 @@ impl ReplicaManager {
                     min_insync_replicas: placement.config.min_insync_replicas,
                     now: Instant::now(),
                 });
-                (state.source, state.mirror) = (placement.source, placement.mirror.clone());
+                state.source = placement.source;
+                state.mirror = placement.mirror.clone();
                 state.may_be_behind = partition.may_be_behind(image, placement.has_elr);
                 partition.become_leader(state);
                 if placement
@@ -194,7 +196,8 @@ impl ReplicaManager {
             .iter()
             .map(|partition| (partition.topic_partition().clone(), None))
             .collect();
-        let (manager, at) = (Arc::clone(&self), Arc::clone(&directory));
+        let manager = Arc::clone(&self);
+        let at = Arc::clone(&directory);
         if let Some(set_aside) = self
             .work_in(&directory, move || manager.set_files_aside(at, &gone))
             .await
@@ -289,11 +292,9 @@ impl ReplicaManager {
     }
 
     async fn open_in(self: Arc<Self>, directory: Arc<HostedDirectory>, placements: Vec<Placement>) {
-        let (manager, at, opening) = (
-            Arc::clone(&self),
-            Arc::clone(&directory),
-            placements.clone(),
-        );
+        let manager = Arc::clone(&self);
+        let at = Arc::clone(&directory);
+        let opening = placements.clone();
         let opened = self
             .work_in(&directory, move || manager.open_logs(&at, opening))
             .await;

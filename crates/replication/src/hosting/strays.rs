@@ -66,7 +66,8 @@ impl ReplicaManager {
             .iter()
             .filter(|placement| placement.awaited_founding.is_some())
         {
-            let (id, topic_partition) = (placement.topic.id, placement.topic_partition.clone());
+            let id = placement.topic.id;
+            let topic_partition = placement.topic_partition.clone();
             // The topic has another id than the folder only if the stale metadata uses that one.
             let ids = [founding.restored_topic_id(id), id];
             let Some((directory, stray)) = ids
@@ -85,10 +86,8 @@ impl ReplicaManager {
             {
                 continue;
             }
-            let (metadata, at) = (
-                signed_metadata(&directory, id, placement.metadata_offset),
-                Arc::clone(&directory),
-            );
+            let metadata = signed_metadata(&directory, id, placement.metadata_offset);
+            let at = Arc::clone(&directory);
             let restore = move || match at.log_directory().restore(
                 &stray.path,
                 &topic_partition,

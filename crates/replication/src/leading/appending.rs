@@ -207,7 +207,8 @@ impl Partition {
         self.traffic()
             .add(TopicCount::ProduceRequests, pending.len());
         let mut appended = Vec::with_capacity(pending.len());
-        let (mut bytes, mut records) = (0, 0);
+        let mut bytes = 0;
+        let mut records = 0;
         let mut failure = None;
         for (append, result) in pending.into_iter().zip(results) {
             match result {

@@ -92,8 +92,8 @@ impl ReplicaManager {
                         )
                     }
                 };
-                let (leader, is_being_added) =
-                    (placed.leader, placed.adding_replicas.contains(&broker));
+                let leader = placed.leader;
+                let is_being_added = placed.adding_replicas.contains(&broker);
                 found.push(OutOfSyncReplica {
                     index,
                     broker,

@@ -173,7 +173,8 @@ impl FetchWaiters {
         if self.kinds.load(Ordering::Relaxed) & kinds == 0 {
             return;
         }
-        let (mut waiting, mut remaining) = (self.waiting.lock(), 0);
+        let mut waiting = self.waiting.lock();
+        let mut remaining = 0;
         waiting.retain(|(_, waiter)| {
             let stays = waiter.kinds() & kinds == 0 || waiter.wake(partition);
             remaining |= if stays { waiter.kinds() } else { 0 };
@@ -211,10 +212,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn growth_of_the_log_wakes_only_followers() {
         let waiters = FetchWaiters::default();
-        let (consumer, follower) = (
-            FetchWaiter::new(AwaitedEnd::HighWatermark),
-            FetchWaiter::new(AwaitedEnd::Log),
-        );
+        let consumer = FetchWaiter::new(AwaitedEnd::HighWatermark);
+        let follower = FetchWaiter::new(AwaitedEnd::Log);
         waiters.register(&consumer);
         waiters.register(&follower);
         waiters.wake_followers(KEY);

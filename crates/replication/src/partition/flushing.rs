@@ -68,7 +68,8 @@ impl Flushes {
         let mut state = self.0.lock();
         // Records that are held back already also hold back the later ones.
         if state.held_from == NOWHERE {
-            (state.held_from, state.held_until) = (start, NOWHERE);
+            state.held_from = start;
+            state.held_until = NOWHERE;
         }
     }
 
@@ -76,7 +77,8 @@ impl Flushes {
     pub(crate) fn end_writing(&self, unflushed: Option<Range<Offset>>) {
         let mut state = self.0.lock();
         if let Some(Range { start, end }) = unflushed.filter(|unflushed| !unflushed.is_empty()) {
-            (state.held_from, state.held_until) = (state.held_from.min(start), end);
+            state.held_from = state.held_from.min(start);
+            state.held_until = end;
         } else if !state.requires_flush() {
             state.held_from = NOWHERE;
         }
@@ -172,7 +174,8 @@ impl Partition {
     /// # Errors
     /// Returns the disk's error, or one of its own if the directory fails meanwhile.
     pub async fn flush(self: &Arc<Self>) -> io::Result<()> {
-        let (partition, directory) = (Arc::clone(self), self.directory());
+        let partition = Arc::clone(self);
+        let directory = self.directory();
         let flushed = directory.pools().flushes.run(move || partition.flush_log());
         directory
             .unless_failed(flushed)

@@ -46,7 +46,8 @@ impl Growth {
         if self.0.len() > SAMPLES_MAX {
             // The gap that a sample leaves is the error of the ages in it.
             let error = |at: &usize| {
-                let (before, after) = (self.0[at - 1].at, self.0[at + 1].at);
+                let before = self.0[at - 1].at;
+                let after = self.0[at + 1].at;
                 (after - before).div_duration_f32(now - after + SAMPLE_INTERVAL)
             };
             let least_needed =
@@ -77,7 +78,8 @@ impl Growth {
             // A follower gets a record a little after its leader, so the record may be older than `most`.
             return Some(age.max(least));
         }
-        let (grown, position) = (after.end.0 - before.end.0, offset.0 - before.end.0);
+        let grown = after.end.0 - before.end.0;
+        let position = offset.0 - before.end.0;
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
         let share = if grown > 0 {
             (position as f64 / grown as f64).clamp(0.0, 1.0)
@@ -115,7 +117,8 @@ impl LogEnds {
 
     /// Notes the current ends of the logs, and forgets those that are closed.
     pub(crate) fn note(&self) {
-        let (mut all, now) = (self.0.lock(), Instant::now());
+        let mut all = self.0.lock();
+        let now = Instant::now();
         all.retain(|_, (partition, growth)| {
             let Some(partition) = partition
                 .upgrade()
@@ -178,7 +181,8 @@ mod tests {
         let start = Instant::now();
         let growth = steady(start, 1000);
         assert!(growth.0.len() <= SAMPLES_MAX);
-        let (now, end) = (start + 1000 * SAMPLE_INTERVAL, Offset(100_000));
+        let now = start + 1000 * SAMPLE_INTERVAL;
+        let end = Offset(100_000);
         for offset in [0, 55, 1234, 50_000, 99_899, 99_950, 99_999] {
             let exact = start + Duration::from_millis(u64::try_from(offset).unwrap() * 100);
             let found = now - growth.age(Offset(offset), None, now, end).unwrap();
@@ -212,7 +216,9 @@ mod tests {
     #[test]
     fn every_record_of_a_quiet_log_has_its_own_age_although_samples_were_dropped() {
         // One record arrives in each hour, for four days.
-        let (start, hour, mut growth) = (Instant::now(), 360 * SAMPLE_INTERVAL, Growth::default());
+        let start = Instant::now();
+        let hour = 360 * SAMPLE_INTERVAL;
+        let mut growth = Growth::default();
         for step in 0..96 * 360 {
             growth.note(start + step * SAMPLE_INTERVAL, Offset((step / 360).into()));
         }
@@ -233,7 +239,8 @@ mod tests {
     #[test]
     fn timestamp_that_the_samples_contradict_does_not_count() {
         let start = Instant::now();
-        let (growth, now) = (steady(start, 10), start + 10 * SAMPLE_INTERVAL);
+        let growth = steady(start, 10);
+        let now = start + 10 * SAMPLE_INTERVAL;
         for wrong in [Duration::ZERO, Duration::from_secs(86_400)] {
             assert_eq!(
                 growth.age(Offset(200), Some(wrong), now, Offset(1000)),
@@ -251,7 +258,8 @@ mod tests {
     fn records_without_usable_timestamps_are_dated_within_a_factor_of_two_however_unevenly_they_came()
      {
         // Nearly all records arrive in the first minute of a day.
-        let (start, mut growth) = (Instant::now(), Growth::default());
+        let start = Instant::now();
+        let mut growth = Growth::default();
         let end = |step: u32| Offset((step.min(6) * 1_000_000 + step).into());
         for step in 0..=8640 {
             growth.note(start + step * SAMPLE_INTERVAL, end(step));

@@ -81,17 +81,16 @@ impl Partition {
     /// `None` unless this broker leads, and the topic is or was mirrored.
     #[must_use]
     pub fn mirror_progress(&self) -> Option<MirrorProgress> {
-        let (role, reader) = (self.role.read(), self.reader());
+        let role = self.role.read();
+        let reader = self.reader();
         let (leader, mirror) = role
             .leader()
             .and_then(|leader| Some((leader, leader.mirror.as_ref()?)))?;
-        let (committed, is_copying) =
-            (self.high_watermark(), leader.source == RecordSource::Mirror);
+        let committed = self.high_watermark();
+        let is_copying = leader.source == RecordSource::Mirror;
         // A log that restarts at the start of its source takes the high watermark along, ahead of its followers.
-        let (stable, replicated) = (
-            reader.last_stable_offset(committed),
-            leader.high_watermark(committed),
-        );
+        let stable = reader.last_stable_offset(committed);
+        let replicated = leader.high_watermark(committed);
         let own_start = reader
             .end_offset_for_epoch(LeaderEpoch(mirror.base_epoch.0 - 1))
             .filter(|_| !is_copying);
@@ -150,7 +149,8 @@ impl Partition {
     /// # Errors
     /// If the log cannot be read.
     pub fn batch_before(&self, end: Offset) -> Result<Option<BatchHeader>, PartitionError> {
-        let (reader, last) = (self.reader(), end.plus(-1));
+        let reader = self.reader();
+        let last = end.plus(-1);
         if last < reader.local_log_start_offset() {
             return Ok(None);
         }

@@ -48,10 +48,8 @@ impl ReplicaManager {
         high_watermark: Offset,
         batches_left: &AtomicI64,
     ) -> Result<NextRecord, PartitionError> {
-        let (reader, stable_end) = (
-            partition.reader(),
-            partition.last_stable_offset().min(high_watermark),
-        );
+        let reader = partition.reader();
+        let stable_end = partition.last_stable_offset().min(high_watermark);
         let mut offset = offset.max(reader.log_start_offset());
         let mut batch_count = 0;
         for count in FIRST_LOOKUP_OFFSETS

@@ -224,7 +224,8 @@ impl ReplicaManager {
     ) -> bool {
         let compactor = self.compactor();
         let pool = Arc::clone(&compactor.pool.lock());
-        let (manager, directory) = (Arc::clone(self), Arc::clone(partition.directory()));
+        let manager = Arc::clone(self);
+        let directory = Arc::clone(partition.directory());
         let compacted = directory
             .unless_failed(pool.run(move || manager.compact_log(&partition, buffer_bytes)));
         if let Some(has_compacted) = compacted.await {

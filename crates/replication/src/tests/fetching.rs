@@ -240,11 +240,9 @@ async fn log_that_is_truncated_to_the_leaders_start_restarts_before_the_next_fet
         answer.send(response(partition, None)).unwrap();
         let mut diverging = response(partition, None);
         let data = &mut diverging.responses[0].partitions[0];
-        (
-            data.diverging_epoch.epoch,
-            data.diverging_epoch.end_offset,
-            data.log_start_offset,
-        ) = (1, 2, leader_start);
+        data.diverging_epoch.epoch = 1;
+        data.diverging_epoch.end_offset = 2;
+        data.log_start_offset = leader_start;
         next(&mut requests).await.1.send(diverging).unwrap();
         let (request, _) = next(&mut requests).await;
         let asked = &request.topics[0].partitions[0];
@@ -308,10 +306,8 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
         producer_budget: None,
         now_ms: clock.now_ms(),
     });
-    let (directory, traffic) = (
-        Arc::clone(&fixture.directory),
-        Arc::new(TopicTraffic::new(topic_id)),
-    );
+    let directory = Arc::clone(&fixture.directory);
+    let traffic = Arc::new(TopicTraffic::new(topic_id));
     let environment = Arc::new(fixture.environment.clone());
     Partition::new(
         topic_partition,
@@ -631,7 +627,8 @@ async fn batch_behind_a_gap_is_taken_only_if_its_offset_can_be_right() {
 async fn batch_of_an_unknown_leader_epoch_is_fetched_again_only_after_a_pause() {
     let fixture = fixture(config());
     let (fetchers, mut requests) = fetchers(&fixture);
-    let (partition, started) = (&fixture.partition, Instant::now());
+    let partition = &fixture.partition;
+    let started = Instant::now();
     follow(partition, 1);
     fetchers.assign(partition, Some(LEADER));
     for _ in 0..10 {

@@ -106,7 +106,8 @@ async fn disk_that_fills_up_at_any_byte_keeps_no_part_of_a_batch() {
                 (kept, None),
                 "{room} bytes"
             );
-            let (disk, environment) = (Arc::clone(&before.disk), before.environment.clone());
+            let disk = Arc::clone(&before.disk);
+            let environment = before.environment.clone();
             drop(before);
             disk.fail_after(None);
             disk.set_capacity_bytes(None);

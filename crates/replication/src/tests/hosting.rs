@@ -620,7 +620,8 @@ async fn read_that_never_ends_takes_its_directory_offline_and_ends_the_wait() {
     ) = two_partitions().await;
     pools.hang_altogether(0);
     let _hanging = slow.directory().reading();
-    let (begun, patience) = (Instant::now(), Duration::from_millis(100));
+    let begun = Instant::now();
+    let patience = Duration::from_millis(100);
     for _ in 0..10 {
         assert_eq!(
             slow.directory()

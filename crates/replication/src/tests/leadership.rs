@@ -246,7 +246,8 @@ async fn high_watermark_never_passes_a_follower_that_may_be_in_the_isr() {
     for round in 1..=1000 {
         lead(&fixture.partition, &[1, 2], &[1], 2 * round);
         let is_proposed = Arc::new(AtomicBool::new(false));
-        let (partition, sets) = (Arc::clone(&fixture.partition), Arc::clone(&is_proposed));
+        let partition = Arc::clone(&fixture.partition);
+        let sets = Arc::clone(&is_proposed);
         let following = threads.run(move || {
             loop {
                 let offset = end(&partition);
@@ -268,7 +269,8 @@ async fn high_watermark_never_passes_a_follower_that_may_be_in_the_isr() {
             more -= i32::from(is_proposed.load(Ordering::SeqCst));
             drop(start_append(&fixture.partition, "a", RequiredAcks::Leader));
         }
-        let (offset, high_watermark) = (following.await, fixture.partition.high_watermark());
+        let offset = following.await;
+        let high_watermark = fixture.partition.high_watermark();
         assert!(
             high_watermark <= offset,
             "round {round}: {high_watermark} is committed, the follower has {offset}"

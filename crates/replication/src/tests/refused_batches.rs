@@ -184,7 +184,8 @@ async fn batch_that_waited_for_its_commit_holds_up_later_ones_only_if_it_was_tru
         (1, [Ok(1), Ok(0), Ok(1)]),
     ] {
         let fixture = recovered(&[], &[]).await;
-        let (partition, undecided) = (&fixture.partition, AppendCompletion::new(1));
+        let partition = &fixture.partition;
+        let undecided = AppendCompletion::new(1);
         partition.enqueue_append(batch((7, 0), 0), RequiredAcks::All, &undecided, 0, None);
         partition.drain_appends();
         // The request's timeout does not end the wait of its batch.
@@ -200,7 +201,8 @@ async fn batch_that_waited_for_its_commit_holds_up_later_ones_only_if_it_was_tru
 
 #[tokio::test(start_paused = true)]
 async fn refusal_from_before_the_partition_was_hosted_counts_by_name_and_by_id() {
-    let ((_, environment), mut metadata) = (new_world(&FOLDERS), Metadata::default());
+    let (_, environment) = new_world(&FOLDERS);
+    let mut metadata = Metadata::default();
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     let refusals = [
         (

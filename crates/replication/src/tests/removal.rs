@@ -87,7 +87,8 @@ async fn forbidden_removal_fails_only_its_partition_and_keeps_the_files() {
         ),
     ];
     for (fixture, removal) in cases {
-        let (partition, reason) = (&fixture.partition, removal.reason());
+        let partition = &fixture.partition;
+        let reason = removal.reason();
         let before = (segments(&fixture), partition.offsets.current());
         let result = partition.lock_log().remove(removal);
         assert!(
@@ -123,7 +124,8 @@ async fn removal_for_another_role_or_other_settings_does_nothing() {
         (follower().await, Removal::SourceStart { start: Offset(3) }),
     ];
     for (fixture, removal) in cases {
-        let (partition, reason) = (&fixture.partition, removal.reason());
+        let partition = &fixture.partition;
+        let reason = removal.reason();
         let before = (segments(&fixture), partition.offsets.current());
         let result = partition.lock_log().remove(removal);
         assert!(
@@ -150,7 +152,8 @@ async fn high_watermark_stays_within_the_log_after_each_removal() {
         (Removal::BehindBucket { state: &remote }, 20),
     ];
     for (removal, expected) in cases {
-        let (fixture, reason) = (follower().await, removal.reason());
+        let fixture = follower().await;
+        let reason = removal.reason();
         fixture.directory.take_high_watermarks_moved();
         fixture.partition.lock_log().remove(removal).unwrap();
         assert_eq!(
@@ -278,7 +281,8 @@ async fn follower_removes_nothing_for_offsets_that_no_leader_can_have() {
     ];
     for change in changes {
         let fixture = fixture(config());
-        let (partition, (fetchers, mut requests)) = (&fixture.partition, fetchers(&fixture));
+        let partition = &fixture.partition;
+        let (fetchers, mut requests) = fetchers(&fixture);
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
         for offset in 0..3 {

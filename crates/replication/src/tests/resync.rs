@@ -80,7 +80,8 @@ fn read(partition: &Partition, offset: i64) -> Bytes {
 
 /// The keys that a reader of the whole log ends up with.
 fn keys(partition: &Partition) -> String {
-    let (mut keys, mut offset) = (BTreeSet::new(), 0);
+    let mut keys = BTreeSet::new();
+    let mut offset = 0;
     while offset < end(partition).0 {
         let batch = read(partition, offset);
         offset = batch_headers(&batch).next().unwrap().last_offset() + 1;
@@ -167,7 +168,8 @@ impl Pair {
 
     /// The follower has the keys `a`, `b` and `c`, and has missed the tombstone of `a`.
     async fn after_absence(program: Program, seed: u64) -> Self {
-        let (leader, follower) = (fixture(config()).partition, seeded_fixture(seed, config()));
+        let leader = fixture(config()).partition;
+        let follower = seeded_fixture(seed, config());
         write(&follower.partition, "a b c");
         follower.partition.flush_log().unwrap();
         write(&leader, "a b c -a d");
@@ -196,10 +198,8 @@ impl Pair {
             }
             let mut answer = response(&self.leader, Some(read(&self.leader, offset)));
             let data = &mut answer.responses[0].partitions[0];
-            (data.high_watermark, data.log_start_offset) = (
-                self.leader.high_watermark().0.min(self.high_watermark_max),
-                0,
-            );
+            data.high_watermark = self.leader.high_watermark().0.min(self.high_watermark_max);
+            data.log_start_offset = 0;
             sender.send(answer).unwrap();
             offsets.push(offset);
         }
@@ -384,7 +384,8 @@ async fn copy_from_kafka_is_repeated_if_it_was_compacted_meanwhile_and_then_only
 
 #[tokio::test(start_paused = true)]
 async fn tombstone_with_a_copied_delete_horizon_outlives_its_value() {
-    let (leader, follower) = (fixture(config()).partition, fixture(config()));
+    let leader = fixture(config()).partition;
+    let follower = fixture(config());
     write(&follower.partition, "a");
     write(&leader, "a -a");
     compact(&leader);
@@ -399,7 +400,8 @@ async fn tombstone_with_a_copied_delete_horizon_outlives_its_value() {
 
 #[tokio::test(start_paused = true)]
 async fn log_that_has_diverged_within_a_gap_of_the_leader_is_replaced() {
-    let (leader, follower) = (fixture(config()).partition, fixture(config()));
+    let leader = fixture(config()).partition;
+    let follower = fixture(config());
     write(&follower.partition, "a");
     lead(&follower.partition, &[1, 2], &[1, 2], 0);
     write(&follower.partition, "never-committed");
@@ -416,7 +418,8 @@ async fn log_that_has_diverged_within_a_gap_of_the_leader_is_replaced() {
 
 #[tokio::test(start_paused = true)]
 async fn former_leader_keeps_a_last_batch_that_its_successor_has() {
-    let (leader, follower) = (fixture(config()).partition, fixture(config()));
+    let leader = fixture(config()).partition;
+    let follower = fixture(config());
     lead(&follower.partition, &[1, 2], &[1, 2], 0);
     write(&follower.partition, "a b");
     write(&leader, "a b");
@@ -436,7 +439,8 @@ async fn gap_replaces_a_log_only_if_the_topic_is_known_to_have_been_compacted() 
     for (was_compacted, expected_keys, replaced_logs) in
         [(false, "a b c d z", 0), (true, "b c d z", 1)]
     {
-        let (leader, follower) = (fixture(config()).partition, fixture(config()));
+        let leader = fixture(config()).partition;
+        let follower = fixture(config());
         write(&leader, "a b c z -a d");
         expire_tombstones(&leader).await;
         write(&follower.partition, "a b c");

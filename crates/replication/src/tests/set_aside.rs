@@ -252,7 +252,8 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
         (0, 1000, 7, 0..0, TruncationCause::Replacement),
     ];
     for (rebuilt_at, retention_ms, start, expected, cause) in cases {
-        let (fixture, leader_epoch) = (ten_records().await, LeaderEpoch(2));
+        let fixture = ten_records().await;
+        let leader_epoch = LeaderEpoch(2);
         let partition = &fixture.partition;
         fixture
             .directory
@@ -320,7 +321,8 @@ async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
         leader_epoch: LeaderEpoch(9),
     };
     for is_running in [false, true] {
-        let ((_, environment), mut metadata) = (new_world(&FOLDERS), Metadata::default());
+        let (_, environment) = new_world(&FOLDERS);
+        let mut metadata = Metadata::default();
         let former = metadata.change(&topic("t", 1, 1));
         let rebuilt = metadata.change(&[Founding {
             id: Uuid([1; 16]),

@@ -123,7 +123,8 @@ impl TrafficHistory {
         now: Instant,
         traffic: &Traffic,
     ) -> (Duration, Vec<(TopicName, ClientTraffic)>) {
-        let (older, mut topics) = (&self.older.topics, Vec::new());
+        let older = &self.older.topics;
+        let mut topics = Vec::new();
         traffic.visit(|id, name, totals| {
             let earlier = older
                 .binary_search_by_key(&id, |(id, _)| *id)
@@ -145,10 +146,12 @@ mod tests {
 
     #[test]
     fn broker_keeps_an_hour_and_topics_a_minute() {
-        let (start, traffic) = (Instant::now(), Traffic::default());
+        let start = Instant::now();
+        let traffic = Traffic::default();
         let at = |seconds| start + Duration::from_secs(seconds);
         let of = |id, name: &str| traffic.of(TopicId(Uuid([id; 16])), &name.into());
-        let (steady, early) = (of(1, "steady"), of(2, "early"));
+        let steady = of(1, "steady");
+        let early = of(2, "early");
         let mut history = TrafficHistory::new(start);
         early.add(TopicCount::BytesIn, 5);
         for seconds in (10..=7210).step_by(10) {

@@ -76,7 +76,9 @@ impl Candidate {
         } else {
             body.schema_type
         };
-        let (text, references, metadata) = (body.schema, body.references, body.metadata);
+        let text = body.schema;
+        let references = body.references;
+        let metadata = body.metadata;
         let mut content = Content {
             type_name,
             text,

@@ -143,7 +143,8 @@ fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> De
     if let Some(holder) = state.by_id(subject.context(), id) {
         let known = &holder.version.schema.content;
         if *known != content && *known != candidate.content {
-            let (other, number) = (holder.subject, holder.number);
+            let other = holder.subject;
+            let number = holder.number;
             let message = format!(
                 "Overwrite new schema with id {id} is not permitted: it is version {number} of {other}."
             );

@@ -331,13 +331,11 @@ impl Contents {
                 Some(_) if record.headers.iter().any(|(name, _)| name == HEADER) => Origin::Own,
                 _ => Origin::Foreign,
             };
-            let (offset, record) = (
-                record.offset,
-                Record {
-                    key: record.key.unwrap_or_default(),
-                    value: record.value,
-                },
-            );
+            let offset = record.offset;
+            let record = Record {
+                key: record.key.unwrap_or_default(),
+                value: record.value,
+            };
             self.state.apply(offset, &record, origin);
             if !self.former.is_empty()
                 && let Some((Key::Schema(subject, number), _)) = Key::decode(&record.key)

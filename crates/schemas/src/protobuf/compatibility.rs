@@ -102,7 +102,8 @@ impl Comparison<'_> {
     }
 
     fn files(&mut self) -> Result<(), TooComplex> {
-        let (reader, writer) = (&self.reader.files[OWN_FILE], &self.writer.files[OWN_FILE]);
+        let reader = &self.reader.files[OWN_FILE];
+        let writer = &self.writer.files[OWN_FILE];
         if reader.package != writer.package {
             let problem = format!(
                 "The reader has the package \"{}\", and the writer \"{}\".",
@@ -185,7 +186,8 @@ impl Comparison<'_> {
             if reader.field(field.number).is_some() {
                 continue;
             }
-            let (path, number) = (joined(name, &field.name), field.number);
+            let path = joined(name, &field.name);
+            let number = field.number;
             if field.is_required {
                 let problem =
                     format!("The writer requires the field {number}, and the reader lacks it.");
@@ -270,10 +272,8 @@ impl Comparison<'_> {
         };
         let number = reader.number;
         if let Some(kind) = change {
-            let (read, written) = (
-                type_text(self.reader, reader),
-                type_text(self.writer, writer),
-            );
+            let read = type_text(self.reader, reader);
+            let written = type_text(self.writer, writer);
             let problem = format!(
                 "The field {number} has the type {read} in the reader, and {written} in the writer."
             );
@@ -283,7 +283,8 @@ impl Comparison<'_> {
             return;
         };
         if read != written && reader.kind.is_packable() {
-            let (read, written) = (read.keyword(), written.keyword());
+            let read = read.keyword();
+            let written = written.keyword();
             let problem =
                 format!("The field {number} is {read} in the reader, and {written} in the writer.");
             self.report("FIELD_NUMERIC_LABEL_CHANGED", path, problem, NEW_NUMBER);

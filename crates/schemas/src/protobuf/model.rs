@@ -366,7 +366,8 @@ impl Schema {
 
     /// Adds an empty list of options, and returns its id.
     pub(super) fn add_options(&mut self, target: &'static str, scope: &str) -> usize {
-        let (file, scope) = (self.files.len(), scope.to_owned());
+        let file = self.files.len();
+        let scope = scope.to_owned();
         self.option_lists.push(OptionList {
             target,
             file,

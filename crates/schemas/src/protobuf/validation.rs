@@ -429,7 +429,8 @@ impl<'a> Checker<'a> {
     }
 
     fn extension(&self, id: usize, extension: &Extension) -> Checked {
-        let (path, field) = (&extension.full_name, &extension.field);
+        let path = &extension.full_name;
+        let field = &extension.field;
         self.message_name(path, &extension.extendee)?;
         self.label(path, field, self.syntax == Syntax::Proto2)?;
         self.field(path, field)?;

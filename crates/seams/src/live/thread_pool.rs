@@ -59,7 +59,9 @@ impl ThreadPool {
         threads_max: usize,
         working_thread_life: Duration,
     ) -> Self {
-        let (threads_max, queue, work) = (threads_max.max(1), Mutex::default(), Condvar::new());
+        let threads_max = threads_max.max(1);
+        let queue = Mutex::default();
+        let work = Condvar::new();
         Self(Arc::new(Shared {
             name,
             threads_max,

@@ -515,7 +515,8 @@ impl Disk for SimulatedDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        let (from, to) = (from.as_os_str(), to.as_os_str());
+        let from = from.as_os_str();
+        let to = to.as_os_str();
         if state.files.contains_key(from) {
             state.change()?;
         }

@@ -48,7 +48,8 @@ async fn use_disk<T>(mut work: impl FnMut() -> T) -> T {
 
 /// Blocks a worker in a call until the result is dropped. `before` runs in the same task.
 fn block_worker(runtime: &DataRuntime, before: impl FnOnce() + Send + 'static) -> mpsc::Sender<()> {
-    let ((disk, answer), (entered, has_entered)) = (mpsc::channel(), mpsc::channel());
+    let (disk, answer) = mpsc::channel();
+    let (entered, has_entered) = mpsc::channel();
     let workers = Arc::clone(runtime.workers());
     runtime.handle().spawn(async move {
         before();
@@ -84,7 +85,8 @@ fn timers_run_while_the_only_worker_is_blocked_each_time() {
 fn task_that_the_blocked_worker_would_run_next_goes_on_and_returns_to_its_own_task() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     wait_until(&runtime, uses_disks);
-    let ((wake, woken), (finish, finished)) = (oneshot::channel(), oneshot::channel());
+    let (wake, woken) = oneshot::channel();
+    let (finish, finished) = oneshot::channel();
     let (step, steps) = mpsc::channel();
     let task = runtime.handle().spawn(rescuable(async move {
         step.send("waits").unwrap();
@@ -105,7 +107,8 @@ fn task_that_the_blocked_worker_would_run_next_goes_on_and_returns_to_its_own_ta
 fn task_that_has_yielded_on_the_blocked_worker_goes_on() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     wait_until(&runtime, uses_disks);
-    let ((disk, answer), (step, steps)) = (mpsc::channel::<()>(), mpsc::channel());
+    let (disk, answer) = mpsc::channel::<()>();
+    let (step, steps) = mpsc::channel();
     runtime.handle().spawn(rescuable(async move {
         tokio::spawn(async move { use_disk(move || answer.recv().unwrap_err()).await });
         tokio::task::yield_now().await;
@@ -121,7 +124,8 @@ fn more_tasks_than_workers_may_wait_for_a_disk() {
     wait_until(&runtime, uses_disks);
     let (entered, have_entered) = mpsc::channel();
     let wait = |_| {
-        let ((disk, answer), entered) = (mpsc::channel::<()>(), entered.clone());
+        let (disk, answer) = mpsc::channel::<()>();
+        let entered = entered.clone();
         runtime.handle().spawn(async move {
             use_disk(move || {
                 entered.send(()).unwrap();
@@ -146,8 +150,9 @@ fn start_calls(
 ) -> (Vec<Option<mpsc::Sender<()>>>, mpsc::Receiver<usize>) {
     let (entered, have_entered) = mpsc::channel();
     let start = |number| {
-        let ((disk, answer), (arrived, has_arrived), entered) =
-            (mpsc::channel(), mpsc::channel(), entered.clone());
+        let (disk, answer) = mpsc::channel();
+        let (arrived, has_arrived) = mpsc::channel();
+        let entered = entered.clone();
         let mut access = DiskAccess::default();
         runtime.spawn(poll_fn(move |context| {
             let result = access.poll_use(context, |_| {
@@ -238,7 +243,8 @@ fn watchdog_sleeps_once_no_calls_are_made() {
 fn spares_and_their_time_of_waiting_do_not_count_as_busy() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     wait_until(&runtime, uses_disks);
-    let (workers, second) = (runtime.workers(), Duration::from_secs(1));
+    let workers = runtime.workers();
+    let second = Duration::from_secs(1);
     assert_eq!(workers.average_without_spares(second, 2), second);
     let _disk = block_worker(&runtime, || ());
     wait_until(&runtime, |workers| !workers.held.lock().is_zero());

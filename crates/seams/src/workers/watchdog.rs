@@ -211,7 +211,8 @@ impl Watchdog {
 
     fn hold_spares(&self) {
         for _ in 0..self.workers.spare_count {
-            let (spares, workers) = (Arc::clone(&self.spares), Arc::clone(&self.workers));
+            let spares = Arc::clone(&self.spares);
+            let workers = Arc::clone(&self.workers);
             self.runtime.spawn(async move {
                 let since = Instant::now();
                 spares.hold();

@@ -78,7 +78,8 @@ impl Broker {
             prune_interval: INTERVAL,
             ..ShareCoordinatorConfig::default()
         };
-        let (logs, topics) = (Arc::<MemoryLogs>::default(), Arc::<Topics>::default());
+        let logs = Arc::<MemoryLogs>::default();
+        let topics = Arc::<Topics>::default();
         let environment = world(1, SimulatedDisk::new(1));
         let coordinator = ShareCoordinator::new(
             config,

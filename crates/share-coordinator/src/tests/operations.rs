@@ -99,14 +99,13 @@ async fn delivery_complete_count_is_unknown_without_a_start_offset() {
 async fn invalid_numbers_and_unknown_partitions_are_refused() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
-    let (coordinator, initial) = (
-        &broker.coordinator,
-        InitialState {
-            state_epoch: 1,
-            start_offset: 0,
-        },
-    );
-    let (leader_epoch, state_epoch) = (LeaderEpoch(-1), -1);
+    let coordinator = &broker.coordinator;
+    let initial = InitialState {
+        state_epoch: 1,
+        start_offset: 0,
+    };
+    let leader_epoch = LeaderEpoch(-1);
+    let state_epoch = -1;
     assert_eq!(
         coordinator.read(key(0), leader_epoch).await,
         Err(ShareStateError::NEGATIVE_LEADER_EPOCH)
@@ -412,10 +411,8 @@ async fn deleting_forgets_the_epochs() {
 
 /// A broker with a share partition of a deleted topic, and one of another topic.
 async fn with_deleted_topic() -> (Broker, SharePartitionKey) {
-    let (broker, deleted) = (
-        Broker::start(500).await,
-        SharePartitionKey::new("group", DELETABLE_TOPIC, PartitionIndex(0)),
-    );
+    let broker = Broker::start(500).await;
+    let deleted = SharePartitionKey::new("group", DELETABLE_TOPIC, PartitionIndex(0));
     broker.initialize(key(0)).await;
     broker.initialize(deleted.clone()).await;
     broker.delete_topic();

@@ -27,7 +27,8 @@ fn bytes(hex: &str) -> Bytes {
 }
 
 fn encode(record: &ShareRecord) -> (Bytes, Option<Bytes>) {
-    let (mut key, mut value) = (Writer::new(), Writer::new());
+    let mut key = Writer::new();
+    let mut value = Writer::new();
     let has_value = record.encode(&mut key, &mut value);
     (key.into_bytes(), has_value.then(|| value.into_bytes()))
 }
@@ -66,7 +67,8 @@ fn records_are_encoded_as_by_kafka() {
         (RecordValue::Tombstone, "0000", None),
     ] {
         let record = ShareRecord { key: key(3), value };
-        let (key, value) = (bytes(&format!("{kind} {KEY}")), expected.map(bytes));
+        let key = bytes(&format!("{kind} {KEY}"));
+        let value = expected.map(bytes);
         assert_eq!(encode(&record), (key.clone(), value.clone()));
         assert_eq!(ShareRecord::decode(&key, value.as_ref()), Ok(record));
     }

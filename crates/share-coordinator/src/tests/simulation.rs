@@ -107,7 +107,8 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
         _ => {
             next.leader_epoch = leader_epoch;
             next.former_leader_epoch = model.former_leader_epoch.max(leader_epoch);
-            let (state_epoch, start_offset) = (model.state_epoch, model.start_offset);
+            let state_epoch = model.state_epoch;
+            let start_offset = model.start_offset;
             let state_batches = model.offsets.batches();
             (
                 Ok(Some(ShareState {
@@ -154,7 +155,8 @@ fn check(history: Vec<(Operation, Answer)>) {
 }
 
 fn start(broker: &Broker, index: usize, operation: Operation) -> BoxFuture<'static, Answer> {
-    let (coordinator, key) = (&broker.coordinator, key(i32::try_from(index).unwrap()));
+    let coordinator = &broker.coordinator;
+    let key = key(i32::try_from(index).unwrap());
     let done = match operation {
         Operation::Read(epoch) => {
             let as_with_kafka = |state| {

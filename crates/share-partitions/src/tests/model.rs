@@ -238,7 +238,8 @@ impl History {
 
     fn fetch(&mut self, member: &'static str) {
         let mode = self.pick(&[AcquireMode::BatchOptimized, AcquireMode::RecordLimit]);
-        let (max_records, batch_size) = (1 + self.below(20) as i32, self.below(12) as i32);
+        let max_records = 1 + self.below(20) as i32;
+        let batch_size = self.below(12) as i32;
         let limits = AcquireLimits {
             mode,
             max_records,
@@ -307,7 +308,8 @@ impl History {
         }
         let is_alone = total == 1 && !limits.has_other_records;
         for records in acquired {
-            let (count, limit) = (records.delivery_count, self.settings.delivery_count_limit);
+            let count = records.delivery_count;
+            let limit = self.settings.delivery_count_limit;
             assert!(count <= limit, "seed {seed}: {records:?} exceeds the limit");
             assert!(
                 count < limit || limit == 2 || is_alone,
@@ -400,7 +402,8 @@ impl History {
         offsets: RangeInclusive<i64>,
         types: &[AcknowledgeType],
     ) {
-        let (first_offset, last_offset) = (Offset(*offsets.start()), Offset(*offsets.end()));
+        let first_offset = Offset(*offsets.start());
+        let last_offset = Offset(*offsets.end());
         let codes = types.iter().map(|kind| *kind as i8).collect();
         let batch = AcknowledgementBatch {
             first_offset,
@@ -640,16 +643,16 @@ impl History {
 
 #[test]
 fn every_record_is_delivered_to_one_member_at_a_time_until_it_ends() {
-    let (mut confirmed, mut dead_letters, mut changes) = (0, 0, 0);
+    let mut confirmed = 0;
+    let mut dead_letters = 0;
+    let mut changes = 0;
     for seed in 0..SEEDS {
         let mut history = History::new(seed);
         for _ in 0..STEPS {
             history.step();
         }
-        (confirmed, dead_letters) = (
-            confirmed + history.confirmed.len(),
-            dead_letters + history.dead_letters.len(),
-        );
+        confirmed = confirmed + history.confirmed.len();
+        dead_letters = dead_letters + history.dead_letters.len();
         changes += history.noticed_changes;
         history.finish();
     }

@@ -20,7 +20,8 @@ fn partition(index: i32) -> TopicIdPartition {
 
 #[test]
 fn requests_follow_each_other_by_their_epochs() {
-    let (mut cache, key) = (ShareSessionCache::default(), key("g", "a"));
+    let mut cache = ShareSessionCache::default();
+    let key = key("g", "a");
     assert_eq!(
         cache.find(&key, INITIAL_EPOCH).err(),
         Some(SessionError::InvalidEpoch)
@@ -72,7 +73,8 @@ fn connection_ends_the_sessions_that_are_still_its_own() {
 
 #[test]
 fn member_of_a_replaced_or_closed_session_has_no_id() {
-    let (mut cache, key) = (ShareSessionCache::default(), key("g", "a"));
+    let mut cache = ShareSessionCache::default();
+    let key = key("g", "a");
     let [replaced, current] =
         [1, 2].map(|connection| cache.open(&key, connection, 10, |it| it).unwrap().clone());
     assert_eq!((replaced.id(), current.id()), (None, Some(&key.member_id)));

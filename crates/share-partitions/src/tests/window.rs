@@ -396,7 +396,8 @@ fn offsets_that_compaction_has_removed_are_passed() {
 #[test]
 fn aborted_records_are_archived_and_do_not_fill_the_window() {
     let mut queue = Queue::new(&[(0, 149), (150, 151), (152, 153), (154, 154)]);
-    (queue.log[0].is_aborted, queue.log[2].is_aborted) = (true, true);
+    queue.log[0].is_aborted = true;
+    queue.log[2].is_aborted = true;
     assert_eq!((queue.fetch("a"), queue.start()), (vec![], 150));
     assert_eq!(queue.fetch("a"), [(150, 151, 1), (154, 154, 1)]);
     assert_eq!(

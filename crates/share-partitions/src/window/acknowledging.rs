@@ -42,7 +42,8 @@ impl Window {
                     AcknowledgeType::Reject => settings.discarded(DeadLetterCause::Rejected),
                     AcknowledgeType::Renew => {
                         if let RecordState::Acquired(lock) = &mut span.state {
-                            (lock.expires, lock.unwritten) = (now + settings.lock_duration, None);
+                            lock.expires = now + settings.lock_duration;
+                            lock.unwritten = None;
                         }
                         continue;
                     }

@@ -284,12 +284,11 @@ impl Window {
                 .iter()
                 .take_while(|records| records.first_offset <= batch.last_offset)
             {
-                let (first, last) = (
-                    records.first_offset.max(batch.base_offset),
-                    records.last_offset.min(batch.last_offset),
-                );
+                let first = records.first_offset.max(batch.base_offset);
+                let last = records.last_offset.min(batch.last_offset);
                 for span in self.spans.isolate(first.0..last.0 + 1) {
-                    (span.state, span.persistence) = (RecordState::Marker, Persistence::Deferred);
+                    span.state = RecordState::Marker;
+                    span.persistence = Persistence::Deferred;
                     count += span.count();
                 }
             }
@@ -402,7 +401,8 @@ impl Acquisition<'_> {
             self.form_batch(offsets, taken);
             return;
         }
-        let (batches, batch_size) = (self.batches, i64::from(self.limits.batch_size).max(1));
+        let batches = self.batches;
+        let batch_size = i64::from(self.limits.batch_size).max(1);
         for border in batches.iter().map(|batch| batch.base_offset.0) {
             if border < offsets.end && border - offsets.start >= batch_size {
                 self.form_batch(offsets.start..border, offsets.start..border);
@@ -423,7 +423,8 @@ impl Acquisition<'_> {
     /// Acquires available records among `offsets`, which are part of one in-flight batch of `batch_count` offsets.
     fn take_again(&mut self, mut offsets: Range<i64>, batch_count: i64) {
         let throttled_from = self.settings.throttled_from();
-        let (wanted_before, ranges_before) = (self.wanted, self.acquired.len());
+        let wanted_before = self.wanted;
+        let ranges_before = self.acquired.len();
         // The size of this part of the batch. It is halved with each delivery.
         let mut part_count = None;
         loop {
@@ -435,7 +436,8 @@ impl Acquisition<'_> {
             else {
                 return;
             };
-            let (deliveries, taken) = (span.delivery_count, wanted_before - self.wanted);
+            let deliveries = span.delivery_count;
+            let taken = wanted_before - self.wanted;
             let is_last_delivery = self
                 .settings
                 .is_delivered_alone(deliveries.saturating_add(1));

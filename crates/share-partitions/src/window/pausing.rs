@@ -64,7 +64,8 @@ impl Backoff {
 impl Window {
     /// What counts against `share.partition.max.record.locks` in a group with pauses.
     pub(super) fn unfinished_count(&self) -> i64 {
-        let (mut retried, mut others) = (0_i64, 0_i64);
+        let mut retried = 0_i64;
+        let mut others = 0_i64;
         for span in self.spans.iter().filter(|span| !span.is_finished()) {
             if span.awaits_retry() {
                 retried = retried.saturating_add(span.count());

@@ -225,9 +225,11 @@ impl Window {
         if !self.is_write_due() {
             return None;
         }
-        (self.writing, self.is_start_due, self.has_failed) =
-            (Some(self.start_offset()), false, false);
-        let (mut batches, mut complete) = (Vec::<StateBatch>::new(), 0_i64);
+        self.writing = Some(self.start_offset());
+        self.is_start_due = false;
+        self.has_failed = false;
+        let mut batches = Vec::<StateBatch>::new();
+        let mut complete = 0_i64;
         for span in self.spans.iter_mut() {
             let batch = StateBatch::of(span);
             if matches!(
@@ -314,9 +316,10 @@ impl Window {
             } = &mut span.state
                 && !std::mem::replace(is_being_sent, true)
             {
-                let (first_offset, last_offset) =
-                    (Offset(span.offsets.start), Offset(span.offsets.end - 1));
-                let (delivery_count, cause) = (span.delivery_count, *cause);
+                let first_offset = Offset(span.offsets.start);
+                let last_offset = Offset(span.offsets.end - 1);
+                let delivery_count = span.delivery_count;
+                let cause = *cause;
                 match ranges.last_mut() {
                     Some(last)
                         if last.last_offset.plus(1) == first_offset
@@ -343,7 +346,8 @@ impl Window {
             .isolate(range.first_offset.0..range.last_offset.0 + 1)
         {
             if matches!(span.state, RecordState::Archiving { .. }) {
-                (span.state, span.persistence) = (RecordState::Archived, Persistence::Due);
+                span.state = RecordState::Archived;
+                span.persistence = Persistence::Due;
             }
         }
     }

@@ -37,7 +37,8 @@ fn is_portable(record: &MetadataRecord) -> bool {
 /// Encodes the metadata without the nodes, their settings and their quorum. This takes long for a large image.
 #[must_use]
 pub fn encode_metadata(cluster_id: &str, image: &Image) -> Bytes {
-    let (mut writer, mut frame) = (Writer::new(), Writer::new());
+    let mut writer = Writer::new();
+    let mut frame = Writer::new();
     writer.bytes(cluster_id.as_bytes(), true);
     for record in image.to_records().into_iter().filter(is_portable) {
         frame.clear();
@@ -50,7 +51,8 @@ pub fn encode_metadata(cluster_id: &str, image: &Image) -> Bytes {
 /// Returns the cluster id and the metadata. `None` if this release cannot replay a record.
 #[must_use]
 pub fn decode_metadata(content: &Bytes, metadata_offset: i64) -> Option<(String, Image)> {
-    let (mut reader, mut records) = (Reader::new(content), Vec::new());
+    let mut reader = Reader::new(content);
+    let mut records = Vec::new();
     let cluster_id = String::from_utf8(reader.bytes(true).ok()?.to_vec()).ok()?;
     while reader.remaining() > 0 {
         records

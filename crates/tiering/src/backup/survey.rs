@@ -126,10 +126,8 @@ impl RemotePartition {
             leader_epoch: manifest.leader_epoch,
             ..Default::default()
         };
-        let (stored, mut damage) = (
-            BTreeSet::from_iter(self.stored_segments().await?),
-            Vec::new(),
-        );
+        let stored = BTreeSet::from_iter(self.stored_segments().await?);
+        let mut damage = Vec::new();
         for segment in manifest.segments_in(offsets.clone()) {
             let segment = match segment {
                 Ok(segment) => segment,

@@ -33,10 +33,8 @@ fn backup(generation: u32, position: i64, content: &'static str) -> Backup {
 #[tokio::test(start_paused = true)]
 async fn an_earlier_writer_never_replaces_a_backup() {
     for later in [backup(0, 6, "later"), backup(1, 0, "restored")] {
-        let (store, mut stale) = (
-            store_in(&SimulatedBucket::new(1)),
-            BackupWriter::new(SUBJECT, 0),
-        );
+        let store = store_in(&SimulatedBucket::new(1));
+        let mut stale = BackupWriter::new(SUBJECT, 0);
         stale.write(&store, &backup(0, 5, "first")).await.unwrap();
         BackupWriter::new(SUBJECT, 0)
             .write(&store, &later)
@@ -56,11 +54,9 @@ async fn an_earlier_writer_never_replaces_a_backup() {
 #[tokio::test(start_paused = true)]
 async fn the_same_content_is_only_written_again_after_a_failure_or_an_hour() {
     let bucket = SimulatedBucket::new(1);
-    let (store, mut writer, first) = (
-        store_in(&bucket),
-        BackupWriter::new(SUBJECT, 0),
-        backup(0, 5, "first"),
-    );
+    let store = store_in(&bucket);
+    let mut writer = BackupWriter::new(SUBJECT, 0);
+    let first = backup(0, 5, "first");
     let again = Backup {
         taken_at_ms: 2,
         ..first.clone()
@@ -89,10 +85,8 @@ async fn the_same_content_is_only_written_again_after_a_failure_or_an_hour() {
 
 #[tokio::test(start_paused = true)]
 async fn deleting_a_topic_leaves_only_the_others() {
-    let (bucket, [deleted, kept]) = (
-        SimulatedBucket::new(1),
-        [1, 2].map(|id| TopicId(Uuid([id; 16]))),
-    );
+    let bucket = SimulatedBucket::new(1);
+    let [deleted, kept] = [1, 2].map(|id| TopicId(Uuid([id; 16])));
     let keys = |topic| {
         ["0/a/index", "0/manifest", "1/b/0.log"].map(|name| format!("c/f/topics/{topic}/{name}"))
     };
@@ -118,11 +112,10 @@ async fn old_disks_keep_a_copy_of_a_newer_backup() {
         (0, &[5, 60], true),
     ];
     for (rebuilt_at, positions, is_kept) in cases {
-        let (bucket, newer) = (
-            SimulatedBucket::new(1),
-            backup(0, 50, "newer").encode(SUBJECT),
-        );
-        let (store, mut writer) = (store_in(&bucket), BackupWriter::new(SUBJECT, rebuilt_at));
+        let bucket = SimulatedBucket::new(1);
+        let newer = backup(0, 50, "newer").encode(SUBJECT);
+        let store = store_in(&bucket);
+        let mut writer = BackupWriter::new(SUBJECT, rebuilt_at);
         bucket.insert(&SUBJECT.key(&store), newer.clone());
         for position in positions {
             assert_eq!(
@@ -145,7 +138,8 @@ async fn old_disks_keep_a_copy_of_a_newer_backup() {
 #[tokio::test(start_paused = true)]
 async fn each_start_keeps_the_former_backup_for_a_time() {
     let bucket = SimulatedBucket::new(1);
-    let (store, late) = (store_in(&bucket), KEPT_FOR_MS + 3);
+    let store = store_in(&bucket);
+    let late = KEPT_FOR_MS + 3;
     for (taken_at_ms, content) in [(1, "a"), (2, "b"), (3, "c"), (4, "c"), (late, "d")] {
         let backup = Backup {
             taken_at_ms,
@@ -171,14 +165,12 @@ async fn each_start_keeps_the_former_backup_for_a_time() {
 #[tokio::test(start_paused = true)]
 async fn a_restored_cluster_notices_another_bucket() {
     for (is_read_only, key) in [(false, "c/f/owner"), (true, "c/f/backups/metadata")] {
-        let (bucket, claim) = (
-            SimulatedBucket::new(1),
-            BucketClaim {
-                folder: "c/f".to_owned(),
-                generation: 1,
-                is_read_only,
-            },
-        );
+        let bucket = SimulatedBucket::new(1);
+        let claim = BucketClaim {
+            folder: "c/f".to_owned(),
+            generation: 1,
+            is_read_only,
+        };
         let store = Store::new(Arc::clone(&bucket) as _, claim);
         assert!(store.owner().await.unwrap_err().to_string().contains(key));
         assert!(store.writable().await.is_err());

@@ -40,7 +40,10 @@ impl Previous {
                 .inspect(|offset| self.end = *offset)
                 .map(Offset)
         };
-        let (base_offset, start, end, stored_end) = (next()?, next()?, next()?, next()?);
+        let base_offset = next()?;
+        let start = next()?;
+        let end = next()?;
+        let stored_end = next()?;
         self.newest_ms = from.after(self.newest_ms)?;
         let id = SegmentId {
             base_offset,
@@ -84,7 +87,8 @@ impl Manifest {
     /// The object.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let (mut out, mut previous) = (Encoder::default(), Previous::default());
+        let mut out = Encoder::default();
+        let mut previous = Previous::default();
         let Self {
             generation,
             leader_epoch,

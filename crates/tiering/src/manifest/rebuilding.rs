@@ -107,7 +107,8 @@ fn common_epochs(stored: &[StoredSegment]) -> Result<Vec<(LeaderEpoch, Offset)>,
     } in stored
     {
         for (epoch, offsets) in epochs {
-            let (start, end) = ((offsets.start, segment.id), (offsets.end, segment.id));
+            let start = (offsets.start, segment.id);
+            let end = (offsets.end, segment.id);
             let bounds = all.entry(*epoch).or_insert(Bounds { start, end });
             bounds.start = bounds.start.min(start);
             bounds.end = bounds.end.max(end);
@@ -169,7 +170,8 @@ impl RemotePartition {
                     unread.insert(epochs.unwrap_or_default());
                 }
             }
-            let (before, behind) = (read[&first].last(), read[&last].first());
+            let before = read[&first].last();
+            let behind = read[&last].first();
             let is_one_epoch = before
                 .zip(behind)
                 .is_some_and(|(before, behind)| before.0 == behind.0);

@@ -30,7 +30,8 @@ fn elect(manifest: &mut Manifest, log: &LocalLog) -> Vec<RemoteSegment> {
 
 /// A record has one byte, and its offset is its time.
 fn upload(manifest: &mut Manifest, log: &LocalLog, end: i64) -> SegmentId {
-    let (base_offset, stored_end) = (manifest.offsets.end, Offset(end));
+    let base_offset = manifest.offsets.end;
+    let stored_end = Offset(end);
     let id = SegmentId {
         base_offset,
         leader_epoch: manifest.leader_epoch,
@@ -52,7 +53,8 @@ fn upload(manifest: &mut Manifest, log: &LocalLog, end: i64) -> SegmentId {
 
 /// Three segments of ten records, all in epoch 0.
 fn uploaded() -> Manifest {
-    let (mut manifest, log) = (Manifest::default(), log(0, 0, 35, &[(0, 0)]));
+    let mut manifest = Manifest::default();
+    let log = log(0, 0, 35, &[(0, 0)]);
     elect(&mut manifest, &log);
     for end in [10, 20, 30] {
         upload(&mut manifest, &log, end);
@@ -70,7 +72,8 @@ fn ranges(manifest: &Manifest) -> Vec<(i64, i64)> {
 
 #[test]
 fn unclean_leader_deletes_nothing_and_the_former_one_gets_its_segments_back() {
-    let (mut manifest, stale) = (uploaded(), log(0, 12, 25, &[(0, 0), (1, 15)]));
+    let mut manifest = uploaded();
+    let stale = log(0, 12, 25, &[(0, 0), (1, 15)]);
     assert_eq!(elect(&mut manifest, &stale), []);
     assert_eq!(
         (ranges(&manifest), manifest.restorable_end()),
@@ -124,7 +127,8 @@ fn leader_that_has_lost_its_epochs_keeps_the_segments() {
 
 #[test]
 fn epoch_that_is_used_twice_is_not_taken_for_the_same() {
-    let (mut manifest, first) = (uploaded(), log(0, 0, 50, &[(0, 0), (1, 30)]));
+    let mut manifest = uploaded();
+    let first = log(0, 0, 50, &[(0, 0), (1, 30)]);
     elect(&mut manifest, &first);
     upload(&mut manifest, &first, 50);
     assert_eq!(
@@ -135,7 +139,8 @@ fn epoch_that_is_used_twice_is_not_taken_for_the_same() {
 
 #[test]
 fn old_manifest_leaves_a_gap_which_a_replica_with_these_records_keeps_and_fills() {
-    let (mut manifest, leader) = (uploaded(), log(0, 40, 50, &[(0, 0), (1, 45)]));
+    let mut manifest = uploaded();
+    let leader = log(0, 40, 50, &[(0, 0), (1, 45)]);
     elect(&mut manifest, &leader);
     upload(&mut manifest, &leader, 50);
     assert_eq!(manifest.summary().gap, Some(Offset(30)..Offset(40)));
@@ -150,7 +155,8 @@ fn old_manifest_leaves_a_gap_which_a_replica_with_these_records_keeps_and_fills(
 
 #[test]
 fn old_manifest_of_an_unclean_leader_leaves_a_gap_where_other_records_were_deleted() {
-    let (mut manifest, unclean) = (uploaded(), log(0, 0, 40, &[(0, 0), (1, 5)]));
+    let mut manifest = uploaded();
+    let unclean = log(0, 0, 40, &[(0, 0), (1, 5)]);
     manifest.expire(Offset(30), Retention::default());
     elect(&mut manifest, &unclean);
     upload(&mut manifest, &unclean, 15);

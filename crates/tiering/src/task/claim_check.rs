@@ -91,11 +91,9 @@ fn leaders(
 impl ReplicaTask {
     /// Whether tails or segments have later records of the same history as all of this log.
     async fn is_continued_in_bucket(&self) -> Result<bool, TieringError> {
-        let (services, remote, end) = (
-            &self.replica.services,
-            self.replica.remote()?,
-            self.log_end(),
-        );
+        let services = &self.replica.services;
+        let remote = self.replica.remote()?;
+        let end = self.log_end();
         let tails = services
             .tail_requests
             .gather(self.replica.key, end.offset)

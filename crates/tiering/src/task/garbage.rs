@@ -257,7 +257,8 @@ impl ReplicaTask {
         let has_gap = leadership.summary()?.gap.is_some();
         drop((manifest, permit, deletions));
 
-        let (epoch, since_ms) = (leadership.epoch(), self.replica.services.timestamp_ms());
+        let epoch = leadership.epoch();
+        let since_ms = self.replica.services.timestamp_ms();
         let garbage = &mut leadership.garbage;
         let known_count = garbage.segments.len();
         for id in listing

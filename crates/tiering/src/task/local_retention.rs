@@ -76,7 +76,8 @@ impl ReplicaTask {
         // An operator may have replaced it, to have the records of a missing object uploaded again.
         let copies = self.copies(&self.read_claimed(leadership).await?.0, end);
         drop(permit);
-        let (end, epoch) = (self.complete_end(copies).await?, leadership.epoch());
+        let end = self.complete_end(copies).await?;
+        let epoch = leadership.epoch();
         self.remove_records(move |partition| {
             let is_current = partition.leader_epoch() == Some(epoch);
             is_current.then(|| Removal::Upload {

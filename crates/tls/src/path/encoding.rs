@@ -15,7 +15,8 @@ pub(crate) fn check_encoding(certificate: &X509Certificate<'_>) -> Result<(), Vi
     {
         return Err(Violation::WrongVersion);
     }
-    let (subject, issuer) = (certificate.subject(), certificate.issuer());
+    let subject = certificate.subject();
+    let issuer = certificate.issuer();
     if !is_complete(subject) || !is_complete(issuer) || issuer.iter().next().is_none() {
         return Err(Violation::MalformedName);
     }

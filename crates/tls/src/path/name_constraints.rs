@@ -45,7 +45,8 @@ pub(super) fn check(
         return Ok(());
     };
 
-    let (subject, alternatives) = (certificate.subject(), host_name::alternatives(certificate));
+    let subject = certificate.subject();
+    let alternatives = host_name::alternatives(certificate);
     // An address that is no text stays in the list, where no subtree permits it.
     let emails: Vec<String> = subject
         .iter_email()
@@ -178,10 +179,8 @@ fn contains(base: &GeneralName<'_>, name: &GeneralName<'_>) -> Option<bool> {
         // Implementations disagree on whether a dot alone stands for every host or for none.
         (GeneralName::DNSName("."), GeneralName::DNSName(_)) => None,
         (GeneralName::DNSName(base), GeneralName::DNSName(name)) => {
-            let (base, name) = (
-                base.trim_end_matches('.').to_ascii_lowercase(),
-                name.trim_end_matches('.').to_ascii_lowercase(),
-            );
+            let base = base.trim_end_matches('.').to_ascii_lowercase();
+            let name = name.trim_end_matches('.').to_ascii_lowercase();
             if base.is_empty() || name == base || is_below(&name, &base) {
                 Some(true)
             } else if name.contains('*')
@@ -216,10 +215,8 @@ fn contains(base: &GeneralName<'_>, name: &GeneralName<'_>) -> Option<bool> {
 
 /// For mail addresses and URIs, a base is one host, or with a leading dot all hosts below a domain.
 fn contains_host(base: &str, host: &str) -> Option<bool> {
-    let (base, host) = (
-        base.trim_end_matches('.').to_ascii_lowercase(),
-        host.trim_end_matches('.').to_ascii_lowercase(),
-    );
+    let base = base.trim_end_matches('.').to_ascii_lowercase();
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
     (looks_like_host(&base) && looks_like_host(&host)).then(|| {
         if base.starts_with('.') {
             is_below(&host, &base)

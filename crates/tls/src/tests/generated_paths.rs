@@ -54,10 +54,8 @@ impl Case {
                 .any(|(_, place)| *place == Place::Intermediate),
         );
         let count = count_min + random.below(4 - count_min);
-        let (mut chain, mut description) = (
-            Chain::new(count as u8),
-            format!("{purpose:?} below {count} CAs"),
-        );
+        let mut chain = Chain::new(count as u8);
+        let mut description = format!("{purpose:?} below {count} CAs");
         for (oddity, place) in oddities {
             let at = match place {
                 Place::Root => 0,
@@ -101,10 +99,8 @@ fn cases(folder: &Path) -> Vec<Case> {
     ];
     let number =
         |name, default| std::env::var(name).map_or(default, |text| text.parse().expect(name));
-    let (random, oddities) = (
-        SeededRandomness::new(number("DOHLE_CHAINS_SEED", 1)),
-        oddities::all(folder),
-    );
+    let random = SeededRandomness::new(number("DOHLE_CHAINS_SEED", 1));
+    let oddities = oddities::all(folder);
     let purpose = || pick(&random, &[Purpose::Client, Purpose::Server]);
     let mut cases = Vec::new();
     for oddity in &oddities {
@@ -254,7 +250,8 @@ fn ask_java(folder: &Path, cases: &[Case]) -> Vec<Refusal> {
 /// Prints how often each expected difference has occurred.
 fn compare(validator: Validator, cases: &[Case], theirs: &[Refusal]) {
     assert_eq!(cases.len(), theirs.len());
-    let (mut counts, mut unexpected) = (BTreeMap::new(), Vec::new());
+    let mut counts = BTreeMap::new();
+    let mut unexpected = Vec::new();
     for (case, theirs) in cases.iter().zip(theirs) {
         let (refuser, message) = match (ask_dohle(case), theirs) {
             (Some(ours), None) => (Validator::Dohle, ours),

@@ -167,10 +167,8 @@ fn damaged_stores_are_errors_at_worst() {
             }
         }
         // Without the password, nothing hides the damage from the reader.
-        let (keys, trusted) = (
-            jks::keys(&bytes, None, Some("of-key")),
-            jks::trusted(&bytes, None),
-        );
+        let keys = jks::keys(&bytes, None, Some("of-key"));
+        let trusted = jks::trusted(&bytes, None);
         refused += usize::from(keys.is_err());
         let held: usize = trusted
             .iter()

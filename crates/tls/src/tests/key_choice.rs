@@ -14,7 +14,8 @@ use crate::{ClientAuth, Store, TlsOptions};
 
 /// One store with the keys of all.
 fn joined(stores: &[&Option<Store>]) -> Option<Store> {
-    let (mut all_certificates, mut all_keys) = (String::new(), String::new());
+    let mut all_certificates = String::new();
+    let mut all_keys = String::new();
     for store in stores {
         let Some(Store::Pem {
             certificates,
@@ -40,7 +41,8 @@ fn only_for(purpose: ExtendedKeyUsagePurpose, name: &str) -> CertificateParams {
 
 #[tokio::test(start_paused = true)]
 async fn each_peer_gets_a_certificate_that_it_accepts() {
-    let (root, other) = (Authority::new("root"), Authority::new("other"));
+    let root = Authority::new("root");
+    let other = Authority::new("other");
     let mut expired = params("expired", &["broker.example.com"]);
     expired.not_after = date_time_ymd(2020, 1, 1);
     let mut other_host = only_for(ExtendedKeyUsagePurpose::ServerAuth, "other host");
@@ -58,7 +60,8 @@ async fn each_peer_gets_a_certificate_that_it_accepts() {
     let mut stores: Vec<_> = stores.iter().collect();
     for _ in 0..stores.len() {
         stores.rotate_left(1);
-        let (keys, trust) = (joined(&stores), root.trust());
+        let keys = joined(&stores);
+        let trust = root.trust();
         let node = TlsOptions {
             keys,
             trust,

@@ -246,11 +246,9 @@ fn no_restriction_is_ignored() {
 #[test]
 fn a_required_policy_must_hold_along_the_path() {
     // The policies are 1.2.1 and 1.2.2.
-    let (first, second, any) = (
-        "3006300406022a01",
-        "3006300406022a02",
-        "300830060604551d2000",
-    );
+    let first = "3006300406022a01";
+    let second = "3006300406022a02";
+    let any = "300830060604551d2000";
     let has = |params, policies| critical(params, 32, policies);
     let requires = |params| critical(params, 36, "3003800100");
     let maps = |params| critical(params, 33, "300a300806022a0106022a02");
@@ -515,11 +513,10 @@ fn hosts_and_addresses_stay_within_the_constraints() {
 
 #[test]
 fn the_valid_path_is_found_among_renewed_issuers() {
-    let (old_root, new_root) = (signed(root(), None), signed(root(), None));
-    let (former, current) = (
-        signed(issuing(), Some(&old_root)),
-        signed(issuing(), Some(&new_root)),
-    );
+    let old_root = signed(root(), None);
+    let new_root = signed(root(), None);
+    let former = signed(issuing(), Some(&old_root));
+    let current = signed(issuing(), Some(&new_root));
     let again = |params| {
         Signer::signed_by(
             params,
@@ -563,11 +560,10 @@ fn the_search_among_equal_names_is_bounded() {
 
 #[test]
 fn repeated_signatures_do_not_use_up_the_search() {
-    let (anchor, stranger) = (signed(root(), None), signed(root(), None));
-    let (useless, current) = (
-        signed(issuing(), Some(&stranger)),
-        signed(issuing(), Some(&anchor)),
-    );
+    let anchor = signed(root(), None);
+    let stranger = signed(root(), None);
+    let useless = signed(issuing(), Some(&stranger));
+    let current = signed(issuing(), Some(&anchor));
     let own = signed(alice(), Some(&current));
     // They make 65 paths to the anchor's name, which begin with only five different signatures.
     let strangers: Vec<_> = (0..4).map(|_| signed(root(), None)).collect();

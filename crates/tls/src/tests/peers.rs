@@ -270,7 +270,8 @@ async fn a_certificate_in_the_trust_store_is_accepted_but_vouches_for_no_other()
 #[tokio::test(start_paused = true)]
 async fn intermediate_authorities_are_sent_in_any_order() {
     let root = Authority::new("root");
-    let (first, client) = (root.intermediate("first"), root.options().0);
+    let first = root.intermediate("first");
+    let client = root.options().0;
     let second = first.intermediate("second");
     let Some(crate::Store::Pem { certificates, key }) =
         second.keys(&params("broker", &["broker.example.com"]))
@@ -338,13 +339,15 @@ async fn certificates_serve_only_their_purpose() {
 
 #[tokio::test(start_paused = true)]
 async fn new_keys_serve_new_connections_only() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let old = Authority::new("old");
+    let new = Authority::new("new");
     let (old_client, old_server) = old.options();
     let (new_client, new_server) = new.options();
     let server = ServerTls::new(&old_server).unwrap();
     let client = ClientTls::new(&old_client).unwrap();
     let before = Meeting::with(&client, &server, "broker.example.com").await;
-    let (mut client_end, mut server_end) = (before.client.unwrap(), before.server.unwrap());
+    let mut client_end = before.client.unwrap();
+    let mut server_end = before.server.unwrap();
     let missing = crate::Store::File {
         path: "/does/not/exist".into(),
         password: None,

@@ -95,7 +95,8 @@ fn streamed(mut elements: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     while !elements.is_empty() {
         let (tag, element);
-        (tag, (elements, element)) = (elements[0], Any::from_der(elements).unwrap());
+        tag = elements[0];
+        (elements, element) = Any::from_der(elements).unwrap();
         let content = if element.header.is_constructed() {
             streamed(element.data)
         } else if element.data.len() > 100 {

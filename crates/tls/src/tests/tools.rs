@@ -259,10 +259,8 @@ async fn signatures_of_companies_are_verified_or_named() {
             .position(|bytes| bytes == b"\x0c\x03own")
             .unwrap();
         forged[name + 2] = b'a';
-        let (forged, algorithms) = (
-            forged.into(),
-            provider(&[]).unwrap().signature_verification_algorithms,
-        );
+        let forged = forged.into();
+        let algorithms = provider(&[]).unwrap().signature_verification_algorithms;
         let verified = signatures::verify(
             &parse(&forged).unwrap(),
             &parse(&issuer).unwrap(),

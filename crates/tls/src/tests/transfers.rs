@@ -24,7 +24,8 @@ fn pattern(count: usize, seed: u64) -> Vec<u8> {
 async fn exchange(stream: &mut Stream, sent: &[u8], expected: &[u8], seed: u64) {
     let randomness = SeededRandomness::new(seed);
     let below = |limit: usize| usize::try_from(randomness.next() >> 8).unwrap() % limit + 1;
-    let (mut written, mut buffer) = (0, BytesMut::new());
+    let mut written = 0;
+    let mut buffer = BytesMut::new();
     // A pending write must be repeated with the same bytes.
     let mut parts_end = 0;
     while written < sent.len() || buffer.len() < expected.len() {
@@ -69,7 +70,8 @@ async fn exchange(stream: &mut Stream, sent: &[u8], expected: &[u8], seed: u64) 
 #[tokio::test(start_paused = true)]
 async fn large_transfers_arrive_in_both_directions() {
     let (client, server) = Authority::new("root").options();
-    let (there, back) = (pattern(3_000_000, 1), pattern(2_000_000, 2));
+    let there = pattern(3_000_000, 1);
+    let back = pattern(2_000_000, 2);
     for (seed, version) in [(1, "TLSv1.2"), (2, "TLSv1.3"), (3, "TLSv1.3")] {
         let client = ClientTls::new(&TlsOptions {
             protocols: vec![version.to_owned()],
@@ -116,7 +118,8 @@ async fn tiny_socket_buffers_only_slow_things_down() {
         .connect("broker.example.com", client_end)
         .unwrap();
     let mut server = ServerTls::new(&server).unwrap().accept(server_end);
-    let (there, back) = (pattern(1_000_000, 1), pattern(1_000_000, 2));
+    let there = pattern(1_000_000, 1);
+    let back = pattern(1_000_000, 2);
     tokio::join!(
         exchange(&mut client, &there, &back, 1),
         exchange(&mut server, &back, &there, 2)
@@ -127,7 +130,8 @@ async fn tiny_socket_buffers_only_slow_things_down() {
 async fn one_read_returns_several_records() {
     let (client, server) = Authority::new("root").options();
     let Meeting { client, server } = Meeting::of(&client, &server).await;
-    let (mut client, mut server) = (client.unwrap(), server.unwrap());
+    let mut client = client.unwrap();
+    let mut server = server.unwrap();
     let sent = pattern(60_000, 1);
     write_all(&mut client, &sent).await.unwrap();
     drop(client);

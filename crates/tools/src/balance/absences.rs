@@ -139,11 +139,9 @@ mod tests {
 
     #[test]
     fn replica_is_given_up_only_if_it_stays_missing() {
-        let (mut missing, start, replica) = (
-            MissingReplicas::new(Duration::ZERO),
-            Instant::now(),
-            (("t".to_owned(), 0), 4),
-        );
+        let mut missing = MissingReplicas::new(Duration::ZERO);
+        let start = Instant::now();
+        let replica = (("t".to_owned(), 0), 4);
         for (seconds, is_missing, is_given_up) in [
             (0, true, false),
             (20, false, false),

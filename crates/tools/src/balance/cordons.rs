@@ -102,7 +102,9 @@ pub(super) async fn lift(
     timeout: Duration,
     is_dry_run: bool,
 ) -> Result<(), Failure> {
-    let (began, mut left, mut has_said_why) = (Instant::now(), ids.clone(), false);
+    let began = Instant::now();
+    let mut left = ids.clone();
+    let mut has_said_why = false;
     loop {
         for id in &left & &admin.list_node_ids().await? {
             match read(admin, id)

@@ -45,7 +45,8 @@ impl ProgressPrinter {
 
     pub(super) fn report(&mut self, journal: &Journal, copied: u64, awaited: &str) {
         self.reported_at = Instant::now();
-        let (moves, total) = (journal.moves, journal.bytes.total);
+        let moves = journal.moves;
+        let total = journal.bytes.total;
         let mut line = format!(
             "{} of {} done, {} of {} copied",
             moves.done,

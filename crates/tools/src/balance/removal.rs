@@ -123,7 +123,8 @@ async fn refuse_holders(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failur
     }
     let held: usize = ids.iter().filter_map(|id| survey.held.get(id)).sum();
     if held > 0 {
-        let (held, ids) = (counted(held, "replica"), listed(ids, " "));
+        let held = counted(held, "replica");
+        let ids = listed(ids, " ");
         return Err(Failure::text(format!(
             "The brokers still hold {held}. Run `dohle drain {ids} --yes` first. Nothing was changed."
         )));
@@ -165,7 +166,8 @@ async fn wait_until_down(
     ids: &BTreeSet<i32>,
     timeout: Duration,
 ) -> Result<(), Failure> {
-    let (began, mut has_said_why) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut has_said_why = false;
     loop {
         let controllers = admin.describe_metadata_quorum().await?.controllers();
         let mut running = admin.list_node_ids().await?;

@@ -233,7 +233,8 @@ impl<'a> Run<'a> {
         queue: &mut VecDeque<&'m PlannedMove>,
         room: usize,
     ) -> Result<Vec<&'m PlannedMove>, ClientError> {
-        let (mut next, mut waiting) = (Vec::new(), Vec::new());
+        let mut next = Vec::new();
+        let mut waiting = Vec::new();
         while next.len() < room
             && let Some(planned) = queue.pop_front()
         {
@@ -280,10 +281,8 @@ impl<'a> Run<'a> {
             .describe_disks(&(&brokers & self.absences.alive()))
             .await?;
         let room = |it: &'m PlannedMove, id: i32| {
-            let (disks, path) = (
-                disks.get(&id)?,
-                it.new_paths.get(&id).or_else(|| it.changed_paths.get(&id)),
-            );
+            let disks = disks.get(&id)?;
+            let path = it.new_paths.get(&id).or_else(|| it.changed_paths.get(&id));
             // The plan names no disk of a broker that has only one.
             let disk = path.map_or_else(|| disks.values().next(), |path| disks.get(path))?;
             Some((&it.partition, id, disk.room_bytes?))
@@ -388,7 +387,8 @@ impl<'a> Run<'a> {
             let unlimited =
                 throttles::without_rates(self.admin, &(&self.limited & self.absences.alive()))
                     .await?;
-            (self.limited, self.rates_checked_at) = (&self.limited - &unlimited, Instant::now());
+            self.limited = &self.limited - &unlimited;
+            self.rates_checked_at = Instant::now();
         }
         let ids = self.absences.alive() - &self.limited;
         if ids.is_empty() {
@@ -496,7 +496,8 @@ impl<'a> Run<'a> {
         let mut ended = self.journal.running.clone();
         ended.retain(|partition, ours| !is_under_way(partition, ours));
         let current = self.replicas_of(ended.keys()).await?;
-        let (mut arrived, mut overruled) = (BTreeSet::new(), None);
+        let mut arrived = BTreeSet::new();
+        let mut overruled = None;
         ended.retain(|partition, ours| {
             match current.get(partition) {
                 // The next plan finds out whether the replica has changed its disk.
@@ -612,7 +613,8 @@ impl<'a> Run<'a> {
             .filter(|(_, it, ours)| is_reassignment_of(it, ours))
             .map(|it| it.0.clone())
             .collect();
-        let (mut orders, mut refusal) = (Replicas::new(), None);
+        let mut orders = Replicas::new();
+        let mut refusal = None;
         let refuse = |(topic, index): &PartitionName, reason: &str| {
             Some(format!(
                 "Cannot cancel the move of {topic}-{index}: {reason} The throttles stay. Once its brokers are up, run \
@@ -630,10 +632,8 @@ impl<'a> Run<'a> {
                 .cancel_partition_reassignments(&reassigned)
                 .await?
             {
-                let (left, before) = (
-                    &running[&partition].from,
-                    &node_ids(&moves[&partition].from),
-                );
+                let left = &running[&partition].from;
+                let before = &node_ids(&moves[&partition].from);
                 match result {
                     Ok(())
                         if left != before
@@ -761,20 +761,20 @@ async fn claim_journal(
     for _ in 0..CLAIMS_MAX {
         let earlier = admin.read_journal().await?;
         let mut journal = earlier.clone().unwrap_or_default();
-        (journal.began_ms, journal.id) = (
-            now_ms().max(journal.began_ms + 1),
-            LiveRandomness.below(u64::MAX),
-        );
+        journal.began_ms = now_ms().max(journal.began_ms + 1);
+        journal.id = LiveRandomness.below(u64::MAX);
         if journal.draining != draining {
-            (journal.moves, journal.bytes, journal.draining) =
-                (Default::default(), Default::default(), draining.clone());
+            journal.moves = Default::default();
+            journal.bytes = Default::default();
+            journal.draining = draining.clone();
         }
         admin.write_journal(Some(&journal)).await?;
         if let Some(earlier) = &earlier {
             say(format!("Taking over from `{}`.", earlier.command()));
             sleep(HAND_OVER).await;
         }
-        let (began, mut shown) = (Instant::now(), admin.read_journal().await?);
+        let began = Instant::now();
+        let mut shown = admin.read_journal().await?;
         while shown == earlier && began.elapsed() < PROPAGATION_MAX {
             sleep(POLL / 5).await;
             shown = admin.read_journal().await?;

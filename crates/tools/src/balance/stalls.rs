@@ -52,7 +52,9 @@ impl StallWatch {
             .unzip();
         let left_bytes = left.iter().sum();
         if partitions.is_empty() || partitions != self.partitions || left_bytes < self.least_bytes {
-            (self.partitions, self.least_bytes, self.since) = (partitions, left_bytes, now);
+            self.partitions = partitions;
+            self.least_bytes = left_bytes;
+            self.since = now;
             return None;
         }
         (now.duration_since(self.since) >= self.limit).then(|| {
@@ -84,11 +86,9 @@ mod tests {
 
     #[test]
     fn moves_are_stalled_only_if_what_they_have_left_does_not_fall() {
-        let (mut watch, start, name) = (
-            StallWatch::new(Duration::from_secs(10)),
-            Instant::now(),
-            ("t".to_owned(), 0),
-        );
+        let mut watch = StallWatch::new(Duration::from_secs(10));
+        let start = Instant::now();
+        let name = ("t".to_owned(), 0);
         for (seconds, total_bytes, copied_bytes, is_stalled) in [
             (0, 100, 0, false),
             (20, 100, 10, false),
@@ -115,11 +115,9 @@ mod tests {
 
     #[test]
     fn pauses_delay_the_limit_but_do_not_renew_it() {
-        let (mut watch, start, name) = (
-            StallWatch::new(Duration::from_secs(10)),
-            Instant::now(),
-            ("t".to_owned(), 0),
-        );
+        let mut watch = StallWatch::new(Duration::from_secs(10));
+        let start = Instant::now();
+        let name = ("t".to_owned(), 0);
         let running = RunningMove {
             total_bytes: 100,
             ..RunningMove::default()

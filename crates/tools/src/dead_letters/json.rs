@@ -20,7 +20,8 @@ pub(super) async fn list(
     write!(out, "{{\"letters\": [")?;
     let mut reader = RecordReader::default();
     for (index, letter) in letters.iter().enumerate() {
-        let (name, content) = (&letter.record, reader.read(listed, letter).await);
+        let name = &letter.record;
+        let content = reader.read(listed, letter).await;
         let value = json!({
             "topic": name.topic,
             "partition": name.partition,

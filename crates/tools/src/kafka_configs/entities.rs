@@ -188,10 +188,8 @@ impl Entities {
                 "The entity name for {kind} must be a valid IP or resolvable host, but it is: {wrong}"
             ));
         }
-        let (has_name, has_default) = (
-            named.next().is_some(),
-            self.names.iter().any(String::is_empty),
-        );
+        let has_name = named.next().is_some();
+        let has_default = self.names.iter().any(String::is_empty);
         let with_defaults = has(&[
             EntityType::Users,
             EntityType::Clients,

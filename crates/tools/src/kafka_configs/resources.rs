@@ -188,7 +188,8 @@ pub(super) async fn describe(
                 .iter()
                 .map(|it| format!("{}:{}={}", it.source.name(), it.name, text(&it.value)));
             let synonyms = java::joined(synonyms, ", ");
-            let (name, value) = (&setting.name, text(&setting.value));
+            let name = &setting.name;
+            let value = text(&setting.value);
             writeln!(
                 out,
                 "  {name}={value} sensitive={} synonyms={{{synonyms}}}",

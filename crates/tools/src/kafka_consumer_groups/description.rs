@@ -308,7 +308,8 @@ fn write_state(
         ..
     } = &group.coordinator;
     let coordinator = format!("{host}:{port}  ({node})");
-    let (group_width, coordinator_width) = (id.len().max(15), coordinator.len().max(25));
+    let group_width = id.len().max(15);
+    let coordinator_width = coordinator.len().max(25);
     let mut write = |[id, coordinator, assignor, state, epoch, target, count]: [&str; 7]| {
         write!(
             out,
@@ -334,7 +335,8 @@ fn write_state(
     } else {
         &group.assignor
     };
-    let (epoch, target) = (number(group.group_epoch), number(group.assignment_epoch));
+    let epoch = number(group.group_epoch);
+    let target = number(group.assignment_epoch);
     write([
         id,
         &coordinator,

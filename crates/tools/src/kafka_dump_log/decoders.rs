@@ -155,11 +155,9 @@ fn of_coordinator(log: CoordinatorLog, key: &Bytes, record: &Record) -> Result<T
 
 fn of_metadata(value: &Bytes) -> Result<String, DecodeError> {
     let mut reader = Reader::new(value);
-    let (frame, kind, version) = (
-        reader.unsigned_varint()?,
-        reader.unsigned_varint()?,
-        reader.unsigned_varint()?,
-    );
+    let frame = reader.unsigned_varint()?;
+    let kind = reader.unsigned_varint()?;
+    let version = reader.unsigned_varint()?;
     let (1, Some(schema), Ok(version)) = (
         frame,
         RecordSchema::find("metadata", kind.into()),
@@ -193,7 +191,8 @@ pub(super) fn control(record: &Record) -> String {
     ];
     let [key, value] = [&record.key, &record.value].map(|bytes| bytes.clone().unwrap_or_default());
     let text = || -> Result<String, DecodeError> {
-        let (mut key, mut fields) = (Reader::new(&key), Reader::new(&value));
+        let mut key = Reader::new(&key);
+        let mut fields = Reader::new(&value);
         let (_, kind) = (key.int16()?, key.int16()?);
         if kind == PRODUCER_RESET {
             return Ok(format!("controlType: PRODUCER_RESET({kind})"));

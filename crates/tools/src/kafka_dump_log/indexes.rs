@@ -57,7 +57,8 @@ impl Index {
         entry_bytes: usize,
         decode: fn(&[u8]) -> (i32, i64),
     ) -> Result<Self, Failure> {
-        let (base, bytes) = (base_offset(path)?, files::bytes(path)?);
+        let base = base_offset(path)?;
+        let bytes = files::bytes(path)?;
         // Kafka fills the index of the active segment with zeros.
         let used = bytes
             .chunks_exact(entry_bytes)
@@ -97,10 +98,8 @@ pub(super) fn dump_offsets(
     findings: &mut Findings,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let (index, mut segment) = (
-        Index::of_offsets(path)?,
-        SegmentFile::open(&sibling(path, "log"))?,
-    );
+    let index = Index::of_offsets(path)?;
+    let mut segment = SegmentFile::open(&sibling(path, "log"))?;
     if index.entries.is_empty() {
         return Ok(writeln!(out, "{path} is empty.")?);
     }
@@ -132,10 +131,8 @@ pub(super) fn dump_times(
     findings: &mut Findings,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let (index, mut segment) = (
-        Index::of_times(path)?,
-        SegmentFile::open(&sibling(path, "log"))?,
-    );
+    let index = Index::of_times(path)?;
+    let mut segment = SegmentFile::open(&sibling(path, "log"))?;
     if depth == Depth::Sanity {
         return index.check(path, out);
     }

@@ -48,12 +48,10 @@ pub(super) fn dump_snapshot(path: &str, output: &mut Output<'_>) -> Result<(), F
             entry.get_i64(),
             entry.get_i16()
         )?;
-        let (sequence, offset, delta, time) = (
-            entry.get_i32(),
-            entry.get_i64(),
-            entry.get_i32(),
-            entry.get_i64(),
-        );
+        let sequence = entry.get_i32();
+        let offset = entry.get_i64();
+        let delta = entry.get_i32();
+        let time = entry.get_i64();
         write!(out, " coordinatorEpoch: {}", entry.get_i32())?;
         let open = java::optional(
             "OptionalLong",

@@ -110,10 +110,8 @@ pub(super) async fn replication(
         .chain(observers)
     {
         let lag = leader.log_end_offset - it.log_end_offset;
-        let (fetched, caught_up) = (
-            time(it.last_fetch_timestamp),
-            time(it.last_caught_up_timestamp),
-        );
+        let fetched = time(it.last_fetch_timestamp);
+        let caught_up = time(it.last_caught_up_timestamp);
         table.add([
             &it.replica_id,
             &it.replica_directory_id,

@@ -19,7 +19,8 @@ use crate::java::{self, list};
 use crate::tool::KAFKA_VERSION;
 
 pub(super) fn tree(snapshot: &Snapshot) -> Node {
-    let (image, accounts) = (&snapshot.image, snapshot.image.accounts());
+    let image = &snapshot.image;
+    let accounts = snapshot.image.accounts();
     let acls = Node::directory(snapshot.acls.iter().map(|(id, it)| (id, acl(it))));
     let quotas = accounts.quotas().map(|(entity, values)| {
         (

@@ -148,7 +148,8 @@ mod tests {
             ("a", Node::directory([("x", Node::text(1))])),
             ("b", Node::text(2)),
         ]);
-        let (mut shell, mut out) = (Shell::new(&root), Vec::new());
+        let mut shell = Shell::new(&root);
+        let mut out = Vec::new();
         for line in ["cd a", "pwd", "cat x ../b /?/*", "cd x", "cd y", "cd", "ls"] {
             shell.run(&shlex::split(line).unwrap(), &mut out).unwrap();
         }

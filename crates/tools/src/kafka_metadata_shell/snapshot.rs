@@ -24,7 +24,8 @@ pub(super) struct Snapshot {
 pub(super) fn read(path: &str) -> Result<Snapshot, Failure> {
     let (records, last_batch) = committed_records(path)?;
     let mut replay = Replay::new(Arc::default(), last_batch.last_offset());
-    let (mut features, mut acls) = (BTreeMap::new(), BTreeMap::new());
+    let mut features = BTreeMap::new();
+    let mut acls = BTreeMap::new();
     for record in records {
         match record {
             MetadataRecord::FeatureLevel(it) => drop(features.insert(it.name, it.feature_level)),
@@ -55,7 +56,9 @@ fn unfit(path: &str, cause: &dyn std::fmt::Display) -> Failure {
 /// The records without those of open and aborted transactions (KIP-868), and the last batch.
 fn committed_records(path: &str) -> Result<(Vec<MetadataRecord>, BatchHeader), Failure> {
     let mut file = SegmentFile::open(path)?;
-    let (mut all, mut transaction_start, mut last) = (Vec::new(), None, None);
+    let mut all = Vec::new();
+    let mut transaction_start = None;
+    let mut last = None;
     while let Some((header, batch)) = file.next_batch()? {
         if !crc_is_right(&batch) {
             return Err(unfit(

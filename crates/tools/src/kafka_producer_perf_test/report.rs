@@ -40,9 +40,10 @@ impl Period {
 
     /// The figures with so many decimals for the rate and for the latencies.
     fn summary(&self, label: &str, rate_digits: usize, digits: usize) -> String {
-        let (count, (rate, mebibytes)) =
-            (self.volume.records, self.volume.rates(self.began.elapsed()));
-        let (mean, max) = (self.latencies.mean(), self.latencies.max());
+        let count = self.volume.records;
+        let (rate, mebibytes) = self.volume.rates(self.began.elapsed());
+        let mean = self.latencies.mean();
+        let max = self.latencies.max();
         format!(
             "{count} {label} sent, {rate:.rate_digits$} records/sec ({mebibytes:.2} MB/sec), {mean:.digits$} ms avg latency, \
              {max:.digits$} ms max latency"
@@ -89,7 +90,8 @@ impl<'a> Report<'a> {
             )?;
         }
         out.flush()?;
-        let (total, window) = (Period::begin(), Period::begin());
+        let total = Period::begin();
+        let window = Period::begin();
         Ok(Self {
             total,
             window,

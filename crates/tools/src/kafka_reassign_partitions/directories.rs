@@ -14,7 +14,8 @@ use crate::tool::{Ended, Failure};
 
 /// The line of `--verify` for a replica that belongs in the directory `wanted`.
 pub(super) fn state(locations: &ReplicaLocations, replica: &Replica, wanted: &str) -> String {
-    let (broker, partition) = (replica.0, java::partition(&replica.1));
+    let broker = replica.0;
+    let partition = java::partition(&replica.1);
     match [&locations.current, &locations.future]
         .map(|kind| kind.get(replica).map(|it| it.path.as_str()))
     {
@@ -74,9 +75,12 @@ pub(super) async fn start(
     out: &mut dyn Write,
 ) -> Ended {
     out.flush()?;
-    let (mut late, mut failure) = (Vec::new(), None);
+    let mut late = Vec::new();
+    let mut failure = None;
     for (replica, result) in admin.alter_replica_log_dirs(moves, patience).await {
-        let (broker, partition, path) = (replica.0, java::partition(&replica.1), &moves[&replica]);
+        let broker = replica.0;
+        let partition = java::partition(&replica.1);
+        let path = &moves[&replica];
         match result {
             Ok(()) => {
                 writeln!(

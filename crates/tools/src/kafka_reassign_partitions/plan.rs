@@ -41,7 +41,8 @@ impl Plan {
     pub(super) fn read(path: &str) -> Result<Self, Failure> {
         let file: PlanFile = json_file::read(path, EXAMPLE)?;
         json_file::check_version(file.version)?;
-        let (mut plan, mut entries) = (Self::default(), BTreeMap::new());
+        let mut plan = Self::default();
+        let mut entries = BTreeMap::new();
         for Entry {
             topic,
             partition,
@@ -53,7 +54,8 @@ impl Plan {
                 .as_ref()
                 .filter(|paths| paths.len() != replicas.len())
             {
-                let (replicas, paths) = (java::list(replicas), java::list(paths));
+                let replicas = java::list(replicas);
+                let paths = java::list(paths);
                 return Err(Failure::text(format!(
                     "Size of replicas list {replicas} is different from size of log dirs list {paths} for partition {topic}-{partition}"
                 )));

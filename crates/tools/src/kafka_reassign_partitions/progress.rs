@@ -31,10 +31,8 @@ pub(super) async fn show(
 fn lines(running: &Reassignments, locations: &ReplicaLocations) -> Vec<String> {
     let size = |replica: &Replica| locations.current.get(replica).map_or(0, |it| it.size_bytes);
     let line = |(broker, (topic, index)): &Replica, copied: i64, total: i64| {
-        let (percent, total) = (
-            (copied * 100 / total.max(1)).min(100),
-            mebibytes(total.unsigned_abs()),
-        );
+        let percent = (copied * 100 / total.max(1)).min(100);
+        let total = mebibytes(total.unsigned_abs());
         format!("{topic}-{index}: {percent} % of {total:.1} MiB copied to broker {broker}")
     };
     let mut lines = Vec::new();

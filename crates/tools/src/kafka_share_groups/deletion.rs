@@ -26,7 +26,8 @@ pub(super) async fn delete_groups(
         true => states.keys().map(String::as_str).collect(),
         false => options.values("group").collect(),
     };
-    let (mut empty, mut results) = (Vec::new(), BTreeMap::new());
+    let mut empty = Vec::new();
+    let mut results = BTreeMap::new();
     for id in named {
         let (code, text) = match states.get(id).map(String::as_str) {
             Some("Empty") => {

@@ -67,10 +67,8 @@ fn write_offsets(
     if rows.is_empty() {
         return writeln!(out, "\nShare group '{id}' has no offset information.");
     }
-    let (group_width, topic_width) = (
-        column_width([id]),
-        column_width(rows.iter().map(|(topic, ..)| *topic)),
-    );
+    let group_width = column_width([id]);
+    let topic_width = column_width(rows.iter().map(|(topic, ..)| *topic));
     let mut write = |[group, topic, index, epoch, offset, lag]: [&str; 6]| {
         write!(
             out,
@@ -90,10 +88,8 @@ fn write_offsets(
         "LAG",
     ])?;
     for (topic, index, info) in rows {
-        let (epoch, offset) = (
-            cell(info.and_then(|it| it.leader_epoch)),
-            cell(info.map(|it| it.start_offset)),
-        );
+        let epoch = cell(info.and_then(|it| it.leader_epoch));
+        let offset = cell(info.map(|it| it.start_offset));
         write([
             id,
             topic,
@@ -119,7 +115,8 @@ fn write_state(
         ..
     } = &group.coordinator;
     let coordinator = format!("{host}:{port}  ({node})");
-    let (group_width, coordinator_width) = (column_width([id]), coordinator.len().max(25));
+    let group_width = column_width([id]);
+    let coordinator_width = coordinator.len().max(25);
     let mut write = |[id, coordinator, state, epoch, assignment_epoch, count]: [&str; 6]| {
         write!(
             out,
@@ -138,10 +135,8 @@ fn write_state(
         "ASSIGNMENT-EPOCH",
         "#MEMBERS",
     ])?;
-    let (epoch, assignment_epoch) = (
-        group.group_epoch.to_string(),
-        group.assignment_epoch.to_string(),
-    );
+    let epoch = group.group_epoch.to_string();
+    let assignment_epoch = group.assignment_epoch.to_string();
     write([
         id,
         &coordinator,

@@ -33,7 +33,8 @@ pub(super) async fn delete_groups(
         true => states.keys().map(String::as_str).collect(),
         false => options.values("group").collect(),
     };
-    let (mut empty, mut failed) = (Vec::new(), Vec::new());
+    let mut empty = Vec::new();
+    let mut failed = Vec::new();
     for id in named {
         match obstacle(id, states.get(id).map(String::as_str)) {
             Some(error) => failed.push((id.to_owned(), error)),

@@ -108,7 +108,8 @@ impl GroupOffsets {
             {
                 continue;
             }
-            let (committed, end_offset) = (offsets.get(&partition).copied(), known(end)?);
+            let committed = offsets.get(&partition).copied();
+            let end_offset = known(end)?;
             let position = committed
                 .map(|it| it.offset)
                 .or(known(&self.starts[&partition])?);
@@ -142,10 +143,8 @@ fn write_offsets(
     is_verbose: bool,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let (group_width, topic_width) = (
-        column_width([id]),
-        column_width(rows.keys().map(|(topic, _)| topic)),
-    );
+    let group_width = column_width([id]);
+    let topic_width = column_width(rows.keys().map(|(topic, _)| topic));
     let mut write = |[group, topic, index, offset, epoch, end, lag]: [&str; 7]| {
         write!(out, "{group:group_width$} {topic:topic_width$} {index:10} ")?;
         if is_verbose {
@@ -172,10 +171,8 @@ fn write_offsets(
         },
     ) in rows
     {
-        let (offset, epoch) = (
-            cell(committed.map(|it| it.offset)),
-            cell(committed.and_then(|it| it.leader_epoch)),
-        );
+        let offset = cell(committed.map(|it| it.offset));
+        let epoch = cell(committed.and_then(|it| it.leader_epoch));
         write([
             id,
             topic,
@@ -207,7 +204,8 @@ fn write_state(
         ..
     } = &group.coordinator;
     let coordinator = format!("{host}:{port} ({node})");
-    let (group_width, coordinator_width) = (column_width([id]), coordinator.len().max(25));
+    let group_width = column_width([id]);
+    let coordinator_width = coordinator.len().max(25);
     let assignor_width = column_width([&group.assignor]);
     let mut write = |[
         id,
@@ -236,10 +234,8 @@ fn write_state(
         "TARGET-ASSIGNMENT-EPOCH",
         "#MEMBERS",
     ])?;
-    let (epoch, assignment_epoch) = (
-        group.group_epoch.to_string(),
-        group.assignment_epoch.to_string(),
-    );
+    let epoch = group.group_epoch.to_string();
+    let assignment_epoch = group.assignment_epoch.to_string();
     let count = group.members.len().to_string();
     write([
         id,
@@ -289,10 +285,8 @@ fn write_members(
             "ASSIGNMENTS",
         ],
     )?;
-    let (assignment_epoch, topology_epoch) = (
-        group.assignment_epoch.to_string(),
-        cell(group.topology_epoch),
-    );
+    let assignment_epoch = group.assignment_epoch.to_string();
+    let topology_epoch = cell(group.topology_epoch);
     for member in &group.members {
         let protocol = if member.is_classic {
             "classic"

@@ -143,10 +143,8 @@ mod tests {
             node(PROCESSOR, "count", &["counts"], &["write"]),
             node(SINK, "write", &["output"], &[]),
         ];
-        let (source, processor) = (
-            node(SOURCE, "rates", &["c"], &["keep"]),
-            node(PROCESSOR, "keep", &[], &[]),
-        );
+        let source = node(SOURCE, "rates", &["c"], &["keep"]);
+        let processor = node(PROCESSOR, "keep", &[], &[]);
         let topology = TopologyDescription {
             subtopologies: vec![TopologyDescriptionSubtopology {
                 subtopology_id: "0".to_owned(),

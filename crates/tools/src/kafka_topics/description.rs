@@ -78,7 +78,8 @@ pub(super) async fn describe(
             .and_then(|config| config.value.as_ref()?.parse().ok())
             .unwrap_or(1);
         for partition in &partitions {
-            let (moving, isr) = (moving(partition.index), partition.isr.len());
+            let moving = moving(partition.index);
+            let isr = partition.isr.len();
             let is_shown = !reports_partitions
                 || options.has("under-replicated-partitions")
                     && partition.replication_factor(moving) > isr

@@ -51,7 +51,8 @@ pub(super) async fn create(
         dry_run,
     }: &CreateOptions,
 ) -> Ended {
-    let (name, settings) = (&definition.mirror, settings::effective(definition, None)?);
+    let name = &definition.mirror;
+    let settings = settings::effective(definition, None)?;
     if find(admin, name).await?.is_some() {
         return Err(Failure::text(format!(
             "The mirror {name} exists already. `dohle mirror alter` changes it."
@@ -121,10 +122,8 @@ pub(super) async fn pass_check(
             "Source: {}, cluster {id}, round trip {round_trip}",
             check.source_version
         ))?;
-        let (topics, partitions) = (
-            counted(check.topic_count, "topic"),
-            counted(check.partition_count, "partition"),
-        );
+        let topics = counted(check.topic_count, "topic");
+        let partitions = counted(check.partition_count, "partition");
         say(format!(
             "Selected: {topics} with {partitions}, and {}",
             counted(check.group_count, "group")

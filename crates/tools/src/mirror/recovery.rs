@@ -95,15 +95,15 @@ async fn show_plan(
         .list_all_offsets(&partitions, OffsetSpec::Earliest)
         .await?;
     let ends = admin.list_log_ends(&partitions).await?;
-    let (mut rows, mut offsets, mut cuts) = (Vec::new(), Offsets::new(), Offsets::new());
+    let mut rows = Vec::new();
+    let mut offsets = Offsets::new();
+    let mut cuts = Offsets::new();
     let mut may_skip_more = false;
     for (topic, index, failure) in failures {
         let partition = ((*topic).to_owned(), *index);
-        let (start, end, next) = (
-            starts[&partition],
-            ends[&partition],
-            failure.recovery_offset.unwrap_or(0),
-        );
+        let start = starts[&partition];
+        let end = ends[&partition];
+        let next = failure.recovery_offset.unwrap_or(0);
         let first = match failure.cause {
             _ if failure.keeps_records => end,
             Some(MirrorFailureCause::Diverged) => next.max(start),

@@ -68,7 +68,8 @@ impl PartitionPlan {
         is_compacted: bool,
         keeps_start: bool,
     ) -> Self {
-        let (start, cut) = (other.log_start_offset, other.mirrored_end);
+        let start = other.log_start_offset;
+        let cut = other.mirrored_end;
         let change = if offsets.end < start && keeps_start && !offsets.is_empty() {
             Change::Gap(start)
         } else if offsets.end <= cut {
@@ -405,9 +406,11 @@ async fn show_plan(
 
 /// Recovers the partitions as they fail, until each has done so or has agreed with the other cluster.
 async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Failure> {
-    let (mut wait, mut exceeding) = (Wait::new(COMPARISON_MAX), Vec::new());
+    let mut wait = Wait::new(COMPARISON_MAX);
+    let mut exceeding = Vec::new();
     loop {
-        let (mirror, mut failed) = (require(admin, name).await?, BTreeMap::new());
+        let mirror = require(admin, name).await?;
+        let mut failed = BTreeMap::new();
         open.retain(|key @ (topic, index), plan| {
             let described = mirror
                 .topics

@@ -111,7 +111,8 @@ pub(super) async fn alter(admin: &Admin, options: &AlterOptions) -> Ended {
         yes,
         dry_run,
     } = options;
-    let (name, given) = (&definition.mirror, given(definition)?);
+    let name = &definition.mirror;
+    let given = given(definition)?;
     if given.is_empty() && delete_config.is_empty() {
         return Err(Failure::text(
             "Name a setting to change, as with --config NAME=VALUE or --delete-config NAME.",

@@ -26,7 +26,8 @@ pub(super) async fn change(
     operation: MirrorOperation,
     done: &str,
 ) -> Ended {
-    let (selection, mirror) = (&options.selection, options.selection.describe(admin).await?);
+    let selection = &options.selection;
+    let mirror = options.selection.describe(admin).await?;
     let topics = selection.requested(&mirror.topics);
     if options.dry_run {
         return preview_change(&mirror, operation, topics.is_some());
@@ -47,7 +48,8 @@ fn preview_change(
     operation: MirrorOperation,
     names_topics: bool,
 ) -> Ended {
-    let (name, is_pause) = (&mirror.name, operation == MirrorOperation::Pause);
+    let name = &mirror.name;
+    let is_pause = operation == MirrorOperation::Pause;
     let topics = |is_meant: &dyn Fn(&MirroredTopic) -> bool| {
         named(
             mirror
@@ -75,10 +77,8 @@ fn preview_change(
                 Some(MirrorState::Mirroring) => is_pause || has_failed(topic),
                 state => state == Some(MirrorState::Paused) && !is_pause,
             });
-            let (done, changed) = (
-                if is_pause { "paused" } else { "resumed" },
-                if changed.is_empty() { "none" } else { &changed },
-            );
+            let done = if is_pause { "paused" } else { "resumed" };
+            let changed = if changed.is_empty() { "none" } else { &changed };
             return preview(format!("Topics that would be {done}: {changed}"));
         }
     };

@@ -27,10 +27,8 @@ const DRY_RUN_SECONDS_MAX: u32 = 5;
 const UNCHANGED: &str = "Nothing was changed.";
 
 pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
-    let (selection, timeout) = (
-        &options.selection,
-        Duration::from_secs(options.timeout.into()),
-    );
+    let selection = &options.selection;
+    let timeout = Duration::from_secs(options.timeout.into());
     let mut before = selection.describe(admin).await?;
     let mut awaited: BTreeSet<String> = before.topics.keys().cloned().collect();
     let mut status = ExitCode::SUCCESS;
@@ -108,10 +106,8 @@ async fn dry_run(admin: &Admin, options: &StopOptions, mut mirror: MirrorDescrip
         show_possible_loss(&mirror)?;
     } else {
         let has_error = show_leftovers(admin, &mirror).await;
-        let (seconds, known_count) = (
-            options.timeout.min(DRY_RUN_SECONDS_MAX),
-            mirror.topics.len(),
-        );
+        let seconds = options.timeout.min(DRY_RUN_SECONDS_MAX);
+        let known_count = mirror.topics.len();
         cut_over(admin, options, seconds, UNCHANGED).await?;
         // As in a real stop, the attempt may have found further topics.
         mirror = options.selection.describe(admin).await?;
@@ -368,7 +364,8 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
 }
 
 fn show_aborted(before: &MirrorDescription, after: &MirrorDescription) -> io::Result<()> {
-    let (mut aborted, mut unknown) = (Vec::new(), Vec::new());
+    let mut aborted = Vec::new();
+    let mut unknown = Vec::new();
     for (topic, index, partition) in after.partitions() {
         let earlier = before
             .topics

@@ -51,7 +51,8 @@ pub(super) async fn verify(
             Err(_) => tell(activity(&verification.progress())),
         }
     };
-    let (observations, progress) = (verification.observations(), verification.progress());
+    let observations = verification.observations();
+    let progress = verification.progress();
     if !options.json {
         observations.iter().try_for_each(show_observation)?;
     }

@@ -208,7 +208,8 @@ impl Machine {
     }
 
     fn append(&mut self, record: &TransactionRecord) -> i64 {
-        let (mut key, mut value) = (Writer::new(), Writer::new());
+        let mut key = Writer::new();
+        let mut value = Writer::new();
         let has_value = record.encode(&mut key, &mut value);
         self.log
             .push((key.into_bytes(), has_value.then(|| value.into_bytes())));
@@ -329,8 +330,8 @@ impl Machine {
 
     /// Reports that all partitions have these markers.
     pub(super) fn markers_written(&mut self, markers: &OutgoingMarkers) {
-        let (transactional_id, lease) =
-            (Arc::clone(&markers.transactional_id), markers.lease.clone());
+        let transactional_id = Arc::clone(&markers.transactional_id);
+        let lease = markers.lease.clone();
         self.request(|responder| TransactionRequest::MarkersWritten {
             transactional_id,
             lease,

@@ -26,10 +26,8 @@ fn new_id_waits_for_memory() {
 fn known_id_begins_transactions_within_the_reserve_and_always_ends_them() {
     let mut machine = Machine::new();
     machine.begin(None).unwrap().unwrap();
-    let (idle_bytes, exhausted) = (
-        machine.shard.memory_bytes(),
-        Allowance::new(BUDGET_BYTES, 2 * BUDGET_BYTES),
-    );
+    let idle_bytes = machine.shard.memory_bytes();
+    let exhausted = Allowance::new(BUDGET_BYTES, 2 * BUDGET_BYTES);
     machine.memory = exhausted;
     let producer = machine.begin(None).unwrap().unwrap();
     assert_eq!(

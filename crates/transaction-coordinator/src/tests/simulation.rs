@@ -294,7 +294,8 @@ impl World {
         }
         if !self.partitions[index].has_open_transaction(producer) {
             let belongs = if version < EPOCH_PER_TRANSACTION {
-                let (transactional_id, partitions) = (ID.into(), partitions(&[partition]));
+                let transactional_id = ID.into();
+                let partitions = partitions(&[partition]);
                 let mut reply = self
                     .machine
                     .request(|responder| TransactionRequest::Verify {

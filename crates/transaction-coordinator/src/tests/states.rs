@@ -268,7 +268,8 @@ fn every_state_answers_every_request_as_kafka_does() {
 #[test]
 fn request_for_the_next_epoch_can_be_repeated_at_a_coordinator_that_has_loaded_it() {
     let transaction = Some(known(TransactionState::Empty, CURRENT));
-    let (mut key, mut value) = (Writer::new(), Writer::new());
+    let mut key = Writer::new();
+    let mut value = Writer::new();
     TransactionRecord {
         transactional_id: "shop".into(),
         transaction,

@@ -129,7 +129,8 @@ impl MarkerOutbox for Eager {
 /// Markers may be written before the partition accepts requests. Nothing else would complete the transaction.
 #[tokio::test(start_paused = true)]
 async fn transaction_is_completed_although_its_coordinator_is_loading() {
-    let (logs, outbox) = (Arc::<MemoryLogs>::default(), Arc::<Outbox>::default());
+    let logs = Arc::<MemoryLogs>::default();
+    let outbox = Arc::<Outbox>::default();
     let first = coordinator(&logs, outbox);
     first.elected(0, 0);
     commit(&first).await;
@@ -151,7 +152,8 @@ async fn transaction_is_completed_although_its_coordinator_is_loading() {
 
 #[tokio::test(start_paused = true)]
 async fn coordinator_that_returns_writes_the_markers_again() {
-    let (logs, outbox) = (Arc::<MemoryLogs>::default(), Arc::<Outbox>::default());
+    let logs = Arc::<MemoryLogs>::default();
+    let outbox = Arc::<Outbox>::default();
     let coordinator = coordinator(&logs, Arc::clone(&outbox) as _);
     coordinator.elected(0, 0);
     commit(&coordinator).await;
@@ -176,7 +178,8 @@ async fn coordinator_that_returns_writes_the_markers_again() {
 /// Kafka answers the producer's abort with the id and epoch that it has loaded.
 #[tokio::test(start_paused = true)]
 async fn timeout_in_the_last_epoch_leaves_a_new_producer_id() {
-    let (logs, outbox) = (Arc::<MemoryLogs>::default(), Arc::<Outbox>::default());
+    let logs = Arc::<MemoryLogs>::default();
+    let outbox = Arc::<Outbox>::default();
     let mut open = TransactionMetadata::new(3, 1000, 0).with_partitions(&partitions(&[0]), 2, 0);
     open.producer.epoch = i16::MAX - 1;
     let record = TransactionRecord {
@@ -184,7 +187,8 @@ async fn timeout_in_the_last_epoch_leaves_a_new_producer_id() {
         transaction: Some(open),
         version: 1,
     };
-    let (mut key, mut value) = (Writer::new(), Writer::new());
+    let mut key = Writer::new();
+    let mut value = Writer::new();
     assert!(record.encode(&mut key, &mut value));
     let mut batch = BatchBuilder::default();
     batch.record(0, Some(&key.into_bytes()), Some(&value.into_bytes()), &[]);

@@ -24,7 +24,8 @@ fn heartbeat(address: &str, group: &str, member: &str, sent: u8, expected: u8) -
     const COORDINATOR_ERRORS: [u8; 3] = [14, 15, 16];
     let text = |text: &str| [&[text.len() as u8 + 1], text.as_bytes()].concat();
     // No instance id or rack, a long rebalance timeout, one topic. Then no expression, assignor or partitions.
-    let (middle, end) = (vec![0, 0, 0, sent, 0, 0, 1, 0, 0, 0, 2], vec![0, 0, 1, 0]);
+    let middle = vec![0, 0, 0, sent, 0, 0, 1, 0, 0, 0, 2];
+    let end = vec![0, 0, 1, 0];
     let request = [
         header(68, 1),
         vec![0],

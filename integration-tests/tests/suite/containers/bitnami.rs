@@ -135,10 +135,8 @@ fn no_password_has_a_default(engine: &Engine<'_>) -> Result<()> {
 /// Makes a folder `certs`, with the files of `dohle certificates` under other names. Returns it, and the file with
 /// their password.
 fn certs(engine: &Engine<'_>, names: &[(&str, &str)]) -> Result<(PathBuf, PathBuf)> {
-    let (made, folder) = (
-        Certificates::make(&engine.volume()?, &[], "ada")?,
-        engine.volume()?,
-    );
+    let made = Certificates::make(&engine.volume()?, &[], "ada")?;
+    let folder = engine.volume()?;
     for (own, name) in names {
         fs::write(
             folder.join(name),

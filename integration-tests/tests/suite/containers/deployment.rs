@@ -166,7 +166,9 @@ struct Instance<'a> {
 impl Instance<'_> {
     /// Creates the root folder: the image, changes that are kept in memory, and the mounts.
     fn create_root(&self, image: &Path, names: &Path) -> Result<()> {
-        let (image, names, root) = (image.display(), names.display(), self.root.display());
+        let image = image.display();
+        let names = names.display();
+        let root = self.root.display();
         let folder = self
             .root
             .parent()
@@ -336,12 +338,11 @@ impl<'a> Run<'a> {
     /// Returns once all nodes are ready, and all other containers have ended.
     fn start(deployment: &'a Deployment, image: &Path, default: &[String]) -> Result<Self> {
         let network = Network::start()?;
-        let (mut instances, mut names) = (BTreeMap::new(), "127.0.0.1 localhost\n".to_owned());
+        let mut instances = BTreeMap::new();
+        let mut names = "127.0.0.1 localhost\n".to_owned();
         for (number, container) in (1..).zip(&deployment.containers) {
-            let (host, root) = (
-                network.host(number)?,
-                image.with_extension("box").join("root"),
-            );
+            let host = network.host(number)?;
+            let root = image.with_extension("box").join("root");
             names += &format!("{} {}\n", host.address(), container.addresses.join(" "));
             instances.insert(
                 container.name.as_str(),

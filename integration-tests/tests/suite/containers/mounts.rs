@@ -150,7 +150,8 @@ fn records_are_not_lost_beside_a_volume(engine: &Engine<'_>) -> Result<()> {
 }
 
 fn several_volumes_are_used_or_named(engine: &Engine<'_>) -> Result<()> {
-    let (first, second) = (engine.volume()?, engine.volume()?);
+    let first = engine.volume()?;
+    let second = engine.volume()?;
     let both = engine
         .container()?
         .mount("/var/lib/kafka/data", &first)
@@ -256,7 +257,8 @@ fn unused_files_are_named_or_refused(engine: &Engine<'_>) -> Result<()> {
 
 /// PowerShell writes files in this encoding.
 fn files_in_utf_16_count_like_others(engine: &Engine<'_>) -> Result<()> {
-    let (file, volume) = (engine.file("")?, engine.volume()?);
+    let file = engine.file("")?;
+    let volume = engine.volume()?;
     let text = format!("\u{feff}{}", NODE.replace('\n', "\r\n"));
     fs::write(
         &file,
@@ -289,7 +291,8 @@ fn any_user_starts_a_node_on_a_read_only_root(engine: &Engine<'_>) -> Result<()>
             .container()?
             .mount(writable, &engine.volume()?)
             .command("/etc/kafka/docker/run");
-        (container.user, container.root_mode) = (user, "ro");
+        container.user = user;
+        container.root_mode = "ro";
         container.serves(CREATE).context(user)?;
     }
     Ok(())

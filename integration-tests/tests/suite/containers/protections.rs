@@ -263,11 +263,9 @@ fn closed(path: PathBuf) -> Result<PathBuf> {
 }
 
 fn unreadable_settings_are_refused_and_other_files_named(engine: &Engine<'_>) -> Result<()> {
-    let (file, folder, links) = (
-        closed(engine.file(NODE)?)?,
-        closed(engine.volume()?)?,
-        engine.volume()?,
-    );
+    let file = closed(engine.file(NODE)?)?;
+    let folder = closed(engine.volume()?)?;
+    let links = engine.volume()?;
     symlink("/on/the/host", links.join("server.properties"))?;
     for (path, source, reason) in [
         (

@@ -254,10 +254,8 @@ impl Cluster {
     }
 
     fn keep_log(&mut self, id: i32, file: &str, is_kafka: bool, lines: Vec<String>) {
-        let (program, file) = (
-            if is_kafka { "kafka" } else { "dohle" },
-            file.trim_end_matches(".properties"),
-        );
+        let program = if is_kafka { "kafka" } else { "dohle" };
+        let file = file.trim_end_matches(".properties");
         self.logs.push(Log {
             name: format!("{:02}-{program}-{id}-{file}.log", self.logs.len()),
             is_kafka,

@@ -21,7 +21,8 @@ pub(super) struct Record<'a> {
 
 /// The last committed record of each key that is not deleted. Fails if a transaction lacks its marker.
 pub(super) fn live_records(mut log: &[u8]) -> Result<Vec<Record<'_>>> {
-    let (mut committed, mut open) = (Vec::new(), BTreeMap::<i64, Vec<Record<'_>>>::new());
+    let mut committed = Vec::new();
+    let mut open = BTreeMap::<i64, Vec<Record<'_>>>::new();
     while !log.is_empty() {
         let header = log
             .get(..HEADER_BYTES)
@@ -31,8 +32,8 @@ pub(super) fn live_records(mut log: &[u8]) -> Result<Vec<Record<'_>>> {
             .split_off(..size)
             .and_then(|it| it.get(HEADER_BYTES..))
             .context("a batch is incomplete")?;
-        let (attributes, producer_id) =
-            (header[22], i64::from_be_bytes(header[43..51].try_into()?));
+        let attributes = header[22];
+        let producer_id = i64::from_be_bytes(header[43..51].try_into()?);
         ensure!(attributes & CODEC == 0, "a batch is compressed");
         for record in records(i64::from_be_bytes(header[..8].try_into()?), body)
             .context("a record is malformed")?

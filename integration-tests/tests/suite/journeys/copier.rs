@@ -93,7 +93,8 @@ impl Copier {
     /// The next records, with their partitions.
     fn collect(&self) -> Result<Vec<(i32, Entry)>> {
         self.note("reads");
-        let (begun, mut records) = (Instant::now(), Vec::new());
+        let begun = Instant::now();
+        let mut records = Vec::new();
         while begun.elapsed() < COLLECTING && !Ledger::of(&self.ledger).is_hurried {
             records.extend(
                 poll(&self.consumer)?.map(|message| (message.partition(), entry(&message))),

@@ -75,7 +75,8 @@ pub(super) fn move_leaders(
     reorder: fn(&mut [i32]),
 ) -> Result<()> {
     let describe = || entrance.call(&format!("kafka-topics --describe --topic {topic}"));
-    let (mut partitions, mut leaders) = (Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut leaders = Vec::new();
     for (index, replicas) in describe()?
         .iter()
         .filter_map(|line| field(line, "Replicas: "))

@@ -77,7 +77,8 @@ impl Ledger {
     pub(super) fn progress(&self) -> String {
         let [acknowledged, orders, copies] =
             [&self.acknowledged, &self.orders, &self.copies].map(counts);
-        let (sent, aborts) = (self.sent_count, self.abort_count);
+        let sent = self.sent_count;
+        let aborts = self.abort_count;
         format!(
             "{sent} sent, {acknowledged:?} acknowledged, {orders:?} read, {copies:?} copied, {aborts} aborts, copiers: {:?}",
             self.activities

@@ -83,7 +83,8 @@ impl Load {
         name: &'static str,
         run: impl FnOnce(&mut ClientConfig, &Shared) -> Result<()> + Send + 'static,
     ) {
-        let (mut settings, ledger) = (self.entrance.client_settings(), Arc::clone(&self.ledger));
+        let mut settings = self.entrance.client_settings();
+        let ledger = Arc::clone(&self.ledger);
         self.threads.push(thread::spawn(move || {
             if let Err(error) = run(&mut settings, &ledger) {
                 Ledger::of(&ledger)
@@ -96,8 +97,10 @@ impl Load {
     /// Waits until a new record of each partition is copied and read, a transaction is aborted, and the metadata has
     /// changed.
     pub(super) fn advance(&self) -> Result<()> {
-        let (begun, ledger) = (Instant::now(), Ledger::of(&self.ledger));
-        let (before, aborts) = (counts(&ledger.acknowledged), ledger.abort_count);
+        let begun = Instant::now();
+        let ledger = Ledger::of(&self.ledger);
+        let before = counts(&ledger.acknowledged);
+        let aborts = ledger.abort_count;
         drop(ledger);
         self.wait_until("a change of the metadata", |ledger| {
             ledger.last_metadata_change > Some(begun)
@@ -147,11 +150,9 @@ impl Load {
         let ledger = Ledger::of(&self.ledger);
         ledger.check_clients()?;
         ledger.check_exactly_once()?;
-        let (records, aborts, revocations) = (
-            ledger.sent_count,
-            ledger.abort_count,
-            ledger.revocation_count,
-        );
+        let records = ledger.sent_count;
+        let aborts = ledger.abort_count;
+        let revocations = ledger.revocation_count;
         Ok(format!(
             "{records} records, {aborts} aborted transactions, {revocations} rebalances"
         ))
@@ -170,7 +171,8 @@ impl Load {
 
     fn end(&mut self) {
         let mut ledger = Ledger::of(&self.ledger);
-        (ledger.is_producer_stopped, ledger.is_over) = (true, true);
+        ledger.is_producer_stopped = true;
+        ledger.is_over = true;
         drop(ledger);
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
@@ -186,7 +188,8 @@ impl Drop for Load {
     /// Does not wait for the clients: after a failure, they may wait for a cluster that is gone.
     fn drop(&mut self) {
         let mut ledger = Ledger::of(&self.ledger);
-        (ledger.is_producer_stopped, ledger.is_over) = (true, true);
+        ledger.is_producer_stopped = true;
+        ledger.is_over = true;
     }
 }
 
@@ -197,10 +200,8 @@ fn produce(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
     while !Ledger::of(ledger).is_over {
         let mut state = Ledger::of(ledger);
         if !state.is_producer_stopped {
-            let (value, partition) = (
-                state.sent_count.to_string(),
-                i32::try_from(state.sent_count % PARTITIONS)?,
-            );
+            let value = state.sent_count.to_string();
+            let partition = i32::try_from(state.sent_count % PARTITIONS)?;
             let record =
                 BaseRecord::<(), str, _>::with_opaque_to("orders", Box::new(Instant::now()));
             producer

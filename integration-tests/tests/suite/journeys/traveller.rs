@@ -93,7 +93,8 @@ impl Traveller<'_> {
     /// Lets each kind of coordinator move while the other stays, so that markers flow between all pairs of brokers.
     fn move_leaders(&mut self) -> Result<()> {
         self.step("move leaders back and forth", |this| {
-            let (entrance, folder) = (&this.cluster.entrance, this.cluster.nodes.folder());
+            let entrance = &this.cluster.entrance;
+            let folder = this.cluster.nodes.folder();
             let orders: [fn(&mut [i32]); 2] = [|it| it.rotate_left(1), |it| it.rotate_right(1)];
             for reorder in orders {
                 for topic in [OFFSETS, TRANSACTIONS] {

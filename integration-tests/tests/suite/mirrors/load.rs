@@ -36,7 +36,8 @@ impl Load {
     pub(super) fn start(bootstrap: &str, label: &'static str) -> Self {
         let progress = Arc::<Progress>::default();
         let spawn = |index| {
-            let (bootstrap, progress) = (bootstrap.to_owned(), Arc::clone(&progress));
+            let bootstrap = bootstrap.to_owned();
+            let progress = Arc::clone(&progress);
             thread::spawn(move || produce(&bootstrap, label, index, &progress))
         };
         Self {
@@ -53,9 +54,8 @@ impl Load {
                 .each_ref()
                 .map(|count| count.load(Ordering::Relaxed))
         };
-        let (before, has_failed) = (counts(), || {
-            self.threads.iter().any(JoinHandle::is_finished)
-        });
+        let before = counts();
+        let has_failed = || self.threads.iter().any(JoinHandle::is_finished);
         wait_for("further transactions", 2 * PATIENCE, || {
             let has_advanced = counts()
                 .iter()
@@ -89,7 +89,8 @@ impl Drop for Load {
 }
 
 fn produce(bootstrap: &str, label: &str, index: usize, progress: &Progress) -> Result<Vec<String>> {
-    let (codec, count) = (CODECS[index], &progress.transaction_counts[index]);
+    let codec = CODECS[index];
+    let count = &progress.transaction_counts[index];
     let mut settings = ClientConfig::new();
     settings
         .set("bootstrap.servers", bootstrap)

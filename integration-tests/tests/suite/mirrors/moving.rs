@@ -180,7 +180,8 @@ impl Move<'_> {
 
     /// Everything besides records follows, also if it changes after the creation of the mirror.
     fn follow_changes(&self) -> Result<()> {
-        let (source, here) = (&self.source, &self.destination.observer);
+        let source = &self.source;
+        let here = &self.destination.observer;
         let shows = |line: &str, words: &str, is_expected: bool| {
             let line = format!(
                 "{line} --bootstrap-server {}",

@@ -34,7 +34,8 @@ pub(super) fn settings_are_translated_or_named() -> Result<()> {
         ("redpanda.remote.write", "true"),
         ("confluent.value.schema.validation", "true"),
     ];
-    let (source, copy) = (source()?, Broker::start(BrokerOptions::default())?);
+    let source = source()?;
+    let copy = Broker::start(BrokerOptions::default())?;
     let create = create_line(
         &source,
         Product {
@@ -63,7 +64,8 @@ pub(super) fn settings_are_translated_or_named() -> Result<()> {
 }
 
 pub(super) fn missing_apis_are_named() -> Result<()> {
-    let (source, copy) = (source()?, Broker::start(BrokerOptions::default())?);
+    let source = source()?;
+    let copy = Broker::start(BrokerOptions::default())?;
     let without = |missing_apis| {
         create_line(
             &source,
@@ -127,7 +129,8 @@ fn source() -> Result<Broker> {
 
 /// Starts a proxy, which runs until the tests end. Returns the command that mirrors it.
 fn create_line(source: &Broker, product: Product) -> Result<String> {
-    let (listener, behind) = (TcpListener::bind("127.0.0.1:0")?, source.bootstrap());
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let behind = source.bootstrap();
     let line = format!(
         "mirror create --mirror main --source {}",
         listener.local_addr()?
@@ -180,7 +183,8 @@ fn rewrite<M: Message>(
 impl Product {
     /// Ends with the connection. As in Kafka, a request for an API that is not offered closes that.
     fn serve(self, client: &TcpStream, behind: &str) -> Result<()> {
-        let (broker, own) = (TcpStream::connect(behind)?, client.local_addr()?);
+        let broker = TcpStream::connect(behind)?;
+        let own = client.local_addr()?;
         loop {
             let request = read_frame(client)?;
             let header = RequestHeader::decode(&mut Reader::new(&request))?;
@@ -198,7 +202,8 @@ impl Product {
                 ApiKey::Metadata => {
                     rewrite(&header, key, &frame, |response: &mut MetadataResponse| {
                         for broker in &mut response.brokers {
-                            (broker.host, broker.port) = (own.ip().to_string(), own.port().into());
+                            broker.host = own.ip().to_string();
+                            broker.port = own.port().into();
                         }
                     })?
                 }

@@ -152,7 +152,8 @@ fn elect_other_broker(destination: &Destination) -> Result<()> {
         .leaders(TOPIC)?
         .first()
         .context("the topic is missing")?;
-    let (other, file) = (3 - leader, destination.nodes.folder().join("order.json"));
+    let other = 3 - leader;
+    let file = destination.nodes.folder().join("order.json");
     let partition = json!({"topic": TOPIC, "partition": 0, "replicas": [other, leader]});
     fs::write(
         &file,

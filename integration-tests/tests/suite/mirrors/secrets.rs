@@ -38,17 +38,13 @@ pub(super) fn run() -> Result<()> {
 }
 
 fn mirror(source: &mut Nodes, destination: &Destination, allowed: &str) -> Result<()> {
-    let (bootstrap, secured) = (
-        source.bootstrap(),
-        source[1].listener("SASL_SSL")?.address(),
-    );
+    let bootstrap = source.bootstrap();
+    let secured = source[1].listener("SASL_SSL")?.address();
     let observer = Observer::new(&bootstrap)?;
     observer.create_topic("orders", 1, &[])?;
     observer.send_numbered("orders", 0, "early", 3)?;
-    let (outside, file) = (
-        source.folder().display().to_string(),
-        format!("{allowed}/password"),
-    );
+    let outside = source.folder().display().to_string();
+    let file = format!("{allowed}/password");
     fs::write(format!("{outside}/own"), PASSWORD)?;
     symlink(format!("{outside}/own"), format!("{allowed}/link"))?;
     let shown = RefCell::new(String::new());

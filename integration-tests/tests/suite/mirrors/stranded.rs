@@ -14,7 +14,8 @@ pub(super) fn run() -> Result<()> {
     let mut main = builder
         .settings("offsets.topic.replication.factor=1")
         .start()?;
-    let (address, standby) = (main[1].address(), Destination::start(single()?)?);
+    let address = main[1].address();
+    let standby = Destination::start(single()?)?;
     let writer = Observer::new(&address)?;
     eventually("both brokers", 2, || writer.brokers())?;
     let topic = "--topic orders --replica-assignment 1:2 --config min.insync.replicas=2";

@@ -131,7 +131,8 @@ fn every_property_is_listed() -> Result<()> {
     let mut rows = include_str!("../../../../crates/client/properties.tsv")
         .lines()
         .map(|row| row.split('\t').collect::<Vec<_>>());
-    let (kinds, mut listed) = (rows.next().unwrap_or_default(), BTreeSet::new());
+    let kinds = rows.next().unwrap_or_default();
+    let mut listed = BTreeSet::new();
     for row in rows {
         let cells = kinds
             .iter()

@@ -154,10 +154,8 @@ fn tool(node: &Node, line: &str) -> Result<()> {
 }
 
 fn send(instance: &Instance, user: &str, path: &str, options: &[&str]) -> Result<Answer> {
-    let (account, url) = (
-        format!("{user}:secret"),
-        format!("{}{path}", instance.api.url),
-    );
+    let account = format!("{user}:secret");
+    let url = format!("{}{path}", instance.api.url);
     let seconds = PATIENCE.as_secs().to_string();
     let mut arguments = vec![
         "--disable",

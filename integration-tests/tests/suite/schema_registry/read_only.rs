@@ -48,7 +48,8 @@ fn register_as_confluent(observer: &Observer, name: &str, id: i64) -> Result<()>
 }
 
 pub(super) fn mirrored_topic() -> Result<()> {
-    let (source, copy) = (broker()?, broker()?);
+    let source = broker()?;
+    let copy = broker()?;
     let of_source = Instance::start(&source.bootstrap())?;
     let first_id = of_source.api.register("first")?;
     run(

@@ -112,10 +112,8 @@ fn topology(group: &str) -> Vec<u8> {
     // The broker chooses the number of partitions and replicas.
     let internal = |name: &str| [&text(name)[..], &[0; 6], EMPTY, NO_TAGS].concat();
     let repartition = format!("{group}-words-repartition");
-    let (sources, sinks) = (
-        array(&[text(&format!("{group}-input"))]),
-        array(&[text(&repartition)]),
-    );
+    let sources = array(&[text(&format!("{group}-input"))]);
+    let sinks = array(&[text(&repartition)]);
     let reading = [
         &text("0")[..],
         &sources,

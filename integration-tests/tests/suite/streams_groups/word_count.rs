@@ -167,7 +167,8 @@ impl WordCount {
     fn send_sentence(&mut self) -> Result<()> {
         let number = self.sentence_count;
         let words = [number, number * number, number / 3].map(|it| format!("word-{}", it % WORDS));
-        let (sentence, partition) = (words.join(" "), i32::try_from(number)? % PARTITIONS);
+        let sentence = words.join(" ");
+        let partition = i32::try_from(number)? % PARTITIONS;
         let message = BaseRecord::<str, str>::to(INPUT)
             .partition(partition)
             .payload(&sentence);
@@ -220,10 +221,8 @@ impl WordCount {
                 .iter()
                 .map(|(name, it)| format!("{name}: {}", it.last_words()))
                 .collect();
-            let (sent, counted) = (
-                self.sent.values().sum::<u64>(),
-                self.counted.values().sum::<u64>(),
-            );
+            let sent = self.sent.values().sum::<u64>();
+            let counted = self.counted.values().sum::<u64>();
             let members = self.describe("--members --verbose");
             anyhow!(
                 "{}\n{members:#?}\n{counted} of {sent} words are counted\n{error:#}",

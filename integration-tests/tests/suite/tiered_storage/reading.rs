@@ -30,8 +30,10 @@ pub(super) fn read_through_outage(site: &mut Site<'_>, committed: &[Record]) -> 
     let observer = Observer::new(&site.bootstrap)?;
     observer.create_topic(LOCAL, 1, &[])?;
     let local = observer.send_numbered(LOCAL, 0, LOCAL, 1)?;
-    let (java, worker) = (start_java(site, &observer)?, start_worker(site)?);
-    let (librdkafka, mut assignment) = (consumer(site)?, all_partitions_at(0)?);
+    let java = start_java(site, &observer)?;
+    let worker = start_worker(site)?;
+    let librdkafka = consumer(site)?;
+    let mut assignment = all_partitions_at(0)?;
     assignment.add_partition_offset(LOCAL, 0, Offset::Offset(0))?;
     librdkafka.assign(&assignment)?;
 

@@ -124,7 +124,8 @@ impl Producers {
         let line = format!("--topic {TOPIC} --acks -1 --throughput 50 --repeating-keys 10");
         let arguments = [site.arguments(&line), vec!["--command-config", &file]].concat();
         let java = site.tools.start("kafka-verifiable-producer", &arguments)?;
-        let ((sender, reports), mut settings) = (mpsc::channel(), site.librdkafka());
+        let (sender, reports) = mpsc::channel();
+        let mut settings = site.librdkafka();
         settings
             .set("transactional.id", "writer")
             .set("transaction.timeout.ms", "300000")

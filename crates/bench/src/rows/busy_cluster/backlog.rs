@@ -43,16 +43,15 @@ impl Case for Backlog {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let (old_records, new_records) = (
-            context.count(OLD_RECORDS, 20_000),
-            context.count(NEW_RECORDS, 1000),
-        );
+        let old_records = context.count(OLD_RECORDS, 20_000);
+        let new_records = context.count(NEW_RECORDS, 1000);
         LOAD.run(context, old_records + new_records, |traffic, _| {
             traffic.pause_consumers()?;
             let old = traffic.send(old_records, Rate::FullSpeed)?;
             traffic.resume_consumers()?;
             let (new, costs) = LOAD.send(context, traffic, new_records)?;
-            let (old, new) = (traffic.times(old)?, traffic.times(new)?);
+            let old = traffic.times(old)?;
+            let new = traffic.times(new)?;
             let mut sample = draining(&old, &new).context("no records")?;
             sample.merge(&latency_sample("", &new.planned, &new.acknowledged));
             sample.merge(&costs.sample());
@@ -64,7 +63,8 @@ impl Case for Backlog {
 /// How fast the backlog shrinks, until the old records are consumed or the producer ends. The rate is negative if the
 /// backlog grows.
 fn draining(old: &Times, new: &Times) -> Option<Sample> {
-    let (began, drained) = (*new.planned.first()?, *old.consumed.iter().max()?);
+    let began = *new.planned.first()?;
+    let drained = *old.consumed.iter().max()?;
     let end = drained.min(*new.planned.last()?);
     let count = |times: &[Duration]| {
         times

@@ -40,7 +40,8 @@ impl Case for Retention {
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         LOAD.run(context, OLD_RECORDS + 2 * RECORDS, |traffic, topic| {
-            let (owner, mut admin) = (ConfigOwner::Topic(topic), context.running.admin()?);
+            let owner = ConfigOwner::Topic(topic);
+            let mut admin = context.running.admin()?;
             admin.alter_config(owner, "segment.bytes", &SEGMENT_BYTES.to_string())?;
             traffic.send(OLD_RECORDS, Rate::FullSpeed)?;
             traffic.await_consumers()?;

@@ -97,7 +97,8 @@ impl Case for RealClients {
                 context.clients.librdkafka()?.applications()?,
             ],
         };
-        let (topics, tls) = (Topics::of(context), context.cluster()?.tls()?);
+        let topics = Topics::of(context);
+        let tls = context.cluster()?.tls()?;
         for (application, topics) in topics.0.iter().enumerate() {
             processes[application % PROCESSES].open(
                 &group(application),
@@ -132,9 +133,11 @@ fn send_and_receive(
 ) -> Result<Sample> {
     let count = UNMEASURED + usize::try_from(context.count(MEASURED, 100))?;
     let destination = |key| topics.destination(context.round * count + key);
-    let (began, began_since_1970) = (Instant::now(), UNIX_EPOCH.elapsed()?);
+    let began = Instant::now();
+    let began_since_1970 = UNIX_EPOCH.elapsed()?;
     let due = |key: usize| Schedule::new(began, PER_SECOND).due(key as u64);
-    let (mut cpu_before, mut ticks_before) = (Duration::ZERO, Ticks::now()?);
+    let mut cpu_before = Duration::ZERO;
+    let mut ticks_before = Ticks::now()?;
     for key in 0..count {
         if key == UNMEASURED {
             (cpu_before, ticks_before) = (context.cpu_of_all()?, Ticks::now()?);
@@ -155,8 +158,10 @@ fn send_and_receive(
         .div_duration_f64(due(UNMEASURED).elapsed());
     let idle = Ticks::now()?.idle_share_since(ticks_before);
 
-    let (window, mut in_window) = (due(UNMEASURED)..due(count), 0.0);
-    let (mut latencies, mut has_arrived) = (Latencies::default(), vec![false; count]);
+    let window = due(UNMEASURED)..due(count);
+    let mut in_window = 0.0;
+    let mut latencies = Latencies::default();
+    let mut has_arrived = vec![false; count];
     for (application, ..) in (0..count).map(destination) {
         let received = processes[application % PROCESSES].receive(window.end + PATIENCE);
         let (key, since_1970) = received.context("wait for all records")?;

@@ -78,7 +78,8 @@ impl Case for RawRequests {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let (topics, batch) = (Topics::of(context), Shape::plain(1, VALUE_BYTES).build());
+        let topics = Topics::of(context);
+        let batch = Shape::plain(1, VALUE_BYTES).build();
         let all = || context.cpu_of_all();
         let Some(cluster) = context.cluster else {
             return context.with_topic(
@@ -113,7 +114,8 @@ impl Case for RawRequests {
             exchange,
         )?;
 
-        let (before, length) = (all()?, context.seconds(2.0));
+        let before = all()?;
+        let length = context.seconds(2.0);
         pause(length)?;
         let idle = all()?.saturating_sub(before).div_duration_f64(length) * 100.0 / NODES as f64;
 
@@ -137,7 +139,8 @@ impl Case for RawRequests {
 /// replicas. At the rate of the cases, that would take a quarter of an hour.
 pub(super) fn warm(context: &Context<'_>, replicas: &[[u16; 3]]) -> Result<()> {
     const TOPIC: &str = "warming-consumers";
-    let (cluster, batch) = (context.cluster()?, Shape::plain(1, VALUE_BYTES).build());
+    let cluster = context.cluster()?;
+    let batch = Shape::plain(1, VALUE_BYTES).build();
     cluster.create_topic(TOPIC, replicas)?;
     let mut leaders = (0..NODES)
         .map(|node| Leader::connect(cluster, [TOPIC], node))
@@ -162,7 +165,9 @@ fn cpu_micros_per_call(
     cpu: impl Fn() -> Result<Duration>,
     mut call: impl FnMut(usize) -> Result<()>,
 ) -> Result<f64> {
-    let (end, before, mut calls) = (Instant::now() + length, cpu()?, 0);
+    let end = Instant::now() + length;
+    let before = cpu()?;
+    let mut calls = 0;
     while calls == 0 || Instant::now() < end {
         interrupt::check()?;
         call(calls)?;
@@ -193,13 +198,11 @@ impl Leader {
             max_bytes: 1 << 20,
             ..Default::default()
         };
-        let (mut full, led) = (
-            FetchRequest {
-                session_epoch: 0,
-                ..empty.clone()
-            },
-            led_by(node).collect::<Vec<_>>(),
-        );
+        let mut full = FetchRequest {
+            session_epoch: 0,
+            ..empty.clone()
+        };
+        let led = led_by(node).collect::<Vec<_>>();
         for topic in topics {
             let ends = connection.await_end_offsets(topic, &led)?;
             full.topics

@@ -50,7 +50,8 @@ impl Clusters {
             context.own_address.to_string(),
             Duration::from_millis(ROUND_TRIP_MS),
         );
-        let (far, near) = (relay.address(), context.cluster_address);
+        let far = relay.address();
+        let near = context.cluster_address;
         let settings = [format!("advertised.listeners=PLAINTEXT://{far}").into()];
         let mut source = context.launcher.start_with_own_settings(
             &path("source"),
@@ -75,7 +76,8 @@ impl Clusters {
         create.args(["--source", far, "--topics", Copier::Mirror.topic()]);
         run_to_end(create)?;
 
-        let (file, topic) = (path("mirror-maker.properties"), Copier::MirrorMaker.topic());
+        let file = path("mirror-maker.properties");
+        let topic = Copier::MirrorMaker.topic();
         let properties = format!(
             "{MIRROR_MAKER_PROPERTIES}source.bootstrap.servers={far}\ndestination.bootstrap.servers={near}\n\
              topics={topic}\ndestination.producer.compression.type={codec}\n"

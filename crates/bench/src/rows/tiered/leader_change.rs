@@ -68,7 +68,8 @@ impl Case for LeaderChange {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let (store, folder) = (self.0.store(Chunks::Kept)?, context.new_own_folder()?);
+        let store = self.0.store(Chunks::Kept)?;
+        let folder = context.new_own_folder()?;
         let cluster = Cluster::start(
             context.launcher,
             &folder,
@@ -92,10 +93,8 @@ fn compare(cluster: &Cluster, store: &Store, elections: usize) -> Result<Sample>
     let mut times = Vec::new();
     // An election takes longer if the followers already fetch from the new leader. So each partition goes around the
     // nodes while the other one stays on the first. The first lap opens the connections.
-    let (laps, lap) = (
-        || Cluster::SPREAD.into_iter().cycle().skip(1),
-        Cluster::SPREAD.len(),
-    );
+    let laps = || Cluster::SPREAD.into_iter().cycle().skip(1);
+    let lap = Cluster::SPREAD.len();
     let ordinary = laps()
         .take(lap + elections.next_multiple_of(lap))
         .map(|it| Ok(elect(cluster, ORDINARY, it)?.elapsed()));
@@ -119,7 +118,8 @@ fn compare(cluster: &Cluster, store: &Store, elections: usize) -> Result<Sample>
             .map(|it| it.median)
             .context("no election")
     };
-    let (ordinary, tiered) = (median(0)?, median(1)?);
+    let ordinary = median(0)?;
+    let tiered = median(1)?;
     Ok(Sample::default()
         .with(RATIO, tiered / ordinary)
         .with(CHANGE, tiered)
@@ -129,10 +129,8 @@ fn compare(cluster: &Cluster, store: &Store, elections: usize) -> Result<Sample>
 
 /// Gives both topics a record for each segment. Those of the tiered one go to the bucket, and later ones stay local.
 fn create_topics(cluster: &Cluster) -> Result<()> {
-    let (mut leader, batch) = (
-        cluster.controller().admin()?,
-        Shape::plain(10_000, 10).build(),
-    );
+    let mut leader = cluster.controller().admin()?;
+    let batch = Shape::plain(10_000, 10).build();
     for topic in [ORDINARY, TOPIC] {
         cluster.create_topic(topic, &Cluster::SPREAD[..1])?;
         for _ in (0..SEGMENTS).step_by(batch.records) {
@@ -147,10 +145,8 @@ fn create_topics(cluster: &Cluster) -> Result<()> {
 
 /// Elects the first of the replicas, and produces a record to it. Returns when the election was asked for.
 fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> {
-    let (mut admin, mut successor) = (
-        cluster.controller().admin()?,
-        Admin::connect(cluster.address(replicas[0]))?,
-    );
+    let mut admin = cluster.controller().admin()?;
+    let mut successor = Admin::connect(cluster.address(replicas[0]))?;
     let partitions = vec![ReassignablePartition {
         partition_index: 0,
         replicas: Some(replicas.map(i32::from).into()),
@@ -188,13 +184,11 @@ fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> 
         topic: topic.to_owned(),
         partitions: vec![0],
     }]);
-    let (request, began) = (
-        ElectLeadersRequest {
-            topic_partitions,
-            ..Default::default()
-        },
-        Instant::now(),
-    );
+    let request = ElectLeadersRequest {
+        topic_partitions,
+        ..Default::default()
+    };
+    let began = Instant::now();
     let response: ElectLeadersResponse =
         admin.call(ApiKey::ElectLeaders, versions::ELECT_LEADERS, &request)?;
     let result = response
@@ -218,14 +212,15 @@ fn long_manifest() -> Result<Vec<u8>> {
     const APART_MS: i64 = 1000;
     let first_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?
         - SEGMENTS * APART_MS;
-    let (writer, offsets, cleared, epochs, set_aside) =
-        ([0, 0, 0], [0, SEGMENTS], [0], [1, 0, 0], [0]);
+    let writer = [0, 0, 0];
+    let offsets = [0, SEGMENTS];
+    let cleared = [0];
+    let epochs = [1, 0, 0];
+    let set_aside = [0];
     let segment = |index| {
-        let (later_ms, attempt, size_bytes) = (
-            if index == 0 { first_ms } else { APART_MS },
-            1 << 31,
-            1 << 30,
-        );
+        let later_ms = if index == 0 { first_ms } else { APART_MS };
+        let attempt = 1 << 31;
+        let size_bytes = 1 << 30;
         [0, 0, 1, 0, later_ms, 0, attempt, size_bytes]
     };
     let segments: Vec<i64> = (0..SEGMENTS).flat_map(segment).collect();

@@ -63,11 +63,9 @@ impl Case for Reading {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let (store, batch, folder) = (
-            self.0.store(Chunks::Kept)?,
-            SHAPE.build(),
-            context.new_own_folder()?,
-        );
+        let store = self.0.store(Chunks::Kept)?;
+        let batch = SHAPE.build();
+        let folder = context.new_own_folder()?;
         let end = with_broker(context, &store, |broker| {
             fill(context, broker, &store, &batch)
         })?;
@@ -109,10 +107,8 @@ fn run(broker: &Running, closed: Closed<'_>, bytes_max: u64) -> Result<Outcome> 
 
 /// Creates the topic, moves all of its records to the bucket, and returns its end offset.
 fn fill(context: &Context<'_>, broker: &Running, store: &Store, batch: &Batch) -> Result<i64> {
-    let (mut admin, segment_bytes) = (
-        broker.admin()?,
-        context.count(SEGMENT_BYTES, 8 << 20).to_string(),
-    );
+    let mut admin = broker.admin()?;
+    let segment_bytes = context.count(SEGMENT_BYTES, 8 << 20).to_string();
     admin.create_topic(
         TOPIC,
         1,
@@ -152,7 +148,8 @@ fn consume(broker: &Running, store: &Store, batch: &Batch, end: i64) -> Result<(
         "the broker has downloaded records before the consumer began"
     );
     let mut consumer = Consume::new(TOPIC, 0, FETCHES, batch, 0, AtEnd::Wait).keeping_times();
-    let (size_bytes, began) = (store.chunk_bytes(), Instant::now());
+    let size_bytes = store.chunk_bytes();
+    let began = Instant::now();
     let outcome = run(
         broker,
         Closed {

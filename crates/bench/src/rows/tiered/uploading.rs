@@ -63,7 +63,8 @@ impl Case for Uploading {
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let cost = |is_tiered| -> Result<Cost> {
-            let (store, folder) = (self.0.store(Chunks::Counted)?, context.new_own_folder()?);
+            let store = self.0.store(Chunks::Counted)?;
+            let folder = context.new_own_folder()?;
             let cost = with_broker(context, &store, |broker| {
                 produce(context, broker, &store, is_tiered)
             })?;
@@ -71,7 +72,8 @@ impl Case for Uploading {
             Ok(cost)
         };
         let is_tiered_first = context.round.is_multiple_of(2);
-        let (first, second) = (cost(is_tiered_first)?, cost(!is_tiered_first)?);
+        let first = cost(is_tiered_first)?;
+        let second = cost(!is_tiered_first)?;
         let (tiered, plain) = if is_tiered_first {
             (first, second)
         } else {
@@ -96,7 +98,8 @@ fn produce(
     let batch = SHAPE.build();
     let batch_bytes = batch.bytes.len() as u64;
     let segment_bytes = context.count(SEGMENT_BYTES, 2 << 20) / batch_bytes * batch_bytes;
-    let (mut admin, sealed_bytes) = (broker.admin()?, SEGMENTS * segment_bytes);
+    let mut admin = broker.admin()?;
+    let sealed_bytes = SEGMENTS * segment_bytes;
     admin.create_topic(
         TOPIC,
         1,
@@ -137,7 +140,8 @@ fn produce(
         scheduled,
     };
     let tally = plan.run()?.scheduled;
-    let (produced, uploaded) = (tally.moved_in_all.bytes, store.chunk_bytes() as u64);
+    let produced = tally.moved_in_all.bytes;
+    let uploaded = store.chunk_bytes() as u64;
     ensure!(
         produced < sealed_bytes + segment_bytes / 2,
         "the broker has not kept up with the producer"

@@ -63,7 +63,8 @@ impl DeniedTopics {
     }
 
     fn insert(&self, topic: TopicId, name: &TopicName) {
-        let (mut denied, now) = (self.0.lock(), Instant::now());
+        let mut denied = self.0.lock();
+        let now = Instant::now();
         denied.retain(|_, end| now < *end);
         if denied.is_empty() {
             tracing::warn!(
@@ -229,7 +230,8 @@ mod tests {
 
     /// A request for two partitions each of `orders` and of a deleted topic.
     fn question() -> (DescribeLagRequest, Image) {
-        let (orders, deleted) = (Uuid([1; 16]), Uuid([2; 16]));
+        let orders = Uuid([1; 16]);
+        let deleted = Uuid([2; 16]);
         let record = MetadataRecord::Topic(TopicRecord {
             name: "orders".to_owned(),
             topic_id: orders,
@@ -254,7 +256,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn denied_topic_is_not_asked_for_during_a_pause() {
-        let ((request, image), denied) = (question(), DeniedTopics::default());
+        let (request, image) = question();
+        let denied = DeniedTopics::default();
         let error_code = ErrorCode::TopicAuthorizationFailed.code();
         let partitions = vec![ListOffsetsPartitionResponse {
             error_code,
@@ -285,7 +288,8 @@ mod tests {
 
     #[test]
     fn offsets_are_gathered_and_a_partition_without_all_of_them_has_an_error() {
-        let ((request, image), denied) = (question(), DeniedTopics::default());
+        let (request, image) = question();
+        let denied = DeniedTopics::default();
         let mut lag = LagByOffsets::new(&request, &image, &denied);
         let not_leader = ErrorCode::NotLeaderOrFollower.code();
         for (bound, offset) in LagByOffsets::BOUNDS.into_iter().zip([3, 7, 9]) {

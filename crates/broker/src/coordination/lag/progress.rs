@@ -35,7 +35,8 @@ pub(crate) enum Position {
 
 impl Position {
     pub(super) fn of_share_state(state: &ShareState) -> Self {
-        let (mut offset, mut finished) = (state.start_offset, 0_i64);
+        let mut offset = state.start_offset;
+        let mut finished = 0_i64;
         for batch in &state.state_batches {
             let state = DeliveryState::from_code(batch.delivery_state);
             match matches!(
@@ -260,17 +261,16 @@ impl LogOffsets {
             end_offset: end,
             ..
         } = *self;
-        let (first, (next, age_ms)) = (
-            position.first_offset()?,
-            *self.next_records.get(&search.reached)?,
-        );
+        let first = position.first_offset()?;
+        let (next, age_ms) = *self.next_records.get(&search.reached)?;
         let age = u64::try_from(age_ms)
             .ok()
             .map(|age_ms| Duration::from_millis(age_ms.max(1)));
         search.reached = next.max(first);
         if log_start_offset <= search.empty_until {
             let is_found = self.has_searched && next < end && age_ms != CUT_SHORT;
-            (search.empty_until, search.has_record) = (search.reached, is_found || age.is_some());
+            search.empty_until = search.reached;
+            search.has_record = is_found || age.is_some();
         }
         if position == Position::Uncommitted {
             search.first_end.get_or_insert(end);

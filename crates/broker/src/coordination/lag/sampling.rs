@@ -53,13 +53,11 @@ pub(crate) async fn run(monitor: Weak<LagMonitor>) {
             return;
         };
         let metadata_offset = monitor.image.load().metadata_offset();
-        let (now, position) = (
-            Instant::now(),
-            Position {
-                appended_bytes: monitor.replicas.appended_bytes(),
-                metadata_offset,
-            },
-        );
+        let now = Instant::now();
+        let position = Position {
+            appended_bytes: monitor.replicas.appended_bytes(),
+            metadata_offset,
+        };
         match &mut last {
             // Retention changes the oldest unread record without an append, so no sample holds for ever.
             Some(last) if last.is_settled && last.position == position && now < last.at + KEPT => {
@@ -83,7 +81,8 @@ async fn sample(
     monitor.searches.lock().forget_before(at);
     // A high watermark moves a moment after its append, so the first sample at a position may have come too early.
     let mut is_settled = previous == Some(position);
-    let (mut lags, mut offset_count) = (Vec::new(), 0);
+    let mut lags = Vec::new();
+    let mut offset_count = 0;
     for (group, partitions) in groups.into_iter().zip(measured) {
         let Some(partitions) = partitions else {
             continue;

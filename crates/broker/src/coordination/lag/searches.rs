@@ -78,8 +78,9 @@ impl Searches {
         let group = Arc::from(group);
         for progress in partitions {
             let key = (Arc::clone(&group), progress.topic_id, progress.partition);
-            let (search, offset, leader_epoch) =
-                (progress.search, progress.offset(), progress.leader_epoch);
+            let search = progress.search;
+            let offset = progress.offset();
+            let leader_epoch = progress.leader_epoch;
             let earlier = self.0.remove(&key);
             let kept = match progress.position.first_offset() {
                 None => earlier.map(|kept| Kept { at: now, ..kept }),

@@ -161,9 +161,11 @@ impl EpochEnds {
         epochs: Vec<(&SharePartitionKey, LeaderEpoch)>,
         deadline: Instant,
     ) -> Self {
-        let (mut ends, mut wanted) = (BTreeMap::new(), WantedOffsets::default());
+        let mut ends = BTreeMap::new();
+        let mut wanted = WantedOffsets::default();
         for (key, epoch) in epochs {
-            let (topic, index) = (key.topic_id(), key.partition());
+            let topic = key.topic_id();
+            let index = key.partition();
             let partition = image
                 .topic_by_id(topic)
                 .and_then(|topic| topic.partition(index));

@@ -46,7 +46,8 @@ impl LocalCalls {
         controller: ControllerHandle,
         published: watch::Receiver<i64>,
     ) -> Self {
-        let (calls, confirmed_calls) = (AtomicU64::new(0), Mutex::new(0));
+        let calls = AtomicU64::new(0);
+        let confirmed_calls = Mutex::new(0);
         Self(Arc::new(Shared {
             coordinator,
             controller,
@@ -70,10 +71,8 @@ impl LocalCalls {
         if !operation.needs_committed_metadata() {
             return Either::Left(operation.start(&self.0.coordinator, key));
         }
-        let (shared, call) = (
-            Arc::clone(&self.0),
-            self.0.calls.fetch_add(1, Ordering::SeqCst) + 1,
-        );
+        let shared = Arc::clone(&self.0);
+        let call = self.0.calls.fetch_add(1, Ordering::SeqCst) + 1;
         Either::Right(Box::pin(async move {
             timeout(CATCH_UP_TIMEOUT, shared.catch_up(call))
                 .await

@@ -40,7 +40,8 @@ impl<O: StateOperation> RemoteCalls<O> {
     pub(super) fn new(peers: &Arc<BrokerConnections>, runtime: &Handle, timeout: Duration) -> Self {
         let peers = Arc::clone(peers);
         let send = move |coordinator, calls| -> BoxFuture<'static, _> {
-            let (peers, deadline) = (Arc::clone(&peers), Instant::now() + timeout);
+            let peers = Arc::clone(&peers);
+            let deadline = Instant::now() + timeout;
             Box::pin(send_all::<O, _>(calls, move |request| {
                 let peers = Arc::clone(&peers);
                 async move { peers.share_state(coordinator, &request, deadline).await }

@@ -30,7 +30,8 @@ impl FetchOperation {
                 self.partitions.iter().flatten(),
                 self.context.has_idle(),
             );
-            let (copy, at) = (self.clone(), Arc::clone(&directory));
+            let copy = self.clone();
+            let at = Arc::clone(&directory);
             if let Some(loaded) = cold_read
                 .run(&mut self.limits.deadline, move || copy.wait_for_disk(&at))
                 .await

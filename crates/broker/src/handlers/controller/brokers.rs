@@ -34,10 +34,8 @@ pub(crate) async fn heartbeat(context: ControllerContext<'_>) -> Result<Outcome,
         Ok((request, _)) => request,
         Err(denial) => return Ok(denial),
     };
-    let (broker, epoch) = (
-        BrokerId(request.broker_id),
-        BrokerEpoch(request.broker_epoch),
-    );
+    let broker = BrokerId(request.broker_id);
+    let epoch = BrokerEpoch(request.broker_epoch);
     let answer = context
         .state
         .controller

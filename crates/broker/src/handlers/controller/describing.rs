@@ -149,11 +149,9 @@ pub(crate) async fn configs(context: ControllerContext<'_>) -> Result<Outcome, D
         Err(denial) => return Ok(denial),
     };
     let state = context.state;
-    let (node_id, image, loggers) = (
-        state.config.node_id,
-        &*state.controller.image(),
-        &*state.loggers,
-    );
+    let node_id = state.config.node_id;
+    let image = &*state.controller.image();
+    let loggers = &*state.loggers;
     let mut dynamic = DynamicConfig::new(Arc::clone(&state.config));
     // Settings that contradict each other have no effect. The active controller refuses them where it can.
     let _ = dynamic.update(

@@ -49,7 +49,8 @@ pub(crate) async fn follow_metadata(
             responder,
         ))));
     }
-    let (state, encode) = (Arc::clone(context.state), context.encoder());
+    let state = Arc::clone(context.state);
+    let encode = context.encoder();
     Ok(now_or_later(Box::pin(async move {
         let is_broker = request.controller_id < 0;
         let response = state.feed.follow(request).await;

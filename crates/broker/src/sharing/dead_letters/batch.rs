@@ -97,7 +97,8 @@ pub(super) fn build(
                 && original.is_none()
                 && range.cause == DeadLetterCause::DeliveryCountExceeded
             {
-                (letters.last_offset, omitted) = (offset, omitted + 1);
+                letters.last_offset = offset;
+                omitted = omitted + 1;
             } else if !letters.add(offset, range, original.filter(|_| are_copied)) {
                 break 'batches;
             }
@@ -123,13 +124,11 @@ pub(super) fn build(
 
 /// The size that a batch can have whose only letter has no key and no value.
 pub(super) fn size_without_record(topic: TopicName, group_id: &str) -> usize {
-    let (source, last) = (
-        TopicPartition {
-            topic,
-            partition: PartitionIndex(i32::MAX),
-        },
-        Offset(i64::MAX - 1),
-    );
+    let source = TopicPartition {
+        topic,
+        partition: PartitionIndex(i32::MAX),
+    };
+    let last = Offset(i64::MAX - 1);
     let cause = DeadLetterCause::DeliveryCountExceeded;
     let range = DeadLetterRange {
         first_offset: last,
@@ -307,14 +306,16 @@ mod tests {
     #[test]
     fn ranges_are_split_into_batches_that_the_topic_accepts() {
         for size_bytes_max in [300, 301, 700, 5000] {
-            let (mut next, mut count) = (0, 0);
+            let mut next = 0;
+            let mut count = 0;
             while next < 100 {
                 let batch = letters(&[(next, 99)], None, size_bytes_max);
                 assert!(
                     batch.bytes.len() <= size_bytes_max && batch.uncopied == 0,
                     "{batch:?}"
                 );
-                (next, count) = (batch.last_offset.0 + 1, count + values(&batch).len());
+                next = batch.last_offset.0 + 1;
+                count = count + values(&batch).len();
             }
             assert_eq!((next, count), (100, 100));
         }

@@ -152,8 +152,9 @@ mod tests {
     const TOPIC_ID: Uuid = Uuid([7; 16]);
 
     fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> MetadataRecord {
-        let (resource_name, name, value) =
-            (resource.to_owned(), name.to_owned(), Some(value.to_owned()));
+        let resource_name = resource.to_owned();
+        let name = name.to_owned();
+        let value = Some(value.to_owned());
         ConfigRecord {
             resource_type,
             resource_name,
@@ -182,7 +183,8 @@ mod tests {
         source: i32,
     ) -> Result<Destination, WriteError> {
         let partition = |partition_id, leader| {
-            let (replicas, isr) = (vec![3], vec![3]);
+            let replicas = vec![3];
+            let isr = vec![3];
             PartitionRecord {
                 partition_id,
                 topic_id: TOPIC_ID,

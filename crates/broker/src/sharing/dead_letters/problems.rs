@@ -69,10 +69,8 @@ fn check(
         .iter()
         .max_by_key(|topic| topic.len())
         .map_or_else(|| "".into(), |topic| (*topic).clone());
-    let (limit, needed) = (
-        batch_bytes_max(&config),
-        size_without_record(longest, group_id),
-    );
+    let limit = batch_bytes_max(&config);
+    let needed = size_without_record(longest, group_id);
     let too_small = |what| {
         problem(
             "too_small",

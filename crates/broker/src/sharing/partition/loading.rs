@@ -24,7 +24,8 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 /// The start offset, if there is one, and the batches. `None` if a delivery state is unknown.
 pub(super) fn decode(stored: &ShareState) -> Option<(Option<Offset>, Vec<StateBatch>)> {
     let convert = |batch: &dohle_share_coordinator::StateBatch| {
-        let (first_offset, last_offset) = (Offset(batch.first_offset), Offset(batch.last_offset));
+        let first_offset = Offset(batch.first_offset);
+        let last_offset = Offset(batch.last_offset);
         let state = DeliveryState::from_code(batch.delivery_state)?;
         Some(StateBatch {
             first_offset,
@@ -48,7 +49,9 @@ pub(super) fn decode(stored: &ShareState) -> Option<(Option<Offset>, Vec<StateBa
 impl SharePartition {
     pub(super) fn start_loading(self: &Arc<Self>) {
         // `latest` means the moment of the first fetch, however long the coordinator takes.
-        let (share, latest, began) = (Arc::clone(self), self.log.high_watermark(), self.now());
+        let share = Arc::clone(self);
+        let latest = self.log.high_watermark();
+        let began = self.now();
         self.services.spawn(async move {
             match share.load(latest).await {
                 Ok((state_epoch, window)) => share.activate(state_epoch, window, began),
@@ -59,11 +62,9 @@ impl SharePartition {
 
     /// Returns the state epoch and the window. The error is the one for fetches, if any.
     async fn load(&self, latest: Offset) -> Result<(i32, Window), Option<ErrorCode>> {
-        let (persister, key, leader_epoch) = (
-            &self.services.persister,
-            &self.key,
-            self.state.lock().leader_epoch,
-        );
+        let persister = &self.services.persister;
+        let key = &self.key;
+        let leader_epoch = self.state.lock().leader_epoch;
         let failed = |error| self.load_error(error);
         let (mut read_in, mut stored) = self.read_first(leader_epoch).await.map_err(failed)?;
         let delivered_in = (read_in < self.leading_since).then_some(read_in);
@@ -93,7 +94,8 @@ impl SharePartition {
             {
                 break window;
             }
-            (stored, read_in) = (fenced, leader_epoch);
+            stored = fenced;
+            read_in = leader_epoch;
         };
         let settings = self.state.lock().settings;
         let mut window = match window {
@@ -150,7 +152,8 @@ impl SharePartition {
         stored: &ShareState,
         delivered_in: Option<LeaderEpoch>,
     ) -> Result<(Option<Window>, bool), Option<ErrorCode>> {
-        let (key, settings) = (&self.key, self.state.lock().settings.window);
+        let key = &self.key;
+        let settings = self.state.lock().settings.window;
         let Some((start_offset, batches)) = decode(stored) else {
             tracing::error!(share_partition = %key, "the state of a share partition has an unknown delivery state");
             return Err(Some(ErrorCode::UnknownServerError));
@@ -266,7 +269,9 @@ impl SharePartition {
         if state.phase != Phase::Loading {
             return;
         }
-        (state.phase, state.state_epoch, state.window) = (Phase::Active, Some(state_epoch), window);
+        state.phase = Phase::Active;
+        state.state_epoch = Some(state_epoch);
+        state.window = window;
         state.lease.allow_writes(began);
         state.wants_verification = state.lease.is_awaited();
         self.plan_expiry(state);

@@ -69,7 +69,8 @@ impl SharePartition {
 
     /// Compares the window with the stored state, and gives it up if they differ. No write may be running.
     pub(super) async fn read_again(self: &Arc<Self>) -> Result<(), ShareStateError> {
-        let (sent, current_epoch) = (self.now(), self.current_epoch());
+        let sent = self.now();
+        let current_epoch = self.current_epoch();
         let leader_epoch = current_epoch.unwrap_or_else(|| self.state.lock().leader_epoch);
         let stored = self
             .services
@@ -92,8 +93,9 @@ impl SharePartition {
             &Err(ErrorCode::NotLeaderOrFollower.into()),
         );
         state.abort_tasks();
-        (state.state_epoch, state.window, state.wants_verification) =
-            (None, Window::new(Offset(0)), false);
+        state.state_epoch = None;
+        state.window = Window::new(Offset(0));
+        state.wants_verification = false;
         if state.phase == Phase::Active {
             state.phase = Phase::Loading;
             self.mark(state);

@@ -141,7 +141,8 @@ impl SharePartition {
 
     fn end_write(self: &Arc<Self>, is_written: bool, sent: Duration) {
         let state = &mut *self.state.lock();
-        let (now, settings) = (self.now(), state.settings.window);
+        let now = self.now();
+        let settings = state.settings.window;
         state.window.end_write(is_written, now, &settings);
         self.count_ranges(state);
         if is_written {
@@ -181,7 +182,8 @@ impl SharePartition {
         }
         let share = Arc::clone(self);
         state.dead_letter_task = Some(self.services.spawn(async move {
-            let (group_id, source) = (Arc::clone(share.key.group_id()), Arc::clone(&share.log));
+            let group_id = Arc::clone(share.key.group_id());
+            let source = Arc::clone(&share.log);
             match share
                 .services
                 .dead_letters

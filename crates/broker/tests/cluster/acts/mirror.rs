@@ -48,7 +48,8 @@ fn topics(stage: &Stage<'_>) -> Vec<&'static str> {
 
 pub(crate) async fn create(stage: &Stage<'_>, mirror: &Site<'_>) {
     mirror.pause(2500).await;
-    let (topics, fetchers) = (topics(stage), mirror.pick(&["1", "2"]));
+    let topics = topics(stage);
+    let fetchers = mirror.pick(&["1", "2"]);
     let included = format!("{},{}", topics.join(","), source_damage::TOPIC);
     let settings = [
         ("topics.include", &*included),
@@ -231,7 +232,8 @@ async fn recover_if_overtaken(mirror: &Site<'_>) {
 
 /// Stops the mirror while the application works at the source, and lets the clients move in.
 pub(super) async fn stop(stage: &Stage<'_>, is_planned: bool) {
-    let (source, mirror) = (stage.home(), stage.standby().expect("a mirror runs"));
+    let source = stage.home();
+    let mirror = stage.standby().expect("a mirror runs");
     let is_over = Cell::new(false);
     let application = Application::new(source, stage.position(source), &is_over);
     let application = stage.has_application(source).then_some(&application);
@@ -265,7 +267,8 @@ async fn stop_and_check(
     is_planned: bool,
     application: Option<&Application<'_>>,
 ) {
-    let (source, mirror) = (stage.home(), stage.opposite());
+    let source = stage.home();
+    let mirror = stage.opposite();
     application
         .iter()
         .for_each(|application| application.is_leaving.set(true));
@@ -452,7 +455,8 @@ async fn recover_by_plan(former: &Site<'_>, plan: &[ReversibleTopic]) -> Vec<Des
 
 /// The producers of the former source are still at work, unless it was made read-only.
 pub(super) async fn reverse(stage: &Stage<'_>) {
-    let (source, former) = (stage.home(), stage.opposite());
+    let source = stage.home();
+    let former = stage.opposite();
     assert!(stage.standby().is_none(), "the mirror has stopped");
     let is_reversed = Cell::new(false);
     let stragglers = Application::new(former, stage.position(former), &is_reversed);

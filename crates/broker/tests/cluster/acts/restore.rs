@@ -31,7 +31,8 @@ pub(crate) struct Restore {
 impl Restore {
     /// Checks that the new cluster has what the manifests had, and that only the owner of the bucket writes there.
     pub(super) async fn carry_out(self, stage: &Stage<'_>) {
-        let (former, new) = (stage.home(), stage.site(RESTORED));
+        let former = stage.home();
+        let new = stage.site(RESTORED);
         let committed =
             former.model(PARTITIONS[0], |model| model.known_end()) + former.pick(&[0, 20]);
         let has_age_limit = stage
@@ -149,7 +150,8 @@ impl Restore {
     /// Runs the command for each node of the new cluster, and repeats it while the bucket fails.
     async fn prepare_disks(self, new: &Site<'_>) -> Plan {
         new.format();
-        let (seed, cluster_id) = (new.below(1 << 30), new.cluster_id());
+        let seed = new.below(1 << 30);
+        let cluster_id = new.cluster_id();
         let brokers = new.nodes().map(|id| (BrokerId(id.into()), None)).collect();
         let takes_over = self.takes_over;
         let request = Request {

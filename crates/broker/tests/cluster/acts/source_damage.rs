@@ -16,11 +16,10 @@ const VALUES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 const COPIED: usize = 2;
 
 pub(super) async fn damage_source(stage: &Stage<'_>) {
-    let (source, mirror) = (stage.home(), stage.standby().expect("a mirror runs"));
-    let (policy, segment_ms) = (
-        source.pick(&["delete", "compact"]),
-        source.pick(&["1", "3600000"]),
-    );
+    let source = stage.home();
+    let mirror = stage.standby().expect("a mirror runs");
+    let policy = source.pick(&["delete", "compact"]);
+    let segment_ms = source.pick(&["1", "3600000"]);
     let settings = [
         ("cleanup.policy", policy),
         ("segment.ms", segment_ms),

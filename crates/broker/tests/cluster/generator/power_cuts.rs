@@ -49,7 +49,8 @@ impl Generator {
     /// Some cuts follow a `kill -9`, which leaves the page cache intact. The final checks see what the last cut has
     /// taken, so the clients work for about `work_ms` before it.
     fn power_cuts(&self, cuts: u64, work_ms: u64) -> Vec<Planned> {
-        let (mut faults, mut last_start) = (Vec::new(), Duration::ZERO);
+        let mut faults = Vec::new();
+        let mut last_start = Duration::ZERO;
         let later = |max_ms: u64| Duration::from_millis(max_ms / 2 + self.below(max_ms / 2));
         for cut in 1..=cuts {
             let uptime_ms = if cut == 1 || cut == cuts {
@@ -126,7 +127,8 @@ pub(crate) fn synced_scenario(seed: u64, cuts: u64) -> Scenario {
 
 /// With even seeds, only the topics of the applications are synced. Otherwise only those of the coordinators, or none.
 pub(crate) fn unsynced_scenario(seed: u64, cuts: u64) -> Scenario {
-    let (generator, clients) = (Generator::new(seed), [Clients::Mixed, Clients::Billing]);
+    let generator = Generator::new(seed);
+    let clients = [Clients::Mixed, Clients::Billing];
     let mut scenario =
         generator.scenario_with_power_cuts(seed, &clients, generator.power_cuts(cuts, 6000));
     let messages = match seed % 4 {

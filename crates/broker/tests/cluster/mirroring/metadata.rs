@@ -26,7 +26,8 @@ const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
 async fn setting(site: &Site<'_>, name: &str) -> String {
-    let (resource_name, configuration_keys) = (TOPIC.to_owned(), Some(vec![name.to_owned()]));
+    let resource_name = TOPIC.to_owned();
+    let configuration_keys = Some(vec![name.to_owned()]);
     let resources = vec![DescribeConfigsResource {
         resource_type: TOPIC_RESOURCE,
         resource_name,
@@ -222,7 +223,9 @@ fn acls_follow_and_a_denied_client_stays_denied_at_every_step() {
             ..ONE
         }; 2],
         async |east, west| {
-            let (denied, removed, own) = ("10.0.0.201", "10.0.0.202", "10.0.0.203");
+            let denied = "10.0.0.201";
+            let removed = "10.0.0.202";
+            let own = "10.0.0.203";
             for (host, permission) in [("*", ALLOW), (denied, DENY), (removed, DENY)] {
                 add_acl(east, host, permission).await;
             }

@@ -68,10 +68,8 @@ fn mirrored_producer_ids_stay_forgotten_when_a_compacted_log_is_replayed() {
             .await;
         }
         west.kill(2);
-        let (disk, folder) = (
-            west.world().disk(west.machine(2)).clone(),
-            std::path::Path::new("/data/events-0"),
-        );
+        let disk = west.world().disk(west.machine(2)).clone();
+        let folder = std::path::Path::new("/data/events-0");
         for file in disk
             .list(folder)
             .unwrap()

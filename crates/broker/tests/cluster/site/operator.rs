@@ -411,7 +411,8 @@ impl Site<'_> {
         index: i32,
         offset: i64,
     ) -> Result<(), String> {
-        let (partitions, recovery_offsets) = (Some(vec![index]), vec![offset]);
+        let partitions = Some(vec![index]);
+        let recovery_offsets = vec![offset];
         let topic = AlteredTopic {
             name: topic.to_owned(),
             partitions,

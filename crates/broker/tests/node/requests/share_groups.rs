@@ -31,8 +31,9 @@ const MEMBER: &str = "worker";
 
 /// Builds the body of a request about partition 0 of [`TOPIC`]. Returns `None` if the API is not for share groups.
 pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
-    let (group_id, member_id, topic_name) =
-        (SHARE_GROUP.to_owned(), MEMBER.to_owned(), TOPIC.to_owned());
+    let group_id = SHARE_GROUP.to_owned();
+    let member_id = MEMBER.to_owned();
+    let topic_name = TOPIC.to_owned();
     /// A request to the share coordinator.
     macro_rules! state {
         ($request:ident, $topic:ident) => {{

@@ -22,7 +22,8 @@ pub const TRANSACTIONAL_ID: &str = "unknown";
 /// Builds the body of a request about [`TRANSACTIONAL_ID`].
 pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
     let transactional_id = TRANSACTIONAL_ID.to_owned();
-    let (topic, group_id) = (TOPIC.to_owned(), GROUP.to_owned());
+    let topic = TOPIC.to_owned();
+    let group_id = GROUP.to_owned();
     match api {
         ApiKey::AddPartitionsToTxn => {
             let topics = vec![AddPartitionsToTxnTopic {

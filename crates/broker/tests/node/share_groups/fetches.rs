@@ -51,7 +51,8 @@ fn one_batch_reaches_as_many_waiting_workers_as_it_has_records() {
         let mut workers = Vec::new();
         for id in ["a", "b", "c", "d"] {
             let mut worker = Worker::join(&world, id).await;
-            (worker.session.acquire_mode, worker.session.max_records) = (RECORD_LIMIT, 1);
+            worker.session.acquire_mode = RECORD_LIMIT;
+            worker.session.max_records = 1;
             workers.push(worker);
         }
         let began = Instant::now();
@@ -109,10 +110,8 @@ fn fetch_after_a_quiet_time_has_the_records_of_all_its_partitions() {
 fn fetch_that_waits_for_more_bytes_leaves_records_to_others_until_it_has_enough() {
     simulate(2, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
-        let (mut patient, mut eager) = (
-            Worker::join(&world, "patient").await,
-            Worker::join(&world, "eager").await,
-        );
+        let mut patient = Worker::join(&world, "patient").await;
+        let mut eager = Worker::join(&world, "eager").await;
         let began = Instant::now();
         let producing = async {
             for batch in [0..1, 1..2, 2..100] {
@@ -153,10 +152,8 @@ fn room_in_the_window_wakes_a_fetch() {
         .await;
         produce(&mut client, 0..100).await;
         produce(&mut client, 100..101).await;
-        let (mut first, mut second) = (
-            Worker::join(&world, "first").await,
-            Worker::join(&world, "second").await,
-        );
+        let mut first = Worker::join(&world, "first").await;
+        let mut second = Worker::join(&world, "second").await;
         assert_eq!(first.fetch().await.len(), 100);
         let began = Instant::now();
         let later = async {
@@ -176,10 +173,8 @@ fn fetch_acquires_nothing_after_another_connection_has_closed_its_session() {
     simulate(4, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..1).await;
-        let (mut leaving, mut staying) = (
-            Worker::join(&world, "leaving").await,
-            Worker::join(&world, "staying").await,
-        );
+        let mut leaving = Worker::join(&world, "leaving").await;
+        let mut staying = Worker::join(&world, "staying").await;
         assert_eq!(
             (leaving.fetch().await, staying.fetch().await),
             (vec![(0, 1)], vec![])
@@ -340,10 +335,8 @@ fn member_without_room_for_its_session_waits_until_another_one_ends() {
     simulate(9, |mut world| async move {
         world.configure("group.share.max.share.sessions=2\ngroup.share.max.size=2\n");
         let (_node, mut client) = start(&mut world, &[]).await;
-        let (mut first, mut second) = (
-            Worker::join(&world, "first").await,
-            Worker::join(&world, "second").await,
-        );
+        let mut first = Worker::join(&world, "first").await;
+        let mut second = Worker::join(&world, "second").await;
         assert_eq!(
             (first.fetch().await, second.fetch().await),
             (vec![], vec![])
@@ -381,10 +374,8 @@ fn sessions_beyond_the_memory_are_refused_after_their_wait_until_another_one_end
         // The sessions may have 16,384 partitions.
         world.configure("memory.limit.bytes=67108864");
         let (_node, _client) = start(&mut world, &[EARLIEST]).await;
-        let (mut first, mut second) = (
-            Worker::join(&world, "first").await,
-            Worker::join(&world, "second").await,
-        );
+        let mut first = Worker::join(&world, "first").await;
+        let mut second = Worker::join(&world, "second").await;
         let open = async |worker: &mut Worker| {
             let began = Instant::now();
             let response = fetch_with(worker, |request| {
@@ -392,8 +383,8 @@ fn sessions_beyond_the_memory_are_refused_after_their_wait_until_another_one_end
                     partition_index,
                     ..Default::default()
                 });
-                (request.topics[0].partitions, request.share_session_epoch) =
-                    (partitions.collect(), 0);
+                request.topics[0].partitions = partitions.collect();
+                request.share_session_epoch = 0;
             });
             (response.await.error_code, began.elapsed().as_secs())
         };
@@ -429,10 +420,8 @@ fn acknowledgements_count_although_their_session_outgrows_the_memory() {
         world.configure("memory.limit.bytes=67108864");
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..1).await;
-        let (mut other, mut worker) = (
-            Worker::join(&world, "other").await,
-            Worker::join(&world, "one").await,
-        );
+        let mut other = Worker::join(&world, "other").await;
+        let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, [(0, 1)]);
         let mut third = Worker::join(&world, "third").await;
         // Together, so that the worker's lock does not expire meanwhile.
@@ -535,8 +524,9 @@ fn batch_with_more_records_than_the_memory_can_keep_apart_is_acquired_in_parts()
 /// Opens a session for another group, and returns the error code of its partition.
 async fn open_for_group(worker: &mut Worker, group: i32, max_wait_ms: i32) -> i16 {
     let open = |it: &mut ShareFetchRequest| {
-        (it.group_id, it.share_session_epoch, it.max_wait_ms) =
-            (Some(format!("g{group}")), 0, max_wait_ms);
+        it.group_id = Some(format!("g{group}"));
+        it.share_session_epoch = 0;
+        it.max_wait_ms = max_wait_ms;
     };
     let response = fetch_with(worker, open).await;
     assert_eq!(response.error_code, 0);
@@ -553,10 +543,8 @@ fn share_partitions_without_a_state_give_their_room_to_another_one() {
         world.configure("memory.limit.bytes=67108864");
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..1).await;
-        let (mut others, mut worker) = (
-            Worker::join(&world, "others").await,
-            Worker::join(&world, "one").await,
-        );
+        let mut others = Worker::join(&world, "others").await;
+        let mut worker = Worker::join(&world, "one").await;
         for group in 0..1024 {
             open_for_group(&mut others, group, 0).await;
         }
@@ -571,10 +559,8 @@ fn idle_share_partition_gives_way_and_keeps_its_start_while_those_with_locks_sta
         world.configure("memory.limit.bytes=67108864");
         let (_node, mut client) = start(&mut world, &[super::TWO_DELIVERIES]).await;
         produce(&mut client, 0..1).await;
-        let (mut others, mut worker) = (
-            Worker::join(&world, "others").await,
-            Worker::join(&world, "one").await,
-        );
+        let mut others = Worker::join(&world, "others").await;
+        let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, []);
         for group in 0..1024 {
             while client

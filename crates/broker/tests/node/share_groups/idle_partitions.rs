@@ -34,10 +34,8 @@ fn every_kind_of_news_wakes_a_fetch() {
     simulate(1, |mut world| async move {
         const LOCKS: &str = "share.partition.max.record.locks";
         let (_node, mut client) = start(&mut world, &[EARLIEST, (LOCKS, "100")]).await;
-        let (mut first, mut second) = (
-            Worker::join(&world, "first").await,
-            Worker::join(&world, "second").await,
-        );
+        let mut first = Worker::join(&world, "first").await;
+        let mut second = Worker::join(&world, "second").await;
         assert_eq!(
             fetch_after(&mut first, produce(&mut client, 0..100))
                 .await
@@ -91,10 +89,8 @@ fn record_goes_to_the_fetch_that_has_waited_longest_and_not_to_one_that_has_forg
  {
     simulate(2, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
-        let (mut first, mut second) = (
-            Worker::join(&world, "first").await,
-            Worker::join(&world, "second").await,
-        );
+        let mut first = Worker::join(&world, "first").await;
+        let mut second = Worker::join(&world, "second").await;
         assert_eq!(
             tokio::join!(first.fetch(), second.fetch()),
             (vec![], vec![])
@@ -127,7 +123,8 @@ fn record_goes_to_the_fetch_that_has_waited_longest_and_not_to_one_that_has_forg
 #[test]
 fn busy_partition_gets_all_bytes_of_a_fetch() {
     simulate(5, |mut world| async move {
-        let (_node, mut client) = (world.start().await, world.connect());
+        let _node = world.start().await;
+        let mut client = world.connect();
         client.create_topic(TOPIC, 20, &[]).await.unwrap();
         let mut worker = Worker::join(&world, "one").await;
         for offsets in [0..0, 0..10] {

@@ -20,10 +20,8 @@ fn outage_costs_no_delivery_and_no_value_of_a_dead_letter() {
                 )
                 .await
                 .unwrap();
-            let (copies, lock) = (
-                ("errors.deadletterqueue.copy.record.enable", "true"),
-                ("share.record.lock.duration.ms", "60000"),
-            );
+            let copies = ("errors.deadletterqueue.copy.record.enable", "true");
+            let lock = ("share.record.lock.duration.ms", "60000");
             client
                 .configure_group(GROUP, &[reset, WITH_DEAD_LETTERS, copies, lock])
                 .await

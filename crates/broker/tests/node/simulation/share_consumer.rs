@@ -96,7 +96,8 @@ pub struct ShareSession {
 
 impl ShareSession {
     pub fn new(group_id: &str, member_id: &str, topic_id: Uuid, partition: i32) -> Self {
-        let (group_id, member_id) = (group_id.to_owned(), member_id.to_owned());
+        let group_id = group_id.to_owned();
+        let member_id = member_id.to_owned();
         Self {
             group_id,
             member_id,
@@ -362,13 +363,11 @@ impl Client {
             partitions,
             ..Default::default()
         }];
-        let (mut request, mut found) = (
-            FetchRequest {
-                topics,
-                ..Default::default()
-            },
-            Vec::<Record>::new(),
-        );
+        let mut request = FetchRequest {
+            topics,
+            ..Default::default()
+        };
+        let mut found = Vec::<Record>::new();
         loop {
             let response: FetchResponse = self.call(ApiKey::Fetch, 12, &request).await?;
             let answer = &response.responses[0].partitions[0];

@@ -230,8 +230,10 @@ impl Producer {
         partition: i32,
         offset: i64,
     ) -> io::Result<Result<(), i16>> {
-        let (producer_id, producer_epoch) = (self.id, self.epoch);
-        let (transactional_id, group_id) = (self.transactional_id.clone(), group_id.to_owned());
+        let producer_id = self.id;
+        let producer_epoch = self.epoch;
+        let transactional_id = self.transactional_id.clone();
+        let group_id = group_id.to_owned();
         if let Some(version) = self.versions.add {
             let request = AddOffsetsToTxnRequest {
                 transactional_id: transactional_id.clone(),
@@ -299,7 +301,8 @@ impl Producer {
             .await?;
         let ended = result(response.error_code);
         if ended.is_ok() && self.versions.add.is_none() {
-            (self.id, self.epoch) = (response.producer_id, response.producer_epoch);
+            self.id = response.producer_id;
+            self.epoch = response.producer_epoch;
             self.sequences.clear();
         }
         Ok(ended)
@@ -426,8 +429,9 @@ fn values_of(
     aborted: Vec<(i64, i64)>,
     values: &mut Vec<String>,
 ) -> i64 {
-    let (mut aborted, mut dropped, mut end) =
-        (aborted.into_iter().peekable(), Vec::new(), position);
+    let mut aborted = aborted.into_iter().peekable();
+    let mut dropped = Vec::new();
+    let mut end = position;
     while let Some(batch) = next_batch(&mut bytes) {
         let header = BatchHeader::decode(&batch).unwrap();
         while let Some((_, producer_id)) =

@@ -72,7 +72,9 @@ impl Admin {
         let name = |(topic, index): &PartitionKey| Some((names.get(&topic.0)?.clone(), index.0));
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
         let by_position = run.preview.next.iter().filter_map(|(key, (position, it))| {
-            let (partition, from, to) = (name(key)?, ids(&it.from), ids(&it.to));
+            let partition = name(key)?;
+            let from = ids(&it.from);
+            let to = ids(&it.to);
             Some((
                 position,
                 PlannedMove {
@@ -97,10 +99,8 @@ impl Admin {
                 planned.size_bytes = size.map_or(0, |it| it.bytes.unsigned_abs());
             }
         }
-        let (reason, running) = (
-            trigger.name().to_owned(),
-            run.moves.keys().filter_map(name).collect(),
-        );
+        let reason = trigger.name().to_owned();
+        let running = run.moves.keys().filter_map(name).collect();
         Ok(Some(AutomaticRun {
             reason,
             total: run.preview.total,

@@ -98,7 +98,8 @@ impl Journal {
             bytes,
             ..
         } = self;
-        let (draining, throttles) = (joined(&self.draining), joined(&self.throttles));
+        let draining = joined(&self.draining);
+        let throttles = joined(&self.throttles);
         let mut entries = vec![
             format!("run/{began_ms}/{id}/{draining}/{throttles}"),
             format!(

@@ -79,7 +79,8 @@ impl BalancePlan {
         let planned = dohle_balancer::plan(&survey.cluster, goal);
         let mut after = survey.cluster.clone();
         after.apply(&planned.moves);
-        let (before, ends) = (survey.cluster.loads(), after.loads());
+        let before = survey.cluster.loads();
+        let ends = after.loads();
         let loads = before
             .into_iter()
             .map(|(id, load)| (id, [load, ends.get(&id).copied().unwrap_or_default()]));
@@ -226,7 +227,8 @@ impl BalancePlan {
     }
 
     fn remarks_on_racks(&self, goal: Goal, after: &Cluster) -> Vec<String> {
-        let (before, racks) = (&self.survey.cluster, after.racks());
+        let before = &self.survey.cluster;
+        let racks = after.racks();
         let spread = |cluster: &Cluster, at: usize| racks.spread(cluster.partitions[at].brokers());
         // The rack of a broker that is no longer registered is unknown, and so is the spread that it was part of.
         let is_known = |at: usize| {

@@ -80,10 +80,8 @@ impl Admin {
         for partition in partitions {
             let replicas = replicas.remove(&partition).unwrap_or_default();
             let reassignment = reassignments.get(&partition).cloned().unwrap_or_default();
-            let (adding, removing) = (
-                &reassignment.adding_replicas,
-                &reassignment.removing_replicas,
-            );
+            let adding = &reassignment.adding_replicas;
+            let removing = &reassignment.removing_replicas;
             let without = |others: &[i32]| {
                 reassignment
                     .replicas
@@ -101,7 +99,8 @@ impl Admin {
             let total_bytes = size * (adding.len() + changing_disks.len()) as u64;
             let copied_bytes = copies.map(|it| it.2).sum::<u64>().min(total_bytes);
             if reassignments.contains_key(&partition) || !changing_disks.is_empty() {
-                let (from, to) = (without(adding), without(removing));
+                let from = without(adding);
+                let to = without(removing);
                 let lacks = |id: &i32| {
                     running.answered.contains(id) && replicas.iter().all(|it| it.0 != *id)
                 };

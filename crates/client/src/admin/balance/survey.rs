@@ -151,10 +151,8 @@ impl Admin {
             let mut stored = stored.remove(&name).unwrap_or_default();
             let first = survey.cluster.partitions.len();
             for mut info in description.partitions {
-                let (name, stored) = (
-                    (name.clone(), info.index),
-                    stored.remove(&info.index).unwrap_or_default(),
-                );
+                let name = (name.clone(), info.index);
+                let stored = stored.remove(&info.index).unwrap_or_default();
                 info.replicas
                     .iter()
                     .for_each(|id| *survey.held.entry(*id).or_default() += 1);

@@ -306,7 +306,8 @@ mod tests {
 
     #[test]
     fn other_record_at_the_offset_of_a_sent_one_waits() {
-        let (mut journal, sent) = (Journal::default(), letter(1, Some("old")));
+        let mut journal = Journal::default();
+        let sent = letter(1, Some("old"));
         journal.apply(
             Entry::parse(&format!("sending 7 jobs 0 10 1/{}", sent.checksum.unwrap())).unwrap(),
             0,

@@ -30,7 +30,8 @@ pub struct InvalidRecordName;
 impl RecordName {
     fn of(topic: &str, partition: &str, offset: &str) -> Option<Self> {
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
+        let partition = partition.parse().ok()?;
+        let offset = offset.parse().ok()?;
         ((1..=249).contains(&topic.len())
             && topic.bytes().all(is_legal)
             && partition >= 0

@@ -60,12 +60,15 @@ impl Admin {
         &self,
         own: &str,
     ) -> (BTreeMap<String, BTreeSet<String>>, Vec<ClientError>) {
-        let (mut read, mut errors) = (BTreeMap::<String, BTreeSet<String>>::new(), Vec::new());
+        let mut read = BTreeMap::<String, BTreeSet<String>>::new();
+        let mut errors = Vec::new();
         let listed = match self.list_groups(&[], &[]).await {
             Ok(listed) => listed,
             Err(error) => return (read, vec![error]),
         };
-        let (mut share, mut committing, mut consuming) = (Vec::new(), Vec::new(), Vec::new());
+        let mut share = Vec::new();
+        let mut committing = Vec::new();
+        let mut consuming = Vec::new();
         for group in listed.into_iter().filter(|group| group.group_id != own) {
             if group.protocol_type == "consumer" {
                 consuming.push(group.group_id.clone());

@@ -163,7 +163,8 @@ impl DeadLetters {
         let RecordName {
             topic, partition, ..
         } = letters[0].record.clone();
-        let (mut batch, mut size_bytes) = (Vec::<Outgoing>::new(), 0);
+        let mut batch = Vec::<Outgoing>::new();
+        let mut size_bytes = 0;
         for letter in letters {
             let is_full = batch.len() >= progress.records_max || size_bytes >= BATCH_BYTES;
             if is_full || letter.record.topic != topic || letter.record.partition != partition {
@@ -453,10 +454,8 @@ impl DeadLetters {
 
     /// Appends an entry, and reads the journal at least up to it. Creates its topic if necessary.
     async fn add_to_journal(&mut self, entry: Entry) -> Result<(), ClientError> {
-        let (cluster, topic) = (
-            self.admin.cluster.operation("createTopics"),
-            self.journal_topic(),
-        );
+        let cluster = self.admin.cluster.operation("createTopics");
+        let topic = self.journal_topic();
         if self.journal_log.is_none() {
             let new = self.new_journal_topic().await?;
             match only(self.admin.create_topics(&[new], Execution::Apply).await) {
@@ -514,10 +513,8 @@ fn detached(record: Record) -> Record {
 
 fn encode(producer_id: i64, batch: &[Outgoing], compression: Compression) -> Bytes {
     // A producer without a transactional id begins with the epoch 0.
-    let (mut builder, now_ms) = (
-        BatchBuilder::new(compression).producer(producer_id, 0, 0),
-        LiveClock.now_ms(),
-    );
+    let mut builder = BatchBuilder::new(compression).producer(producer_id, 0, 0);
+    let now_ms = LiveClock.now_ms();
     for Outgoing { record, .. } in batch {
         let headers: Vec<_> = record
             .headers

@@ -265,7 +265,8 @@ impl TopicLog {
             Ok(records) => return Ok(records),
             Err(error) => error.to_string(),
         };
-        let (topic, offset) = (self.topic(), batch.header.base_offset);
+        let topic = self.topic();
+        let offset = batch.header.base_offset;
         let text = format!("The batch at {topic}:{partition}:{offset} cannot be read: {reason}.");
         Err(ClientError::refused(
             ErrorCode::InvalidRecord.code(),

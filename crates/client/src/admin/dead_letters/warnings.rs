@@ -62,7 +62,8 @@ impl DeadLetters {
     }
 
     async fn warn_of_replicas(&self) -> Result<Option<String>, ClientError> {
-        let (journal, letters) = (self.journal_topic(), self.log.topic());
+        let journal = self.journal_topic();
+        let letters = self.log.topic();
         let has_fewer =
             self.replication_factor(&journal).await? < self.replication_factor(letters).await?;
         Ok(has_fewer.then(|| {
@@ -108,7 +109,8 @@ impl DeadLetters {
     }
 
     async fn warn_of_journal(&self) -> Result<Option<String>, ClientError> {
-        let (topic, mut needed) = (self.journal_topic(), Vec::new());
+        let topic = self.journal_topic();
+        let mut needed = Vec::new();
         for (name, value) in JOURNAL_SETTINGS {
             if self.setting(&topic, name).await? != value {
                 needed.push(format!("{name}={value}"));

@@ -251,10 +251,8 @@ impl ClusterHealth {
             .brokers
             .iter()
             .filter(|broker| broker.state.as_ref().is_ok_and(is_cordoned));
-        let (cordoned, registered) = (
-            Vec::from_iter(cordoned.map(|broker| broker.node.id)),
-            self.brokers.len(),
-        );
+        let cordoned = Vec::from_iter(cordoned.map(|broker| broker.node.id));
+        let registered = self.brokers.len();
         let unmet = self
             .requirements
             .iter()
@@ -331,7 +329,8 @@ impl ClusterHealth {
                 .strip_suffix(JOURNAL_SUFFIX)
                 .is_some_and(|it| topics.contains_key(it))
         };
-        let (mut synced, mut internal) = (Vec::new(), Vec::new());
+        let mut synced = Vec::new();
+        let mut internal = Vec::new();
         for (topic, is_synced) in topics {
             match (TopicName::from(topic.as_str()).is_internal(), is_synced) {
                 (true, false) => internal.push(topic.clone()),

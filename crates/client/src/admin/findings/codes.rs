@@ -175,7 +175,8 @@ mod tests {
         let manual = include_str!("../../../../../docs/findings.md");
         let yes_or_no = |holds| if holds { "yes" } else { "no" };
         for code in FindingCode::ALL {
-            let (fails, waits) = (yes_or_no(code.fails_status()), yes_or_no(code.is_awaited()));
+            let fails = yes_or_no(code.fails_status());
+            let waits = yes_or_no(code.is_awaited());
             let row = format!(
                 "| `{}` | {} | {fails} | {waits} |",
                 code.name(),

@@ -146,8 +146,9 @@ impl Mirrors {
     /// Combines the responses of different brokers.
     #[must_use]
     pub fn merge(responses: impl IntoIterator<Item = DescribeMirrorsResponse>) -> Self {
-        let (mut merged, mut views, mut brokers) =
-            (Self::default(), BTreeMap::<_, Vec<_>>::new(), 0);
+        let mut merged = Self::default();
+        let mut views = BTreeMap::<_, Vec<_>>::new();
+        let mut brokers = 0;
         for response in responses {
             brokers += 1;
             merged.read_only_topics.extend(response.read_only_topics);
@@ -406,7 +407,9 @@ mod tests {
         state: MirrorState,
         partitions: Vec<DescribedPartition>,
     ) -> DescribeMirrorsResponse {
-        let (name, mirror_name, state) = ("orders".to_owned(), "main".to_owned(), state.code());
+        let name = "orders".to_owned();
+        let mirror_name = "main".to_owned();
+        let state = state.code();
         DescribeMirrorsResponse {
             mirrors: vec![DescribedMirror {
                 name: mirror_name.clone(),
@@ -469,10 +472,8 @@ mod tests {
         );
 
         let mut coordinator = leader(1, 1, 1);
-        (
-            coordinator.mirrors[0].is_coordinator,
-            coordinator.mirrors[0].offsets_age_ms,
-        ) = (true, 2000);
+        coordinator.mirrors[0].is_coordinator = true;
+        coordinator.mirrors[0].offsets_age_ms = 2000;
         let mirror = &Mirrors::merge([failed.clone(), coordinator, failed]).by_name["main"];
         assert_eq!(mirror.offsets_age, Some(Duration::from_secs(2)));
     }

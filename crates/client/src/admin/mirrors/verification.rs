@@ -126,10 +126,8 @@ impl<'a> Verification<'a> {
             .operation("describeCluster")
             .metadata(Some(&[]))
             .await?;
-        let (found, expected) = (
-            metadata.cluster_id.unwrap_or_default(),
-            &self.scope.mirror.source_cluster_id,
-        );
+        let found = metadata.cluster_id.unwrap_or_default();
+        let expected = &self.scope.mirror.source_cluster_id;
         if found != *expected {
             let text = format!(
                 "The address of the source leads to the cluster {found}, not to {expected}."

@@ -27,7 +27,8 @@ fn outcome_of(request: &Request) -> Outcome {
     if !request.form().has(FORM_ID) {
         return Outcome::default();
     }
-    let (mut context, address) = (Context::new(&SHA256), request.current_url().to_string());
+    let mut context = Context::new(&SHA256);
+    let address = request.current_url().to_string();
     for text in request
         .form()
         .iter()
@@ -37,10 +38,8 @@ fn outcome_of(request: &Request) -> Outcome {
         context.update(&text.len().to_be_bytes());
         context.update(text.as_bytes());
     }
-    let (digest, sent) = (
-        context.finish().as_ref().to_vec(),
-        request.viewer().state::<SentForms>(),
-    );
+    let digest = context.finish().as_ref().to_vec();
+    let sent = request.viewer().state::<SentForms>();
     let mut sent = sent.0.lock();
     if let Some((_, outcome)) = sent.iter().find(|(known, _)| *known == digest) {
         return Arc::clone(outcome);
@@ -56,21 +55,17 @@ pub(super) fn apply_once<P>(request: Request, page: P) -> impl Future<Output = P
 where
     P: FnOnce(Request) -> LocalBoxFuture<'static, PageResult>,
 {
-    let (outcome, viewer, path) = (
-        outcome_of(&request),
-        Arc::clone(request.viewer()),
-        request.path().to_string(),
-    );
+    let outcome = outcome_of(&request);
+    let viewer = Arc::clone(request.viewer());
+    let path = request.path().to_string();
     async move {
         let mut outcome = outcome.lock().await;
         if let Some(earlier) = outcome.clone() {
             return earlier.map(|(url, notice)| Response::Redirect(url, notice));
         }
         let result = page(request).await;
-        let (user, reason) = (
-            viewer.user(),
-            result.as_ref().err().map(|error| error.message.as_str()),
-        );
+        let user = viewer.user();
+        let reason = result.as_ref().err().map(|error| error.message.as_str());
         *outcome = match &result {
             Ok(Response::Redirect(url, notice)) => {
                 let change = notice.as_ref().map(|notice| notice.text.as_str());

@@ -229,7 +229,8 @@ impl Service {
         let path = Some(settings.path_prefix())
             .filter(|prefix| !prefix.is_empty())
             .unwrap_or("/");
-        let (name, seconds) = (&self.cookie_name, lifetime.as_secs());
+        let name = &self.cookie_name;
+        let seconds = lifetime.as_secs();
         let secure = if settings.is_encrypted() {
             "; Secure"
         } else {

@@ -98,7 +98,8 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
 }
 
 fn not_started(planned: &PlannedMove) -> RunningMove {
-    let (from, to) = (planned.from.clone(), planned.to.clone());
+    let from = planned.from.clone();
+    let to = planned.to.clone();
     RunningMove {
         from,
         to,
@@ -143,10 +144,8 @@ fn automatic_run(run: &AutomaticRun, running: &BTreeMap<PartitionName, RunningMo
 
 /// How far the run of a command has come. `copied_now` is the size of its unfinished copies.
 fn run(request: &Request, journal: &Journal, copied_now: u64, is_still: bool) -> Markup {
-    let (total, copied) = (
-        journal.bytes.total,
-        (journal.bytes.done + copied_now).min(journal.bytes.total),
-    );
+    let total = journal.bytes.total;
+    let copied = (journal.bytes.done + copied_now).min(journal.bytes.total);
     html! {
         (ui::figures(html! {
             (ui::figure("Command", journal.command(), html! { "started " (ui::ago(journal.began_ms, request.now_ms())) }))

@@ -115,10 +115,8 @@ fn charts(request: &Request, history: &Result<Vec<Rates>, ClientError>) -> Marku
             return ui::notice(Tone::Warning, "The traffic is not known", error.message());
         }
     };
-    let (now_ms, step_ms) = (
-        request.now_ms(),
-        i64::try_from(TRAFFIC_STEP.as_millis()).unwrap_or(0),
-    );
+    let now_ms = request.now_ms();
+    let step_ms = i64::try_from(TRAFFIC_STEP.as_millis()).unwrap_or(0);
     let series = |label: &str, value: fn(&Rates) -> f64| {
         let mut points: Vec<_> = (0..)
             .zip(rates)
@@ -164,7 +162,8 @@ fn data(
 ) -> Markup {
     let sum =
         |of: fn(&LogDirDescription) -> u64| directories.map(|all| all.iter().map(of).sum::<u64>());
-    let (replicas, size) = (sum(|it| it.replicas.len() as u64), sum(size_bytes));
+    let replicas = sum(|it| it.replicas.len() as u64);
+    let size = sum(size_bytes);
     html! {
         (ui::figures(html! {
             @if let Some(latest) = rates.iter().flatten().next() {

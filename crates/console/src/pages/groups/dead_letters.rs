@@ -78,11 +78,9 @@ async fn with_letters<T: Send + 'static, F>(
 where
     F: Future<Output = Result<T, PageError>> + Send + 'static,
 {
-    let (id, topic, limits) = (
-        group.id.to_owned(),
-        topic.to_owned(),
-        group.request.reading_budget().dead_letter_limits(),
-    );
+    let id = group.id.to_owned();
+    let topic = topic.to_owned();
+    let limits = group.request.reading_budget().dead_letter_limits();
     let listing = |cluster| async move {
         let listed = Admin::new(cluster)
             .list_dead_letters(&id, &topic, limits)
@@ -108,7 +106,8 @@ pub(super) async fn show(request: Request) -> PageResult {
             )
             .into());
     };
-    let (url, shows_all) = (group.url().join(TAB), request.query().has("all"));
+    let url = group.url().join(TAB);
+    let shows_all = request.query().has("all");
     let listing = Listing::new(&request.current_url(), "");
     let page = listing.clone();
     let read = with_letters(
@@ -213,7 +212,8 @@ fn cells(
         content,
     }: &Row,
 ) -> [Markup; 8] {
-    let (record, name) = (&letter.record, letter.record.to_string());
+    let record = &letter.record;
+    let name = letter.record.to_string();
     let link = |topic: &str, (partition, offset): (i32, i64)| {
         ui::link(
             request
@@ -301,10 +301,8 @@ fn select(listed: &DeadLetters, names: &[RecordName]) -> Result<Vec<DeadLetter>,
 pub(super) async fn confirm(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
     let (topic, names) = selection(&group).await?;
-    let (command, is_all) = (
-        ui::command(resend_command(&group, &names)),
-        names.is_empty(),
-    );
+    let command = ui::command(resend_command(&group, &names));
+    let is_all = names.is_empty();
     let read = with_letters(
         &group,
         &topic,
@@ -355,7 +353,8 @@ pub(super) async fn apply(request: Request) -> PageResult {
         &topic,
         JobKind::Search,
         move |mut listed| async move {
-            let (letters, mut resent) = (select(&listed, &names)?, Resent::default());
+            let letters = select(&listed, &names)?;
+            let mut resent = Resent::default();
             let result = listed.resend(&letters, false, &mut resent, drop).await;
             Ok((resent, result))
         },

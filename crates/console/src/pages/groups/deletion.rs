@@ -62,11 +62,9 @@ pub(super) async fn confirm(request: Request) -> PageResult {
 
 pub(super) async fn apply(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
-    let (admin, id, topic) = (
-        request.admin(),
-        group.id,
-        topic_in(request.form(), request.query()),
-    );
+    let admin = request.admin();
+    let id = group.id;
+    let topic = topic_in(request.form(), request.query());
     let (next, text) = match topic {
         None => {
             only(admin.delete_consumer_groups(&[id.to_owned()]).await).map_err(change_error)?;
@@ -139,10 +137,8 @@ mod tests {
 
     #[test]
     fn topic_in_the_address_spares_the_rest_of_the_group() {
-        let (none, some) = (
-            Parameters::default(),
-            Parameters::parse(b"topic=t").unwrap(),
-        );
+        let none = Parameters::default();
+        let some = Parameters::parse(b"topic=t").unwrap();
         assert_eq!(topic_in(&none, &some), Some("t"));
         assert_eq!(topic_in(&some, &none), Some("t"));
         assert_eq!(topic_in(&none, &none), None);

@@ -101,7 +101,8 @@ fn figures(
     membership: Option<&Membership>,
     deliveries: Option<&ShareDeliveries>,
 ) -> Markup {
-    let (lag, total) = (&group.lag, total_lag(Some(&group.lag)));
+    let lag = &group.lag;
+    let total = total_lag(Some(&group.lag));
     let (label, remark) = if lag.is_share_group() {
         ("Backlog", "unfinished records")
     } else {

@@ -133,7 +133,8 @@ fn merge(
 ) -> Result<(Vec<GroupListing>, UnansweredBrokers), ClientError> {
     let broker_count = answers.len();
     // While a group moves to another coordinator, both may list it.
-    let (mut by_id, mut failures) = (BTreeMap::new(), UnansweredBrokers::new());
+    let mut by_id = BTreeMap::new();
+    let mut failures = UnansweredBrokers::new();
     for (broker, answer) in answers {
         match answer {
             Ok(groups) => by_id.extend(

@@ -121,7 +121,8 @@ async fn plan(group: &Group<'_>, input: &ResetInput) -> Result<OffsetResetPlan, 
 }
 
 async fn alter(group: &Group<'_>, offsets: Offsets) -> Result<(), PageError> {
-    let (admin, count) = (group.request.admin(), offsets.len());
+    let admin = group.request.admin();
+    let count = offsets.len();
     let topic_count = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic)).len();
     let refusal = |error: ClientError| {
         // These concern single partitions, or leave open whether the request has arrived.
@@ -262,10 +263,8 @@ fn changes(group: &Group<'_>, plan: &OffsetResetPlan) -> Markup {
         (ui::figure("Skipped", ui::number(moved(1)), "records"))
         (ui::figure("Lag afterwards", ui::number(lag), "records"))
     });
-    let (listing, resets) = (
-        Listing::new(&group.request.current_url(), ""),
-        Vec::from_iter(plan),
-    );
+    let listing = Listing::new(&group.request.current_url(), "");
+    let resets = Vec::from_iter(plan);
     let rows = listing.visible(&resets).iter().map(|(partition, reset)| {
         let (topic, index) = partition;
         let correction = match reset.wanted {
@@ -316,7 +315,8 @@ fn last_step(group: &Group<'_>, input: &ResetInput, plan: &OffsetResetPlan) -> M
         @for name in ["topic", "partitions", "to", "value"] { (ui::hidden(name, query.get(name).unwrap_or(""))) }
         @for (name, value) in offset_fields(plan) { (ui::hidden(name, value)) }
     };
-    let (action, cancel) = (group.request.path().to_string(), group.url().to_string());
+    let action = group.request.path().to_string();
+    let cancel = group.url().to_string();
     Confirmation {
         action,
         body,

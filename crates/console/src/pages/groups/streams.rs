@@ -65,7 +65,8 @@ pub(super) fn not_ready_notice(cause: &NotReadyCause) -> Markup {
 /// The table of the tab "Members".
 pub(super) async fn members(group: &Group<'_>) -> PageResult {
     let described = describe(group).await?;
-    let (members, consumers) = (&described.members, described.consumers());
+    let members = &described.members;
+    let consumers = described.consumers();
     let listing = Listing::new(&group.request.current_url(), "client");
     let matches = |(it, _): &(&StreamsMemberDescription, &MemberDescription)| {
         [&it.client_id, &it.id, &it.host, &it.process_id]
@@ -123,7 +124,8 @@ pub(super) async fn members(group: &Group<'_>) -> PageResult {
 
 fn member_cells(group: &Group<'_>, member: &StreamsMemberDescription, lag: Lag) -> [Markup; 10] {
     let role = |of: fn(&StreamsAssignment) -> &TaskIds| {
-        let (current, target) = (of(&member.assignment), of(&member.target_assignment));
+        let current = of(&member.assignment);
+        let target = of(&member.target_assignment);
         html! { (tasks(current)) @if current != target { (ui::remark(html! { "Target: " (tasks(target)) })) } }
     };
     [

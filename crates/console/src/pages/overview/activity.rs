@@ -30,8 +30,10 @@ pub(super) struct Activity {
 impl Activity {
     /// If the brokers cannot or may not report their traffic, the history starts to derive it from end offsets.
     pub(super) async fn read(request: &Request) -> Self {
-        let (history, admin) = (History::of(request), request.admin());
-        let (mut traffic, mut topics) = (None, None);
+        let history = History::of(request);
+        let admin = request.admin();
+        let mut traffic = None;
+        let mut topics = None;
         if request.is_dohle().await {
             let (reported, by_topic) = join(
                 admin.describe_traffic_history(),

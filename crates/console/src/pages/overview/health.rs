@@ -114,11 +114,10 @@ pub(super) fn figures(request: &Request, cluster: &ClusterHealth) -> Markup {
         let parts = parts.map(|(count, words)| html! { (ui::number(count)) " " (words) });
         html! { @if count + unknown == 0 { (otherwise) } @else { (ui::toned(Tone::Warning, ui::list(parts))) } }
     };
-    let (down, unreachable) = (
-        brokers(BrokerCondition::Down),
-        brokers(BrokerCondition::Unknown),
-    );
-    let (unknown, has_all_groups) = (cluster.unknown_partition_count(), cluster.has_all_groups());
+    let down = brokers(BrokerCondition::Down);
+    let unreachable = brokers(BrokerCondition::Unknown);
+    let unknown = cluster.unknown_partition_count();
+    let has_all_groups = cluster.has_all_groups();
     let active = html! {
         @if has_all_groups { (ui::number(groups(|state| !matches!(state, "Empty" | "Dead")))) " with members" }
         @else { "coordinators are missing" }
@@ -146,7 +145,8 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
     let controllers: BTreeMap<_, _> = voters
         .map(|controller| (controller.id, controller))
         .collect();
-    let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
+    let counts = cluster.replica_counts();
+    let liveness = cluster.liveness();
     let ids: BTreeSet<i32> = brokers.keys().chain(controllers.keys()).copied().collect();
     let rows = ids.into_iter().map(|id| {
         let broker = brokers.get(&id);

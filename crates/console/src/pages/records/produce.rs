@@ -96,7 +96,8 @@ pub(super) async fn form(request: Request) -> PageResult {
                 None => {}
             }
         }
-        let ([key, value], headers) = (parts, Draft::headers_text(&record.headers));
+        let [key, value] = parts;
+        let headers = Draft::headers_text(&record.headers);
         if headers.len() > COPY_BYTES_MAX {
             Err(too_large())
         } else {
@@ -161,7 +162,8 @@ fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) 
 fn parse_draft(form: &Parameters) -> Result<Draft, PageError> {
     let lines = |name: &str| form.get(name).unwrap_or_default().replace("\r\n", "\n");
     let typed = |part: &str| {
-        let (field, notations) = (format!("{part}-format"), notations(part));
+        let field = format!("{part}-format");
+        let notations = notations(part);
         let name = form.text(&field).unwrap_or(notations[0].1);
         let found = notations
             .iter()
@@ -194,10 +196,8 @@ pub(super) async fn send(request: Request) -> PageResult {
 }
 
 async fn produce(request: &Request, draft: &Draft) -> PageResult {
-    let (topic, chosen) = (
-        request.name("topic"),
-        request.form().number::<i32>("partition")?,
-    );
+    let topic = request.name("topic");
+    let chosen = request.form().number::<i32>("partition")?;
     let (draft, schema_remarks) = encoding::apply_schemas(request, draft.clone()).await?;
     let record = draft
         .record(request.now_ms())

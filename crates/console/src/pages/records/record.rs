@@ -135,7 +135,8 @@ impl Place {
 }
 
 pub(super) async fn show(request: Request) -> PageResult {
-    let (view, place) = (View::parse(&request)?, Place::of(&request)?);
+    let view = View::parse(&request)?;
+    let place = Place::of(&request)?;
     let Place { partition, offset } = place;
     let selector = place.selector(&request, view.selection.clone());
     let address = view.path.clone().join(partition).join(offset);
@@ -264,11 +265,9 @@ fn batch_facts(stored: &StoredRecord) -> Markup {
 }
 
 pub(super) async fn download(request: Request) -> PageResult {
-    let (view, place, part) = (
-        View::parse(&request)?,
-        Place::of(&request)?,
-        request.name("part"),
-    );
+    let view = View::parse(&request)?;
+    let place = Place::of(&request)?;
+    let part = request.name("part");
     let selector = place.selector(&request, view.selection);
     let job = Job::admit(&request, JobKind::Page).await?;
     let stored = job

@@ -28,9 +28,11 @@ pub(super) struct Report {
 impl Report {
     /// `ending` is `None` while the scan runs. `shown` counts the rows of the page.
     pub(super) fn of_scan(view: &View, scan: &Scan, ending: Option<Ending>, shown: usize) -> Self {
-        let (cursor, (passed, total), findings) =
-            (scan.cursor(), scan.progress(), &scan.selector.findings);
-        let (is_search, mut failures) = (view.selection.filter.is_some(), findings.failures());
+        let cursor = scan.cursor();
+        let (passed, total) = scan.progress();
+        let findings = &scan.selector.findings;
+        let is_search = view.selection.filter.is_some();
+        let mut failures = findings.failures();
         let next_page = view.url().with("cursor", &cursor);
         let is_interrupted = matches!(ending, None | Some(Ending::TimeLimit | Ending::SizeLimit));
         let stream = (is_search && is_interrupted).then(|| {

@@ -36,7 +36,8 @@ const IN_ROW: Detail = Detail {
 };
 
 pub(super) async fn cells(entry: &Entry, selector: &mut Selector, view: &View) -> [Markup; 5] {
-    let (first, last) = (entry.offsets.start, entry.offsets.end - 1);
+    let first = entry.offsets.start;
+    let last = entry.offsets.end - 1;
     let address = view
         .formats_url()
         .join(entry.partition)

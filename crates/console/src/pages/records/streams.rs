@@ -41,7 +41,9 @@ pub(super) async fn search(request: Request) -> PageResult {
             let cursor = view.cursor.clone().unwrap_or_default();
             let mut scan =
                 Scan::open(&cluster, selector, view.selection.direction, cursor, limits).await?;
-            let (mut shown, mut rows, mut reported) = (shown, Vec::new(), Instant::now());
+            let mut shown = shown;
+            let mut rows = Vec::new();
+            let mut reported = Instant::now();
             loop {
                 let ending = match scan.advance().await? {
                     Advance::Entry(entry) => {
@@ -85,7 +87,8 @@ pub(super) async fn tail(request: Request) -> PageResult {
                 first_added,
             )
             .await?;
-            let (started, mut last_update) = (Instant::now(), String::new());
+            let started = Instant::now();
+            let mut last_update = String::new();
             while started.elapsed() < TAIL_TIME_MAX {
                 let mut rows = Vec::new();
                 for entry in tail.next().await? {
@@ -160,10 +163,8 @@ where
 
 pub(super) async fn export(request: Request) -> PageResult {
     let view = View::parse(&request)?;
-    let (job, selector) = (
-        Job::admit(&request, JobKind::Search).await?,
-        view.selector(&request),
-    );
+    let job = Job::admit(&request, JobKind::Search).await?;
+    let selector = view.selector(&request);
     let file_name = format!("{}.jsonl", view.selection.topic);
     let mut content = job.stream(|cluster, output| async move {
         let cursor = view.cursor.clone().unwrap_or_default();

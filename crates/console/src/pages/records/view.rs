@@ -138,7 +138,8 @@ impl View {
     /// # Errors
     /// If a field is invalid, or contradicts another.
     pub(super) fn parse(request: &Request) -> Result<Self, PageError> {
-        let (topic, query) = (request.name("topic"), request.query());
+        let topic = request.name("topic");
+        let query = request.query();
         let selection = parse_selection(topic, query)?;
         let cursor = query.text("cursor").map(|text| {
             let message =
@@ -224,10 +225,8 @@ fn parse_selection(topic: &str, query: &Parameters) -> Result<Selection, PageErr
         })?)),
         (None, None) => None,
     };
-    let (kind, scope) = (
-        KIND.parse(query)?.unwrap_or_default(),
-        SCOPE.parse(query)?.unwrap_or_default(),
-    );
+    let kind = KIND.parse(query)?.unwrap_or_default();
+    let scope = SCOPE.parse(query)?.unwrap_or_default();
     // A copied text often has blanks around it. In a regular expression, they may be meant.
     let search = if kind == FilterKind::Regex {
         query.get("q").filter(|it| !it.is_empty())

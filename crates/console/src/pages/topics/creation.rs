@@ -117,10 +117,8 @@ fn new_topic(values: &Parameters) -> Result<NewTopic, PageError> {
     TopicName::from(name)
         .validate()
         .map_err(|error| PageError::invalid(error.to_string()))?;
-    let (partitions, replication_factor) = (
-        values.number::<i32>("partitions")?,
-        values.number::<i16>("replication-factor")?,
-    );
+    let partitions = values.number::<i32>("partitions")?;
+    let replication_factor = values.number::<i16>("replication-factor")?;
     // In a request, -1 would stand for the default.
     if partitions
         .into_iter()

@@ -329,11 +329,10 @@ impl<'a> TopicState<'a> {
                 .and_then(|value| value.parse::<i64>().ok())
                 .filter(|value| *value >= 0)
         };
-        let (deletes, compacts) = (policy.contains("delete"), policy.contains("compact"));
-        let (time, size) = (
-            limit("retention.ms").filter(|_| deletes),
-            limit("retention.bytes").filter(|_| deletes),
-        );
+        let deletes = policy.contains("delete");
+        let compacts = policy.contains("compact");
+        let time = limit("retention.ms").filter(|_| deletes);
+        let size = limit("retention.bytes").filter(|_| deletes);
         let value = match (time, size) {
             (Some(time), _) => ui::duration_ms(time),
             (None, Some(size)) => ui::bytes(size),
@@ -435,7 +434,8 @@ fn why_no_offset(error: &ClientError) -> String {
 
 /// The fragment with the groups that read the topic.
 pub(super) async fn groups(request: Request) -> PageResult {
-    let (admin, name) = (request.admin(), request.name("topic"));
+    let admin = request.admin();
+    let name = request.name("topic");
     let names = [name.to_owned()];
     let (topic, lags, leaderless_count) = join3(
         describe(admin, name),

@@ -95,11 +95,10 @@ impl Change for RecordDeletion {
     }
 
     async fn parse(request: &Request, values: &Parameters) -> Result<Self, PageError> {
-        let (admin, name) = (request.admin(), request.name("topic"));
-        let (partition, offset) = (
-            values.number::<i32>("partition")?,
-            values.number::<i64>("offset")?,
-        );
+        let admin = request.admin();
+        let name = request.name("topic");
+        let partition = values.number::<i32>("partition")?;
+        let offset = values.number::<i64>("offset")?;
         if offset.is_some() && partition.is_none() {
             return Err(PageError::invalid(
                 "Each partition has offsets of its own, so name the partition.",
@@ -135,15 +134,14 @@ impl Change for RecordDeletion {
                 .await
                 .map_err(|it| topic_error(name, it))
         };
-        let (starts, ends) = (
-            listed(OffsetSpec::Earliest).await?,
-            listed(OffsetSpec::Latest).await?,
-        );
+        let starts = listed(OffsetSpec::Earliest).await?;
+        let ends = listed(OffsetSpec::Latest).await?;
         // The records that have arrived since the review stay.
         let reviewed = changes::reviewed_subject(request).and_then(reviewed_offsets);
         let mut ranges = BTreeMap::new();
         for (partition, end) in ends {
-            let (index, start) = (partition.1, starts[&partition]);
+            let index = partition.1;
+            let start = starts[&partition];
             if offset.is_some_and(|offset| !(0..=end).contains(&offset)) {
                 return Err(PageError::invalid(format!(
                     "The offset must be from 0 to {end}, the end of the partition."

@@ -105,7 +105,8 @@ struct SettingChange {
 
 impl SettingChange {
     async fn new(request: &Request, value: Option<&str>) -> Result<Self, PageError> {
-        let (topic, name) = (request.name("topic"), request.name("setting"));
+        let topic = request.name("topic");
+        let name = request.name("setting");
         let present = describe(request.admin(), topic)
             .await?
             .into_iter()

@@ -111,7 +111,8 @@ fn uniform_moves_as_few_partitions_as_possible() {
     for seed in 0..600 {
         let (pools, previous) = random_group(seed, true);
         let all = partitions_of(&pools[0]);
-        let (quota, extras) = (all.len() / previous.len(), all.len() % previous.len());
+        let quota = all.len() / previous.len();
+        let extras = all.len() % previous.len();
         let had = || {
             previous
                 .iter()
@@ -131,11 +132,9 @@ fn uniform_moves_as_few_partitions_as_possible() {
 
 #[test]
 fn range_joins_equal_numbers_and_orders_static_members_first() {
-    let (left, right, previous) = (
-        TopicId(Uuid([1; 16])),
-        TopicId(Uuid([2; 16])),
-        Partitions::new(),
-    );
+    let left = TopicId(Uuid([1; 16]));
+    let right = TopicId(Uuid([2; 16]));
+    let previous = Partitions::new();
     let specs = [None, Some("b"), Some("a")].map(|instance_id| MemberSpec {
         instance_id,
         previous: &previous,

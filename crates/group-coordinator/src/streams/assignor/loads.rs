@@ -69,7 +69,9 @@ pub(super) struct Loads {
 impl Loads {
     /// Takes the process id of each member.
     pub(super) fn new<'a>(process_ids: impl Iterator<Item = &'a str>) -> Self {
-        let (mut members, mut processes, mut indexes) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut members = Vec::new();
+        let mut processes = Vec::new();
+        let mut indexes = BTreeMap::new();
         for (member, id) in process_ids.enumerate() {
             let process = *indexes.entry(id).or_insert_with(|| {
                 processes.push(Process::default());

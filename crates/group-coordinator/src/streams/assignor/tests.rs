@@ -29,9 +29,11 @@ fn members(processes: impl IntoIterator<Item = usize>) -> Vec<Member> {
 
 /// A topology whose subtopologies have these numbers of tasks. Those with an even id are stateful.
 fn topology(task_counts: &[usize]) -> ConfiguredTopology {
-    let (mut subtopologies, mut topics) = (Vec::new(), Vec::new());
+    let mut subtopologies = Vec::new();
+    let mut topics = Vec::new();
     for (id, count) in task_counts.iter().enumerate() {
-        let (source, changelog) = (format!("source-{id}"), format!("changelog-{id}"));
+        let source = format!("source-{id}");
+        let changelog = format!("changelog-{id}");
         let subtopology = reading(&id.to_string(), &[&source]);
         subtopologies.push(if id.is_multiple_of(2) {
             subtopology.with_changelog(&changelog)
@@ -157,7 +159,8 @@ fn each_task_has_one_owner_and_its_standbys_in_other_processes_whatever_the_memb
             };
             member.offsets = some_tasks().into_iter().zip(0..).collect();
         }
-        let (topology, standby_replicas) = (topology(&task_counts), below(4));
+        let topology = topology(&task_counts);
+        let standby_replicas = below(4);
         let first = rebalance(&mut members, &topology, standby_replicas);
         check(
             &members,
@@ -177,7 +180,8 @@ fn each_task_has_one_owner_and_its_standbys_in_other_processes_whatever_the_memb
 
 #[test]
 fn new_member_takes_only_its_own_share_and_the_former_owners_keep_standbys() {
-    let (topology, mut group) = (topology(&[12]), members([0, 1]));
+    let topology = topology(&[12]);
+    let mut group = members([0, 1]);
     let before = rebalance(&mut group, &topology, 1);
     group.extend(members([2]));
     let after = rebalance(&mut group, &topology, 1);
@@ -194,7 +198,8 @@ fn new_member_takes_only_its_own_share_and_the_former_owners_keep_standbys() {
 
 #[test]
 fn tasks_of_a_lost_member_go_to_their_standbys() {
-    let (topology, mut group) = (topology(&[4]), members(0..3));
+    let topology = topology(&[4]);
+    let mut group = members(0..3);
     for (member, (active, standby)) in group.iter_mut().zip([(0, 3), (1, 2)]) {
         member.current.active.insert(task(0, active));
         member.current.standby.insert(task(0, standby));
@@ -265,10 +270,8 @@ fn nothing_is_assigned_while_a_changelog_is_missing() {
 #[test]
 fn ten_thousand_tasks_stay_with_their_owners_when_a_process_is_lost() {
     let task_counts = [500; 20];
-    let (topology, mut group) = (
-        topology(&task_counts),
-        members((0..1000).map(|member| member / 4)),
-    );
+    let topology = topology(&task_counts);
+    let mut group = members((0..1000).map(|member| member / 4));
     let before = rebalance(&mut group, &topology, 2);
     group.truncate(996);
     let after = rebalance(&mut group, &topology, 2);

@@ -92,10 +92,8 @@ impl ConfiguredTopology {
         topology: &Topology,
         cluster: &dyn ClusterView,
     ) -> Result<Self, ConfigurationError> {
-        let (counts, stored) = (
-            PartitionCounts::derive(topology, cluster)?,
-            &topology.record.subtopologies,
-        );
+        let counts = PartitionCounts::derive(topology, cluster)?;
+        let stored = &topology.record.subtopologies;
         let task_count: i64 = stored
             .iter()
             .map(|it| i64::from(counts.task_count(it)))

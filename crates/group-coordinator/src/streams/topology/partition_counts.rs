@@ -222,7 +222,8 @@ impl<'a> PartitionCounts<'a> {
     ) -> Result<(), ConfigurationError> {
         let mut changelogs = Counts::new();
         for subtopology in subtopologies.iter().copied() {
-            let (id, task_count) = (&subtopology.subtopology_id, self.task_count(subtopology));
+            let id = &subtopology.subtopology_id;
+            let task_count = self.task_count(subtopology);
             if task_count <= 0 {
                 return Err(ConfigurationError::invalid(format!(
                     "No source topics found for subtopology {id}"

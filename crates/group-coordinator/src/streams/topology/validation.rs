@@ -47,10 +47,8 @@ pub(crate) fn validate(topology: &Topology) -> Result<(), GroupError> {
 
 fn validate_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
     let id = &subtopology.subtopology_id;
-    let (changelogs, repartitions) = (
-        &subtopology.state_changelog_topics,
-        &subtopology.repartition_source_topics,
-    );
+    let changelogs = &subtopology.state_changelog_topics;
+    let repartitions = &subtopology.repartition_source_topics;
     if let Some(TopicInfo {
         name, partitions, ..
     }) = changelogs.iter().find(|topic| topic.partitions != 0)

@@ -29,8 +29,8 @@ fn group_with_held_heartbeat() -> (Machine, Client) {
 
 #[test]
 fn partitions_move_without_any_wait() {
-    let ((mut machine, mut first), mut second) =
-        (group_with_held_heartbeat(), Client::new("second"));
+    let (mut machine, mut first) = group_with_held_heartbeat();
+    let mut second = Client::new("second");
     second.beat(&mut machine).unwrap();
     assert!(first.resume_if_woken(&mut machine) && first.hold.is_none());
     assert!(
@@ -62,7 +62,8 @@ fn waiting_members_get_short_intervals_only_if_heartbeats_are_held() {
     for (holds, intervals) in [(true, (500, 700)), (false, (5000, 5000))] {
         let (mut machine, _) = group_of_one();
         machine.hold_heartbeats(holds);
-        let (mut second, mut third) = (Client::new("second"), Client::new("third"));
+        let mut second = Client::new("second");
+        let mut third = Client::new("third");
         second.beat(&mut machine).unwrap();
         machine.advance(Duration::from_millis(300));
         third.beat(&mut machine).unwrap();

@@ -72,7 +72,8 @@ fn run(seed: u64) {
             0 | 1 => {
                 let _lost = machine.send(client.heartbeat());
                 // Some clients do not notice the loss, and go on with heartbeats that ask for nothing.
-                (client.is_known, client.hold) = (client.is_known && below(2) == 0, None);
+                client.is_known = client.is_known && below(2) == 0;
+                client.hold = None;
             }
             2 => {
                 let _ = client.leave(
@@ -87,8 +88,8 @@ fn run(seed: u64) {
                     .filter(|_| below(2) == 0)
                     .map(str::to_owned)
                     .collect();
-                (client.pattern, client.is_known) =
-                    (["", "", "o.*", ".*", "none"][below(5)].to_owned(), false);
+                client.pattern = ["", "", "o.*", ".*", "none"][below(5)].to_owned();
+                client.is_known = false;
                 client.hold = None;
             }
             4 => {

@@ -14,7 +14,8 @@ fn has_assignment(machine: &mut Machine, client: &Client) -> bool {
 #[test]
 fn an_assignment_is_sent_until_it_is_acknowledged() {
     for holds in [false, true] {
-        let ((mut machine, mut first), mut second) = (group_of_one(), Client::new("second"));
+        let (mut machine, mut first) = group_of_one();
+        let mut second = Client::new("second");
         machine.hold_heartbeats(holds);
         second.beat(&mut machine).unwrap();
         for (client, partitions) in [(&mut first, [0, 1]), (&mut second, [2, 3])] {
@@ -48,7 +49,8 @@ fn an_assignment_is_sent_until_it_is_acknowledged() {
 
 #[test]
 fn a_new_coordinator_sends_the_assignment_that_its_predecessor_may_have_lost() {
-    let ((mut machine, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut machine, mut first) = group_of_one();
+    let mut second = Client::new("second");
     second.beat(&mut machine).unwrap();
     for _ in 0..2 {
         first.beat(&mut machine).unwrap();

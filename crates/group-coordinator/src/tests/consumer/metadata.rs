@@ -52,7 +52,8 @@ fn subscriber(pattern: &str) -> Client {
 
 #[test]
 fn changes_that_do_not_concern_a_group_make_it_look_at_none_of_the_other_topics() {
-    let (mut machine, mut client) = (Machine::with_topic(), subscriber("top.*"));
+    let mut machine = Machine::with_topic();
+    let mut client = subscriber("top.*");
     let topic = |number| KnownTopic {
         name: format!("other-{number}").into(),
         id: TopicId(Uuid([number; 16])),
@@ -102,7 +103,8 @@ fn changes_that_do_not_concern_a_group_make_it_look_at_none_of_the_other_topics(
 
 #[test]
 fn an_expression_follows_topics_that_come_and_go_even_if_the_log_fails_at_first() {
-    let (mut machine, mut client) = (Machine::with_topic(), subscriber("t.*"));
+    let mut machine = Machine::with_topic();
+    let mut client = subscriber("t.*");
     machine.settle(&mut [&mut client]);
     machine.set_topics(&[
         ("topic", TOPIC_ID, 4),
@@ -129,13 +131,11 @@ fn an_expression_follows_the_right_to_see_its_topics() {
     let is_allowed = Arc::new(AtomicBool::new(true));
     let allows = Arc::clone(&is_allowed);
     let visible = TopicFilter::new(move |_| allows.load(Ordering::Relaxed));
-    let (mut machine, mut client) = (
-        Machine::with_topic(),
-        Client {
-            visible,
-            ..subscriber("top.*")
-        },
-    );
+    let mut machine = Machine::with_topic();
+    let mut client = Client {
+        visible,
+        ..subscriber("top.*")
+    };
     machine.settle(&mut [&mut client]);
     for (allowed, partitions) in [(false, 0), (true, 4)] {
         // A change in between must not make the group forget that it has hidden matches.
@@ -164,7 +164,8 @@ fn a_first_join_may_take_several_batches_and_is_completed_after_any_part() {
     let mut whole = Machine::with_topic();
     subscriber(".*").beat(&mut whole).unwrap();
     while whole.log.pop().is_some() {
-        let (mut machine, mut client) = (whole.replayed(), subscriber(".*"));
+        let mut machine = whole.replayed();
+        let mut client = subscriber(".*");
         machine.settle(&mut [&mut client]);
         assert_eq!(client.held.len(), 4, "after {} records", whole.log.len());
     }

@@ -8,9 +8,11 @@ use crate::tests::rebalances::lines;
 
 #[test]
 fn each_epoch_names_its_member() {
-    let ((mut machine, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut machine, mut first) = group_of_one();
+    let mut second = Client::new("second");
     machine.settle(&mut [&mut first, &mut second]);
-    (second.topics, second.is_known) = (vec!["other".to_owned()], false);
+    second.topics = vec!["other".to_owned()];
+    second.is_known = false;
     second.beat(&mut machine).unwrap();
     second.leave(&mut machine, LEAVE_EPOCH).unwrap();
     machine.advance(45 * SECOND);
@@ -26,7 +28,8 @@ fn each_epoch_names_its_member() {
 
 #[test]
 fn a_member_that_keeps_its_partitions_is_named_with_its_rebalance_timeout() {
-    let ((mut machine, first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut machine, first) = group_of_one();
+    let mut second = Client::new("second");
     for _ in 0..20 {
         second.beat(&mut machine).unwrap();
         machine.send(first.heartbeat()).unwrap();

@@ -8,7 +8,8 @@ use crate::tests::machine::{commit_of, join_of};
 
 #[test]
 fn an_old_epoch_commits_only_partitions_that_the_member_has_kept() {
-    let ((mut machine, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut machine, mut first) = group_of_one();
+    let mut second = Client::new("second");
     machine.settle(&mut [&mut first, &mut second]);
     let commit = |machine: &mut Machine, epoch, partition| {
         let mut commit = commit_of("first", epoch, "topic", 5);
@@ -31,7 +32,8 @@ fn an_old_epoch_commits_only_partitions_that_the_member_has_kept() {
 
 #[test]
 fn a_member_that_keeps_revoked_partitions_is_removed_after_its_rebalance_timeout() {
-    let ((mut machine, first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut machine, first) = group_of_one();
+    let mut second = Client::new("second");
     for _ in 0..20 {
         second.beat(&mut machine).unwrap();
         machine.send(first.heartbeat()).unwrap();
@@ -120,7 +122,8 @@ fn a_static_member_keeps_its_partitions_for_its_successor() {
         ..Client::new(id)
     };
     let (mut machine, mut first) = group_of_one();
-    let (mut former, mut successor) = (of_instance("former"), of_instance("successor"));
+    let mut former = of_instance("former");
+    let mut successor = of_instance("successor");
     // The response to its first join is lost.
     machine.send(former.heartbeat()).unwrap();
     machine.settle(&mut [&mut first, &mut former]);
@@ -203,7 +206,8 @@ fn classic_members_take_over_all_partitions_even_if_the_group_may_not_be_downgra
 fn another_preferred_assignor_starts_an_epoch() {
     let (mut machine, mut first) = group_of_one();
     for (assignor, epoch) in [("uniform", 2), ("range", 3)] {
-        (first.assignor, first.is_known) = (Some(assignor.to_owned()), false);
+        first.assignor = Some(assignor.to_owned());
+        first.is_known = false;
         first.beat(&mut machine).unwrap();
         assert_eq!(first.epoch, epoch);
     }
@@ -212,7 +216,8 @@ fn another_preferred_assignor_starts_an_epoch() {
 
 #[test]
 fn an_emptied_group_has_its_target_and_does_not_delay_the_next_one() {
-    let (mut machine, mut first) = (Machine::with_topic(), Client::new("first"));
+    let mut machine = Machine::with_topic();
+    let mut first = Client::new("first");
     first.beat(&mut machine).unwrap();
     first.leave(&mut machine, -1).unwrap();
     assert_eq!(machine.consumers().assignment_epoch(), 3);
@@ -226,7 +231,8 @@ fn a_static_member_returns_to_a_full_group() {
         instance_id: Some("instance".to_owned()),
         ..Client::new(id)
     };
-    let (mut machine, mut former) = (Machine::with_topic(), of_instance("former"));
+    let mut machine = Machine::with_topic();
+    let mut former = of_instance("former");
     machine.shard.config_mut().consumer_group_size_max = 1;
     former.beat(&mut machine).unwrap();
     former.leave(&mut machine, -2).unwrap();
@@ -251,11 +257,9 @@ fn a_classic_member_with_a_malformed_subscription_is_refused() {
 
 #[test]
 fn only_growth_waits_for_memory() {
-    let (mut machine, mut first, mut second) = (
-        Machine::with_topic(),
-        Client::new("first"),
-        Client::new("second"),
-    );
+    let mut machine = Machine::with_topic();
+    let mut first = Client::new("first");
+    let mut second = Client::new("second");
     machine.use_memory(100);
     assert_eq!(
         first.beat(&mut machine),
@@ -277,7 +281,8 @@ fn only_growth_waits_for_memory() {
     machine.settle(&mut [&mut first, &mut second]);
     assert_eq!((first.held.len(), second.held.len()), (2, 2));
     machine.set_topics(&[("topic", TOPIC_ID, 4), ("other", OTHER_ID, 4)]);
-    (first.topics, first.is_known) = (vec!["other".to_owned()], false);
+    first.topics = vec!["other".to_owned()];
+    first.is_known = false;
     assert_eq!(
         first.beat(&mut machine),
         Err(ErrorCode::CoordinatorLoadInProgress)
@@ -287,7 +292,8 @@ fn only_growth_waits_for_memory() {
 
 #[test]
 fn the_partitions_of_a_new_topic_wait_for_memory() {
-    let (mut machine, mut first) = (Machine::with_topic(), Client::new("first"));
+    let mut machine = Machine::with_topic();
+    let mut first = Client::new("first");
     first.pattern = "other.*".to_owned();
     machine.settle(&mut [&mut first]);
     machine.use_memory(124);
@@ -307,7 +313,8 @@ fn the_partitions_of_a_new_topic_wait_for_memory() {
 
 #[test]
 fn the_partitions_of_a_former_member_are_assigned_without_any_memory() {
-    let ((mut machine, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut machine, mut first) = group_of_one();
+    let mut second = Client::new("second");
     machine.settle(&mut [&mut first, &mut second]);
     machine.use_memory(200);
     second.leave(&mut machine, -1).unwrap();

@@ -5,7 +5,8 @@ use crate::tests::machine::{compact, types};
 
 #[test]
 fn a_load_removes_the_consumer_group_behind_a_classic_one() {
-    let ((mut machine, _), mut earlier_release) = (group_of_one(), Machine::prompt());
+    let (mut machine, _) = group_of_one();
+    let mut earlier_release = Machine::prompt();
     earlier_release.stable_group(&["classic"]);
     machine.log.extend(earlier_release.log);
     let mut loaded = machine.replayed();

@@ -21,9 +21,11 @@ fn assign(pools: &Pools, previous: &[Partitions]) -> Vec<Partitions> {
 fn random_group(seed: u64) -> (Pools, Vec<Partitions>) {
     let random = SeededRandomness::new(seed);
     let below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
-    let (mut pools, mut previous) = (Pools::new(), vec![Partitions::new(); 1 + below(25)]);
+    let mut pools = Pools::new();
+    let mut previous = vec![Partitions::new(); 1 + below(25)];
     for topic in (1..).take(1 + below(4)) {
-        let (count, certain) = (below(12), below(previous.len()));
+        let count = below(12);
+        let certain = below(previous.len());
         let subscribes =
             |index: &usize| seed.is_multiple_of(2) || *index == certain || below(2) == 0;
         pools
@@ -60,7 +62,8 @@ fn partitions_are_shared_equally_and_subscribers_differ_by_at_most_one() {
                     .iter()
                     .map(|index| targets[*index].intersection(pool).count())
             };
-            let (least, most) = (sizes().min().unwrap(), sizes().max().unwrap());
+            let least = sizes().min().unwrap();
+            let most = sizes().max().unwrap();
             assert!(least >= 1 && most <= least + 1, "seed {seed}");
             places += sharing * pool.len();
         }

@@ -16,7 +16,8 @@ fn group_of(machine: &Machine) -> Option<&ShareGroup> {
 
 /// The log gives the live group, also while it is being compacted.
 async fn check_replay(service: &Service, below: impl Fn(usize) -> usize, seed: u64) {
-    let (complete, mut compacted) = (service.machine(), service.machine());
+    let complete = service.machine();
+    let mut compacted = service.machine();
     let live = Some(service.describe().await).filter(|group| group.error_code == 0);
     assert_eq!(
         describe(complete.shard.groups(), &*service.cluster, GROUP.to_owned()).ok(),
@@ -55,7 +56,8 @@ async fn run(seed: u64) {
     let below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
     let service = Service::with_jobs().await;
     let mut workers = ["a", "b", "c"].map(Worker::new);
-    let (mut job_partitions, mut mails) = (2, MAILS);
+    let mut job_partitions = 2;
+    let mut mails = MAILS;
     service.set_topic("mails", mails, 1).await;
     for step in 10..200 {
         let worker = &mut workers[below(3)];

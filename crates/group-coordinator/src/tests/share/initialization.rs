@@ -4,7 +4,8 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn the_first_response_of_a_new_group_has_the_assignment() {
-    let (service, start) = (Service::with_jobs().await, Instant::now());
+    let service = Service::with_jobs().await;
+    let start = Instant::now();
     let response = service.send(Worker::new("first").request()).await;
     assert_eq!(
         (
@@ -24,11 +25,9 @@ async fn the_first_response_of_a_new_group_has_the_assignment() {
 
 #[tokio::test(start_paused = true)]
 async fn members_that_join_together_wait_for_one_initialization() {
-    let (service, mut first, mut second) = (
-        Service::with_jobs().await,
-        Worker::new("first"),
-        Worker::new("second"),
-    );
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
+    let mut second = Worker::new("second");
     service.persister.stall(true);
     let resume = async {
         sleep(SECOND).await;
@@ -41,11 +40,9 @@ async fn members_that_join_together_wait_for_one_initialization() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_initialization_delays_a_join_by_half_an_interval_and_assigns_later() {
-    let (service, mut first, start) = (
-        Service::with_jobs().await,
-        Worker::new("first"),
-        Instant::now(),
-    );
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
+    let start = Instant::now();
     service.persister.stall(true);
     first.beat(&service).await;
     assert_eq!(
@@ -59,7 +56,8 @@ async fn a_slow_initialization_delays_a_join_by_half_an_interval_and_assigns_lat
 
 #[tokio::test(start_paused = true)]
 async fn a_new_topic_takes_one_epoch_to_be_initialized_and_another_to_be_assigned() {
-    let (service, mut first) = (Service::new().await, Worker::new("first"));
+    let service = Service::new().await;
+    let mut first = Worker::new("first");
     assert_eq!(first.next(&service).await, (2, 0));
     service.set_topic("jobs", JOBS, 2).await;
     assert_eq!(first.next(&service).await, (3, 0));
@@ -83,7 +81,8 @@ async fn added_partitions_start_at_their_beginning() {
 
 #[tokio::test(start_paused = true)]
 async fn a_topic_that_fails_in_part_is_initialized_again_as_a_whole_with_a_greater_epoch() {
-    let (service, mut first) = (Service::with_jobs().await, Worker::new("first"));
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
     service.persister.fail(JOBS, &[1]);
     first.beat(&service).await;
     service.persister.fail(JOBS, &[]);
@@ -102,7 +101,8 @@ async fn a_topic_that_fails_in_part_is_initialized_again_as_a_whole_with_a_great
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_topic_does_not_hold_up_the_others() {
-    let (service, mut first) = (Service::with_jobs().await, Worker::new("first"));
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
     service.set_topic("mails", MAILS, 1).await;
     service.persister.fail(MAILS, &[0]);
     first.subscribe(&["jobs", "mails"]);
@@ -111,7 +111,8 @@ async fn a_failing_topic_does_not_hold_up_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn an_initialization_without_an_answer_is_given_up_and_repeated() {
-    let (service, mut first) = (Service::with_jobs().await, Worker::new("first"));
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
     service.persister.stall(true);
     for _ in 0..10 {
         first.next(&service).await;
@@ -127,7 +128,8 @@ async fn an_initialization_without_an_answer_is_given_up_and_repeated() {
 
 #[tokio::test(start_paused = true)]
 async fn the_next_coordinator_completes_an_initialization_and_the_former_one_stops() {
-    let (service, mut first) = (Service::with_jobs().await, Worker::new("first"));
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
     service.persister.stall(true);
     first.beat(&service).await;
     service.reload().await;
@@ -159,7 +161,8 @@ async fn a_deleted_topic_takes_one_epoch_and_its_successor_starts_afresh() {
 
 #[tokio::test(start_paused = true)]
 async fn the_second_attempt_overtakes_the_state_that_an_earlier_group_has_left() {
-    let (service, mut first) = (Service::with_jobs().await, Worker::new("first"));
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
     service
         .persister
         .states

@@ -8,7 +8,8 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn members_take_their_targets_without_waiting_for_each_other() {
     let (service, mut first) = group_of_one().await;
-    let (mut second, mut third) = (Worker::new("second"), Worker::new("third"));
+    let mut second = Worker::new("second");
+    let mut third = Worker::new("third");
     assert_eq!(second.next(&service).await, (3, 1));
     assert_eq!(
         first.state(),
@@ -108,13 +109,11 @@ async fn the_previous_epoch_is_accepted_and_gets_the_assignment_that_it_missed()
 
 #[tokio::test(start_paused = true)]
 async fn unknown_groups_and_members_are_refused() {
-    let (service, mut stranger) = (
-        Service::with_jobs().await,
-        Worker {
-            epoch: 1,
-            ..Worker::new("stranger")
-        },
-    );
+    let service = Service::with_jobs().await;
+    let mut stranger = Worker {
+        epoch: 1,
+        ..Worker::new("stranger")
+    };
     assert_eq!(stranger.beat(&service).await, ErrorCode::GroupIdNotFound);
     assert_eq!(stranger.leave(&service).await, ErrorCode::GroupIdNotFound);
     assert_eq!(service.record_types(0), []);
@@ -214,10 +213,8 @@ async fn a_group_is_described_listed_and_summarized() {
         ),
         ("Stable", 2, "simple")
     );
-    let (member, topic) = (
-        &group.members[0],
-        &group.members[0].assignment.topic_partitions[0],
-    );
+    let member = &group.members[0];
+    let topic = &group.members[0].assignment.topic_partitions[0];
     assert_eq!(
         (
             &*member.member_id,

@@ -81,7 +81,8 @@ async fn altering_fences_the_state_that_former_members_had() {
 
 #[tokio::test(start_paused = true)]
 async fn a_join_does_not_overwrite_offsets_that_are_being_set() {
-    let (service, mut first) = (Service::with_jobs().await, Worker::new("first"));
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
     service.persister.stall(true);
     let join = async {
         idle().await;
@@ -96,10 +97,8 @@ async fn a_join_does_not_overwrite_offsets_that_are_being_set() {
 #[tokio::test(start_paused = true)]
 async fn a_group_with_members_keeps_its_state() {
     let (service, _) = group_of_one().await;
-    let (altered, deleted) = (
-        service.alter(&[("jobs", 0, 5)]).await,
-        service.delete_offsets(&["jobs"]).await,
-    );
+    let altered = service.alter(&[("jobs", 0, 5)]).await;
+    let deleted = service.delete_offsets(&["jobs"]).await;
     let codes = [
         code(altered.error_code),
         code(deleted.error_code),
@@ -196,7 +195,8 @@ async fn a_topic_whose_deletion_the_coordinator_missed_does_not_keep_a_group_ali
 
 #[tokio::test(start_paused = true)]
 async fn a_deletion_waits_for_an_initialization_and_removes_its_state() {
-    let (service, mut first) = (Service::with_jobs().await, Worker::new("first"));
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
     service.persister.stall(true);
     first.beat(&service).await;
     first.leave(&service).await;

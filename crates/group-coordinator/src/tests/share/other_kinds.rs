@@ -35,14 +35,12 @@ async fn send_as_consumer(service: &Service, member_epoch: i32) -> ErrorCode {
 }
 
 fn share_join(responder: ShareResponder<HeartbeatReply>) -> GroupRequest {
-    let (
-        request,
-        RequestInfo {
-            client_id,
-            client_address,
-            ..
-        },
-    ) = (Worker::new("first").request(), info());
+    let request = Worker::new("first").request();
+    let RequestInfo {
+        client_id,
+        client_address,
+        ..
+    } = info();
     GroupRequest::Share(ShareRequest::Heartbeat(
         Box::new(Heartbeat {
             request,
@@ -91,7 +89,8 @@ async fn an_empty_share_group_refuses_other_members_and_offsets_and_never_expire
 
 #[tokio::test(start_paused = true)]
 async fn an_empty_consumer_group_refuses_all_requests_of_share_groups_until_it_is_deleted() {
-    let (service, mut first) = (Service::with_jobs().await, Worker::new("first"));
+    let service = Service::with_jobs().await;
+    let mut first = Worker::new("first");
     assert_eq!(
         [
             send_as_consumer(&service, 0).await,
@@ -133,7 +132,8 @@ fn a_join_sees_the_simple_group_of_a_commit_before_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_load_removes_the_share_group_behind_a_classic_one() {
-    let ((service, _), mut earlier_release) = (group_of_one().await, Machine::prompt());
+    let (service, _) = group_of_one().await;
+    let mut earlier_release = Machine::prompt();
     earlier_release.stable_group(&["classic"]);
     let mut machine = service.machine();
     machine.log.extend(earlier_release.log);
@@ -159,7 +159,8 @@ async fn the_end_of_the_last_session_leaves_nothing_outside_the_log() {
 
 #[tokio::test(start_paused = true)]
 async fn offsets_that_an_earlier_release_has_accepted_keep_the_id_of_a_share_group() {
-    let ((service, _), mut earlier_release) = (group_of_one().await, Machine::prompt());
+    let (service, _) = group_of_one().await;
+    let mut earlier_release = Machine::prompt();
     earlier_release
         .commit(commit_of("", -1, "jobs", 5))
         .unwrap();

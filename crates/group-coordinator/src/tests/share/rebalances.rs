@@ -5,7 +5,8 @@ use crate::tests::rebalances::lines;
 
 #[tokio::test(start_paused = true)]
 async fn each_epoch_names_its_member_or_its_topic() {
-    let ((service, mut first), mut second) = (group_of_one().await, Worker::new("second"));
+    let (service, mut first) = group_of_one().await;
+    let mut second = Worker::new("second");
     second.next(&service).await;
     second.leave(&service).await;
     first.next(&service).await;

@@ -12,7 +12,8 @@ use crate::tests::machine::compact;
 
 fn change_coordinator(shard: &mut Shard, cleaned: usize, known: usize, seed: u64) {
     compact(&mut shard.machine, cleaned, known);
-    let (mut live, length) = (shard.group().clone(), shard.machine.log.len());
+    let mut live = shard.group().clone();
+    let length = shard.machine.log.len();
     Arc::make_mut(&mut live.metadata).epoch.rebalances = crate::RebalanceHistory::EMPTY;
     shard.change_coordinator();
     assert_eq!(
@@ -39,7 +40,8 @@ fn beat(client: &mut Client, shard: &mut Shard, is_plain: bool) {
 
 /// Checks that no task is active twice, or in one process twice. Returns the numbers of active and of standby tasks.
 fn count_tasks(clients: &[Client], shard: &Shard, seed: u64) -> (usize, usize) {
-    let (mut active, mut directories) = (BTreeSet::new(), BTreeSet::new());
+    let mut active = BTreeSet::new();
+    let mut directories = BTreeSet::new();
     for client in clients
         .iter()
         .filter(|client| shard.group().has_member(&client.id))
@@ -76,7 +78,8 @@ fn run(seed: u64) {
         instance_id: Some(id.to_owned()),
         ..thread(id, "second")
     }));
-    let (mut partitions, mut replicas) = (4, 0);
+    let mut partitions = 4;
+    let mut replicas = 0;
     for step in 0..250 {
         shard.machine.append_result = if below(10) == 0 {
             Err(CoordinatorError::NotAvailable)

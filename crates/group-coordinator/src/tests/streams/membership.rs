@@ -16,7 +16,8 @@ fn static_member(id: &str) -> Client {
 
 #[test]
 fn a_task_moves_only_after_its_owner_has_reported_its_release() {
-    let ((mut shard, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut shard, mut first) = group_of_one();
+    let mut second = Client::new("second");
     second.beat(&mut shard).unwrap();
     first.beat(&mut shard).unwrap();
     assert_eq!((first.epoch, first.partitions()), (2, [vec![0, 1], vec![]]));
@@ -36,7 +37,8 @@ fn a_task_moves_only_after_its_owner_has_reported_its_release() {
 
 #[test]
 fn a_task_changes_its_role_without_leaving_its_member() {
-    let ((mut shard, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut shard, mut first) = group_of_one();
+    let mut second = Client::new("second");
     shard.configure(|settings| settings.standby_replicas = 1);
     second.beat(&mut shard).unwrap();
     first.beat(&mut shard).unwrap();
@@ -56,7 +58,8 @@ fn a_task_changes_its_role_without_leaving_its_member() {
 
 #[test]
 fn a_member_that_keeps_revoked_tasks_is_removed_after_its_rebalance_timeout() {
-    let ((mut shard, first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut shard, first) = group_of_one();
+    let mut second = Client::new("second");
     for _ in 0..20 {
         second.beat(&mut shard).unwrap();
         shard.send(first.request()).unwrap();
@@ -77,7 +80,8 @@ fn a_member_that_keeps_revoked_tasks_is_removed_after_its_rebalance_timeout() {
 
 #[test]
 fn tasks_are_sent_again_until_they_are_acknowledged() {
-    let ((mut shard, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut shard, mut first) = group_of_one();
+    let mut second = Client::new("second");
     second.beat(&mut shard).unwrap();
     for (client, partitions) in [(&mut first, [0, 1]), (&mut second, [2, 3])] {
         let lost = shard.send(client.request()).unwrap();
@@ -99,7 +103,8 @@ fn tasks_are_sent_again_until_they_are_acknowledged() {
 
 #[test]
 fn only_the_previous_epoch_passes_and_only_with_tasks_that_the_member_has_kept() {
-    let ((mut shard, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut shard, mut first) = group_of_one();
+    let mut second = Client::new("second");
     let with_all_tasks = first.clone();
     shard.settle(&mut [&mut first, &mut second]);
     let in_epoch = |epoch| Client {
@@ -131,13 +136,11 @@ fn only_the_previous_epoch_passes_and_only_with_tasks_that_the_member_has_kept()
 fn a_static_member_keeps_its_tasks_for_its_successor_even_in_a_full_group() {
     let (mut shard, mut first) = group_of_one();
     shard.machine.shard.config_mut().streams_group_size_max = 2;
-    let (mut former, mut successor) = (
-        static_member("former"),
-        Client {
-            port: Some(80),
-            ..static_member("successor")
-        },
-    );
+    let mut former = static_member("former");
+    let mut successor = Client {
+        port: Some(80),
+        ..static_member("successor")
+    };
     // The response to its first join is lost.
     shard.send(former.request()).unwrap();
     shard.settle(&mut [&mut first, &mut former]);
@@ -349,8 +352,9 @@ fn an_invalid_request_names_its_fault_and_changes_nothing() {
 
 #[test]
 fn only_growth_waits_for_memory() {
-    let (mut shard, mut first, mut second) =
-        (Shard::new(), Client::new("first"), Client::new("second"));
+    let mut shard = Shard::new();
+    let mut first = Client::new("first");
+    let mut second = Client::new("second");
     shard.machine.use_memory(100);
     assert_eq!(
         first.beat(&mut shard).err(),
@@ -393,7 +397,8 @@ fn a_topology_needs_memory_for_all_of_its_tasks() {
         },
     ];
     for subtopologies in [(0..10).map(reader).collect(), repartitioned] {
-        let (mut shard, mut first) = (Shard::new(), Client::new("first"));
+        let mut shard = Shard::new();
+        let mut first = Client::new("first");
         shard.set_topics(&[("input", 1000)]);
         shard.machine.use_memory(99);
         let topology = Some(Topology {
@@ -413,7 +418,8 @@ fn a_topology_needs_memory_for_all_of_its_tasks() {
 
 #[test]
 fn the_tasks_of_a_new_topic_wait_for_memory() {
-    let (mut shard, mut first) = (Shard::new(), Client::new("first"));
+    let mut shard = Shard::new();
+    let mut first = Client::new("first");
     shard.set_topics(&[]);
     first.beat(&mut shard).unwrap();
     shard.machine.use_memory(125);

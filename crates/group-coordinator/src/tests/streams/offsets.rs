@@ -13,7 +13,8 @@ use crate::tests::machine::commit_of;
 
 #[test]
 fn an_old_epoch_commits_only_for_active_tasks_that_the_member_has_kept() {
-    let ((mut shard, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut shard, mut first) = group_of_one();
+    let mut second = Client::new("second");
     shard.configure(|settings| settings.standby_replicas = 1);
     let commit = |shard: &mut Shard, epoch, partition| {
         let mut commit = commit_of("first", epoch, "input", 5);

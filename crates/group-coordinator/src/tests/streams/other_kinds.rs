@@ -5,7 +5,8 @@ use crate::tests::machine::{commit_of, join_of, types};
 
 #[test]
 fn an_application_changes_its_protocol_while_it_is_stopped_and_keeps_its_offsets() {
-    let (mut shard, mut first) = (Shard::new(), Client::new("first"));
+    let mut shard = Shard::new();
+    let mut first = Client::new("first");
     let classic = shard.machine.stable_group(&["classic"]).remove(0);
     shard
         .machine
@@ -81,7 +82,8 @@ fn a_deleted_group_accepts_another_topology() {
 
 #[test]
 fn a_load_removes_the_streams_group_behind_a_classic_one() {
-    let ((mut shard, _), mut earlier_release) = (group_of_one(), Machine::prompt());
+    let (mut shard, _) = group_of_one();
+    let mut earlier_release = Machine::prompt();
     earlier_release.stable_group(&["classic"]);
     shard.machine.log.extend(earlier_release.log);
     let length = shard.machine.log.len();

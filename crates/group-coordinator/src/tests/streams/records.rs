@@ -36,12 +36,11 @@ fn rewrite<M: Message>(shard: &mut Shard, kind: u8, change: impl FnOnce(&mut M))
 
 #[test]
 fn the_epochs_of_a_stored_description_outlast_rebalances() {
-    let ((mut shard, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut shard, mut first) = group_of_one();
+    let mut second = Client::new("second");
     rewrite(&mut shard, 17, |value: &mut StreamsGroupMetadataValue| {
-        (
-            value.stored_description_topology_epoch,
-            value.failed_description_topology_epoch,
-        ) = (7, 8);
+        value.stored_description_topology_epoch = 7;
+        value.failed_description_topology_epoch = 8;
     });
     shard.settle(&mut [&mut first, &mut second]);
     second.leave(&mut shard, -1).unwrap();
@@ -60,10 +59,8 @@ fn the_epochs_of_a_stored_description_outlast_rebalances() {
 fn a_group_without_the_tagged_fields_of_later_releases_keeps_its_tasks() {
     let (mut shard, mut first) = group_of_one();
     rewrite(&mut shard, 17, |value: &mut StreamsGroupMetadataValue| {
-        (
-            value.validated_topology_epoch,
-            value.last_assignment_configs,
-        ) = (-1, None);
+        value.validated_topology_epoch = -1;
+        value.last_assignment_configs = None;
     });
     rewrite(
         &mut shard,
@@ -90,7 +87,8 @@ fn a_group_without_the_tagged_fields_of_later_releases_keeps_its_tasks() {
 fn the_next_heartbeat_completes_a_join_that_was_written_in_part() {
     // The join writes a member, an epoch, two targets, their epoch, and an assignment.
     for written in 0..6 {
-        let ((mut shard, mut first), mut second) = (group_of_one(), Client::new("second"));
+        let (mut shard, mut first) = group_of_one();
+        let mut second = Client::new("second");
         let length = shard.machine.log.len();
         shard.send(second.request()).unwrap();
         assert_eq!(shard.machine.log.len(), length + 6);

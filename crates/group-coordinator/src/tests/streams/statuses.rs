@@ -6,7 +6,8 @@ use super::*;
 
 #[test]
 fn tasks_wait_for_the_source_topics_and_then_for_the_internal_ones() {
-    let (mut shard, mut first) = (Shard::new(), Client::new("first"));
+    let mut shard = Shard::new();
+    let mut first = Client::new("first");
     let mut after = |topics: &[(&str, i32)]| {
         shard.set_topics(topics);
         shard.machine.advance(SECOND);
@@ -56,8 +57,9 @@ fn tasks_wait_for_the_source_topics_and_then_for_the_internal_ones() {
 
 #[test]
 fn an_empty_group_waits_for_further_members_and_then_assigns_without_a_heartbeat() {
-    let (mut shard, mut first, mut second) =
-        (Shard::new(), Client::new("first"), Client::new("second"));
+    let mut shard = Shard::new();
+    let mut first = Client::new("first");
+    let mut second = Client::new("second");
     shard.configure(|settings| settings.initial_rebalance_delay = 3 * SECOND);
     for _ in 0..2 {
         let joined = first.beat(&mut shard).unwrap();
@@ -81,7 +83,8 @@ fn an_empty_group_waits_for_further_members_and_then_assigns_without_a_heartbeat
 
 #[test]
 fn a_second_target_waits_for_the_assignment_interval() {
-    let (mut shard, mut second) = (Shard::new(), Client::new("second"));
+    let mut shard = Shard::new();
+    let mut second = Client::new("second");
     Client::new("first").beat(&mut shard).unwrap();
     let status = second.beat(&mut shard).unwrap().status.unwrap();
     assert_eq!(
@@ -95,7 +98,8 @@ fn a_second_target_waits_for_the_assignment_interval() {
 
 #[test]
 fn a_shutdown_reaches_every_member_until_the_group_is_empty() {
-    let ((mut shard, mut first), mut second) = (group_of_one(), Client::new("second"));
+    let (mut shard, mut first) = group_of_one();
+    let mut second = Client::new("second");
     let removed = Client {
         epoch: -1,
         ..Client::new("removed")
@@ -123,11 +127,9 @@ fn a_shutdown_ends_once_all_static_members_have_left() {
         instance_id: Some(name.to_owned()),
         ..Client::new(id)
     };
-    let (mut shard, mut first, mut second) = (
-        Shard::new(),
-        instance("first", "a"),
-        instance("second", "b"),
-    );
+    let mut shard = Shard::new();
+    let mut first = instance("first", "a");
+    let mut second = instance("second", "b");
     shard.settle(&mut [&mut first, &mut second]);
     first.epoch = -2;
     shard
@@ -227,7 +229,8 @@ fn members_learn_of_every_change_of_an_endpoint_once() {
 
     // The next coordinator is at the epoch that the member had long ago.
     shard.change_coordinator();
-    (outdated.epoch, outdated.tasks) = (first.epoch, first.tasks.clone());
+    outdated.epoch = first.epoch;
+    outdated.tasks = first.tasks.clone();
     assert_eq!(
         endpoints(&mut outdated, &mut shard),
         Some(vec![(2, vec![2, 3]), (1, vec![0, 1])])
@@ -267,13 +270,11 @@ fn the_threads_of_an_instance_share_one_entry_for_their_endpoint() {
 
 #[test]
 fn members_learn_of_new_partitions_behind_the_same_tasks() {
-    let (mut shard, mut first) = (
-        Shard::new(),
-        Client {
-            port: Some(1),
-            ..Client::new("first")
-        },
-    );
+    let mut shard = Shard::new();
+    let mut first = Client {
+        port: Some(1),
+        ..Client::new("first")
+    };
     shard.set_topics(&[("input", 4), ("changelog", 4), ("small", 1)]);
     let mut join = first.request();
     join.topology.as_mut().unwrap().subtopologies[0]

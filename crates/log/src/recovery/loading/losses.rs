@@ -125,7 +125,8 @@ impl LogLoader<'_> {
             return false;
         }
         // A backup may have these keys, and would follow the start of its log.
-        let (config, topic) = (&self.options.config, &self.options.topic_partition.topic);
+        let config = &self.options.config;
+        let topic = &self.options.topic_partition.topic;
         if config.remote_log_storage_system_enable
             && config.cleanup_policy.compact
             && !topic.is_internal()

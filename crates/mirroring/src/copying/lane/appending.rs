@@ -31,10 +31,8 @@ const LOGGED_GAPS_MAX: usize = 10;
 impl LanePartition {
     /// The offset for the next fetch. `None` while the followers are too far behind.
     pub(super) fn fetch_offset(&mut self) -> Result<Option<Offset>, CopyError> {
-        let (cursor, partition) = (
-            self.cursor.as_mut().ok_or(MirrorError::Outdated)?,
-            &self.route.led.partition,
-        );
+        let cursor = self.cursor.as_mut().ok_or(MirrorError::Outdated)?;
+        let partition = &self.route.led.partition;
         if let Some(obstacle) = partition.mirror_obstacle() {
             return Err(CopyError::Transient(obstacle.to_owned()));
         }
@@ -64,7 +62,8 @@ impl LanePartition {
         if answer.error_code != 0 {
             return Err(CopyError::Refused(answer.error_code));
         }
-        let (led, image) = (&self.route.led, shared.image.load_full());
+        let led = &self.route.led;
+        let image = shared.image.load_full();
         let (Some(cursor), Some(topic)) =
             (&mut self.cursor, copied_topic(&image, led.partition.key()))
         else {
@@ -287,7 +286,8 @@ impl LedPartition {
                 .then_some(start)
                 .or_else(due)
         {
-            let (changed, epoch) = (Arc::clone(partition), *leader_epoch);
+            let changed = Arc::clone(partition);
+            let epoch = *leader_epoch;
             partition
                 .directory()
                 .pools()
@@ -387,10 +387,8 @@ impl LedPartition {
         {
             return appended;
         }
-        let (partition, workers) = (
-            Arc::clone(&self.partition),
-            Arc::clone(&shared.environment.workers),
-        );
+        let partition = Arc::clone(&self.partition);
+        let workers = Arc::clone(&shared.environment.workers);
         let append =
             move || workers.measure(|| partition.append_mirrored(at, &batches, source_end));
         self.partition.directory().pools().appends.run(append).await
@@ -409,10 +407,8 @@ impl LedPartition {
                     .saturating_sub(topic.complete_at_ms),
             )
         };
-        let (config, age) = (
-            self.partition.config(),
-            self.progress.lock().consistent_at().map(|at| at.elapsed()),
-        );
+        let config = self.partition.config();
+        let age = self.progress.lock().consistent_at().map(|at| at.elapsed());
         // The first copy also finds the gaps of a topic that is no longer compacted.
         (config.cleanup_policy.compact || topic.has_caught_up)
             && age.unwrap_or_else(stored_age) >= time(config.delete_retention_ms)

@@ -37,10 +37,8 @@ fn log_end(led: &LedPartition, image: &Image) -> Result<LogEnd, CopyError> {
     if led.partition.mirror_epoch() != Some(led.leader_epoch) {
         return Err(CopyError::Transient("The leader is not ready.".to_owned()));
     }
-    let (reader, offset) = (
-        led.partition.reader(),
-        led.partition.reader().log_end_offset(),
-    );
+    let reader = led.partition.reader();
+    let offset = led.partition.reader().log_end_offset();
     let unreadable = |error| CopyError::Transient(format!("The log cannot be read: {error}."));
     let batch = led.partition.batch_before(offset).map_err(unreadable)?;
     let topic = image.mirrors().topic(led.partition.topic_id());
@@ -136,7 +134,8 @@ impl Lane {
             connection.request(&for_starts)
         )?;
         let key_of = |name: &str, index| Some((*self.by_name.get(name)?, PartitionIndex(index)));
-        let (mut start_of, mut epoch_of) = (BTreeMap::new(), BTreeMap::new());
+        let mut start_of = BTreeMap::new();
+        let mut epoch_of = BTreeMap::new();
         for topic in starts.topics {
             start_of.extend(
                 topic
@@ -216,7 +215,8 @@ impl Lane {
                     },
                 )
             });
-            let ((starts, epochs), ((id, _), _)) = (questions.unzip(), &topic[0]);
+            let (starts, epochs) = questions.unzip();
+            let ((id, _), _) = &topic[0];
             let (name, _) = self.at_source(id.0);
             for_starts.topics.push(ListOffsetsTopic {
                 name: name.clone(),
@@ -288,7 +288,8 @@ impl LanePartition {
 impl LedPartition {
     /// Adds to a divergence that its recovery would also take the markers of earlier records.
     async fn with_open_transactions(&self, mut failure: Failure) -> Failure {
-        let (partition, cut) = (Arc::clone(&self.partition), failure.recovery_offset);
+        let partition = Arc::clone(&self.partition);
+        let cut = failure.recovery_offset;
         if failure.cause != MirrorFailureCause::Diverged || cut == Offset(0) {
             return failure;
         }

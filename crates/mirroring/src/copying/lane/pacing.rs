@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn size_falls_to_what_the_source_delivers_and_returns_later() {
-        let (mut size, now) = (FetchSize::new(32 << 20), Instant::now());
+        let mut size = FetchSize::new(32 << 20);
+        let now = Instant::now();
         size.on_starved(now);
         size.on_records(now);
         assert_eq!(size.bytes(), 8 << 20);

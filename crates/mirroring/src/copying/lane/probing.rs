@@ -54,7 +54,8 @@ impl Lane {
         connection: &SourceConnection,
         key: PartitionKey,
     ) -> Result<(), SourceError> {
-        let (partition, (topic, topic_id)) = (&self.partitions[&key], self.at_source(key.0.0));
+        let partition = &self.partitions[&key];
+        let (topic, topic_id) = self.at_source(key.0.0);
         let first = self.session.position(key).map(|(_, offset, _)| offset);
         let next = partition
             .cursor

@@ -32,10 +32,8 @@ impl LedPartition {
 
     /// Whether an operator lets the log keep its records, and continue at the start of a source that has overtaken it.
     pub(super) fn may_pass_gap(&self, shared: &Shared, end: Offset) -> bool {
-        let (image, is_compacted) = (
-            shared.image.load(),
-            self.partition.config().cleanup_policy.compact,
-        );
+        let image = shared.image.load();
+        let is_compacted = self.partition.config().cleanup_policy.compact;
         let has_own_retention =
             copied_topic(&image, self.partition.key()).is_some_and(|it| it.has_own_retention);
         let cause = self
@@ -64,10 +62,8 @@ impl LedPartition {
         end: Offset,
         batches: &[u8],
     ) -> Option<(usize, BatchHeader)> {
-        let (policy, reader) = (
-            self.partition.config().cleanup_policy,
-            self.partition.reader(),
-        );
+        let policy = self.partition.config().cleanup_policy;
+        let reader = self.partition.reader();
         if policy.compact || !policy.delete || !has_gap(batches, end) {
             return None;
         }
@@ -118,13 +114,11 @@ impl LedPartition {
         epoch: Option<LeaderEpoch>,
         aborts: bool,
     ) -> Result<Option<Offset>, MirrorError> {
-        let (partition, at) = (
-            Arc::clone(&self.partition),
-            MirrorPosition {
-                leader_epoch: self.leader_epoch,
-                end,
-            },
-        );
+        let partition = Arc::clone(&self.partition);
+        let at = MirrorPosition {
+            leader_epoch: self.leader_epoch,
+            end,
+        };
         let pass = move || partition.pass_mirrored(at, to, epoch, aborts);
         let passed = self.partition.directory().pools().upkeep.run(pass).await?;
         if passed.is_some() {
@@ -143,7 +137,8 @@ impl LedPartition {
     ) -> Result<Offset, CopyError> {
         let image = shared.image.load_full();
         let topic = copied_topic(&image, self.partition.key()).ok_or(MirrorError::Outdated)?;
-        let (recovery, is_empty) = (self.recovery(&image), self.is_empty_at(end));
+        let recovery = self.recovery(&image);
+        let is_empty = self.is_empty_at(end);
         let (has_caught_up, was_empty) = {
             let progress = self.progress.lock();
             (progress.has_caught_up(), progress.empty_at.is_some())
@@ -169,17 +164,15 @@ impl LedPartition {
             return Err(CopyError::Failed(failure));
         }
         if end.0 > 0 && !is_purged {
-            let (topic_partition, to) =
-                (self.partition.topic_partition(), failure.recovery_offset.0);
+            let topic_partition = self.partition.topic_partition();
+            let to = failure.recovery_offset.0;
             tracing::warn!(%topic_partition, to, reason = failure.message, "a mirror that has not caught up yet skips offsets");
         }
-        let (partition, at) = (
-            Arc::clone(&self.partition),
-            MirrorPosition {
-                leader_epoch: self.leader_epoch,
-                end,
-            },
-        );
+        let partition = Arc::clone(&self.partition);
+        let at = MirrorPosition {
+            leader_epoch: self.leader_epoch,
+            end,
+        };
         let skip = move || partition.skip_mirrored(at, failure.recovery_offset);
         Ok(self.partition.directory().pools().upkeep.run(skip).await?)
     }

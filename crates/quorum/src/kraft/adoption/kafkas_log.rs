@@ -88,7 +88,8 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
         translator = Translator::from_checkpoint(end, epoch, &batches)
             .map_err(|error| refusal(&path, error))?;
     }
-    let (checkpoint, checkpoint_epoch) = (KafkaMetadata::of(&translator), translator.epoch());
+    let checkpoint = KafkaMetadata::of(&translator);
+    let checkpoint_epoch = translator.epoch();
 
     let base_offset = |name: &str| {
         name.strip_suffix(".log")

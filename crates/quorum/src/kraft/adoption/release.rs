@@ -231,7 +231,8 @@ impl Release {
     }
 
     fn prepare(&self, found: &ReleaseSource) -> io::Result<()> {
-        let (disk, release) = (&self.disk, self.folder.join(RELEASE_FOLDER));
+        let disk = &self.disk;
+        let release = self.folder.join(RELEASE_FOLDER);
         for leftover in [&release, &self.folder.join(ADOPTION_FOLDER)] {
             remove_folder(&**disk, leftover)?;
         }
@@ -263,7 +264,8 @@ impl Release {
 
     /// The last step. Every part of it may have happened already.
     fn complete(&self) -> io::Result<()> {
-        let (disk, folder) = (&self.disk, &self.folder);
+        let disk = &self.disk;
+        let folder = &self.folder;
         let release = folder.join(RELEASE_FOLDER);
         let vote = folder.join(KAFKAS_VOTE);
         let has_vote = quorum_state::parse(&disk.read_to_end(&vote)?).is_some();

@@ -91,7 +91,8 @@ fn check_voters(
         let configured: BTreeSet<i32> = config.static_voters.iter().map(|(id, ..)| *id).collect();
         let last_used: BTreeSet<i32> = last_used.iter().copied().collect();
         if !last_used.is_empty() && last_used != configured {
-            let (configured, last_used) = (Vec::from_iter(configured), Vec::from_iter(last_used));
+            let configured = Vec::from_iter(configured);
+            let last_used = Vec::from_iter(last_used);
             return Err(AdoptionError::OtherVoters {
                 configured,
                 last_used,

@@ -190,7 +190,8 @@ impl KafkaWatch {
                 kafka_committed_in: epoch,
                 ..adopted
             };
-            let (disk, folder) = (Arc::clone(&self.environment.disk), self.folder.clone());
+            let disk = Arc::clone(&self.environment.disk);
+            let folder = self.folder.clone();
             self.environment
                 .offload
                 .run(move || adopted.write(&*disk, &folder))

@@ -159,11 +159,9 @@ impl Reply {
         else {
             return Self::without_partition(response.error_code);
         };
-        let (leader, snapshot, diverging) = (
-            partition.current_leader,
-            partition.snapshot_id,
-            partition.diverging_epoch,
-        );
+        let leader = partition.current_leader;
+        let snapshot = partition.snapshot_id;
+        let diverging = partition.diverging_epoch;
         let contents = if (snapshot.end_offset, snapshot.epoch) != (-1, -1) {
             Contents::Snapshot(Position {
                 offset: snapshot.end_offset,

@@ -184,7 +184,8 @@ impl<'a> Translation<'a> {
     /// Kafka replaces a partition that exists. No other record sets its epochs, so the topic is written anew, under the
     /// same id.
     fn set_partition(&mut self, partition: PartitionRecord) -> Result<(), ReplayError> {
-        let (image, topic_id) = (self.replay.image(), partition.topic_id);
+        let image = self.replay.image();
+        let topic_id = partition.topic_id;
         let replaced = PartitionIndex(partition.partition_id);
         if let Some(topic) = image
             .topic_by_id(TopicId(topic_id))

@@ -42,10 +42,12 @@ fn interrupt(
     cluster: &mut Cluster,
     command: &dyn Fn(&Cluster) -> Result<(), String>,
 ) -> Vec<Owner> {
-    let (before, first_owner) = (cluster.disk(1), cluster.owner(1));
+    let before = cluster.disk(1);
+    let first_owner = cluster.owner(1);
     cluster.machines.get_mut(&1).unwrap().disk = durable_copy(&before, 0);
     command(cluster).unwrap();
-    let (expected, last_owner) = (owned_files(&cluster.disk(1)), cluster.owner(1));
+    let expected = owned_files(&cluster.disk(1));
+    let last_owner = cluster.owner(1);
     let mut owners = Vec::new();
     for writes in 0.. {
         let disk = durable_copy(&before, writes);
@@ -56,10 +58,8 @@ fn interrupt(
         disk.power_loss();
 
         let owner = cluster.owner(1);
-        let (kafka_starts, dohle_starts) = (
-            KafkaVoter::load(&disk).is_some(),
-            has_metadata_log(&*disk, Path::new("/data")).is_ok(),
-        );
+        let kafka_starts = KafkaVoter::load(&disk).is_some();
+        let dohle_starts = has_metadata_log(&*disk, Path::new("/data")).is_ok();
         assert_eq!(
             (kafka_starts, dohle_starts),
             (owner == Owner::Kafka, owner == Owner::Dohle),

@@ -100,7 +100,9 @@ impl KafkaVoter {
 
     pub(super) fn learn(&mut self, epoch: i32) {
         if epoch > self.epoch {
-            (self.epoch, self.has_voted, self.leading) = (epoch, false, None);
+            self.epoch = epoch;
+            self.has_voted = false;
+            self.leading = None;
         }
     }
 
@@ -383,7 +385,8 @@ impl Kraft {
                 dohle_broker(CHANGED_BROKER, 2).into(),
             ];
             records.extend(nodes.iter().map(|id| {
-                let (controller_id, features) = (i32::from(*id), features.clone());
+                let controller_id = i32::from(*id);
+                let features = features.clone();
                 MetadataRecord::from(RegisterControllerRecord {
                     controller_id,
                     features,
@@ -415,11 +418,9 @@ impl Kraft {
 
     /// Every leader appends a setting, in a batch of one to three records.
     pub(super) fn change(&mut self, name: &str, random: u64) {
-        let (resource_name, name, value) = (
-            CHANGED_BROKER.to_string(),
-            name.to_owned(),
-            Some("1".to_owned()),
-        );
+        let resource_name = CHANGED_BROKER.to_string();
+        let name = name.to_owned();
+        let value = Some("1".to_owned());
         let setting = ConfigRecord {
             resource_type: BROKER,
             resource_name,
@@ -506,10 +507,10 @@ impl Kraft {
 
     fn stand_for_election(&mut self, node: u16, candidate: &mut KafkaVoter, reached: &[u16]) {
         candidate.learn(candidate.epoch + 1);
-        (candidate.has_voted, candidate.silent_steps) = (true, 0);
-        let (voters, position) = (candidate.voters(), |voter: &KafkaVoter| {
-            (voter.end().epoch(), voter.end().end_offset())
-        });
+        candidate.has_voted = true;
+        candidate.silent_steps = 0;
+        let voters = candidate.voters();
+        let position = |voter: &KafkaVoter| (voter.end().epoch(), voter.end().end_offset());
         let mut votes = 1;
         for other in reached.iter().filter(|other| voters.contains(other)) {
             let voter = self.voters.get_mut(other).unwrap();
@@ -518,7 +519,8 @@ impl Kraft {
             }
             voter.learn(candidate.epoch);
             if !voter.has_voted && position(candidate) >= position(voter) {
-                (voter.has_voted, voter.silent_steps) = (true, 0);
+                voter.has_voted = true;
+                voter.silent_steps = 0;
                 votes += 1;
             }
         }
@@ -542,7 +544,8 @@ impl Kraft {
             return leader.learn(follower.epoch);
         }
         follower.learn(leader.epoch);
-        (follower.has_voted, follower.silent_steps) = (true, 0);
+        follower.has_voted = true;
+        follower.silent_steps = 0;
         let position = |prefix: &Translator| (prefix.epoch(), prefix.end_offset());
         let (epoch, end) = position(follower.end());
         let Some(common) = leader
@@ -555,8 +558,9 @@ impl Kraft {
                     follower.high_watermark <= start.end_offset(),
                     "voter {node} would lose committed records"
                 );
-                (follower.checkpoint, follower.log, follower.high_watermark) =
-                    (start.clone(), Vec::new(), start.end_offset());
+                follower.checkpoint = start.clone();
+                follower.log = Vec::new();
+                follower.high_watermark = start.end_offset();
             } else {
                 assert!(
                     end > follower.high_watermark,

@@ -48,7 +48,8 @@ impl Cluster {
         } else {
             self.stop(node).await
         }
-        let (disk, was_kafkas) = (self.disk(node), self.owner(node) == Owner::Kafka);
+        let disk = self.disk(node);
+        let was_kafkas = self.owner(node) == Owner::Kafka;
         let run = || {
             if was_kafkas {
                 self.adopt(node).map(|()| None)
@@ -81,8 +82,9 @@ impl Cluster {
         else {
             return;
         };
-        let (voter_id, voter_directory_id, voters) =
-            (node.into(), founder(node).directory.0, changes.voters());
+        let voter_id = node.into();
+        let voter_directory_id = founder(node).directory.0;
+        let voters = changes.voters();
         let limit = Duration::from_millis(10 + self.below(300));
         // The limit leaves some changes half done.
         if !voters.contains(&founder(node)) {
@@ -209,13 +211,11 @@ async fn run(seed: u64, history: Arc<Mutex<History>>) {
         seed,
         Duration::from_millis([1, 5, 30][usize::try_from(seed % 3).unwrap()]),
     );
-    let (link, machine) = (
-        Arc::new(Line {
-            from: FOLLOWER,
-            wire: Arc::clone(&cluster.wire),
-        }),
-        &cluster.machines[&1],
-    );
+    let link = Arc::new(Line {
+        from: FOLLOWER,
+        wire: Arc::clone(&cluster.wire),
+    });
+    let machine = &cluster.machines[&1];
     let broker = MetadataFollower::start(link, &machine.environment(), &machine.config, CLUSTER_ID);
     for fault in 0..FAULTS {
         for _ in 0..cluster.below(4) {
@@ -261,7 +261,8 @@ async fn run(seed: u64, history: Arc<Mutex<History>>) {
 
 /// Returns the events of all seeds.
 pub(crate) fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) -> String {
-    let (mut failed, mut events) = (Vec::new(), String::new());
+    let mut failed = Vec::new();
+    let mut events = String::new();
     for seed in seeds {
         let history = Arc::<Mutex<History>>::default();
         let result = catch_unwind(AssertUnwindSafe(|| {

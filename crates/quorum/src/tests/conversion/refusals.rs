@@ -77,7 +77,8 @@ impl Cluster {
                     max_supported_version: range.max,
                 });
             let incarnation_id = Uuid(u128::from(self.randomness.next()).to_be_bytes());
-            let (controller_id, features) = (i32::from(*node), features.collect());
+            let controller_id = i32::from(*node);
+            let features = features.collect();
             let request = ControllerRegistrationRequest {
                 controller_id,
                 incarnation_id,
@@ -133,11 +134,9 @@ fn feature(name: &str, feature_level: i16) -> MetadataRecord {
 
 #[test]
 fn metadata_that_the_quorum_could_not_continue_is_not_adopted() {
-    let (resource_name, name, value) = (
-        "old".to_owned(),
-        "remote.storage.enable".to_owned(),
-        Some("true".to_owned()),
-    );
+    let resource_name = "old".to_owned();
+    let name = "remote.storage.enable".to_owned();
+    let value = Some("true".to_owned());
     let tiered = vec![
         TopicRecord {
             name: resource_name.clone(),
@@ -203,10 +202,8 @@ fn torn_log_is_not_adopted() {
     simulate(2, async {
         let mut cluster = Cluster::new(2, 3, false, Arc::default());
         cluster.stop(1).await;
-        let (disk, path) = (
-            cluster.disk(1),
-            Machine::folder().join("00000000000000000000.log"),
-        );
+        let disk = cluster.disk(1);
+        let path = Machine::folder().join("00000000000000000000.log");
         disk.replace_file(
             &path,
             disk.read_to_end(&path).unwrap().split_last().unwrap().1,
@@ -406,10 +403,8 @@ fn only_an_adopted_voter_with_its_former_files_is_released() {
         );
         cluster.adopt(1).unwrap();
         let as_single_node = |cluster: &Cluster, node| {
-            let (disk, target) = (
-                cluster.disk(node) as Arc<dyn Disk>,
-                ReleaseTarget::default(),
-            );
+            let disk = cluster.disk(node) as Arc<dyn Disk>;
+            let target = ReleaseTarget::default();
             let release = Release::plan(
                 &disk,
                 Path::new("/data"),
@@ -421,7 +416,8 @@ fn only_an_adopted_voter_with_its_former_files_is_released() {
         };
         cluster.check_refusal(1, as_single_node, "the nodes [1] have both roles");
 
-        let (disk, folder) = (cluster.disk(1), Machine::folder());
+        let disk = cluster.disk(1);
+        let folder = Machine::folder();
         let segment = folder.join("kafka/00000000000000000000.log");
         let log = disk.read_to_end(&segment).unwrap();
         disk.replace_file(
@@ -454,7 +450,8 @@ fn metadata_that_the_former_kafka_could_not_continue_is_not_released() {
         cluster.stop(1).await;
         cluster.check_refusal(1, Cluster::release, "a broker epoch lies beyond the end");
 
-        let (disk, folder) = (cluster.disk(1), Machine::folder());
+        let disk = cluster.disk(1);
+        let folder = Machine::folder();
         let mut adopted = AdoptedVoter::read(&*disk, &folder).unwrap().unwrap();
         adopted
             .highest_levels

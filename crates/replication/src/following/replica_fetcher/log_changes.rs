@@ -74,7 +74,8 @@ impl FetcherTask {
         partition: &Arc<Partition>,
         change: impl FnOnce(&Partition) -> Result<(), FollowingError> + Send + 'static,
     ) -> NextStep {
-        let (lane, partition) = (Arc::clone(&self.lane), Arc::clone(partition));
+        let lane = Arc::clone(&self.lane);
+        let partition = Arc::clone(partition);
         partition.begin_log_change();
         pool.spawn(Box::new(move || {
             let next = next_after(&partition, change(&partition));

@@ -77,7 +77,8 @@ impl Planner {
 
     /// When the first urgent partition is due.
     pub(super) fn next_urgent(&self, lane: &Lane) -> Option<Instant> {
-        let (partitions, reassigned) = (lane.partitions.lock(), lane.reassigned.lock());
+        let partitions = lane.partitions.lock();
+        let reassigned = lane.reassigned.lock();
         let followed = self
             .active
             .iter()
@@ -180,7 +181,8 @@ impl FetchPlan {
             }
             return None;
         }
-        (followed.retry_at, followed.is_urgent) = (None, false);
+        followed.retry_at = None;
+        followed.is_urgent = false;
         if let Some(flush) = AwaitedFlush::new(partition, obstacles.flushed) {
             self.flushing.push(flush);
             return None;

@@ -117,10 +117,8 @@ fn schema_is_found_with_the_references_that_it_was_served_with() {
 #[test]
 fn request_without_a_context_is_refused_if_the_contexts_that_fit_it_differ() {
     let mut registry = Registry::default();
-    let (by_id, by_version) = (
-        "/schemas/ids/2?subject=prices",
-        "/subjects/prices/versions/1?deleted=true",
-    );
+    let by_id = "/schemas/ids/2?subject=prices";
+    let by_version = "/subjects/prices/versions/1?deleted=true";
     for context in [".a", ".b"] {
         register_price(&mut registry, context, "prices", 8);
         assert_eq!(reference_in(&mut registry, by_id), Ok(json!(":.a:money")));

@@ -180,7 +180,8 @@ impl Certificate {
     }
 
     pub(super) fn issued_by(mut self, issuer: &Self) -> Self {
-        (self.issuer, self.signer) = (issuer.subject.clone(), issuer.key.clone());
+        self.issuer = issuer.subject.clone();
+        self.signer = issuer.key.clone();
         self.identified_keys = self
             .identified_keys
             .map(|_| (self.key.clone(), issuer.key.clone()));
@@ -298,10 +299,8 @@ impl Chain {
                 .map(|at| path[*at].clone())
                 .collect::<Vec<_>>()
         };
-        let (first, last) = (
-            encode(&self.others_sent_first),
-            encode(&self.others_sent_last),
-        );
+        let first = encode(&self.others_sent_first);
+        let last = encode(&self.others_sent_last);
         let sent = [at(&self.sent[..1]), first, at(&self.sent[1..]), last].concat();
         (
             [encode(&self.others_trusted), at(&self.trusted)].concat(),

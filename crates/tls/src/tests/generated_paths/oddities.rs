@@ -209,7 +209,9 @@ impl List {
                 &format!("version {version} without extensions"),
                 ANYWHERE,
                 move |it| {
-                    (it.version, it.identified_keys, it.extensions) = (version, None, Vec::new());
+                    it.version = version;
+                    it.identified_keys = None;
+                    it.extensions = Vec::new();
                 },
             );
             self.add(
@@ -683,7 +685,8 @@ impl List {
             "in a circle of two CAs, of which none is trusted",
             ROOT,
             |chain, at| {
-                let (other, stranger) = (chain.new_key(), chain.new_key());
+                let other = chain.new_key();
+                let stranger = chain.new_key();
                 let other =
                     Certificate::authority("Other Root CA", other).issued_by(&chain.path[at]);
                 chain

@@ -402,7 +402,8 @@ fn recreated_topic() -> Result<()> {
 fn follower() -> Result<()> {
     let selector =
         "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
-    let ((mut cluster, topic), port) = (with_orders(2, "1:2", &[selector])?, free_port());
+    let (mut cluster, topic) = with_orders(2, "1:2", &[selector])?;
+    let port = free_port();
     cluster.nodes[2].set(&format!("monitoring.listener=127.0.0.1:{port}"));
     cluster.nodes.restart(2)?;
     until(&format!("kafka-topics {topic} --describe"), |lines| {

@@ -74,7 +74,8 @@ fn share(server: &str, members: usize) -> Result<BTreeSet<String>> {
 
 fn keeps_partitions(assignor: &str) -> Result<()> {
     let (cluster, topic) = with_orders(1, "1,1,1,1,1,1", &[])?;
-    let (server, observer) = (cluster.address(), Observer::new(&cluster.address())?);
+    let server = cluster.address();
+    let observer = Observer::new(&cluster.address())?;
     let send = |value| {
         (0..6).try_for_each(|partition| {
             observer
@@ -104,7 +105,8 @@ fn keeps_partitions(assignor: &str) -> Result<()> {
 
 fn reads_during_rebalance() -> Result<()> {
     let (cluster, topic) = with_orders(1, "1,1,1,1,1,1", &[])?;
-    let (server, observer) = (cluster.address(), Observer::new(&cluster.address())?);
+    let server = cluster.address();
+    let observer = Observer::new(&cluster.address())?;
     let own = member(&topic, "CooperativeSticky", "m")?;
     share(&server, 1)?;
     let slow = member(&topic, "CooperativeSticky", "slow")?;

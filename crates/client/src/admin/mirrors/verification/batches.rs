@@ -103,7 +103,8 @@ fn compare_records(original: &FetchedBatch, copy: &FetchedBatch) -> Result<(), M
         return Err(Mismatch::Batch(offset));
     }
     let unpacked = |batch, side| unpack(batch).map_err(|_| Mismatch::Damaged { side, offset });
-    let (originals, copies) = (unpacked(original, SIDES[0])?, unpacked(copy, SIDES[1])?);
+    let originals = unpacked(original, SIDES[0])?;
+    let copies = unpacked(copy, SIDES[1])?;
     let differs = |copy: &&Record| {
         originals
             .binary_search_by_key(&copy.offset, |it| it.offset)

@@ -118,11 +118,9 @@ fn deviations(
 ) -> Vec<Deviation> {
     let deviation = |(partition, before): (&PartitionName, &i64)| {
         // The source may have deleted the offset meanwhile.
-        let (copied, after, (name, index)) = (
-            copied.get(partition).copied(),
-            *after.get(partition)?,
-            partition,
-        );
+        let copied = copied.get(partition).copied();
+        let after = *after.get(partition)?;
+        let (name, index) = partition;
         let topic = mirror.topics.get(name)?;
         // An offset beyond the end of the source is copied as that end.
         let end = ends

@@ -154,7 +154,8 @@ async fn scan(
     mut range: Range<i64>,
     visit: &mut dyn FnMut(&Record),
 ) -> Result<(), ClientError> {
-    let (isolation_level, mut advanced_at) = (IsolationLevel::ReadCommitted, Instant::now());
+    let isolation_level = IsolationLevel::ReadCommitted;
+    let mut advanced_at = Instant::now();
     while !range.is_empty() {
         let position = FetchPosition {
             partition,
@@ -189,7 +190,8 @@ async fn scan(
                 .filter(|record| range.contains(&record.offset))
                 .for_each(&mut *visit);
         }
-        (range.start, advanced_at) = (stretch.end, Instant::now());
+        range.start = stretch.end;
+        advanced_at = Instant::now();
     }
     Ok(())
 }

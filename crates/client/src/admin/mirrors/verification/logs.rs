@@ -51,7 +51,8 @@ impl Cursor<'_> {
     }
 
     fn abandon(&mut self) {
-        (self.next, self.last_compacted) = (self.range.end, None);
+        self.next = self.range.end;
+        self.last_compacted = None;
     }
 }
 
@@ -144,7 +145,8 @@ impl Verification<'_> {
             last_compacted: None,
         });
         let mut cursors: Vec<_> = cursors.collect();
-        let (mut readers, mut advanced_at) = (self.open(topic).await?, Instant::now());
+        let mut readers = self.open(topic).await?;
+        let mut advanced_at = Instant::now();
         loop {
             let open: Vec<_> = cursors
                 .iter_mut()
@@ -280,7 +282,8 @@ impl Verification<'_> {
             start - 1
         );
         self.observe(Note, &cursor.name(), text);
-        (cursor.next, cursor.last_compacted) = (start, None);
+        cursor.next = start;
+        cursor.last_compacted = None;
         Ok(())
     }
 
@@ -289,7 +292,8 @@ impl Verification<'_> {
         cursor: &Cursor<'_>,
         follows_source: bool,
     ) -> Result<(), ClientError> {
-        let (mut readers, partition) = (self.open(cursor.topic).await?, cursor.partition);
+        let mut readers = self.open(cursor.topic).await?;
+        let partition = cursor.partition;
         let (start, source_end, mirror_end) = try_join!(
             common_start(&readers, partition),
             stable_end(&readers[0], partition),

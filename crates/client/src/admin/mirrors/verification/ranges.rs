@@ -102,13 +102,12 @@ impl Verification<'_> {
         self.compare_partitions(mirror, &originals, &copies);
 
         let common = &originals & &copies;
-        let (here, there) = (
-            list_bounds(self.destination, &common).await?,
-            list_bounds(self.source, &common).await?,
-        );
+        let here = list_bounds(self.destination, &common).await?;
+        let there = list_bounds(self.source, &common).await?;
         let mut ranges = Ranges::new();
         for partition @ (name, index) in &common {
-            let (topic, subject) = (&mirror.topics[name], format!("{name}-{index}"));
+            let topic = &mirror.topics[name];
+            let subject = format!("{name}-{index}");
             if let Some(failure) = &topic.partitions[index].failure {
                 self.observe(
                     Omission,
@@ -149,7 +148,8 @@ impl Verification<'_> {
 
     /// The partitions of the source that the mirror has, or should have.
     pub(super) async fn source_partitions(&self) -> Result<BTreeSet<PartitionName>, ClientError> {
-        let (scope, mut partitions) = (&self.scope, BTreeSet::new());
+        let scope = &self.scope;
+        let mut partitions = BTreeSet::new();
         let mut left_out = self.returning_topics().await?;
         left_out.extend(scope.mirror.moved_topics.iter().cloned());
         for (name, topic) in self.source.list_topics().await? {
