@@ -22,6 +22,7 @@ const COMMIT: &str = "DOHLE_COMMIT";
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={LIST}");
     println!("cargo::rerun-if-env-changed={COMMIT}");
+
     let commit = Some(variable(COMMIT))
         .filter(|named| !named.is_empty())
         .or_else(checked_out_commit);
@@ -31,14 +32,19 @@ fn main() -> io::Result<()> {
             "{COMMIT} must be one word in ASCII, not {commit:?}"
         )));
     }
+
     println!("cargo::rustc-env={COMMIT}={commit}");
+
     // Checkouts may share a target folder (scripts/compiler-cache).
     println!("cargo::rerun-if-env-changed=DOHLE_CHECKOUT");
+
     // `mold -run` replaces the linker without cargo's knowledge.
     println!("cargo::rerun-if-env-changed=MOLD_PATH");
+
     let out = PathBuf::from(variable("OUT_DIR"));
     let script = out.join("hot-functions.ld");
     fs::write(&script, linker_script(&fs::read_to_string(LIST)?))?;
+
     let order = format!("-T{}", script.display());
     let with_lld = lld_of_rust().map(|folder| {
         vec![
@@ -47,6 +53,7 @@ fn main() -> io::Result<()> {
             order.clone(),
         ]
     });
+
     for arguments in with_lld.into_iter().chain([vec![order]]) {
         if linker_accepts(&arguments, &out)? {
             arguments
@@ -55,6 +62,7 @@ fn main() -> io::Result<()> {
             return Ok(());
         }
     }
+
     println!(
         "cargo::warning=this linker cannot order functions, so the broker will need more CPU at low rates"
     );
@@ -69,11 +77,13 @@ fn lld_of_rust() -> Option<String> {
     {
         return None;
     }
+
     let sysroot = Command::new(variable("RUSTC"))
         .args(["--print", "sysroot"])
         .output()
         .ok()?
         .stdout;
+
     Some(format!(
         "{}/lib/rustlib/{}/bin/gcc-ld",
         String::from_utf8(sysroot).ok()?.trim(),
@@ -91,6 +101,7 @@ fn checked_out_commit() -> Option<String> {
     if git(&["rev-parse", "--show-prefix"])? != "crates/dohle/" {
         return None;
     }
+
     // A commit changes the branch, which has no file of its own while it is packed, and the log of HEAD.
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
     for name in ["HEAD", "logs/HEAD", "reftable/tables.list"]
@@ -102,6 +113,7 @@ fn checked_out_commit() -> Option<String> {
             println!("cargo::rerun-if-changed={path}");
         }
     }
+
     git(&["rev-parse", "--short=8", "HEAD"])
 }
 
@@ -121,6 +133,7 @@ fn linker_script(list: &str) -> String {
         .map(str::trim)
         .filter(|line| !line.starts_with('#'))
         .collect();
+
     // Each function has a section of its own, whose name also says whether the compiler expects it to be called rarely.
     let sections = |symbol: &&str| format!(".text.{symbol} .text.unlikely.{symbol}");
     let rules: Vec<String> = lines
@@ -137,6 +150,7 @@ fn linker_script(list: &str) -> String {
             )
         })
         .collect();
+
     format!(
         "SECTIONS {{ .text.hot : {{\n{}\n}} }} INSERT BEFORE .text;\n",
         rules.join("\n")
@@ -147,18 +161,21 @@ fn linker_script(list: &str) -> String {
 fn linker_accepts(arguments: &[String], out: &Path) -> io::Result<bool> {
     let source = out.join("empty.rs");
     fs::write(&source, "fn main() {}")?;
+
     let mut rustc = Command::new(variable("RUSTC"));
     rustc
         .arg(source)
         .arg("--out-dir")
         .arg(out)
         .args(["--target", &variable("TARGET")]);
+
     rustc.args(
         variable("CARGO_ENCODED_RUSTFLAGS")
             .split('\x1f')
             .filter(|flag| !flag.is_empty()),
     );
     rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+
     Ok(rustc
         .args(
             arguments

@@ -70,6 +70,7 @@ impl Versions {
         if self.is_empty() || self.min > within.max || self.max < within.min {
             return Condition::Never;
         }
+
         let low = self.min > within.min;
         let high = self.max < within.max;
         match (low, high) {
@@ -136,11 +137,13 @@ fn main() {
     println!("cargo::rerun-if-changed=schema");
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=build");
+
     let schema = Path::new(&env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("schema");
     let out = env::var("OUT_DIR").expect("cargo sets it");
     let write = |name: &str, text: String| {
         fs::write(Path::new(&out).join(name), text).expect("OUT_DIR is writable")
     };
+
     // Kafka's tables, and behind them what nodes of ours say to each other and store.
     let with_own = |name: &str| {
         let mut lines = read(&schema.join(name));
@@ -149,15 +152,18 @@ fn main() {
     };
     let apis = with_own("apis.tsv");
     write("api_key.rs", api_keys(&apis));
+
     write(
         "error_code.rs",
         error_codes(&read(&schema.join("errors.tsv"))),
     );
+
     let mut samples = Samples::default();
     write(
         "messages.rs",
         messages(&with_own("messages.tsv"), &mut samples),
     );
+
     write(
         "records.rs",
         records(&with_own("records.tsv"), &mut samples),
@@ -186,11 +192,13 @@ fn snake(name: &str) -> String {
             if after_lower || before_lower {
                 text.push('_');
             }
+
             text.push(c.to_ascii_lowercase());
         } else {
             text.push(*c);
         }
     }
+
     match text.as_str() {
         "type" | "match" | "enum" | "ref" => format!("r#{text}"),
         _ => text,
@@ -224,9 +232,11 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
         let key = &line[0];
         let kind = &line[1];
         let name = &line[2];
+
         if kind != "request" && kind != "response" {
             continue;
         }
+
         // One of our own lines may add a tagged field to a message of Kafka.
         let position = all
             .iter()
@@ -244,9 +254,11 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
                 },
             ));
         }
+
         if line[5] == "-" || line[5] == "(no fields)" {
             continue;
         }
+
         let message = &mut all[position].1;
         insert(
             &mut message.fields,
@@ -268,6 +280,7 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
             },
         );
     }
+
     let mut out = String::new();
     for (key, message) in all
         .iter()
@@ -282,14 +295,17 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
         );
         out.push_str(&code(message));
         out.push_str("}\n");
+
         if let Some(api) = message.name.strip_suffix("Request") {
             let _ = writeln!(
                 out,
                 "impl crate::Request for {api}Request {{\nconst KEY: crate::ApiKey = crate::ApiKey::{api};\ntype Response = {api}Response;\n}}"
             );
         }
+
         samples.add(&format!("crate::messages::{module}"), message);
     }
+
     out
 }
 
@@ -299,6 +315,7 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
         let log = &line[0];
         let kind = &line[1];
         let name = &line[2];
+
         // One of our own lines may add a tagged field to a record of Kafka.
         let position = all
             .iter()
@@ -322,9 +339,11 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
                 },
             ));
         }
+
         if line[5] == "-" || line[5] == "(no fields)" {
             continue;
         }
+
         let (tag, tagged) = line[9].split_once('@').unwrap_or(("-", "-"));
         let message = &mut all[position].2;
         insert(
@@ -347,7 +366,9 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
             },
         );
     }
+
     let mut out = String::new();
+
     let modules: [(&str, &[&str], &str); 6] = [
         (
             "metadata",
@@ -376,6 +397,7 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
         ),
         ("control", &["control"], "Contents of control records."),
     ];
+
     for (module, logs, doc) in modules {
         let _ = writeln!(out, "/// {doc}\npub mod {module} {{\n{HEAD}");
         let mine: Vec<_> = all
@@ -391,11 +413,13 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
                 message.name,
                 snake(&message.name)
             );
+
             out.push_str(&code(message));
             samples.add(
                 &format!("crate::records::{module}::{}", snake(&message.name)),
                 message,
             );
+
             if let Ok(id) = kind.parse::<i16>() {
                 let _ = writeln!(
                     out,
@@ -403,13 +427,17 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
                     message.name
                 );
             }
+
             out.push_str("}\n");
         }
+
         if module == "metadata" {
             out.push_str(&metadata_enum(&mine));
         }
+
         out.push_str("}\n");
     }
+
     out
 }
 
@@ -421,7 +449,9 @@ fn metadata_enum(mine: &[&(String, String, Message)]) -> String {
     for (_, _, message) in mine {
         let _ = writeln!(out, "{}({}),", variant(message), message.name);
     }
+
     out.push_str("}\nimpl MetadataRecord {\n/// The type and version with which the record is written.\n#[must_use]\npub fn type_and_version(&self) -> (u32, i16) {\nmatch self {\n");
+
     for (_, id, message) in mine {
         let _ = writeln!(
             out,
@@ -430,7 +460,9 @@ fn metadata_enum(mine: &[&(String, String, Message)]) -> String {
             message.versions.max
         );
     }
+
     out.push_str("}\n}\npub(crate) fn encode_body(&self, writer: &mut Writer, version: i16) {\nmatch self {\n");
+
     for (_, _, message) in mine {
         let _ = writeln!(
             out,
@@ -438,7 +470,9 @@ fn metadata_enum(mine: &[&(String, String, Message)]) -> String {
             variant(message)
         );
     }
+
     out.push_str("}\n}\npub(crate) fn decode_body(kind: u32, version: i16, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {\nOk(match (kind, version) {\n");
+
     for (_, id, message) in mine {
         let _ = writeln!(
             out,
@@ -449,7 +483,9 @@ fn metadata_enum(mine: &[&(String, String, Message)]) -> String {
             message.name
         );
     }
+
     out.push_str("_ => return Err(DecodeError::UnknownRecord { kind, version }),\n})\n}\n}\n");
+
     for (_, _, message) in mine {
         let _ = writeln!(
             out,
@@ -458,6 +494,7 @@ fn metadata_enum(mine: &[&(String, String, Message)]) -> String {
             variant(message)
         );
     }
+
     out
 }
 

@@ -95,6 +95,7 @@ impl Allowances {
                     .as_deref()
                     .is_none_or(|value| value == difference.dohle)
         };
+
         let matches = |allowance: &&Allowance| {
             let place = allowance.places.iter().find(is_in);
             place.inspect(|place| place.is_seen.set(true)).is_some()
@@ -102,6 +103,7 @@ impl Allowances {
         if self.0.own.iter().any(|allowance| matches(&allowance)) {
             return Verdict::Own;
         }
+
         match self.0.deviations.iter().find(matches) {
             Some(allowance) => Verdict::Listed(allowance.reason.clone()),
             None => Verdict::Unlisted,
@@ -118,12 +120,14 @@ impl Allowances {
             .iter()
             .flat_map(|allowance| &allowance.places);
         let unseen = places.filter(|place| !place.is_seen.get());
+
         let case = |place: &Place| {
             place
                 .case
                 .as_ref()
                 .map_or_else(String::new, |case| format!(" in {case}"))
         };
+
         unseen
             .map(|place| {
                 format!(

@@ -153,11 +153,13 @@ fn alterations() -> Vec<(&'static str, Vec<(&'static str, Value)>)> {
             )
         })
         .collect();
+
     let twice = vec![setting("retention.ms", "5"), setting("retention.ms", "6")];
     others.push((
         "a configuration twice",
         vec![("Resources.Configs", Value::Array(twice))],
     ));
+
     for (kind, name, key, value) in [
         (4, "1", "nonsense", "5"),
         (4, "1", "log.dirs", "/other"),
@@ -204,12 +206,14 @@ fn alterations() -> Vec<(&'static str, Vec<(&'static str, Value)>)> {
             resource_with(kind, name, vec![setting(key, value)]),
         ));
     }
+
     others
 }
 
 /// The starting point for the API `name`. `topic` and `group` are those of the case.
 pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
     use Before::{Group, JoinedMember, Member, Name, Nothing, Offsets, Topic};
+
     let mut base = Base {
         before: Nothing,
         fields: Vec::new(),
@@ -217,9 +221,11 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         others: Vec::new(),
         fixed: Vec::new(),
     };
+
     match name {
         "Produce" => {
             base.before = Topic;
+
             base.fields = vec![
                 ("Acks", int(-1)),
                 (
@@ -237,6 +243,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Topics.Partitions.FetchOffset", int(1)),
                 ("ForgottenTopicsData", Value::Array(Vec::new())),
             ];
+
             base.special = vec![("SessionEpoch", int(0))];
         }
         "ListOffsets" => {
@@ -244,6 +251,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("ReplicaId", int(-1)),
                 ("Topics.Partitions.Timestamp", int(-1)),
             ];
+
             base.special = [
                 -3,
                 -4,
@@ -263,6 +271,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Topics.Name", text("plain")),
                 ("AllowAutoTopicCreation", Value::Bool(false)),
             ];
+
             base.others = vec![
                 (
                     "by id",
@@ -276,10 +285,12 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                     vec![("Topics.TopicId", Value::symbol("topic:plain"))],
                 ),
             ];
+
             base.fixed = vec!["AllowAutoTopicCreation"];
         }
         "OffsetCommit" => {
             base.before = Member;
+
             base.fields = vec![
                 (
                     "GenerationIdOrMemberEpoch",
@@ -291,6 +302,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Topics.Partitions.CommittedOffset", int(3)),
                 ("Topics.Partitions.CommittedMetadata", text("note")),
             ];
+
             base.others = vec![
                 (
                     "without a member",
@@ -321,6 +333,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Key", text(STANDING_GROUP)),
                 ("CoordinatorKeys", texts(&[STANDING_GROUP])),
             ];
+
             base.others = vec![
                 ("two groups", vec![("CoordinatorKeys", texts(&["a", "b"]))]),
                 (
@@ -338,6 +351,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         }
         "JoinGroup" => {
             base.before = Group;
+
             base.fields = vec![
                 ("SessionTimeoutMs", int(10_000)),
                 ("RebalanceTimeoutMs", int(10_000)),
@@ -348,6 +362,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                     Value::Bytes(vec![0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff]),
                 ),
             ];
+
             base.others = vec![
                 (
                     "a static member",
@@ -359,11 +374,13 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ),
                 ("a connector", vec![("ProtocolType", text("connect"))]),
             ];
+
             // Such a long timeout would keep other members waiting equally long.
             base.fixed = vec!["RebalanceTimeoutMs"];
         }
         "SyncGroup" => {
             base.before = JoinedMember;
+
             base.fields = vec![
                 (
                     "GenerationId",
@@ -384,6 +401,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         }
         "Heartbeat" => {
             base.before = Member;
+
             base.fields = vec![
                 (
                     "GenerationId",
@@ -394,6 +412,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         }
         "LeaveGroup" => {
             base.before = Member;
+
             base.fields = vec![
                 ("MemberId", Value::symbol(&format!("member:{group}"))),
                 (
@@ -404,6 +423,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         }
         "ConsumerGroupHeartbeat" => {
             base.before = Group;
+
             base.fields = vec![
                 ("MemberId", text("first")),
                 ("MemberEpoch", int(0)),
@@ -414,6 +434,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("ServerAssignor", Value::Null),
                 ("TopicPartitions", Value::Array(Vec::new())),
             ];
+
             base.special = vec![
                 ("MemberEpoch", int(-2)),
                 ("RackId", text(" ")),
@@ -444,6 +465,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("StatesFilter", texts(&["Empty"])),
                 ("TypesFilter", texts(&["classic"])),
             ];
+
             base.others = vec![
                 (
                     "states in lower case",
@@ -470,10 +492,12 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
             ];
             base.fields
                 .extend([("ClusterId", Value::symbol("cluster")), ("NodeId", int(1))]);
+
             base.others = vec![(
                 "without ids",
                 vec![("ClusterId", Value::Null), ("NodeId", int(-1))],
             )];
+
             base.special = vec![
                 ("ClientSoftwareName", text("-a")),
                 ("ClientSoftwareName", text("a-")),
@@ -484,6 +508,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         }
         "CreateTopics" => {
             base.before = Name;
+
             base.fields = vec![
                 ("Topics.NumPartitions", int(2)),
                 ("Topics.ReplicationFactor", int(1)),
@@ -494,6 +519,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ),
                 ("timeoutMs", int(10_000)),
             ];
+
             base.special = [
                 ".",
                 "..",
@@ -508,6 +534,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
             ]
             .map(|name| ("Topics.Name", text(name)))
             .to_vec();
+
             base.others = TOPIC_SETTINGS
                 .iter()
                 .map(|(name, value)| {
@@ -517,6 +544,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                     )
                 })
                 .collect();
+
             let assignment = |partition, brokers: &[i64]| {
                 let brokers = brokers.iter().copied().map(int).collect();
                 Value::of(vec![
@@ -524,6 +552,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                     ("BrokerIds", Value::Array(brokers)),
                 ])
             };
+
             for (name, assignments) in [
                 ("assigned", vec![assignment(0, &[1]), assignment(1, &[1])]),
                 (
@@ -556,6 +585,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 base.others.push((name, none));
                 base.others.push((name, vec![assignments]));
             }
+
             base.others.push((
                 "defaults",
                 vec![
@@ -570,6 +600,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Topics.TopicId", Value::Uuid([0; 16])),
                 ("TimeoutMs", int(10_000)),
             ];
+
             base.others = vec![
                 (
                     "by id",
@@ -634,6 +665,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
             base.fields = resource(2, "plain");
             base.fields
                 .push(("Resources.ConfigurationKeys", Value::Null));
+
             base.others = vec![
                 ("the broker", resource(4, "1")),
                 ("another broker", resource(4, "2")),
@@ -662,6 +694,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Resources.Configs.ConfigOperation", int(0)),
             ]);
             base.others = alterations();
+
             if name == "IncrementalAlterConfigs" {
                 for (operation, key, value) in [
                     (1, "retention.ms", Value::Null),
@@ -683,6 +716,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                     ));
                 }
             }
+
             // Other values would address one of the shared resources.
             base.fixed = vec!["Resources.ResourceType"];
         }
@@ -700,6 +734,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("TimeoutMs", int(10_000)),
             ];
             base.special = vec![("Topics.Count", int(3))];
+
             let assigned = |brokers: &[&[i64]]| {
                 let one = |ids: &&[i64]| {
                     Value::of(vec![(
@@ -707,11 +742,13 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                         Value::Array(ids.iter().copied().map(int).collect()),
                     )])
                 };
+
                 (
                     "Topics.Assignments",
                     Value::Array(brokers.iter().map(one).collect()),
                 )
             };
+
             base.others = vec![
                 (
                     "assigned",
@@ -764,12 +801,14 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         "AlterPartitionReassignments" => {
             base.before = Topic;
             base.fields = vec![("Topics.Partitions.Replicas", Value::Array(vec![int(1)]))];
+
             let replicas = |ids: &[i64]| {
                 vec![(
                     "Topics.Partitions.Replicas",
                     Value::Array(ids.iter().copied().map(int).collect()),
                 )]
             };
+
             base.others = vec![
                 ("to no broker", replicas(&[])),
                 ("to a broker twice", replicas(&[1, 1])),
@@ -801,12 +840,14 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Entries.Ops.Value", Value::Float(1000.0)),
                 ("ValidateOnly", Value::Bool(true)),
             ];
+
             let keys = [
                 "consumer_byte_rate",
                 "request_percentage",
                 "controller_mutation_rate",
                 "connection_creation_rate",
             ];
+
             base.special = keys.map(|key| ("Entries.Ops.Key", text(key))).to_vec();
             base.special
                 .extend([0.5, 1e19].map(|limit| ("Entries.Ops.Value", Value::Float(limit))));
@@ -834,6 +875,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ),
                 ("ValidateOnly", Value::Bool(true)),
             ];
+
             base.others = vec![
                 (
                     "an unknown feature",
@@ -847,6 +889,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                     vec![("FeatureUpdates.MaxVersionLevel", int(1000))],
                 ),
             ];
+
             base.fixed = vec!["ValidateOnly", "FeatureUpdates.MaxVersionLevel"];
         }
         "AddRaftVoter" => {
@@ -855,6 +898,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Listeners.Name", text("CONTROLLER")),
                 ("TimeoutMs", int(500)),
             ];
+
             // An empty name ends the process of an Apache Kafka.
             base.fixed = vec!["Listeners.Name", "Listeners", "TimeoutMs"];
         }
@@ -871,6 +915,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         "UnregisterController" => base.fields = vec![("ControllerId", int(99))],
         "ListConfigResources" => {
             base.fields = vec![("ResourceTypes", Value::Array(vec![int(2)]))];
+
             base.others = [1, 3, 4, 8, 16, 32, 64]
                 .map(|kind| {
                     (
@@ -882,6 +927,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         }
         "DescribeTopicPartitions" => {
             base.fields = vec![("Topics.Name", text("plain")), ("Cursor", Value::Null)];
+
             let cursor = |topic: &str, partition| {
                 vec![(
                     "Cursor",
@@ -891,6 +937,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                     ]),
                 )]
             };
+
             base.others = vec![
                 ("from a cursor", cursor("plain", 1)),
                 ("from a cursor after the end", cursor("plain", 3)),
@@ -905,5 +952,6 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         _ if streams_groups::is_api(name) => streams_groups::extend_base(name, group, &mut base),
         _ => share_groups::extend_base(name, group, &mut base),
     }
+
     base
 }

@@ -77,6 +77,7 @@ impl Batch {
         checked.extend(self.base_sequence.to_be_bytes());
         checked.extend(self.count.unwrap_or(records).to_be_bytes());
         checked.extend(self.payload.clone().unwrap_or_else(|| self.payload()));
+
         let length = i32::try_from(checked.len() + 9).unwrap_or(0) + self.length_error;
         let mut bytes = Vec::new();
         bytes.extend(self.base_offset.to_be_bytes());
@@ -85,6 +86,7 @@ impl Batch {
         bytes.extend(self.magic.to_be_bytes());
         bytes.extend((crc32c::crc32c(&checked) ^ self.checksum_error).to_be_bytes());
         bytes.extend(checked);
+
         bytes
     }
 
@@ -95,6 +97,7 @@ impl Batch {
             let mut record = vec![0];
             varint(&mut record, index);
             varint(&mut record, index);
+
             for part in [key, value] {
                 match part {
                     None => varint(&mut record, -1),
@@ -104,10 +107,12 @@ impl Batch {
                     }
                 }
             }
+
             varint(&mut record, 0);
             varint(&mut payload, i64::try_from(record.len()).unwrap_or(0));
             payload.extend(record);
         }
+
         payload
     }
 }
@@ -124,12 +129,15 @@ fn varint(bytes: &mut Vec<u8>, value: i64) {
 /// A message in a format before 2, with a checksum of zero.
 fn old_message(magic: u8) -> Vec<u8> {
     let mut message = vec![0, 0, 0, 0, magic, 0];
+
     if magic == 1 {
         message.extend(1_700_000_000_000_i64.to_be_bytes());
     }
+
     message.extend((-1_i32).to_be_bytes());
     message.extend(3_i32.to_be_bytes());
     message.extend(b"old");
+
     let mut bytes = 0_i64.to_be_bytes().to_vec();
     bytes.extend(i32::try_from(message.len()).unwrap_or(0).to_be_bytes());
     bytes.extend(message);
@@ -144,12 +152,14 @@ pub(crate) fn oddities() -> Vec<(&'static str, Vec<u8>)> {
         let whole = good.bytes();
         whole[..whole.len() - by].to_vec()
     };
+
     let compressed = |codec: i16| {
         bytes(Batch {
             attributes: codec,
             ..good.clone()
         })
     };
+
     let mut odd = vec![
         ("no bytes", Vec::new()),
         ("one byte", vec![0]),
@@ -420,8 +430,10 @@ pub(crate) fn oddities() -> Vec<(&'static str, Vec<u8>)> {
             bytes(Batch::of_producer(12_348, -1, 0)),
         ),
     ];
+
     let mut payload = good.payload();
     payload.push(0);
+
     odd.push((
         "a byte after the records",
         bytes(Batch {
@@ -429,6 +441,7 @@ pub(crate) fn oddities() -> Vec<(&'static str, Vec<u8>)> {
             ..good.clone()
         }),
     ));
+
     odd.push(("a thousand bytes of 0xff", vec![0xff; 1000]));
     odd
 }

@@ -18,6 +18,7 @@ pub(crate) struct Difference {
 /// Returns the differences. Values that are specific to each broker, such as ports, are first replaced by symbols.
 pub(crate) fn differences(kafka: (&Peer, &Outcome), dohle: (&Peer, &Outcome)) -> Vec<Difference> {
     let mut found = Vec::new();
+
     match (kafka.1, dohle.1) {
         (Outcome::Answer(left), Outcome::Answer(right)) => {
             compare(
@@ -36,6 +37,7 @@ pub(crate) fn differences(kafka: (&Peer, &Outcome), dohle: (&Peer, &Outcome)) ->
             });
         }
     }
+
     found
 }
 
@@ -110,6 +112,7 @@ fn common(name: &str, value: &Value, peer: &Peer) -> Value {
                 for (symbol, port) in peer.ports() {
                     text = text.replace(&format!(":{port}"), &format!(":<{symbol}>"));
                 }
+
                 for (symbol, meaning) in peer
                     .symbols()
                     .filter(|(symbol, _)| symbol.starts_with("member:"))
@@ -120,6 +123,7 @@ fn common(name: &str, value: &Value, peer: &Peer) -> Value {
                         text = text.replace(meaning, &format!("<{symbol}>"));
                     }
                 }
+
                 Value::Text(without_ids(&text))
             }
         },
@@ -131,6 +135,7 @@ fn common(name: &str, value: &Value, peer: &Peer) -> Value {
 fn without_ids(text: &str) -> String {
     const LENGTHS: [usize; 5] = [8, 4, 4, 4, 12];
     const ID: usize = 36;
+
     let is_id = |part: &[u8]| {
         let mut groups = part.split(|byte| *byte == b'-');
         LENGTHS.iter().all(|length| {
@@ -139,6 +144,7 @@ fn without_ids(text: &str) -> String {
             })
         }) && groups.next().is_none()
     };
+
     let mut rest = text;
     let mut result = String::new();
     while let Some(start) =
@@ -148,6 +154,7 @@ fn without_ids(text: &str) -> String {
         result.push_str("<random>");
         rest = &rest[start + ID..];
     }
+
     result + rest
 }
 
@@ -224,8 +231,10 @@ fn compare_arrays(path: &str, kafka: &[Value], dohle: &[Value], found: &mut Vec<
                 dohle,
             });
         }
+
         return;
     };
+
     // In many answers of Kafka the order is arbitrary, so elements are matched by name.
     let left = by_name(kafka, field);
     let right = by_name(dohle, field);
@@ -239,6 +248,7 @@ fn compare_arrays(path: &str, kafka: &[Value], dohle: &[Value], found: &mut Vec<
         } else {
             path.to_owned()
         };
+
         let others = right.get(name).map_or(&[][..], Vec::as_slice);
         for (index, element) in elements.iter().enumerate() {
             match others.get(index) {
@@ -251,12 +261,14 @@ fn compare_arrays(path: &str, kafka: &[Value], dohle: &[Value], found: &mut Vec<
             }
         }
     }
+
     for (name, elements) in &right {
         let path = if is_setting {
             format!("{path}[{name}]")
         } else {
             path.to_owned()
         };
+
         let known = left.get(name).map_or(0, Vec::len);
         for element in elements.iter().skip(known) {
             found.push(Difference {
@@ -278,5 +290,6 @@ fn by_name<'a>(elements: &'a [Value], field: &str) -> BTreeMap<String, Vec<&'a V
         };
         named.entry(name).or_default().push(element);
     }
+
     named
 }

@@ -18,12 +18,14 @@ fn heartbeat(group: &str, member: &str, epoch: i64, owned: Option<&[i64]>) -> St
             ("TopicId", Value::symbol("topic:plain")),
             ("Partitions", partitions),
         ]);
+
         Value::Array(if numbers.is_empty() {
             Vec::new()
         } else {
             vec![topic]
         })
     };
+
     let mut request = vec![
         ("GroupId", Value::text(group)),
         ("MemberId", Value::text(member)),
@@ -31,6 +33,7 @@ fn heartbeat(group: &str, member: &str, epoch: i64, owned: Option<&[i64]>) -> St
         ("RebalanceTimeoutMs", Value::Int(-1)),
         ("TopicPartitions", owned.map_or(Value::Null, topics)),
     ];
+
     let unchanged = [
         "InstanceId",
         "RackId",
@@ -38,6 +41,7 @@ fn heartbeat(group: &str, member: &str, epoch: i64, owned: Option<&[i64]>) -> St
         "SubscribedTopicRegex",
         "ServerAssignor",
     ];
+
     request.extend(unchanged.map(|field| (field, Value::Null)));
     Step::new(68, 1, Value::of(request))
 }
@@ -57,6 +61,7 @@ pub(crate) fn join(group: &str, member: &str) -> Step {
         ("RebalanceTimeoutMs", Value::Int(3_600_000)),
         ("ServerAssignor", Value::text("range")),
     ];
+
     with(
         subscribed(heartbeat(group, member, 0, Some(&[])), "plain"),
         details,
@@ -77,6 +82,7 @@ fn commit(group: &str, member: &str, epoch: i64, version: i16) -> Step {
         ("MemberId", Value::text(member)),
         ("GenerationIdOrMemberEpoch", Value::Int(epoch)),
     ];
+
     Step {
         version,
         ..with(corpus::commit(group), sender)
@@ -90,6 +96,7 @@ fn fetch(group: &str, member: &str, epoch: i64) -> Step {
         ("MemberEpoch", Value::Int(epoch)),
         ("Topics", Value::Null),
     ];
+
     Step::new(
         9,
         9,
@@ -119,6 +126,7 @@ fn rebalance() -> Case {
         heartbeat(group, "c", 3, None),
         heartbeat(group, "b", 3, None),
     ];
+
     for (member, epoch) in [
         ("a", 1),
         ("a", 2),
@@ -135,6 +143,7 @@ fn rebalance() -> Case {
             fetch(group, member, epoch),
         ]);
     }
+
     steps.extend([
         Step {
             version: 6,
@@ -153,6 +162,7 @@ fn rebalance() -> Case {
         commit(group, "", -1, 8),
         delete_group(group),
     ]);
+
     watched("a rebalance, with commits in all epochs", group, steps)
 }
 
@@ -171,6 +181,7 @@ fn static_member() -> Case {
         of("one", heartbeat(group, "a", -1, None)),
         of("one", heartbeat(group, "b", -1, None)),
     ];
+
     watched("a static member", group, steps)
 }
 
@@ -178,6 +189,7 @@ fn migration() -> Case {
     let group = "seq-migration";
     let rejoin = || with(corpus::join(group, 9), vec![("MemberId", member(group))]);
     let beat = || classic::heartbeat(group, generation(group), member(group));
+
     // It sorts after the id of the classic member.
     let modern = "~modern";
     let steps = vec![
@@ -202,5 +214,6 @@ fn migration() -> Case {
         classic::leave(group, member(group)),
         offsets(group),
     ];
+
     watched("from the classic protocol and back", group, steps)
 }

@@ -72,6 +72,7 @@ pub(crate) fn create_topic(name: &str, partitions: i64, settings: &[(&str, &str)
             ("Value", Value::text(value)),
         ])
     };
+
     let topic = Value::of(vec![
         ("Name", Value::text(name)),
         ("NumPartitions", Value::Int(partitions)),
@@ -81,6 +82,7 @@ pub(crate) fn create_topic(name: &str, partitions: i64, settings: &[(&str, &str)
             Value::Array(settings.iter().map(setting).collect()),
         ),
     ]);
+
     let request = Value::of(vec![
         ("Topics", Value::Array(vec![topic])),
         ("timeoutMs", Value::Int(30_000)),
@@ -104,6 +106,7 @@ pub(crate) fn produce(topic: &str, partition: i64, records: Vec<u8>) -> Step {
         ("TimeoutMs", Value::Int(10_000)),
         ("TopicData", Value::Array(vec![topic])),
     ];
+
     Step::new(0, 9, Value::of(request))
 }
 
@@ -113,6 +116,7 @@ pub(crate) fn delete_topic(topic: &str) -> Step {
         ("Name", Value::text(topic)),
         ("TopicId", Value::Uuid([0; 16])),
     ]);
+
     Step::new(
         20,
         6,
@@ -152,6 +156,7 @@ pub(crate) fn join(group: &str, version: i16) -> Step {
             ]),
         ),
     ]);
+
     let request = vec![
         ("GroupId", Value::text(group)),
         ("SessionTimeoutMs", Value::Int(60_000)),
@@ -159,6 +164,7 @@ pub(crate) fn join(group: &str, version: i16) -> Step {
         ("ProtocolType", Value::text("consumer")),
         ("Protocols", Value::Array(vec![protocol])),
     ];
+
     Step::new(11, version, Value::of(request))
         .remember(format!("member:{group}"), "MemberId")
         .remember(format!("generation:{group}"), "GenerationId")
@@ -174,6 +180,7 @@ pub(crate) fn sync(group: &str) -> Step {
             Value::Bytes(vec![0, 1, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff]),
         ),
     ]);
+
     let request = vec![
         ("GroupId", Value::text(group)),
         (
@@ -185,6 +192,7 @@ pub(crate) fn sync(group: &str) -> Step {
         ("ProtocolName", Value::text("range")),
         ("Assignments", Value::Array(vec![assignment])),
     ];
+
     Step::new(14, 5, Value::of(request))
 }
 
@@ -197,6 +205,7 @@ pub(crate) fn commit(group: &str) -> Step {
             ("CommittedMetadata", Value::text("")),
         ])
     };
+
     let topic = Value::of(vec![
         ("Name", Value::text("plain")),
         (
@@ -204,6 +213,7 @@ pub(crate) fn commit(group: &str) -> Step {
             Value::Array(vec![partition(0, 2), partition(1, 1)]),
         ),
     ]);
+
     let request = vec![
         ("GroupId", Value::text(group)),
         ("Topics", Value::Array(vec![topic])),
@@ -231,6 +241,7 @@ impl Generator<'_> {
         let message = &self.schema.requests[&key];
         for index in 0.. {
             self.number += 1;
+
             let before = base(&message.name, "", "").before;
             let own = format!("case-{}", self.number);
             let topic = match before {
@@ -238,15 +249,18 @@ impl Generator<'_> {
                 Before::Name => own.as_str(),
                 _ => "plain",
             };
+
             let group = match before {
                 Before::Nothing | Before::Topic | Before::Name => STANDING_GROUP,
                 _ => own.as_str(),
             };
+
             // Generated again for each case, because they contain its names.
             let mut variants = variants_of(self.schema, key, version, topic, group);
             if index >= variants.len() {
                 return;
             }
+
             let (what, request) = variants.swap_remove(index);
             let mut steps = preparation(before, group);
             let step = Step::new(key, version, request);
@@ -259,7 +273,9 @@ impl Generator<'_> {
                     step
                 },
             );
+
             steps.extend(look_after(&message.name, topic, group));
+
             cases.push(Case {
                 name: format!("{} v{version}: {what}", message.name),
                 steps,
@@ -305,6 +321,7 @@ fn look_after(name: &str, topic: &str, group: &str) -> Vec<Step> {
             ("Cursor", Value::Null),
         ]),
     );
+
     let resource = one(
         "ResourceName",
         topic,
@@ -313,6 +330,7 @@ fn look_after(name: &str, topic: &str, group: &str) -> Vec<Step> {
             ("ConfigurationKeys", Value::Null),
         ],
     );
+
     let describe_configs = Step::new(32, 4, Value::of(vec![("Resources", resource)]));
     let groups = Value::Array(vec![Value::text(group)]);
     let describe_group = Step::new(15, 5, Value::of(vec![("Groups", groups)]));
@@ -321,6 +339,7 @@ fn look_after(name: &str, topic: &str, group: &str) -> Vec<Step> {
         one("GroupId", group, vec![("Topics", Value::Null)]),
     )]);
     let offsets = Step::new(9, 8, committed);
+
     match name {
         "Produce" | "DeleteRecords" => vec![fetch(topic)],
         "CreateTopics" | "AlterConfigs" | "IncrementalAlterConfigs" => {
@@ -353,6 +372,7 @@ fn variants_of(
         topic,
         group,
     };
+
     let request = making.structure(&message.fields, &[]);
     let mut variants = vec![("the base".to_owned(), request.clone())];
     for (name, fields) in &base.others {
@@ -362,14 +382,18 @@ fn variants_of(
             .map(|(path, value)| format!("{path}={value}"))
             .collect::<Vec<_>>()
             .join(" ");
+
         if other != request {
             variants.push((format!("{name} ({what})"), other));
         }
     }
+
     making.field_variants(&message.fields, &request, &mut variants);
+
     if message.name == "Metadata" && version < METADATA_MAY_LEAVE_TOPICS_UNCREATED_FROM {
         variants.retain(|(what, _)| !what.contains(UNKNOWN) && !what.contains(ONE_UNKNOWN));
     }
+
     variants
 }
 
@@ -411,6 +435,7 @@ impl Making<'_> {
                 return value.clone();
             }
         }
+
         match (&field.kind, field.entity.as_deref()) {
             (Type::Text, Some("topicName")) => Value::text(self.topic),
             (Type::Text, Some("groupId")) => Value::text(self.group),
@@ -446,6 +471,7 @@ impl Making<'_> {
             let Some(current) = request.at(&field.path) else {
                 continue;
             };
+
             if !self.base.fixed.contains(&field.path.as_str()) {
                 for (what, value) in self.values(field, current) {
                     if value != *current {
@@ -457,6 +483,7 @@ impl Making<'_> {
                     }
                 }
             }
+
             match &field.kind {
                 Type::Struct(inner) => self.field_variants(inner, request, variants),
                 Type::Array(element) => {
@@ -473,11 +500,13 @@ impl Making<'_> {
     fn values(&self, field: &Field, current: &Value) -> Vec<(String, Value)> {
         let mut values: Vec<(String, Value)> = Vec::new();
         let mut add = |what: &str, value: Value| values.push((what.to_owned(), value));
+
         // Kafka does not answer a Produce request without records, so this is tested only once.
         let is_silent = matches!(field.kind, Type::Records) && !self.is_newest;
         if field.nullable.contains(self.version) && !is_silent {
             add("null", Value::Null);
         }
+
         match &field.kind {
             Type::Bool => {
                 add("true", Value::Bool(true));
@@ -493,6 +522,7 @@ impl Making<'_> {
                     (_, true) => vec![-1, 0, 60_000],
                     _ => vec![-1, 0, 1, i64::MIN >> (64 - 8 * size), -2, 2, 5, 100, max],
                 };
+
                 numbers
                     .into_iter()
                     .for_each(|number| add(&number.to_string(), Value::Int(number)));
@@ -515,6 +545,7 @@ impl Making<'_> {
                     };
                     add(&format!("{text:?}"), Value::Text(given));
                 }
+
                 let own = if field.path == "GroupId" {
                     self.group
                 } else {
@@ -539,6 +570,7 @@ impl Making<'_> {
                 .for_each(|(what, bytes)| add(what, Value::Bytes(bytes))),
             Type::Array(_) => {
                 add("empty", Value::Array(Vec::new()));
+
                 if let Value::Array(elements) = current
                     && let Some(first) = elements.first()
                 {
@@ -550,6 +582,7 @@ impl Making<'_> {
                             Value::Array(vec![first.clone(), first.clone()]),
                         );
                     }
+
                     add(
                         ONE_UNKNOWN,
                         Value::Array(vec![first.clone(), unknown(first)]),
@@ -558,11 +591,13 @@ impl Making<'_> {
             }
             Type::Struct(_) => {}
         }
+
         for (path, value) in &self.base.special {
             if *path == field.path {
                 add(&value.to_string(), value.clone());
             }
         }
+
         values
     }
 }
@@ -574,6 +609,7 @@ fn unknown(element: &Value) -> Value {
         Value::Text(_) => Value::text(UNKNOWN),
         Value::Struct(fields) => {
             let mut fields = fields.clone();
+
             let names = [
                 "Name",
                 "Topic",
@@ -584,6 +620,7 @@ fn unknown(element: &Value) -> Value {
                 "TopicId",
                 "Feature",
             ];
+
             let numbers = ["Partition", "PartitionIndex", "Index"];
             for (name, value) in &mut fields {
                 match value {
@@ -596,6 +633,7 @@ fn unknown(element: &Value) -> Value {
                     _ => {}
                 }
             }
+
             Value::Struct(fields)
         }
         other => other.clone(),

@@ -93,6 +93,7 @@ fn main() -> Result<ExitCode> {
         .map(|message| message.name.as_str())
         .chain([SEQUENCES])
         .collect();
+
     if let Some(unknown) = arguments
         .apis
         .iter()
@@ -100,12 +101,14 @@ fn main() -> Result<ExitCode> {
     {
         bail!("unknown API {unknown}");
     }
+
     let mut report = Report::default();
     for part in [Part::General, Part::ShareAndStreamsGroups] {
         if known.iter().any(|name| arguments.selects(name, part)) {
             compare_with(part, &arguments, &schema, &allowances, &mut report)?;
         }
     }
+
     // A denied client does not get far enough for most deviations.
     if !arguments.denied
         && !arguments.newest
@@ -114,6 +117,7 @@ fn main() -> Result<ExitCode> {
     {
         report.unseen(allowances.unseen());
     }
+
     report.print(arguments.verbose);
     Ok(if report.is_clean() {
         ExitCode::SUCCESS
@@ -131,6 +135,7 @@ fn compare_with(
     report: &mut Report,
 ) -> Result<()> {
     report::starting();
+
     let mut pair = Pair {
         kafka: Peer::kafka(arguments.denied)?,
         dohle: Peer::dohle(arguments.denied)?,
@@ -138,6 +143,7 @@ fn compare_with(
         is_topic_ready: false,
         is_denied: false,
     };
+
     let kafka = pair.kafka.advertised(schema)?;
     let dohle = pair.dohle.advertised(schema)?;
     for (key, versions) in kafka.iter().filter(|_| part == Part::General) {
@@ -145,15 +151,18 @@ fn compare_with(
             .requests
             .get(key)
             .map_or_else(|| key.to_string(), |message| message.name.clone());
+
         match dohle.get(key) {
             None => report.not_served(name),
             Some(own) if own != versions => report.other_versions(name, *versions, *own),
             Some(_) => {}
         }
     }
+
     if let Some(key) = dohle.keys().find(|key| !kafka.contains_key(key)) {
         bail!("Dohle advertises the API {key}, which Kafka does not");
     }
+
     pair.begin()?;
 
     let denials: &[Option<Denial>] = match (arguments.denied, part) {
@@ -162,15 +171,18 @@ fn compare_with(
         // A request that is refused for its group does not show how its topics are checked.
         (true, Part::ShareAndStreamsGroups) => &[Some(Denial::Topics), Some(Denial::All)],
     };
+
     let mut generator = Generator { schema, number: 0 };
     for (run, denial) in denials.iter().enumerate() {
         if let Some(denial) = denial {
             pair.deny(*denial)?;
         }
+
         let mut cases = Vec::new();
         for (key, own) in &dohle {
             let message = &schema.requests[key];
             let kafka = kafka[key];
+
             if arguments.selects(&message.name, part) {
                 let both = Versions {
                     min: own.min.max(kafka.min).max(message.versions.min),
@@ -180,6 +192,7 @@ fn compare_with(
                 cases.extend(generator.cases(*key, Versions { min, max: both.max }));
             }
         }
+
         if arguments.selects(SEQUENCES, part) {
             cases.extend(match part {
                 Part::General => [sequences::sequences(), transactions::transactions()].concat(),
@@ -188,11 +201,14 @@ fn compare_with(
                 }
             });
         }
+
         if let Some(text) = &arguments.case {
             cases.retain(|case| case.name.contains(text));
         }
+
         pair.run(&cases, allowances, report)?;
     }
+
     Ok(())
 }
 
@@ -224,11 +240,13 @@ impl Pair<'_> {
         for peer in [&mut self.kafka, &mut self.dohle] {
             let folder = data(peer);
             peer.know("data-folder".to_owned(), folder);
+
             let Outcome::Answer(answer) =
                 peer.ask(self.schema, 18, 4, &Value::Struct(Vec::new()))?
             else {
                 bail!("{} does not answer ApiVersions 4", peer.name);
             };
+
             if let Some(Value::Array(features)) = answer.field("FinalizedFeatures") {
                 let metadata = features.iter().find(|feature| {
                     feature.field("Name") == Some(&Value::text("metadata.version"))
@@ -238,10 +256,12 @@ impl Pair<'_> {
                 }
             }
         }
+
         let mut steps = Vec::new();
         for (topic, partitions, settings) in STANDING_TOPICS {
             steps.push(create_topic(topic, partitions, settings));
         }
+
         let keyed = Batch {
             records: vec![(Some("k"), Some("v"))],
             ..Batch::default()
@@ -250,6 +270,7 @@ impl Pair<'_> {
         steps.push(produce("plain", 0, Batch::of_producer(1_000, 0, 0).bytes()));
         steps.push(produce("plain", 1, Batch::default().bytes()));
         steps.push(produce("compacted", 0, keyed.bytes()));
+
         // Looking up a coordinator creates its topic.
         for (kind, key) in [
             (0, STANDING_GROUP),
@@ -260,10 +281,12 @@ impl Pair<'_> {
             let request = vec![("KeyType", Value::Int(kind)), ("CoordinatorKeys", keys)];
             steps.push(Step::new(10, 6, Value::of(request)));
         }
+
         steps.push(commit(STANDING_GROUP));
         steps.push(
             Step::new(60, 0, Value::Struct(Vec::new())).remember("cluster".to_owned(), "ClusterId"),
         );
+
         // Kafka's coordinator refuses the first requests.
         let begin = vec![
             ("TransactionalId", Value::text("standing-id")),
@@ -271,12 +294,15 @@ impl Pair<'_> {
             ("ProducerId", Value::Int(-1)),
             ("ProducerEpoch", Value::Int(-1)),
         ];
+
         steps.push(Step::new(22, 3, Value::of(begin)));
+
         for step in steps {
             for peer in [&mut self.kafka, &mut self.dohle] {
                 succeed(peer, self.schema, &step)?;
             }
         }
+
         Ok(())
     }
 
@@ -284,6 +310,7 @@ impl Pair<'_> {
     fn deny(&mut self, denial: Denial) -> Result<()> {
         let [all, cluster_action, deny, allow] = [2, 9, 2, 3];
         self.prepare(&Preparation::Topic("case-topic".to_owned()))?;
+
         let rule = |kind: i64, name: &str, operation: i64, permission: i64| {
             Value::of(vec![
                 ("ResourceType", Value::Int(kind)),
@@ -295,6 +322,7 @@ impl Pair<'_> {
                 ("PermissionType", Value::Int(permission)),
             ])
         };
+
         // Topics, groups and transactional ids; then what there is to do with a cluster.
         let mut rules: Vec<Value> = [2, 3, 5]
             .into_iter()
@@ -305,6 +333,7 @@ impl Pair<'_> {
                 .into_iter()
                 .map(|operation| rule(4, "kafka-cluster", operation, deny)),
         );
+
         match denial {
             Denial::Topics => rules.truncate(1),
             Denial::AllButClusterAction => {
@@ -312,10 +341,12 @@ impl Pair<'_> {
             }
             Denial::All => rules.push(rule(4, "kafka-cluster", cluster_action, deny)),
         }
+
         let step = Step::new(30, 3, Value::of(vec![("Creations", Value::Array(rules))]));
         succeed(&mut self.kafka, self.schema, &step)?;
         succeed(&mut self.dohle, self.schema, &step)?;
         self.is_denied = true;
+
         Ok(())
     }
 
@@ -327,28 +358,34 @@ impl Pair<'_> {
                 told = Instant::now();
                 report::progress(done, cases.len(), start.elapsed(), &case.name);
             }
+
             let begun = Instant::now();
             self.play(case, allowances, report)
                 .with_context(|| case.name.clone())?;
+
             if begun.elapsed() >= SLOW {
                 report.slow(&case.name, begun.elapsed());
             }
         }
+
         Ok(())
     }
 
     fn play(&mut self, case: &Case, allowances: &Allowances, report: &mut Report) -> Result<()> {
         report.case();
         self.prepare(&case.preparation)?;
+
         let mut is_changed = false;
         for (number, step) in (1..).zip(&case.steps) {
             if self.is_waiting_for_symbols(step) {
                 // A preparing step failed. Its answers have been compared.
                 break;
             }
+
             let api = self.schema.requests[&step.key].name.as_str();
             let place = format!("{}, request {number}", case.name);
             let (mut kafka, mut dohle) = self.ask_both(step)?;
+
             if number > 1 && (step.until_equal || LOOKING.contains(&step.key)) {
                 let until = Instant::now() + LOOKED;
                 let is_unlisted = |difference| {
@@ -357,6 +394,7 @@ impl Pair<'_> {
                         Verdict::Unlisted
                     )
                 };
+
                 while differences((&self.kafka, &kafka), (&self.dohle, &dohle))
                     .into_iter()
                     .any(is_unlisted)
@@ -365,12 +403,15 @@ impl Pair<'_> {
                     (kafka, dohle) = self.ask_both(step)?;
                 }
             }
+
             let is_changing =
                 CHANGING.contains(&step.key) && !(is_refusal(&kafka) && is_refusal(&dohle));
             is_changed |= is_changing;
+
             if is_changing && TOPICS_CHANGING.contains(&step.key) {
                 self.settle(&topics_of(case, step))?;
             }
+
             for difference in differences((&self.kafka, &kafka), (&self.dohle, &dohle)) {
                 match allowances.judge(api, &place, &difference) {
                     Verdict::Own => {}
@@ -379,6 +420,7 @@ impl Pair<'_> {
                 }
             }
         }
+
         match &case.preparation {
             Preparation::Topic(_) => self.is_topic_ready = !is_changed,
             Preparation::NoTopic(topic) if is_changed => {
@@ -387,11 +429,13 @@ impl Pair<'_> {
             }
             _ => {}
         }
+
         let is_own = |symbol: &str| {
             symbol.contains(":case-") && symbol != "topic:case-topic" || symbol.contains(":seq-")
         };
         self.kafka.forget(is_own);
         self.dohle.forget(is_own);
+
         Ok(())
     }
 
@@ -399,9 +443,11 @@ impl Pair<'_> {
         let Preparation::Topic(topic) = preparation else {
             return Ok(());
         };
+
         if !self.is_topic_ready && !self.is_denied {
             self.ask_both(&delete_topic(topic))?;
             self.settle(std::slice::from_ref(topic))?;
+
             for step in [
                 create_topic(topic, 2, &[]),
                 produce(topic, 0, Batch::default().bytes()),
@@ -410,6 +456,7 @@ impl Pair<'_> {
                 succeed(&mut self.dohle, self.schema, &step)?;
             }
         }
+
         Ok(())
     }
 
@@ -444,6 +491,7 @@ impl Pair<'_> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -453,6 +501,7 @@ impl Pair<'_> {
         let until = Instant::now() + SETTLED;
         loop {
             let (kafka, dohle) = self.ask_once(step)?;
+
             let codes = |outcome: &Outcome| {
                 let mut codes = BTreeSet::new();
                 if let Outcome::Answer(answer) = outcome {
@@ -460,6 +509,7 @@ impl Pair<'_> {
                 }
                 codes
             };
+
             let is_early = codes(&kafka)
                 .difference(&codes(&dohle))
                 .any(|code| PASSING.contains(code));
@@ -508,6 +558,7 @@ fn ask(peer: &mut Peer, schema: &Schema, step: &Step) -> Result<Outcome> {
             }
         }
     }
+
     Ok(outcome)
 }
 
@@ -538,6 +589,7 @@ fn topics_of(case: &Case, step: &Step) -> Vec<String> {
     let Some(Value::Array(topics)) = step.request.field("Topics") else {
         return own.into_iter().collect();
     };
+
     let named = topics.iter().filter_map(|topic| match topic.field("Name") {
         Some(Value::Text(name)) if own.as_ref() != Some(name) => Some(name.clone()),
         _ => None,
@@ -581,6 +633,7 @@ fn succeed(peer: &mut Peer, schema: &Schema, step: &Step) -> Result<()> {
                     .all(|code| matches!(code, Value::Int(0 | 36))),
                 _ => false,
             };
+
             succeeded.then_some(())
         },
     )

@@ -114,6 +114,7 @@ impl Peer {
             .settings(if has_authorizer { AUTHORIZER } else { "" })
             .start()
             .context(name)?;
+
         Ok(Self {
             name,
             nodes,
@@ -181,9 +182,11 @@ impl Peer {
                 self.last_words()
             );
         };
+
         let Some(Value::Array(keys)) = answer.field("ApiKeys") else {
             anyhow::bail!("no API keys in {answer}")
         };
+
         let number = |value: &Value, name: &str| match value.field(name) {
             Some(Value::Int(number)) => i16::try_from(*number).context("number out of range"),
             _ => anyhow::bail!("no {name} in {value}"),
@@ -197,6 +200,7 @@ impl Peer {
                 },
             ))
         };
+
         keys.iter().map(range).collect()
     }
 
@@ -237,6 +241,7 @@ impl Peer {
         {
             return Ok(Outcome::Closed);
         }
+
         let is_answered = key != PRODUCE || request.field("Acks") != Some(&Value::Int(0));
         if !is_answered && self.send(API_VERSIONS, 0, false, &[])?.is_none() {
             return Ok(Outcome::Closed);
@@ -247,6 +252,7 @@ impl Peer {
         let Ok(answer) = answer else {
             return Ok(Outcome::Silence);
         };
+
         let (correlation, rest) = answer
             .split_first_chunk::<4>()
             .context("answer without a header")?;
@@ -254,10 +260,13 @@ impl Peer {
             i32::from_be_bytes(*correlation) == self.correlation,
             "unexpected correlation id"
         );
+
         if !is_answered {
             return Ok(Outcome::Unanswered);
         }
+
         let message = schema.responses.get(&key).context("unknown API")?;
+
         // An unsupported version of ApiVersions is answered in version 0.
         let unknown = key == API_VERSIONS && rest.starts_with(&[0, 35]);
         let version = if unknown { 0 } else { version };
@@ -268,6 +277,7 @@ impl Peer {
             },
             false => rest,
         };
+
         Ok(match decode(message, rest, version) {
             Ok(value) => Outcome::Answer(value),
             Err(error) => Outcome::Garbled(format!("{error:#}")),
@@ -277,18 +287,22 @@ impl Peer {
     /// Returns `None` if the connection was closed while writing.
     fn send(&mut self, key: i16, version: i16, flexible: bool, body: &[u8]) -> Result<Option<()>> {
         self.correlation += 1;
+
         let mut frame = vec![0; 4];
         frame.extend(key.to_be_bytes());
         frame.extend(version.to_be_bytes());
         frame.extend(self.correlation.to_be_bytes());
         frame.extend(12_i16.to_be_bytes());
         frame.extend(b"differential");
+
         if flexible {
             frame.push(0);
         }
+
         frame.extend(body);
         let size = i32::try_from(frame.len() - 4)?;
         frame[..4].copy_from_slice(&size.to_be_bytes());
+
         if self.connection.is_none() {
             let stream = TcpStream::connect(self.nodes.bootstrap())
                 .with_context(|| format!("connect\n{}", self.last_words()))?;
@@ -296,6 +310,7 @@ impl Peer {
             stream.set_read_timeout(Some(ANSWER_LIMIT))?;
             self.connection = Some(stream);
         }
+
         let connection = self.connection.as_mut().context("not connected")?;
         Ok(connection.write_all(&frame).ok())
     }
@@ -310,12 +325,14 @@ impl Peer {
             }
             Err(_) => None,
         };
+
         let mut size = [0; 4];
         match read(&mut size) {
             Some(Ok(())) => {}
             Some(Err(())) => return Ok(Some(Err(()))),
             None => return Ok(None),
         }
+
         let mut answer = vec![
             0;
             usize::try_from(i32::from_be_bytes(size))

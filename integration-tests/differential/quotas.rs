@@ -20,6 +20,7 @@ fn alter(entity: &[Part], key: &str, limit: Option<f64>) -> Step {
             ("EntityName", name.map_or(Value::Null, Value::text)),
         ])
     };
+
     let value = Value::Float(limit.unwrap_or_default());
     let remove = Value::Bool(limit.is_none());
     let change = Value::of(vec![
@@ -48,6 +49,7 @@ fn filters() -> impl Iterator<Item = Step> {
         (EACH_CLIENT, 2),
         (("ip", None), 2),
     ];
+
     components
         .into_iter()
         .flat_map(|((kind, name), match_type)| {
@@ -74,6 +76,7 @@ pub(crate) fn sequence() -> Case {
         alter(&[ADDRESS], CONNECTIONS, Some(3e9)),
         alter(&[ADDRESS], CONNECTIONS, Some(1.5)),
     ];
+
     for (entity, key) in [
         (&[USER][..], BYTES),
         (&[USER, EACH_CLIENT], "request_percentage"),
@@ -84,5 +87,6 @@ pub(crate) fn sequence() -> Case {
             steps.extend(filters());
         }
     }
+
     case("life cycle of quotas", None, steps)
 }

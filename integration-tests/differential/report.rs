@@ -36,6 +36,7 @@ impl Kind {
             kafka,
             dohle,
         } = difference;
+
         Self {
             api: api.to_owned(),
             field,
@@ -110,22 +111,27 @@ impl Report {
             .iter()
             .for_each(|line| println!("different versions: {line}"));
         self.slow.iter().for_each(|line| println!("slow: {line}"));
+
         let cases: usize = self.listed.values().map(Vec::len).sum();
         println!("listed deviations: {} in {cases} places", self.listed.len());
+
         if verbose {
             for ((kind, reason), cases) in &self.listed {
                 print_kind(kind, cases, verbose);
                 println!("    listed: {reason}");
             }
         }
+
         self.unseen
             .iter()
             .for_each(|place| println!("listed but not found: {place}"));
+
         let cases: usize = self.unlisted.values().map(Vec::len).sum();
         println!(
             "unlisted deviations: {} in {cases} places",
             self.unlisted.len()
         );
+
         for (kind, cases) in &self.unlisted {
             print_kind(kind, cases, verbose);
         }
@@ -137,11 +143,13 @@ fn print_kind(kind: &Kind, cases: &[String], verbose: bool) {
         "\n{} {}\n    kafka: {}\n    dohle: {}",
         kind.api, kind.field, kind.kafka, kind.dohle
     );
+
     let shown = if verbose { cases.len() } else { 2 };
     cases
         .iter()
         .take(shown)
         .for_each(|case| println!("    in {case}"));
+
     if cases.len() > shown {
         println!("    and {} more", cases.len() - shown);
     }

@@ -28,15 +28,18 @@ impl Versions {
             text.parse::<i16>()
                 .with_context(|| format!("versions {text:?}"))
         };
+
         if matches!(text, "none" | "-" | "") {
             return Ok(Self::NONE);
         }
+
         if let Some(min) = text.strip_suffix('+') {
             return Ok(Self {
                 min: number(min)?,
                 max: i16::MAX,
             });
         }
+
         match text.split_once('-') {
             Some((min, max)) => Ok(Self {
                 min: number(min)?,
@@ -140,11 +143,13 @@ impl Schema {
             else {
                 bail!("too few columns: {line:?}");
             };
+
             let (messages, name) = match kind {
                 "request" => (&mut schema.requests, name.trim_end_matches("Request")),
                 "response" => (&mut schema.responses, name.trim_end_matches("Response")),
                 _ => continue,
             };
+
             let versions = Versions::parse(versions)?;
             let flexible = Versions::parse(flexible)?;
             let message = messages.entry(key.parse()?).or_insert_with(|| Message {
@@ -153,9 +158,11 @@ impl Schema {
                 flexible,
                 fields: Vec::new(),
             });
+
             if path == "-" {
                 continue;
             }
+
             let tag = match tag {
                 "-" => None,
                 tag => Some((tag.parse()?, Versions::parse(tagged)?)),
@@ -175,11 +182,13 @@ impl Schema {
                     .filter(|default| *default != "-")
                     .map(str::to_owned),
             };
+
             let parent = path.rsplit_once('.').map_or("", |(parent, _)| parent);
             fields_at(&mut message.fields, parent)
                 .with_context(|| format!("{name}: {path}"))?
                 .push(field);
         }
+
         Ok(schema)
     }
 }
@@ -189,6 +198,7 @@ fn parse_type(text: &str) -> Type {
     if let Some(element) = text.strip_prefix("[]") {
         return Type::Array(Box::new(parse_type(element)));
     }
+
     match text {
         "bool" => Type::Bool,
         "int8" => Type::Int(1),
@@ -210,6 +220,7 @@ fn fields_at<'a>(fields: &'a mut Vec<Field>, path: &str) -> Result<&'a mut Vec<F
     if path.is_empty() {
         return Ok(fields);
     }
+
     let (first, rest) = path.split_once('.').unwrap_or((path, ""));
     let field = fields
         .iter_mut()
@@ -220,6 +231,7 @@ fn fields_at<'a>(fields: &'a mut Vec<Field>, path: &str) -> Result<&'a mut Vec<F
     while let Type::Array(element) = kind {
         kind = element;
     }
+
     match kind {
         Type::Struct(fields) => fields_at(fields, rest),
         _ => bail!("{first} is not a structure"),

@@ -21,6 +21,7 @@ pub(crate) fn sequences() -> Vec<Case> {
         topic_again(),
         crate::quotas::sequence(),
     ];
+
     cases.extend((0..=9).map(join_version));
     cases.extend(crate::consumer_groups::sequences());
     cases
@@ -52,6 +53,7 @@ pub(crate) fn with(mut step: Step, changes: Vec<(&str, Value)>) -> Step {
             fields.push((name.to_owned(), value));
         }
     }
+
     step
 }
 
@@ -62,6 +64,7 @@ pub(crate) fn heartbeat(group: &str, generation: Value, member: Value) -> Step {
         ("MemberId", member),
         ("GroupInstanceId", Value::Null),
     ];
+
     Step::new(12, 4, Value::of(request))
 }
 
@@ -79,6 +82,7 @@ pub(crate) fn leave(group: &str, member: Value) -> Step {
         ("GroupInstanceId", Value::Null),
         ("Reason", Value::text("done")),
     ]);
+
     Step::new(
         13,
         5,
@@ -114,6 +118,7 @@ pub(crate) fn delete_offsets(group: &str, topic: &str) -> Step {
         ("Name", Value::text(topic)),
         ("Partitions", Value::Array(vec![partition])),
     ]);
+
     Step::new(
         47,
         0,
@@ -145,6 +150,7 @@ fn list_offsets(topic: &str, time: i64) -> Step {
         ("Name", Value::text(topic)),
         ("Partitions", Value::Array(vec![partition])),
     ]);
+
     Step::new(
         2,
         7,
@@ -164,6 +170,7 @@ fn delete_records(topic: &str, offset: i64) -> Step {
         ("Name", Value::text(topic)),
         ("Partitions", Value::Array(vec![partition])),
     ]);
+
     Step::new(
         21,
         2,
@@ -186,6 +193,7 @@ fn member_life() -> Case {
             ],
         )
     };
+
     let steps = vec![
         // Version 9 requires a member id, so the first request only returns one.
         join(group, 9),
@@ -229,6 +237,7 @@ fn member_life() -> Case {
         describe(group),
         offsets(group),
     ];
+
     case("life cycle of a member", None, steps)
 }
 
@@ -239,8 +248,10 @@ fn static_member() -> Case {
     let first = "member:seq-static-first";
     let mut joined = with(join(group, 9), vec![instance.clone()]);
     joined.remember.push((first.to_owned(), "MemberId"));
+
     let mut old = heartbeat(group, generation(group), Value::symbol(first));
     old = with(old, vec![instance.clone()]);
+
     let own = |step: Step| with(step, vec![instance.clone()]);
     let gone = Value::of(vec![
         ("MemberId", Value::text("")),
@@ -255,6 +266,7 @@ fn static_member() -> Case {
             ("Members", Value::Array(vec![gone])),
         ]),
     );
+
     let steps = vec![
         joined,
         own(sync(group)),
@@ -282,6 +294,7 @@ fn static_member() -> Case {
         leave_instance,
         describe(group),
     ];
+
     case("a static member", None, steps)
 }
 
@@ -308,6 +321,7 @@ fn wrong_members() -> Case {
         sync(group),
         describe(group),
     ];
+
     case("invalid members", None, steps)
 }
 
@@ -327,6 +341,7 @@ fn group_deletion() -> Case {
         commit(group),
         offsets(group),
     ];
+
     case("a group is deleted", None, steps)
 }
 
@@ -342,6 +357,7 @@ fn join_version(version: i16) -> Case {
         describe(group),
         leave(group, member(group)),
     ];
+
     case(&format!("joining with version {version}"), None, steps)
 }
 
@@ -350,16 +366,20 @@ fn idempotent_producer() -> Case {
     let topic = "seq-idempotent";
     let send = |sequence| produce(topic, 0, Batch::of_producer(4_000, 0, sequence).bytes());
     let mut steps = vec![create_topic(topic, 1, &[])];
+
     // Each batch has three records, so sequence numbers advance by three.
     steps.extend([0, 0, 3, 3, 0, 9, 7, 6, 9, 12, 15, 18, 0, 3, 18, 15, 6, 1].map(send));
+
     let overlap = Batch {
         records: vec![(Some("a"), Some("x"))],
         ..Batch::of_producer(4_000, 0, 19)
     };
     steps.push(produce(topic, 0, overlap.bytes()));
+
     // The largest sequence number is followed by 0.
     let late = Batch::of_producer(4_001, 0, i32::MAX - 1);
     steps.push(produce(topic, 0, late.bytes()));
+
     let described = Value::of(vec![
         ("Name", Value::text(topic)),
         ("PartitionIndexes", Value::Array(vec![Value::Int(0)])),
@@ -370,6 +390,7 @@ fn idempotent_producer() -> Case {
         Value::of(vec![("Topics", Value::Array(vec![described]))]),
     ));
     steps.push(fetch(topic));
+
     case("an idempotent producer", Some(topic), steps)
 }
 
@@ -393,6 +414,7 @@ fn producer_epochs() -> Case {
         ]
         .map(|(epoch, sequence)| send(epoch, sequence)),
     );
+
     steps.push(fetch(topic));
     case("epochs of a producer", Some(topic), steps)
 }
@@ -408,12 +430,14 @@ fn fetch_session() -> Case {
                 ("PartitionMaxBytes", Value::Int(100_000)),
             ])
         };
+
         let named = |offset| {
             Value::of(vec![
                 ("Topic", Value::text(topic)),
                 ("Partitions", Value::Array(vec![partition(offset)])),
             ])
         };
+
         let forgotten_topic = Value::of(vec![
             ("Topic", Value::text(topic)),
             ("Partitions", Value::Array(vec![Value::Int(0)])),
@@ -432,8 +456,10 @@ fn fetch_session() -> Case {
                 Value::Array(forgotten.then_some(forgotten_topic).into_iter().collect()),
             ),
         ];
+
         Step::new(1, 12, Value::of(request))
     };
+
     let first =
         || ask(Value::Int(0), 0, Some(0), false).remember("session:seq".to_owned(), "SessionId");
     let write = || produce(topic, 0, Batch::default().bytes());
@@ -460,6 +486,7 @@ fn fetch_session() -> Case {
         ask(session(), 0, Some(0), false),
         ask(session(), 1, None, false),
     ];
+
     case("a fetch session", Some(topic), steps)
 }
 
@@ -474,14 +501,17 @@ fn records_deletion() -> Case {
             ("Topic", Value::text(topic)),
             ("Partitions", Value::Array(vec![partition])),
         ]);
+
         Step::new(
             1,
             12,
             Value::of(vec![("Topics", Value::Array(vec![topic]))]),
         )
     };
+
     let mut steps = vec![create_topic(topic, 1, &[])];
     steps.extend((0..4).map(|_| produce(topic, 0, Batch::default().bytes())));
+
     steps.extend([
         delete_records(topic, 4),
         from(0),
@@ -490,6 +520,7 @@ fn records_deletion() -> Case {
         from(12),
         from(13),
     ]);
+
     steps.extend([-1, -2, -3, -4, -5, 0, 1_700_000_000_002].map(|time| list_offsets(topic, time)));
     steps.extend([
         delete_records(topic, 2),
@@ -497,18 +528,21 @@ fn records_deletion() -> Case {
         delete_records(topic, -2),
         delete_records(topic, -1),
     ]);
+
     steps.extend([
         list_offsets(topic, -2),
         list_offsets(topic, -3),
         from(4),
         from(12),
     ]);
+
     case("records are deleted", Some(topic), steps)
 }
 
 /// A topic is deleted and created again: it has a new id and no records.
 fn topic_again() -> Case {
     let topic = "seq-again";
+
     let by_id = |symbol: &str| {
         let named = Value::of(vec![
             ("Name", Value::Null),
@@ -520,8 +554,10 @@ fn topic_again() -> Case {
         ];
         Step::new(3, 12, Value::of(request))
     };
+
     let mut first = create_topic(topic, 1, &[]);
     first.remember.push(("first".to_owned(), "Topics.TopicId"));
+
     let steps = vec![
         first,
         produce(topic, 0, Batch::default().bytes()),
@@ -539,5 +575,6 @@ fn topic_again() -> Case {
         list_offsets(topic, -1),
         metadata(topic),
     ];
+
     case("a topic is recreated", Some(topic), steps)
 }

@@ -47,6 +47,7 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
         ("GroupId", Value::text(group)),
         ("MemberId", Value::text(MEMBER)),
     ];
+
     match name {
         "ShareGroupHeartbeat" => {
             base.before = Before::ShareOffsets;
@@ -55,6 +56,7 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
                 vec![("SubscribedTopicNames", names(&["compacted"]))],
             ]
             .concat();
+
             base.special = vec![
                 ("RackId", Value::text(" ")),
                 ("GroupId", Value::text(STANDING_GROUP)),
@@ -72,8 +74,10 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
         }
         "ShareFetch" | "ShareAcknowledge" => {
             const TYPES: &str = "Topics.Partitions.AcknowledgementBatches.AcknowledgeTypes";
+
             base.before = Before::ShareSession;
             base.fields = of_member;
+
             base.fields.extend([
                 ("ShareSessionEpoch", int(1)),
                 ("MaxWaitMs", int(BRIEF_MS)),
@@ -87,8 +91,10 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
                 ),
                 (TYPES, numbers(&[ACCEPT])),
             ]);
+
             let types: [&[i64]; 6] = [&[0], &[REJECT], &[RENEW], &[5], &[-1], &[ACCEPT, REJECT, 0]];
             base.special = types.map(|types| (TYPES, numbers(types))).to_vec();
+
             let mut renewal = vec![
                 ("IsRenewAck", Value::Bool(true)),
                 (TYPES, numbers(&[RENEW])),
@@ -112,6 +118,7 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
         }
         _ if is_api(name) => {
             base.before = Before::ShareState;
+
             base.fields = vec![
                 ("GroupId", Value::text(group)),
                 ("Topics.Partitions.StateEpoch", int(1)),
@@ -136,6 +143,7 @@ pub(crate) fn alter_offset(group: &str, topic: &str, offset: i64) -> Step {
         ("TopicName", Value::text(topic)),
         ("Partitions", partitions),
     ]);
+
     Step::new(
         91,
         0,
@@ -153,6 +161,7 @@ fn heartbeat(group: &str, member: &str, epoch: i64, topic: Option<&str>) -> Step
             topic.map_or(Value::Null, |topic| names(&[topic])),
         ),
     ];
+
     Step::new(76, 1, Value::of(request))
 }
 
@@ -170,6 +179,7 @@ pub(crate) fn session(group: &str) -> Vec<Step> {
         group,
         member: MEMBER,
     };
+
     vec![
         alter_offset(group, "plain", 0),
         with(
@@ -185,6 +195,7 @@ fn state_request(key: i16, version: i16, group: &str, mut partition: Vec<(&str, 
         ("StateEpoch", Value::Int(1)),
         ("LeaderEpoch", Value::Int(1)),
     ]);
+
     Step::new(
         key,
         version,
@@ -203,6 +214,7 @@ pub(crate) fn state(group: &str) -> Vec<Step> {
         ("DeliveryState", 2),
         ("DeliveryCount", 1),
     ];
+
     let batches = one(batch
         .map(|(name, value)| (name, Value::Int(value)))
         .to_vec());
@@ -210,6 +222,7 @@ pub(crate) fn state(group: &str) -> Vec<Step> {
         ("DeliveryCompleteCount", Value::Int(3)),
         ("StateBatches", batches),
     ];
+
     vec![
         state_request(83, 0, group, Vec::new()),
         state_request(85, 1, group, written),
@@ -263,6 +276,7 @@ impl Worker<'_> {
             ("ShareSessionEpoch", Value::Int(epoch)),
             ("Topics", topics(vec![("AcknowledgementBatches", batches)])),
         ];
+
         Step::new(key, 2, Value::of(request))
     }
 
@@ -273,6 +287,7 @@ impl Worker<'_> {
             ("MaxRecords", 500),
             ("BatchSize", 500),
         ];
+
         let limits = limits
             .map(|(name, value)| (name, Value::Int(value)))
             .to_vec();
@@ -285,6 +300,7 @@ impl Worker<'_> {
             ("LastOffset", Value::Int(last)),
             ("AcknowledgeTypes", numbers(types)),
         ];
+
         with(
             self.request(79, epoch, one(batch)),
             vec![("IsRenewAck", Value::Bool(types.contains(&RENEW)))],
@@ -333,6 +349,7 @@ fn membership(group: &str) -> Case {
         delete_group(group),
         offsets(group),
     ];
+
     let watched = steps.into_iter().flat_map(|step| [step, describe(group)]);
     case("share group: members come and go", None, watched.collect())
 }
@@ -349,6 +366,7 @@ fn deliveries(group: &str) -> Case {
             offsets(group),
         ]);
     }
+
     case(
         "share group: records are released again and again",
         None,
@@ -382,5 +400,6 @@ fn two_workers(group: &str) -> Case {
         a.fetch(5, BRIEF_MS),
         offsets(group),
     ];
+
     case("share group: two workers", None, steps)
 }

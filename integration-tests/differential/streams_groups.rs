@@ -50,7 +50,9 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
         "StreamsGroupHeartbeat" => {
             const SOURCES: &str = "Topology.Subtopologies.SourceTopics";
             const CHANGELOGS: &str = "Topology.Subtopologies.StateChangelogTopics";
+
             base.before = Before::Group;
+
             base.fields = vec![
                 ("MemberId", Value::text(MEMBER)),
                 ("RebalanceTimeoutMs", Value::Int(3_600_000)),
@@ -65,7 +67,9 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
                 ("Topology.Subtopologies.RepartitionSourceTopics", none()),
                 ("Topology.Subtopologies.CopartitionGroups", none()),
             ];
+
             base.fields.extend(TASKS.map(|role| (role, none())));
+
             base.special = vec![
                 ("GroupId", Value::text(STANDING_GROUP)),
                 ("RackId", Value::text(" ")),
@@ -77,13 +81,16 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
                 // It exists, with another number of partitions than the source topic.
                 (CHANGELOGS, internal_topic("compacted", 0)),
             ];
+
             base.special.extend(TASKS.map(|role| (role, tasks(&[0]))));
+
             // Only here, because Kafka fails if a member has an endpoint and its topics are not ready.
             let endpoint = Value::of(vec![
                 ("Host", Value::text("host")),
                 ("Port", Value::Int(8080)),
             ]);
             base.others = vec![("with an endpoint", vec![("UserEndpoint", endpoint)])];
+
             // A broker would fence the member of a short timeout at a time of its own.
             base.fixed = vec!["RebalanceTimeoutMs"];
         }
@@ -111,6 +118,7 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
 /// Tasks of the only subtopology.
 fn tasks(partitions: &[i64]) -> Value {
     let numbers = Value::Array(partitions.iter().copied().map(Value::Int).collect());
+
     if partitions.is_empty() {
         none()
     } else {
@@ -130,10 +138,12 @@ fn heartbeat(group: &str, member: &str, epoch: i64, active: Option<&[i64]>) -> S
         ("RebalanceTimeoutMs", Value::Int(-1)),
         ("ActiveTasks", active.map_or(Value::Null, tasks)),
     ];
+
     request.extend(
         ["StandbyTasks", "WarmupTasks"].map(|role| (role, active.map_or(Value::Null, |_| none()))),
     );
     request.extend(OPTIONAL.map(|field| (field, Value::Null)));
+
     Step::new(88, 1, Value::of(request))
 }
 
@@ -154,6 +164,7 @@ fn join(group: &str, member: &str, topic: &str, topology_epoch: i64) -> Step {
             ]),
         ),
     ];
+
     with(heartbeat(group, member, 0, Some(&[])), details)
 }
 
@@ -175,6 +186,7 @@ pub(crate) fn sequences(run: usize) -> Vec<Case> {
             .flat_map(|step| [step, describe(&group)]);
         case(&format!("streams group: {name}"), None, steps.collect())
     };
+
     vec![
         watched("members", members),
         watched("static members", static_members),
@@ -188,11 +200,13 @@ fn members(group: &str) -> Vec<Step> {
             ("MemberId", Value::text(member)),
             ("GenerationIdOrMemberEpoch", Value::Int(epoch)),
         ];
+
         Step {
             version: 9,
             ..with(corpus::commit(group), sender)
         }
     };
+
     vec![
         join(group, "a", "compacted", 0),
         heartbeat(group, "a", 2, Some(&[0])),
@@ -219,6 +233,7 @@ fn members(group: &str) -> Vec<Step> {
 
 fn static_members(group: &str) -> Vec<Step> {
     let of_instance = |step| with(step, vec![("InstanceId", Value::text("instance"))]);
+
     let steps = [
         join(group, "a", "plain", 0),
         heartbeat(group, "a", 2, Some(&[0, 1, 2])),
@@ -229,6 +244,7 @@ fn static_members(group: &str) -> Vec<Step> {
         heartbeat(group, "a", 2, None),
         heartbeat(group, "b", -1, None),
     ];
+
     steps.map(of_instance).into()
 }
 

@@ -87,6 +87,7 @@ impl Script {
             ];
             Step::new(10, 4, Value::of(request)).until_equal()
         };
+
         let steps = vec![create_topic(name, 2, &[]), find(TRANSACTION_KEY), find(0)];
         Self {
             name: name.to_owned(),
@@ -121,12 +122,14 @@ impl Script {
             ),
             false => (Value::Int(-1), Value::Int(-1)),
         };
+
         let fields = vec![
             ("TransactionalId", Value::text(&self.name)),
             ("TransactionTimeoutMs", Value::Int(timeout_ms)),
             ("ProducerId", id),
             ("ProducerEpoch", epoch),
         ];
+
         let remember = vec![
             (self.symbol("producer"), "ProducerId"),
             (self.symbol("epoch"), "ProducerEpoch"),
@@ -139,6 +142,7 @@ impl Script {
         let Some(version) = self.versions.add else {
             return;
         };
+
         let topic = Value::of(vec![
             ("Name", Value::text(&self.name)),
             ("Partitions", Value::Array(vec![Value::Int(partition)])),
@@ -155,6 +159,7 @@ impl Script {
             ),
             ("V3AndBelowTopics", Value::Array(vec![topic])),
         ];
+
         self.push(24, version, fields);
     }
 
@@ -173,12 +178,14 @@ impl Script {
             ("Name", Value::text(&self.name)),
             ("PartitionData", Value::Array(vec![partition])),
         ]);
+
         let fields = vec![
             ("TransactionalId", Value::text(&self.name)),
             ("Acks", Value::Int(-1)),
             ("TimeoutMs", Value::Int(10_000)),
             ("TopicData", Value::Array(vec![topic])),
         ];
+
         let version = self.versions.produce;
         self.push(0, version, fields);
     }
@@ -186,9 +193,11 @@ impl Script {
     fn commit_offset(&mut self, offset: i64) {
         let mut fields = self.producer();
         fields.push(("GroupId", Value::text(&self.name)));
+
         if let Some(version) = self.versions.add {
             self.push(25, version, fields.clone());
         }
+
         let partition = Value::of(vec![
             ("PartitionIndex", Value::Int(0)),
             ("CommittedOffset", Value::Int(offset)),
@@ -200,6 +209,7 @@ impl Script {
             ("Partitions", Value::Array(vec![partition])),
         ]);
         fields.push(("Topics", Value::Array(vec![topic])));
+
         let version = self.versions.commit_offsets;
         self.push(28, version, fields);
     }
@@ -207,12 +217,14 @@ impl Script {
     fn end(&mut self, is_committed: bool) {
         let mut fields = self.producer();
         fields.push(("Committed", Value::Bool(is_committed)));
+
         let version = self.versions.end;
         let remember = vec![
             (self.symbol("producer"), "ProducerId"),
             (self.symbol("epoch"), "ProducerEpoch"),
         ];
         let step = self.push(26, version, fields);
+
         if version >= 5 {
             step.remember.extend(remember);
         }
@@ -230,6 +242,7 @@ impl Script {
                 Value::of(vec![("TransactionalIdPattern", Value::text(&name))]),
             ),
         ];
+
         for isolation in [0, 1] {
             let partition = Value::of(vec![
                 ("FetchOffset", Value::Int(0)),
@@ -245,7 +258,9 @@ impl Script {
                 ("IsolationLevel", Value::Int(isolation)),
                 ("Topics", Value::Array(vec![topic])),
             ];
+
             steps.push(Step::new(1, 12, Value::of(fields)));
+
             let partition = Value::of(vec![
                 ("PartitionIndex", Value::Int(0)),
                 ("Timestamp", Value::Int(-1)),
@@ -261,6 +276,7 @@ impl Script {
             ];
             steps.push(Step::new(2, 7, Value::of(fields)));
         }
+
         for is_stable in [false, true] {
             let group = Value::of(vec![
                 ("GroupId", Value::text(&name)),
@@ -272,6 +288,7 @@ impl Script {
             ];
             steps.push(Step::new(9, 8, Value::of(fields)));
         }
+
         let topic = Value::of(vec![
             ("Name", Value::text(&name)),
             ("PartitionIndexes", Value::Array(vec![Value::Int(0)])),
@@ -299,6 +316,7 @@ fn life(number: usize, versions: Versions) -> Case {
     let mut script = Script::new(&format!("seq-transaction-{number}"), versions);
     script.init(60_000, false);
     script.look();
+
     let mut sequence = 0;
     for is_committed in [true, false] {
         script.add_partition(0);
@@ -308,12 +326,14 @@ fn life(number: usize, versions: Versions) -> Case {
         script.look();
         script.end(is_committed);
         script.look();
+
         sequence = if versions.add.is_some() {
             sequence + 6
         } else {
             0
         };
     }
+
     script.end(true);
     script.init(60_000, versions.init >= 3);
     script.look();
@@ -328,6 +348,7 @@ fn mistakes(number: usize, versions: Versions) -> Case {
     script.init(60_000, false);
     script.end(true);
     script.end(false);
+
     // The partition was not added.
     let added = script.versions.add.take();
     script.produce(0, 0);
@@ -341,15 +362,19 @@ fn mistakes(number: usize, versions: Versions) -> Case {
     script.end(true);
     script.end(false);
     script.look();
+
     // The second producer fences the first one, whose epoch is remembered under another name.
     let old = |kind: &str| format!("{kind}:seq-old-{number}");
+
     if let Some(init) = script.steps.iter_mut().rev().find(|step| step.key == 22) {
         init.remember.extend([
             (old("producer"), "ProducerId"),
             (old("epoch"), "ProducerEpoch"),
         ]);
     }
+
     script.init(60_000, false);
+
     for is_committed in [true, false] {
         let fields = vec![
             ("TransactionalId", Value::text(&script.name)),
@@ -357,8 +382,10 @@ fn mistakes(number: usize, versions: Versions) -> Case {
             ("ProducerEpoch", Value::symbol(&old("epoch"))),
             ("Committed", Value::Bool(is_committed)),
         ];
+
         script.push(26, versions.end, fields);
     }
+
     script.look();
     script.case(&format!("generation {number}, mistakes"))
 }

@@ -69,6 +69,7 @@ impl Value {
             }
             value = value.field(name)?;
         }
+
         Some(value)
     }
 
@@ -84,14 +85,17 @@ impl Value {
                 };
                 value = first;
             }
+
             let Self::Struct(fields) = value else {
                 return copy;
             };
             let Some((_, field)) = fields.iter_mut().find(|(own, _)| own == name) else {
                 return copy;
             };
+
             value = field;
         }
+
         *value = change(value);
         copy
     }
@@ -152,6 +156,7 @@ pub(crate) fn default(field: &Field, version: i16) -> Value {
     if text == Some("null") && field.nullable.contains(version) {
         return Value::Null;
     }
+
     match &field.kind {
         Type::Bool => Value::Bool(text.is_some_and(|text| text.eq_ignore_ascii_case("true"))),
         Type::Int(_) | Type::Uint16 => Value::Int(text.map_or(0, parse_integer)),
@@ -187,6 +192,7 @@ pub(crate) fn encode(
         resolve,
         bytes: Vec::new(),
     };
+
     encoder.structure(&message.fields, value)?;
     Ok(encoder.bytes)
 }
@@ -207,6 +213,7 @@ impl Encoder<'_> {
             .filter(|field| field.versions.contains(version))
         {
             let given = value.field(&field.name);
+
             match field.tag_in(self.version) {
                 Some(tag) => tagged.extend(given.map(|value| (tag, field, value))),
                 None => {
@@ -218,9 +225,11 @@ impl Encoder<'_> {
                 }
             }
         }
+
         if self.flexible {
             self.unsigned(u64::try_from(tagged.len())?);
             tagged.sort_by_key(|(tag, ..)| *tag);
+
             for (tag, field, value) in tagged {
                 let mut inner = Encoder {
                     version: self.version,
@@ -228,6 +237,7 @@ impl Encoder<'_> {
                     resolve: self.resolve,
                     bytes: Vec::new(),
                 };
+
                 let nullable = field.nullable.contains(self.version);
                 inner
                     .value(&field.kind, value, nullable)
@@ -237,6 +247,7 @@ impl Encoder<'_> {
                 self.bytes.extend(inner.bytes);
             }
         }
+
         Ok(())
     }
 
@@ -246,6 +257,7 @@ impl Encoder<'_> {
                 (self.resolve)(name).with_context(|| format!("unknown symbol <{name}>"))?;
             return self.value(kind, &resolved, nullable);
         }
+
         if let Value::Produced {
             producer,
             epoch,
@@ -264,8 +276,10 @@ impl Encoder<'_> {
                 ..(**batch).clone()
             }
             .bytes();
+
             return self.value(kind, &Value::Bytes(bytes), nullable);
         }
+
         match (kind, value) {
             (Type::Bool, Value::Bool(value)) => self.bytes.push(u8::from(*value)),
             (Type::Int(size), Value::Int(value)) => {
@@ -300,6 +314,7 @@ impl Encoder<'_> {
             }
             (kind, value) => bail!("{value} is not a {kind:?}"),
         }
+
         Ok(())
     }
 
@@ -310,6 +325,7 @@ impl Encoder<'_> {
             let length = length.map_or(Ok(-1), i64::try_from)?;
             self.bytes.extend(&length.to_be_bytes()[8 - size..]);
         }
+
         Ok(())
     }
 
@@ -334,11 +350,13 @@ pub(crate) fn decode(message: &Message, bytes: &[u8], version: i16) -> Result<Va
         rest: bytes,
     };
     let value = decoder.structure(&message.fields)?;
+
     ensure!(
         decoder.rest.is_empty(),
         "{} bytes are left over",
         decoder.rest.len()
     );
+
     Ok(value)
 }
 
@@ -365,6 +383,7 @@ impl<'a> Decoder<'a> {
         } else {
             0
         };
+
         Ok(bytes
             .iter()
             .fold(start, |value: i64, byte| (value << 8) | i64::from(*byte)))
@@ -379,6 +398,7 @@ impl<'a> Decoder<'a> {
                 return Ok(value);
             }
         }
+
         bail!("a varint that is too long")
     }
 
@@ -387,6 +407,7 @@ impl<'a> Decoder<'a> {
             let length = self.unsigned()?;
             return Ok(length.checked_sub(1).map(usize::try_from).transpose()?);
         }
+
         match self.integer(size)? {
             -1 => Ok(None),
             length => Ok(Some(usize::try_from(length).context("negative length")?)),
@@ -406,8 +427,10 @@ impl<'a> Decoder<'a> {
                     .value(&field.kind, field.nullable.contains(self.version))
                     .with_context(|| field.path.clone())?,
             };
+
             values.push((field.name.clone(), value));
         }
+
         if self.flexible {
             for _ in 0..self.unsigned()? {
                 let tag = u32::try_from(self.unsigned()?)?;
@@ -417,23 +440,27 @@ impl<'a> Decoder<'a> {
                     .iter()
                     .find(|field| field.tag_in(self.version) == Some(tag));
                 let field = known.with_context(|| format!("unknown tagged field {tag}"))?;
+
                 let mut inner = Decoder {
                     version: self.version,
                     flexible: true,
                     rest: bytes,
                 };
                 let value = inner.value(&field.kind, field.nullable.contains(self.version))?;
+
                 ensure!(
                     inner.rest.is_empty(),
                     "bytes are left over in {}",
                     field.path
                 );
+
                 values
                     .iter_mut()
                     .filter(|(name, _)| *name == field.name)
                     .for_each(|(_, slot)| *slot = value.clone());
             }
         }
+
         Ok(Value::Struct(values))
     }
 
@@ -459,6 +486,7 @@ impl<'a> Decoder<'a> {
                         "an array of {length} elements in {} bytes",
                         self.rest.len()
                     );
+
                     Value::Array(
                         (0..length)
                             .map(|_| self.value(element, false))

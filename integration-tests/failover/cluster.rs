@@ -86,27 +86,33 @@ impl Cluster {
             } => (&CONTROLLERS[..controllers], with_machines),
             Layout::Combined => (&BROKERS[..], false),
         };
+
         let roles = |id: &i32| match (BROKERS.contains(id), controllers.contains(id)) {
             (true, true) => (Roles::Combined, "cluster/node-1"),
             (true, false) => (Roles::Broker, "broker"),
             (false, _) => (Roles::Controller, "controller"),
         };
+
         let ids: BTreeSet<i32> = controllers.iter().chain(&BROKERS).copied().collect();
         let mut builder = Builder::new(
             temporary_folder()?,
             program,
             ids.iter().map(|id| (*id, roles(id).0)),
         );
+
         for id in &ids {
             let sample = sample_settings(roles(id).1)?;
             builder = builder.node(*id, |node| node.set(&format!("{sample}{SETTINGS}")));
         }
+
         let network = with_machines.then(Network::start).transpose()?;
         let mut machines = BTreeMap::new();
         let mut hosts = Vec::new();
+
         if let Some(network) = &network {
             builder = builder.each(|node| node.set_host(HERE));
             hosts.push(HERE.to_owned());
+
             for id in controllers {
                 let disk = builder.folder().join(format!("disk-{id}"));
                 let machine = network.machine(*id, &disk, DISK_MIB)?;
@@ -115,16 +121,21 @@ impl Cluster {
                 machines.insert(*id, machine);
             }
         }
+
         if settings.is_secured {
             builder = secure(builder, &hosts)?;
         }
+
         if let Some(round_trip) = settings.round_trip {
             builder = builder.distance(round_trip);
         }
+
         let nodes = builder.start()?;
+
         if settings.is_secured {
             admit_clients(&nodes)?;
         }
+
         Ok(Self {
             machines,
             _network: network,
@@ -152,9 +163,11 @@ impl Cluster {
                 .iter()
                 .rev()
                 .find(|line| [ACTIVE, NOT_ACTIVE].iter().any(|text| line.contains(text)))?;
+
             // Lines begin with their time.
             said.contains(ACTIVE).then(|| (said.clone(), node.id))
         };
+
         self.nodes
             .iter()
             .filter(|node| node.is_controller())
@@ -246,12 +259,14 @@ impl Cluster {
     /// A file cannot be written.
     pub(crate) fn write_logs(&self, folder: &Path) -> Result<()> {
         fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
+
         for node in self.nodes.iter() {
             fs::write(
                 folder.join(format!("node-{}.log", node.id)),
                 node.whole_log().join("\n") + "\n",
             )?;
         }
+
         Ok(())
     }
 }

@@ -43,6 +43,7 @@ impl Seen {
                 ));
             }
         }
+
         *self.answers.entry(group.to_owned()).or_default() += 1;
     }
 }
@@ -67,6 +68,7 @@ impl Commits {
             .iter()
             .map(|library| target.group(*library))
             .collect();
+
         let mut threads = Vec::new();
         for group in groups.clone() {
             let mut settings = ClientConfig::new();
@@ -74,11 +76,13 @@ impl Commits {
                 .set("bootstrap.servers", &target.bootstrap)
                 .set("group.id", &group);
             settings.set("reconnect.backoff.max.ms", "200");
+
             let client: BaseConsumer = settings.create().context("client")?;
             let mut list = TopicPartitionList::new();
             for partition in 0..i32::try_from(target.partitions)? {
                 list.add_partition(&target.topic, partition);
             }
+
             let seen = Arc::clone(&seen);
             let to_end = Arc::clone(&to_end);
             threads.push(std::thread::spawn(move || {
@@ -88,10 +92,12 @@ impl Commits {
                             .unwrap_or_else(PoisonError::into_inner)
                             .note(&group, answer);
                     }
+
                     std::thread::sleep(BETWEEN);
                 }
             }));
         }
+
         Ok(Self {
             seen,
             groups,
@@ -116,6 +122,7 @@ impl Commits {
             };
             Ok(self.groups.iter().all(is_new).then_some(()))
         })?;
+
         Ok(std::mem::take(&mut lock().falls))
     }
 }
@@ -134,6 +141,7 @@ fn committed(client: &BaseConsumer, list: &TopicPartitionList) -> Option<Vec<(i3
     let answer = client.committed_offsets(list.clone(), ANSWER_MAX).ok()?;
     let offsets = answer.elements().into_iter().map(|entry| {
         entry.error().ok()?;
+
         let offset = if let Offset::Offset(offset) = entry.offset() {
             offset
         } else {
@@ -141,6 +149,7 @@ fn committed(client: &BaseConsumer, list: &TopicPartitionList) -> Option<Vec<(i3
         };
         Some((entry.partition(), offset))
     });
+
     offsets.collect()
 }
 

@@ -58,10 +58,12 @@ impl Compacted {
         ];
         let replicas = i32::try_from(BROKERS.len())?;
         Observer::new(&target.bootstrap)?.create_replicated_topic(TOPIC, 1, replicas, &configs)?;
+
         let mut settings = ClientConfig::new();
         settings
             .set("bootstrap.servers", &target.bootstrap)
             .set("enable.idempotence", "true");
+
         let producer: ThreadedProducer<DefaultProducerContext> =
             settings.create().context("producer")?;
         let told = Arc::<Told>::default();
@@ -69,6 +71,7 @@ impl Compacted {
             let told = Arc::clone(&told);
             std::thread::spawn(move || produce(&producer, &told))
         };
+
         Ok(Self {
             told,
             thread: Some(thread),
@@ -85,12 +88,14 @@ impl Compacted {
         wait_for("the acknowledgement of compacted records", limit, || {
             Ok(self.told.is_resting.load(Ordering::SeqCst).then_some(()))
         })?;
+
         let sent = self.told.sent.load(Ordering::SeqCst);
         let mut problem = None;
         let equal = wait_for("equal latest records", COPIED_WITHIN, || {
             let folders = BROKERS
                 .iter()
                 .map(|broker| cluster.data(*broker).join(format!("{TOPIC}-0")));
+
             // A replica that is being compacted is read again.
             problem = match folders
                 .map(|folder| latest(&folder))
@@ -99,8 +104,10 @@ impl Compacted {
                 Ok(replicas) => difference(&replicas, sent),
                 Err(error) => Some(format!("{error:#}")),
             };
+
             Ok(problem.is_none().then_some(()))
         });
+
         self.told.is_resting.store(false, Ordering::SeqCst);
         self.told.to_rest.store(false, Ordering::SeqCst);
         Ok(equal.err().and(problem))
@@ -130,9 +137,11 @@ fn produce(producer: &ThreadedProducer<DefaultProducerContext>, told: &Told) {
             std::thread::sleep(POLL);
             continue;
         }
+
         let number = told.sent.load(Ordering::SeqCst);
         let key = (number % KEYS).to_string();
         let value = format!("{number} {filling}");
+
         // The queue is full while the partition has no leader.
         if producer
             .send(BaseRecord::to(TOPIC).partition(0).key(&key).payload(&value))
@@ -140,6 +149,7 @@ fn produce(producer: &ThreadedProducer<DefaultProducerContext>, told: &Told) {
         {
             told.sent.store(number + 1, Ordering::SeqCst);
         }
+
         std::thread::sleep(BETWEEN_RECORDS);
     }
 }
@@ -158,6 +168,7 @@ fn difference(replicas: &[Latest], sent: u64) -> Option<String> {
             }
         }
     }
+
     None
 }
 
@@ -170,8 +181,10 @@ fn latest(folder: &Path) -> Result<Latest> {
                 .collect::<Result<_, _>>()
         })
         .with_context(|| format!("list {}", folder.display()))?;
+
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     segments.sort();
+
     let mut latest = Latest::new();
     for segment in segments {
         let bytes =
@@ -179,6 +192,7 @@ fn latest(folder: &Path) -> Result<Latest> {
         read_batches(&bytes, &mut latest)
             .with_context(|| format!("a record in {}", segment.display()))?;
     }
+
     Ok(latest)
 }
 
@@ -187,6 +201,7 @@ fn read_batches(mut bytes: &[u8], latest: &mut Latest) -> Option<()> {
     const LENGTH_ENDS: usize = 12;
     const HEADER_BYTES: usize = 61;
     const COUNT_STARTS: usize = 57;
+
     while let Some(length) = int(bytes, 8).filter(|length| *length > 0) {
         let (batch, next) = bytes.split_at_checked(LENGTH_ENDS + usize::try_from(length).ok()?)?;
         let base_offset = i64::from_be_bytes(batch.first_chunk()?.to_owned());
@@ -199,12 +214,15 @@ fn read_batches(mut bytes: &[u8], latest: &mut Latest) -> Option<()> {
             records = rest;
             record = record.get(1..)?;
             varint(&mut record)?;
+
             let offset = base_offset + varint(&mut record)?;
             let key = number(text(&mut record)?)?;
             latest.insert(key, (offset, number(text(&mut record)?)?));
         }
+
         bytes = next;
     }
+
     Some(())
 }
 
@@ -222,9 +240,11 @@ fn varint(bytes: &mut &[u8]) -> Option<i64> {
         let (first, rest) = bytes.split_first()?;
         *bytes = rest;
         value |= u64::from(first & 0x7f).checked_shl(shift)?;
+
         if first & 0x80 == 0 {
             return Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
         }
+
         shift += 7;
     }
 }
@@ -259,6 +279,7 @@ mod tests {
             .map(|n| (n % KEYS, (7, n)))
             .collect();
         assert_eq!(difference(&[replica.clone(), replica.clone()], sent), None);
+
         let mut other = replica.clone();
         other.insert(1, (7, 1));
         assert!(
@@ -266,6 +287,7 @@ mod tests {
                 .unwrap()
                 .contains("key 1 is")
         );
+
         let mut moved = replica.clone();
         moved.insert(5, (8, 5));
         assert!(difference(&[replica, moved], sent).is_some());

@@ -45,6 +45,7 @@ impl Copies {
             replicas,
             &[],
         )?;
+
         let state = TempDir::with_prefix("dohle-failover-")
             .context("create a folder for the application's state")?;
         let process = Running::start("copier", command(target, &state)?)?;
@@ -83,9 +84,11 @@ impl Copies {
             let copied: i64 = committed.values().map(|(offset, _)| offset).sum();
             Ok((usize::try_from(copied)? >= input.len()).then_some(()))
         })?;
+
         let expected = numbered(input);
         let mut found = Vec::new();
         let mut problem = None;
+
         // The markers of the last transactions may be on their way.
         let complete = wait_for("committed copies of all records", limit, || {
             match observer.read(OUTPUT, value) {
@@ -94,6 +97,7 @@ impl Copies {
             }
             Ok((found.len() >= expected.len()).then_some(()))
         });
+
         match (complete, problem) {
             (Err(_), Some(problem)) if found.is_empty() => Err(problem.context("read the copies")),
             _ => Ok(difference(&expected, &found)),
@@ -117,6 +121,7 @@ fn command(target: &Target, state: &TempDir) -> Result<Command> {
         OUTPUT,
         &BROKERS.len().to_string(),
     ]);
+
     command.arg(state.path()).arg(STATIC_MEMBER);
     Ok(command)
 }
@@ -148,6 +153,7 @@ fn difference(expected: &[Value], found: &[Value]) -> Option<String> {
     let found_count = found.len();
     let expected = expected.get(at);
     let found = found.get(at);
+
     Some(format!(
         "copies are not exactly once: {found_count} instead of {expected_count}, and {found:?} instead of {expected:?}"
     ))
@@ -165,6 +171,7 @@ mod tests {
                 .map(|(partition, text)| (*partition, (*text).to_owned()))
                 .collect()
         };
+
         let expected = numbered(values(&[(0, "a"), (0, "b"), (2, "a")]));
         assert_eq!(expected, values(&[(0, "a 1"), (0, "b 2"), (2, "a 1")]));
         assert_eq!(difference(&expected, &expected), None);
@@ -173,6 +180,7 @@ mod tests {
                 .unwrap()
                 .contains("2 instead of 3, and None")
         );
+
         let twice = values(&[(0, "a 1"), (0, "a 2"), (0, "b 2"), (2, "a 1")]);
         assert!(
             difference(&expected, &twice)

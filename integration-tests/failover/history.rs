@@ -43,8 +43,10 @@ impl History {
                 .arg(out)
                 .arg(".")
                 .current_dir(&folder);
+
             run_to_end(go)
         })?;
+
         let mut command = Command::new(built.join("history"));
         command.args([&target.bootstrap, &target.topic]);
         Ok(Self {
@@ -69,6 +71,7 @@ impl History {
     /// The check takes too long, or the program has ended.
     pub(crate) fn check(&mut self) -> Result<Option<String>> {
         self.process.write("check\n")?;
+
         let rounds = self.rounds;
         let answer = self
             .process

@@ -55,12 +55,14 @@ fn completed(
         if record.offset >= 0 {
             return record;
         }
+
         let offsets = offsets.get_or_insert_with(|| {
             found
                 .iter()
                 .map(|known| (without_offset(known), known.offset))
                 .collect()
         });
+
         Placed {
             offset: offsets
                 .get(&without_offset(&record))
@@ -69,6 +71,7 @@ fn completed(
             ..record
         }
     };
+
     acknowledged.into_iter().map(complete).collect()
 }
 
@@ -81,10 +84,12 @@ fn compare(acknowledged: &BTreeSet<Placed>, there: &[Placed]) -> Vec<String> {
         "acknowledged records are not in the topic",
         acknowledged.difference(&found),
     ));
+
     differences.extend(some(
         "records in the topic were not acknowledged",
         found.difference(acknowledged),
     ));
+
     let mut next: BTreeMap<(i32, Library), u64> = BTreeMap::new();
     let mut misplaced = Vec::new();
     for record in there {
@@ -94,6 +99,7 @@ fn compare(acknowledged: &BTreeSet<Placed>, there: &[Placed]) -> Vec<String> {
         }
         *expected = record.number + 1;
     }
+
     differences.extend(some("records do not follow their predecessor", misplaced));
     differences
 }
@@ -144,14 +150,17 @@ pub(crate) fn unequal_replicas(cluster: &Cluster, target: &Target) -> Result<Vec
                 .map(|broker| log(&cluster.data(*broker).join(&name)))
                 .collect::<Result<_>>()?;
             sizes = logs.iter().map(Vec::len).collect();
+
             Ok(logs.windows(2).all(|pair| pair[0] == pair[1]).then_some(()))
         });
+
         if let Err(error) = equal {
             unequal.push(format!(
                 "the replicas of {name} differ, with {sizes:?} bytes: {error:#}"
             ));
         }
     }
+
     Ok(unequal)
 }
 
@@ -164,12 +173,14 @@ fn log(folder: &Path) -> Result<Vec<u8>> {
     let mut segments: Vec<_> = entries.into_iter().map(|entry| entry.path()).collect();
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     segments.sort();
+
     let mut bytes = Vec::new();
     for segment in segments {
         bytes.extend(
             std::fs::read(&segment).with_context(|| format!("read {}", segment.display()))?,
         );
     }
+
     Ok(bytes)
 }
 
@@ -205,21 +216,25 @@ mod tests {
             &records[..2],
             &["1 acknowledged records are not in the topic"],
         );
+
         check(
             &records[..2],
             &[record(0, 0), record(1, 1), record(2, 1)],
             &["not acknowledged", "do not follow"],
         );
+
         check(
             &[record(0, 0), record(-1001, 1), record(2, 2)],
             &records,
             &[],
         );
+
         check(
             &[record(0, 0), record(-1001, 1)],
             &records[..1],
             &["1 acknowledged records are not in the topic"],
         );
+
         let swapped = [record(0, 1), record(1, 0)];
         check(&swapped, &swapped, &["2 records do not follow"]);
     }

@@ -50,15 +50,19 @@ impl Java {
             &target.topic,
             &target.group(LIBRARY),
         ]);
+
         command.args([
             target.partitions.to_string(),
             target.records_per_second().to_string(),
         ]);
+
         if with_transactions {
             command.arg(TRANSACTIONAL_ID);
         }
+
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         command.stderr(File::create(log).with_context(|| format!("create {}", log.display()))?);
+
         let mut process = spawn(&mut command).context("start the Java client")?;
         let commands = process.stdin.take().context("standard input is piped")?;
         let lines =
@@ -71,6 +75,7 @@ impl Java {
                 }
             }
         });
+
         Ok(Self {
             process,
             commands,
@@ -139,5 +144,6 @@ fn note(line: &str, journal: &Journal) -> Result<()> {
         ["failed", error] => journal.failed(LIBRARY, error),
         _ => bail!("unknown report: {line:?}"),
     }
+
     Ok(())
 }

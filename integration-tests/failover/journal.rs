@@ -85,6 +85,7 @@ impl Placed {
             let from = Library::named(words.next()?).ok()?;
             let number = words.next()?.parse().ok()?;
             let sent = Moment(words.next()?.parse().ok()?);
+
             Some(Self {
                 partition,
                 offset,
@@ -93,6 +94,7 @@ impl Placed {
                 sent,
             })
         };
+
         read().with_context(|| {
             format!("unknown record at offset {offset} of partition {partition}: {value:?}")
         })

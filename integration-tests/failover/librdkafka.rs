@@ -45,6 +45,7 @@ impl Librdkafka {
         settings
             .set("bootstrap.servers", &target.bootstrap)
             .set("enable.idempotence", "true");
+
         let context = Reporting(Arc::clone(journal));
         let producer: ThreadedProducer<Reporting> =
             settings.create_with_context(context).context("producer")?;
@@ -52,23 +53,28 @@ impl Librdkafka {
         settings
             .set("bootstrap.servers", &target.bootstrap)
             .set("group.id", target.group(LIBRARY));
+
         // The topic has records before the group has members.
         settings.set("auto.offset.reset", "earliest");
+
         let context = Reporting(Arc::clone(journal));
         let consumer: BaseConsumer<Reporting> =
             settings.create_with_context(context).context("consumer")?;
         consumer.subscribe(&[&target.topic]).context("subscribe")?;
+
         let producing = {
             let told = Arc::clone(&told);
             let journal = Arc::clone(journal);
             let target = target.clone();
             std::thread::spawn(move || produce(&producer, &target, &told, &journal))
         };
+
         let consuming = {
             let told = Arc::clone(&told);
             let journal = Arc::clone(journal);
             std::thread::spawn(move || consume(&consumer, &told, &journal))
         };
+
         Ok(Self {
             told,
             threads: vec![producing, consuming],
@@ -105,20 +111,25 @@ fn produce(
             // Fails while records are unanswered.
             while is_resting() && producer.flush(POLL).is_err() {}
             journal.resting(LIBRARY);
+
             while is_resting() {
                 std::thread::sleep(POLL);
             }
+
             next = Instant::now();
         }
+
         if told.to_end.load(Ordering::Relaxed) {
             return;
         }
+
         let value = format!(
             "{} {} {}",
             LIBRARY.name(),
             sent / partitions,
             Moment::now().0
         );
+
         let partition = i32::try_from(sent % partitions).unwrap_or_default();
         let record = BaseRecord::<(), str>::to(&target.topic)
             .partition(partition)
@@ -126,6 +137,7 @@ fn produce(
         if let Err((error, _)) = producer.send(record) {
             journal.failed(LIBRARY, &format!("producer: {error}"));
         }
+
         next += target.interval();
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
     }
@@ -181,6 +193,7 @@ impl ProducerContext for Reporting {
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
         let at = Moment::now();
+
         match result {
             Ok(message) => match placed(message) {
                 Ok(record) => self.0.passed(LIBRARY, Role::Producer, record, at),

@@ -70,6 +70,7 @@ impl Load {
         let java = with_java
             .then(|| Java::start(target, with_transactions, &journal, &log))
             .transpose()?;
+
         let librdkafka = Librdkafka::start(target, &journal)?;
         let libraries = if with_java {
             vec![Library::Librdkafka, Library::Java]
@@ -77,6 +78,7 @@ impl Load {
             vec![Library::Librdkafka]
         };
         let producers = libraries.len() + usize::from(with_java && with_transactions);
+
         Ok(Self {
             journal,
             libraries,

@@ -126,6 +126,7 @@ impl Common {
     fn settings(&self, with_transactions: bool) -> Result<Settings> {
         std::fs::create_dir_all(&self.out)
             .with_context(|| format!("create {}", self.out.display()))?;
+
         let with_java = match check_toolchain("the Java client") {
             Ok(()) => true,
             Err(missing) => {
@@ -137,13 +138,16 @@ impl Common {
                 report::progress(&format!(
                     "without the Java client{left_out}, missing: {missing}"
                 ));
+
                 false
             }
         };
+
         ensure!(
             with_java || !self.exactly_once,
             "--exactly-once needs Java and Maven"
         );
+
         let with_history = match History::check_toolchain() {
             Ok(()) => true,
             Err(missing) => {
@@ -151,6 +155,7 @@ impl Common {
                 false
             }
         };
+
         Ok(Settings {
             partitions: self.partitions,
             rate: self.rate,
@@ -170,10 +175,12 @@ impl Common {
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     interrupt::catch()?;
+
     let is_clean = match &arguments.command {
         Some(Command::Upgrade(arguments)) => upgrade::run(arguments)?,
         None => failover(&arguments.failover)?,
     };
+
     Ok(if is_clean && !interrupt::is_interrupted() {
         ExitCode::SUCCESS
     } else {
@@ -189,6 +196,7 @@ fn failover(arguments: &Failover) -> Result<bool> {
     } else {
         Results::new()?
     };
+
     let settings = arguments.common.settings(false)?;
     for (peer, rounds) in [
         (Peer::Dohle, arguments.rounds),
@@ -202,12 +210,14 @@ fn failover(arguments: &Failover) -> Result<bool> {
         if kinds.is_empty() {
             continue;
         }
+
         // Controllers on machines of their own are needed from the start if one of the kinds needs them.
         let with_machines = kinds.iter().any(|kind| kind.fault().is_some());
         ensure!(
             !with_machines || settings.round_trip.is_none(),
             "--round-trip cannot be combined with the kinds that need root: its relays are not on the controllers' machines"
         );
+
         let layout = Layout::Separate {
             controllers: peer.controllers(),
             with_machines,
@@ -229,6 +239,7 @@ fn failover(arguments: &Failover) -> Result<bool> {
             },
         )?;
     }
+
     report::print(&results);
     Ok(results.are_clean())
 }

@@ -37,7 +37,9 @@ pub(crate) fn measure(
         if is_interrupted() {
             break;
         }
+
         let label = format!("{} {number}/{}, {}", peer.name(), plans.len(), kind.name());
+
         let current = match &mut session {
             Some(session) => session,
             none => {
@@ -48,15 +50,21 @@ pub(crate) fn measure(
                 none.insert(Session::start(peer, first, layout, settings)?)
             }
         };
+
         progress(&format!("{label}: running"));
+
         let (round, is_usable) = current.play(*kind, then);
+
         if is_interrupted() {
             break;
         }
+
         progress(&format!("{label}: {}", summary(&round)));
+
         for violation in &round.violations {
             progress(&format!("{label}: VIOLATED: {violation}"));
         }
+
         if settings.keeps_logs || !round.violations.is_empty() {
             let logs = settings
                 .out
@@ -64,10 +72,13 @@ pub(crate) fn measure(
             current.write_logs(&logs)?;
             progress(&format!("{label}: the logs are in {}", logs.display()));
         }
+
         keep(round)?;
+
         if !is_usable {
             session = None;
         }
     }
+
     Ok(())
 }

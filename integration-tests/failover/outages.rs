@@ -38,6 +38,7 @@ pub(crate) fn samples(passages: &[Passage], incidents: &[Incident]) -> Vec<Sampl
             .map_or(Moment(i64::MAX), |next| next.at);
         let mut firsts: BTreeMap<(Library, Role, i32), Moment> = BTreeMap::new();
         let mut slowest: BTreeMap<(Library, Role, i32), f64> = BTreeMap::new();
+
         // After a rebalance, consumers may receive records again.
         let mut delivered = BTreeSet::new();
         for Passage {
@@ -55,14 +56,18 @@ pub(crate) fn samples(passages: &[Passage], incidents: &[Incident]) -> Vec<Sampl
             {
                 continue;
             }
+
             let client = (*library, *role, record.partition);
+
             if record.sent > incident.at {
                 let first = firsts.entry(client).or_insert(*at);
                 *first = (*first).min(*at);
             }
+
             let took = slowest.entry(client).or_default();
             *took = took.max(milliseconds(record.sent, *at));
         }
+
         samples.extend(firsts.into_iter().map(|(client, first)| Sample {
             library: client.0,
             role: client.1,
@@ -71,6 +76,7 @@ pub(crate) fn samples(passages: &[Passage], incidents: &[Incident]) -> Vec<Sampl
             slowest_record_ms: slowest.get(&client).copied().unwrap_or_default(),
         }));
     }
+
     samples
 }
 
@@ -92,6 +98,7 @@ mod tests {
             number,
             sent: Moment(sent * 1000),
         };
+
         Passage {
             library: Library::Java,
             role,

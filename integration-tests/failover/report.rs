@@ -40,6 +40,7 @@ pub(crate) fn summary(round: &Round) -> String {
 /// Prints all results.
 pub(crate) fn print(results: &Results) {
     println!("commit {}", results.commit);
+
     let without_service = series(results, |sample| sample.without_service_ms);
     let slowest = series(results, |sample| sample.slowest_record_ms);
     print_series("Time without service, in milliseconds", &without_service);
@@ -47,10 +48,12 @@ pub(crate) fn print(results: &Results) {
         "Slowest record of each partition, in milliseconds",
         &slowest,
     );
+
     println!(
         "\n{:<10} {:<6} {:>7} {:>30}",
         "round", "broker", "rounds", "replicas in sync after (max)"
     );
+
     let mut rounds: BTreeMap<(Kind, Peer), Vec<&Round>> = BTreeMap::new();
     for round in &results.rounds {
         rounds
@@ -58,6 +61,7 @@ pub(crate) fn print(results: &Results) {
             .or_default()
             .push(round);
     }
+
     for ((kind, peer), rounds) in &rounds {
         let in_sync = rounds
             .iter()
@@ -71,12 +75,14 @@ pub(crate) fn print(results: &Results) {
             rounds.len()
         );
     }
+
     let mut without_controller: Vec<f64> = results
         .rounds
         .iter()
         .flat_map(|round| &round.without_controller_ms)
         .copied()
         .collect();
+
     if !without_controller.is_empty() {
         without_controller.sort_by(f64::total_cmp);
         let [p50, p99, max] = [50, 99, 100].map(|percent| percentile(&without_controller, percent));
@@ -84,12 +90,14 @@ pub(crate) fn print(results: &Results) {
             "\nTime without an active controller, in milliseconds: p50 {p50:.0}, p99 {p99:.0}, max {max:.0}"
         );
     }
+
     let needless: usize = results
         .rounds
         .iter()
         .map(|round| round.needless_elections)
         .sum();
     println!("\nElections of Dohle's controllers while none of them had failed: {needless}");
+
     for (number, round) in (1..).zip(&results.rounds) {
         for violation in &round.violations {
             println!(
@@ -116,6 +124,7 @@ fn series(results: &Results, of: fn(&Sample) -> f64) -> Series {
                 .push(of(sample));
         }
     }
+
     series
         .values_mut()
         .for_each(|values| values.sort_by(f64::total_cmp));
@@ -124,6 +133,7 @@ fn series(results: &Results, of: fn(&Sample) -> f64) -> Series {
 
 fn print_series(title: &str, series: &Series) {
     println!("\n{title}");
+
     println!(
         "{:<10} {:<22} {:<6} {:>5} {:>7} {:>7} {:>7} {:>7}  {}",
         "round",
@@ -136,6 +146,7 @@ fn print_series(title: &str, series: &Series) {
         "max",
         scale()
     );
+
     for ((kind, library, role, peer), sorted) in series {
         println!(
             "{:<10} {:<22} {:<6} {:>5} {:>7.0} {:>7.0} {:>7.0} {:>7.0}  {}",
@@ -179,6 +190,7 @@ fn distribution(values: &[f64]) -> String {
         let column = (value.max(1.0).log10() * f64::from(COLUMNS)) as i32;
         *counts.entry(column.min(last)).or_default() += 1;
     }
+
     let most = counts.values().copied().max().unwrap_or(1);
     let mark = |column| {
         counts

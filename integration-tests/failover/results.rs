@@ -53,12 +53,14 @@ impl Results {
             "--exclude=*",
         ])
         .current_dir(package_folder());
+
         let said = git.output().context("run git")?;
         ensure!(
             said.status.success(),
             "git: {}",
             String::from_utf8_lossy(&said.stderr)
         );
+
         Ok(Self {
             commit: String::from_utf8_lossy(&said.stdout).trim().to_owned(),
             rounds: Vec::new(),
@@ -80,6 +82,7 @@ impl Results {
             file.display(),
             results.commit
         );
+
         Ok(results)
     }
 

@@ -131,6 +131,7 @@ impl Stage<'_> {
     pub(crate) fn play(&mut self, kind: Kind) -> Result<()> {
         self.wait_until_in_sync()?;
         self.wait_until_all_are_served()?;
+
         match kind {
             Kind::Kill => self.kill(),
             Kind::Pause => self.pause(),
@@ -145,6 +146,7 @@ impl Stage<'_> {
             Kind::FrozenDisk => self.isolate(Fault::FrozenDisk),
             Kind::FullDisk => self.isolate(Fault::FullDisk),
         }?;
+
         self.wait_until_all_are_served()
     }
 
@@ -162,6 +164,7 @@ impl Stage<'_> {
         self.cluster.wait_for_exit(broker)?;
         self.wait_until_served()?;
         self.cluster.start_again(controller)?;
+
         self.start_again(broker)
     }
 
@@ -179,12 +182,14 @@ impl Stage<'_> {
             .into_iter()
             .find(|id| *id != controller)
             .context("there is one controller")?;
+
         let (broker, _) = self.busiest(&BROKERS)?;
         let next = BROKERS
             .into_iter()
             .find(|id| *id != broker)
             .context("there is one broker")?;
         self.strike_all()?;
+
         let killed = [controller, other, broker, next];
         killed
             .iter()
@@ -192,11 +197,13 @@ impl Stage<'_> {
         killed
             .iter()
             .try_for_each(|node| self.cluster.wait_for_exit(*node))?;
+
         killed
             .iter()
             .try_for_each(|node| self.cluster.start_again(*node))?;
         self.active_controller()?;
         self.measure_until_in_sync()?;
+
         self.wait_until_served()
     }
 
@@ -205,7 +212,9 @@ impl Stage<'_> {
         let controller = self.active_controller()?;
         self.strike_all()?;
         self.cluster.set_fault(controller, fault, true)?;
+
         let began = Instant::now();
+
         let replaced = if matches!(fault, Fault::FrozenDisk | Fault::FullDisk) {
             // A disk only fails when it is used.
             self.change_metadata()
@@ -218,11 +227,14 @@ impl Stage<'_> {
                     .map(|_| ()))
             })
         };
+
         self.without_controller_ms
             .push(began.elapsed().as_secs_f64() * 1000.0);
+
         let served = replaced.and_then(|()| self.wait_until_served());
         self.cluster.set_fault(controller, fault, false)?;
         served?;
+
         let mut problem = None;
         let followed = wait_for("all controllers to follow", SERVICE_WITHIN, || {
             // A controller whose disk has failed ends, possibly only once the disk works again.
@@ -230,9 +242,11 @@ impl Stage<'_> {
                 self.cluster.wait_for_exit(controller)?;
                 self.cluster.start_again(controller)?;
             }
+
             problem = self.cluster.check_health().err();
             Ok(problem.is_none().then_some(()))
         });
+
         followed.map_err(|error| {
             problem.map_or(error, |problem| {
                 problem.context("all controllers do not follow")
@@ -257,6 +271,7 @@ impl Stage<'_> {
     /// Kills the active controller, and measures how long there is none.
     fn replace_controller(&mut self, controller: i32) -> Result<()> {
         self.cluster.signal(controller, Signal::KILL)?;
+
         let began = Instant::now();
         wait_for("another active controller", SERVICE_WITHIN, || {
             Ok(self
@@ -264,6 +279,7 @@ impl Stage<'_> {
                 .active_controller()
                 .filter(|now| *now != controller))
         })?;
+
         self.without_controller_ms
             .push(began.elapsed().as_secs_f64() * 1000.0);
         self.cluster.wait_for_exit(controller)
@@ -280,6 +296,7 @@ impl Stage<'_> {
             at: Moment::now(),
             partitions,
         });
+
         Ok(())
     }
 
@@ -293,6 +310,7 @@ impl Stage<'_> {
                 .filter(|partitions| partitions.iter().all(is_replaced))
                 .map(|_| ()))
         });
+
         self.cluster.signal(broker, Signal::CONT)?;
         replaced?;
         self.measure_until_in_sync()?;
@@ -308,6 +326,7 @@ impl Stage<'_> {
             self.start_again(broker)?;
             self.wait_until_served()?;
         }
+
         Ok(())
     }
 
@@ -315,6 +334,7 @@ impl Stage<'_> {
         let (broker, _) = self.busiest(&BROKERS)?;
         self.cluster.signal(broker, Signal::TERM)?;
         self.cluster.wait_for_exit(broker)?;
+
         let count = || {
             self.journal
                 .lock()
@@ -323,12 +343,14 @@ impl Stage<'_> {
                 .filter(|passage| passage.role == Role::Producer)
                 .count()
         };
+
         let enough = count() + usize::try_from(AWAY_SECONDS * self.acknowledged_per_second)?;
         wait_for("records that the broker misses", SERVICE_WITHIN, || {
             Ok((count() >= enough).then_some(()))
         })?;
         self.strike_all()?;
         self.start_again(broker)?;
+
         self.wait_until_served()
     }
 
@@ -340,6 +362,7 @@ impl Stage<'_> {
             partitions,
         });
         self.cluster.signal(broker, signal)?;
+
         Ok(broker)
     }
 
@@ -353,6 +376,7 @@ impl Stage<'_> {
             led.map(|partition| partition.index)
                 .collect::<BTreeSet<_>>()
         };
+
         let candidates = brokers.iter().map(|broker| (*broker, led(*broker)));
         candidates
             .max_by_key(|(_, partitions)| partitions.len())
@@ -385,6 +409,7 @@ impl Stage<'_> {
                 let Some(partitions) = self.topic.partitions() else {
                     return Ok(None);
                 };
+
                 if partitions
                     .iter()
                     .any(|partition| partition.in_sync < partition.replicas || partition.leader < 0)
@@ -392,6 +417,7 @@ impl Stage<'_> {
                     since = None;
                     return Ok(None);
                 }
+
                 let first = *since.get_or_insert_with(Instant::now);
                 Ok((first.elapsed() >= STEADY).then(|| first - started))
             },
@@ -412,6 +438,7 @@ impl Stage<'_> {
             .iter()
             .map(|partition| partition.index)
             .collect();
+
         self.wait_for_service(&Incident {
             at: Moment::now(),
             partitions,
@@ -436,9 +463,11 @@ impl Stage<'_> {
                     served.insert((*library, *role, record.partition));
                 }
             }
+
             looked_at = reports.passages.len();
             Ok((served.len() == all).then_some(()))
         });
+
         outcome.with_context(|| {
             format!(
                 "only {} of {all} pairs of client and partition are served",

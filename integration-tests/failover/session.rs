@@ -96,18 +96,22 @@ impl Session {
             partitions,
             rate,
         };
+
         let observer = Observer::new(&target.bootstrap)?;
         wait_for("all brokers to join the cluster", PATIENCE, || {
             Ok((observer.brokers()? == BROKERS.len()).then_some(()))
         })?;
+
         let replicas = i32::try_from(BROKERS.len())?;
         observer.create_replicated_topic(TOPIC, i32::try_from(partitions)?, replicas, &[])?;
+
         let load = Load::start(
             &target,
             settings.with_java,
             settings.with_transactions,
             &settings.out,
         )?;
+
         let history = settings
             .with_history
             .then(|| History::start(&target))
@@ -116,12 +120,14 @@ impl Session {
             .with_copies
             .then(|| Copies::start(&target))
             .transpose()?;
+
         let compacted = Compacted::start(&target)?;
         let commits = Commits::watch(&target, &load.libraries)?;
         let topic = Topic::new(&target.bootstrap, TOPIC)?;
         let acknowledged = Acknowledged::default();
         let in_sync_within = settings.in_sync_within;
         let rounds = 0;
+
         Ok(Self {
             history,
             copies,
@@ -145,6 +151,7 @@ impl Session {
     pub(crate) fn play(&mut self, kind: Kind, program: &Program) -> (Round, bool) {
         self.rounds += 1;
         self.cluster.replace_program(program);
+
         // In every other round, the application is restored while the brokers are disturbed.
         let interrupted = if self.rounds.is_multiple_of(2) {
             self.interrupt_copies()
@@ -152,6 +159,7 @@ impl Session {
             Ok(())
         };
         let elections_before = self.cluster.elections();
+
         let mut stage = Stage {
             cluster: &mut self.cluster,
             topic: &self.topic,
@@ -164,6 +172,7 @@ impl Session {
             in_sync_after: Vec::new(),
             without_controller_ms: Vec::new(),
         };
+
         let begun = self.history.as_mut().map_or(Ok(()), History::begin);
         let played = interrupted.and(begun).and_then(|()| stage.play(kind));
         let Stage {
@@ -172,19 +181,24 @@ impl Session {
             without_controller_ms,
             ..
         } = stage;
+
         if kind.needs_controllers() || matches!(self.layout, Layout::Combined) {
             // A controller has failed, so these elections have a reason.
             self.elections += self.cluster.elections() - elections_before;
         }
+
         let mut violations = Vec::new();
+
         match self.history.as_mut().map_or(Ok(None), History::check) {
             Ok(illegal) => violations.extend(illegal),
             Err(error) => violations.push(format!("{error:#}")),
         }
+
         let checked = played.and_then(|()| self.check(&mut violations));
         if let Err(error) = &checked {
             violations.push(format!("{error:#}"));
         }
+
         let reports = self.load.journal.take();
         violations.extend(
             reports
@@ -192,9 +206,11 @@ impl Session {
                 .iter()
                 .map(|error| format!("an error reached an application: {error}")),
         );
+
         let samples = samples(&reports.passages, &incidents);
         let needless_elections = self.cluster.elections().saturating_sub(self.elections);
         self.elections += needless_elections;
+
         let round = Round {
             peer: self.peer,
             kind,
@@ -204,6 +220,7 @@ impl Session {
             needless_elections,
             violations,
         };
+
         let goes_on = checked.is_ok() && round.violations.is_empty() && self.load.go_on().is_ok();
         (round, goes_on)
     }
@@ -213,25 +230,31 @@ impl Session {
         if !self.rounds.is_multiple_of(2) {
             self.interrupt_copies()?;
         }
+
         self.load.rest()?;
+
         for library in &self.load.libraries {
             let all_read = wait_for("delivery of all acknowledged records", PATIENCE, || {
                 Ok(unread(&self.load.journal.lock().passages, *library)
                     .is_none()
                     .then_some(()))
             });
+
             if all_read.is_err() {
                 violations.extend(unread(&self.load.journal.lock().passages, *library));
             }
         }
+
         self.acknowledged.add(&self.load.journal.lock().passages);
         violations.extend(self.acknowledged.differences(&self.target)?);
         violations.extend(unequal_replicas(&self.cluster, &self.target)?);
         violations.extend(self.compacted.difference(&self.cluster, PATIENCE)?);
         violations.extend(self.commits.falls(PATIENCE).context("committed offsets")?);
+
         if let Some(copies) = &self.copies {
             violations.extend(copies.difference(COPIED_WITHIN)?);
         }
+
         Ok(())
     }
 

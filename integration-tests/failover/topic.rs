@@ -38,6 +38,7 @@ impl Topic {
             .set("bootstrap.servers", bootstrap)
             .set("reconnect.backoff.max.ms", "200");
         settings.set("socket.timeout.ms", BROKER_ANSWER_MAX_MS);
+
         Ok(Self {
             name: name.to_owned(),
             client: settings.create().context("client")?,
@@ -57,6 +58,7 @@ impl Topic {
             replicas: partition.replicas().len(),
             in_sync: partition.isr().len(),
         });
+
         Some(partitions.collect())
     }
 }

@@ -51,6 +51,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
         (Kind::Restart, &current, &current),
         (Kind::Downgrade, &current, &earlier),
     ];
+
     let plan = |(kind, first, then): (Kind, &Program, &Program)| Plan {
         kind,
         first: first.clone(),
@@ -59,16 +60,19 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
     let plans: Vec<Plan> = (0..arguments.rounds)
         .flat_map(|_| steps.map(plan))
         .collect();
+
     let file = arguments.common.out.join("results.json");
     measure(Peer::Dohle, Layout::Combined, &plans, &settings, |round| {
         results.rounds.push(round);
         results.save(&file)
     })?;
     report::print(&results);
+
     let too_long = too_long(&results.rounds);
     too_long
         .iter()
         .for_each(|pause| report::print_violation(pause));
+
     Ok(results.are_clean() && too_long.is_empty())
 }
 
@@ -83,6 +87,7 @@ fn too_long(rounds: &[Round]) -> Vec<String> {
             *longest = longest.max(sample.slowest_record_ms);
         }
     }
+
     let compared = longest.iter().filter_map(|((kind, library, role), pause)| {
         let plain = longest.get(&(Kind::Restart, *library, *role))?;
         let client = format!("{} {}", library.name(), role.name());
@@ -91,6 +96,7 @@ fn too_long(rounds: &[Round]) -> Vec<String> {
             format!("{client}: the longest pause was {pause:.0} ms ({kind}), but {plain:.0} ms in plain restarts")
         })
     });
+
     compared.collect()
 }
 
@@ -107,6 +113,7 @@ mod tests {
             without_service_ms: 0.0,
             slowest_record_ms: *slowest_record_ms,
         };
+
         Round {
             peer: Peer::Dohle,
             kind,
@@ -125,12 +132,14 @@ mod tests {
                 Kind::Restart,
                 &[(Role::Producer, 100.0), (Role::Consumer, 3000.0)],
             );
+
             too_long(&[
                 first,
                 round(Kind::Restart, &[(Role::Producer, 400.0)]),
                 upgrade,
             ])
         };
+
         assert_eq!(
             check(round(
                 Kind::Upgrade,
@@ -138,6 +147,7 @@ mod tests {
             )),
             [""; 0]
         );
+
         let found = check(round(
             Kind::Downgrade,
             &[(Role::Producer, 900.0), (Role::Consumer, 4000.0)],

@@ -71,6 +71,7 @@ impl Audit {
             .entry((topic, claim.partition))
             .or_default();
         *highest = claim.number.max(*highest);
+
         if topic != COMPACTED {
             self.unchecked.push((topic, claim));
         }
@@ -122,6 +123,7 @@ impl Audit {
             } else {
                 goals
             };
+
             for side in [Side::Source]
                 .into_iter()
                 .chain(topic.is_mirrored.then_some(Side::Mirror))
@@ -133,6 +135,7 @@ impl Audit {
                 behind = behind.or(lag.map(|lag| format!("{place}: {lag}")));
             }
         }
+
         for (topic, claim) in std::mem::take(&mut self.unchecked) {
             if !self
                 .ledgers
@@ -144,6 +147,7 @@ impl Audit {
                 self.unchecked.push((topic, claim));
             }
         }
+
         for ((name, topic), group) in &mut self.groups {
             for partition in 0..PARTITIONS {
                 let ledger = self
@@ -158,6 +162,7 @@ impl Audit {
                 }));
             }
         }
+
         Ok(behind)
     }
 
@@ -178,20 +183,24 @@ impl Audit {
                 (!is_there).then(|| format!("partition {partition} lacks number {goal}"))
             })
         };
+
         if lag(self).is_none() && self.read.contains(&(side, topic.name)) {
             return Ok(None);
         }
+
         let readings = match read(observer, topic) {
             Ok(readings) => readings,
             Err(error) => return Ok(Some(format!("{error:#}"))),
         };
         self.read.insert((side, topic.name));
+
         let kept_ms = i64::try_from((topic.retention - Duration::from_secs(JUMP_MAX)).as_millis())?;
         let original = if side == Side::Mirror {
             Some(topic.name)
         } else {
             topic.original
         };
+
         for (partition, reading) in (0..).zip(&readings) {
             let key = (side, topic.name, partition);
             let place = || format!("partition {partition}");
@@ -200,6 +209,7 @@ impl Audit {
                 .or_default()
                 .add(reading, kept_ms)
                 .with_context(place)?;
+
             if let Some(original) =
                 original.and_then(|name| self.ledgers.get(&(Side::Source, name, partition)))
             {
@@ -208,6 +218,7 @@ impl Audit {
                     .with_context(place)?;
             }
         }
+
         Ok(lag(self))
     }
 
@@ -222,10 +233,13 @@ impl Audit {
                 audit.compacted.get(&(COMPACTED, partition)) < goals.get(&(COMPACTED, partition))
             })
         };
+
         if !is_behind(self) {
             return Ok(None);
         }
+
         let began = Instant::now();
+
         let entry = |it: &BorrowedMessage<'_>| {
             Ok((
                 it.partition(),
@@ -235,6 +249,7 @@ impl Audit {
                 ),
             ))
         };
+
         let entries = match observer.read(COMPACTED, entry) {
             // A slower consumer may get a value, and miss its tombstone.
             Ok(_) if began.elapsed() >= DELETE_RETENTION => {
@@ -243,7 +258,9 @@ impl Audit {
             Ok(entries) => entries,
             Err(error) => return Ok(Some(format!("{COMPACTED}: {error:#}"))),
         };
+
         self.compacted_away = 0;
+
         for partition in 0..PARTITIONS {
             let reading = of_partition(&entries, partition);
             let checked = compacted::check(&reading, writer.sent_to_each_partition());
@@ -252,6 +269,7 @@ impl Audit {
                 self.compacted_away += usize::try_from(last)?.saturating_sub(reading.len());
             }
         }
+
         Ok(is_behind(self).then(|| format!("{COMPACTED} lacks acknowledged records")))
     }
 
@@ -264,6 +282,7 @@ impl Audit {
             .map(|ledger| ledger.records.len())
             .sum();
         let expired: usize = self.ledgers.values().map(Ledger::expired).sum();
+
         // The copier sends the records of an aborted transaction again.
         let uncommitted = Observer::of_uncommitted(&self.bootstraps[0])?
             .read(OF_FRANZ_GO.name, |it| word::<u64>(it.payload(), 0))?;
@@ -278,11 +297,13 @@ impl Audit {
             self.compacted_away,
             OF_FRANZ_GO.name
         );
+
         let all_expire = self.ledgers.values().all(|ledger| ledger.expired() > 0);
         ensure!(
             !is_long || all_expire && self.compacted_away > 0 && aborts > 0,
             "housekeeping is missing: {summary}"
         );
+
         Ok(summary)
     }
 }
@@ -296,6 +317,7 @@ fn read(observer: &Observer, topic: &Topic) -> Result<Vec<Reading>> {
             .timestamp()
             .to_millis()
             .context("a record has no timestamp")?;
+
         Ok((
             it.partition(),
             Stored {
@@ -306,6 +328,7 @@ fn read(observer: &Observer, topic: &Topic) -> Result<Vec<Reading>> {
             },
         ))
     })?;
+
     let reading = |partition| {
         let (start, _) = observer.watermarks(topic.name, partition)?;
         Ok(Reading {
@@ -314,6 +337,7 @@ fn read(observer: &Observer, topic: &Topic) -> Result<Vec<Reading>> {
             at_ms: now_ms(),
         })
     };
+
     (0..topic.partitions).map(reading).collect()
 }
 

@@ -19,14 +19,17 @@ pub(crate) fn play(bootstrap: &str, round: usize) -> Result<()> {
     let name = |round| format!("passing-{round}");
     observer.create_topic(&name(round), 1, &TIERING)?;
     observer.send_numbered(&name(round), 0, "value", 10)?;
+
     for id in (0..IDS).map(|index| format!("{}-{index}", name(round))) {
         observer.commit(&id, PLAIN.name, &[(0, 0, "")])?;
+
         let producer: BaseProducer = ClientConfig::new()
             .set("bootstrap.servers", bootstrap)
             .set("transactional.id", id)
             .create()?;
         producer.init_transactions(PATIENCE)?;
     }
+
     round
         .checked_sub(TOPIC_ROUNDS)
         .map_or(Ok(()), |earlier| observer.delete_topic(&name(earlier)))

@@ -53,9 +53,11 @@ impl Programs {
     /// Fetches and builds what is not in the cache.
     pub(crate) fn prepare() -> Result<Self> {
         let tools = KafkaTools::prepare()?.context("missing")?;
+
         // This also makes the archives with which the JVMs start.
         let _ = java(&[kafka_jars()?.join("*")]);
         streams_copier::command()?;
+
         let all = families(&std::env::current_exe()?.with_file_name("librdkafka-driver"));
         let family = |name: &str| -> Result<Family> {
             let family = all
@@ -63,8 +65,10 @@ impl Programs {
                 .find(|family| family.name() == name)
                 .context("unknown client family")?;
             family.prepare()?.context("missing")?;
+
             Ok(family.clone())
         };
+
         Ok(Self {
             tools,
             librdkafka: family("librdkafka")?,
@@ -92,6 +96,7 @@ impl Clients {
         cluster.tool(&format!(
             "kafka-configs --alter --group {SHARE_GROUP} --add-config share.auto.offset.reset=earliest"
         ))?;
+
         let Programs {
             tools,
             librdkafka,
@@ -103,6 +108,7 @@ impl Clients {
         let login = format!("{}\n{JAVA_SETTINGS}", cluster.login(PASSWORD));
         let file = cluster.nodes.folder().join("java-client.properties");
         fs::write(&file, format!("{login}\n{PRODUCER_SETTINGS}"))?;
+
         let secured = format!(
             "--bootstrap-server {bootstrap} --command-config {} --topic {plain}",
             file.display()
@@ -111,6 +117,7 @@ impl Clients {
             let tools = Rc::clone(&tools);
             Box::new(move || tools.start(name, &line.split_whitespace().collect::<Vec<_>>()))
         };
+
         let driver = |family: &Family,
                       scenario: &'static str,
                       (group, topic),
@@ -124,6 +131,7 @@ impl Clients {
                 more.iter()
                     .map(|(name, value)| (*name, (*value).to_owned())),
             );
+
             let family = family.clone();
             let bootstrap = bootstrap.clone();
             Box::new(move || {
@@ -136,6 +144,7 @@ impl Clients {
                 })
             })
         };
+
         let mut clients = Vec::new();
         let mut add =
             |name, group: Option<(&'static str, &'static str)>, start: Start| -> Result<()> {
@@ -143,12 +152,14 @@ impl Clients {
                     // A group that never receives anything has to be missed.
                     audit.group(group, topic);
                 }
+
                 clients.push(Client {
                     name,
                     group,
                     process: start()?,
                     start,
                 });
+
                 Ok(())
             };
 
@@ -160,6 +171,7 @@ impl Clients {
                 format!("{secured} --throughput 20 --repeating-keys 24"),
             ),
         )?;
+
         let line = format!(
             "{secured} --group-id verifiable --group-protocol classic --session-timeout 10000 --verbose"
         );
@@ -168,12 +180,14 @@ impl Clients {
             Some(("verifiable", plain)),
             tool("kafka-verifiable-consumer", line),
         )?;
+
         let line = format!(
             "--broker-list {} --input-topic {plain} --input-partition 0 --output-topic {} --consumer-group {COPIER} \
              --transactional-id {COPIER} --transaction-size 100 --enable-random-aborts --group-mode --use-group-metadata",
             cluster.nodes.bootstrap(),
             OF_KAFKA.name
         );
+
         add(
             COPIER,
             None,
@@ -185,12 +199,14 @@ impl Clients {
             .map(str::to_owned)
             .to_vec();
         arguments.push(state.display().to_string());
+
         arguments.extend(
             login
                 .lines()
                 .chain(STREAMS_SETTINGS.lines())
                 .map(str::to_owned),
         );
+
         let streams = move || {
             let mut command = streams_copier::command()?;
             command.args(&arguments);
@@ -209,6 +225,7 @@ impl Clients {
                 &endless,
             ),
         )?;
+
         let group = ("consumer-group", plain);
         for name in ["franz-go-member-1", "franz-go-member-2"] {
             add(
@@ -222,6 +239,7 @@ impl Clients {
                 ),
             )?;
         }
+
         let group = (SHARE_GROUP, plain);
         let quick = [("holds", "false"), ("work_ms", "0")];
         for name in ["franz-go-worker-1", "franz-go-worker-2"] {
@@ -231,7 +249,9 @@ impl Clients {
                 driver(&franz_go, "share-worker", group, &quick),
             )?;
         }
+
         let group = ("classic-group", TIERED.name);
+
         // A login times out at a node that is cut off. One that a node refuses is found in its log.
         let cooperative = [
             ("session_ms", "10000"),
@@ -239,6 +259,7 @@ impl Clients {
             ("assignor", "cooperative-sticky"),
             ("logins", "retry"),
         ];
+
         for name in ["librdkafka-member-1", "librdkafka-member-2"] {
             add(
                 name,
@@ -246,6 +267,7 @@ impl Clients {
                 driver(&librdkafka, "group-member", group, &cooperative),
             )?;
         }
+
         Ok(Self(clients))
     }
 
@@ -263,6 +285,7 @@ impl Clients {
                 client.name
             );
         }
+
         Ok(())
     }
 
@@ -306,6 +329,7 @@ impl Client {
     fn note(&self, line: &str, audit: &mut Audit) -> Result<()> {
         // Kafka's tools print JSON, and drivers print events.
         let report: Value = serde_json::from_str(line).unwrap_or_default();
+
         let place = |it: &Value| -> Result<(i32, i64)> {
             let (partition, offset) = it["partition"]
                 .as_i64()
@@ -313,6 +337,7 @@ impl Client {
                 .context(line.to_owned())?;
             Ok((partition.try_into()?, offset))
         };
+
         let claim = |(partition, offset), value: Option<&str>| -> Result<Claim> {
             Ok(Claim {
                 partition,
@@ -320,6 +345,7 @@ impl Client {
                 number: word(value.map(str::as_bytes), 0)?,
             })
         };
+
         let Some((group, topic)) = self.group else {
             match report["name"].as_str() {
                 Some("producer_send_success") => audit.acknowledge(
@@ -329,9 +355,12 @@ impl Client {
                 Some("producer_send_error") => bail!("an error reached the application: {line}"),
                 _ => {}
             }
+
             return Ok(());
         };
+
         let group = audit.group(group, topic);
+
         match (report["name"].as_str(), Event::parse(line)?) {
             (Some("record_data"), _) => {
                 group.receive(claim(place(&report)?, report["value"].as_str())?)

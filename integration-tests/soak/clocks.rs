@@ -23,6 +23,7 @@ pub(crate) fn library() -> Result<PathBuf, Missing> {
         "/usr/lib",
         "/usr/local/lib",
     ];
+
     let found = folders
         .iter()
         .map(|it| Path::new(it).join("faketime/libfaketimeMT.so.1"))
@@ -34,6 +35,7 @@ pub(crate) fn library() -> Result<PathBuf, Missing> {
 pub(crate) fn install(node: &mut Node, library: &Path) -> Result<()> {
     fs::create_dir_all(&node.folder)?;
     write(node, 0)?;
+
     node.wrapper.extend([
         "env".to_owned(),
         format!("LD_PRELOAD={}", library.display()),
@@ -42,6 +44,7 @@ pub(crate) fn install(node: &mut Node, library: &Path) -> Result<()> {
             node.folder.join(FILE).display()
         ),
     ]);
+
     // As when an operator sets the time, the monotonic clock and the times of existing files stay as they are.
     let options = [
         "FAKETIME_DONT_FAKE_MONOTONIC=1",
@@ -49,6 +52,7 @@ pub(crate) fn install(node: &mut Node, library: &Path) -> Result<()> {
         "FAKETIME_CACHE_DURATION=1",
     ];
     node.wrapper.extend(options.map(Into::into));
+
     Ok(())
 }
 
@@ -60,6 +64,7 @@ pub(crate) fn set(node: &Node, seconds: i64) -> Result<()> {
         "node {} has not loaded libfaketime",
         node.id
     );
+
     write(node, seconds)
 }
 

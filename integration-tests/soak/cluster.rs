@@ -58,6 +58,7 @@ impl Cluster {
         } else {
             store::start(kind)
         }?;
+
         let mut builder = with_roles(NODES.map(|id| {
             (
                 id,
@@ -68,7 +69,9 @@ impl Cluster {
                 },
             )
         }))?;
+
         let mut machines = BTreeMap::new();
+
         if let Some(network) = &network {
             for id in NODES {
                 let machine =
@@ -77,6 +80,7 @@ impl Cluster {
                 machines.insert(id, machine);
             }
         }
+
         let mut nodes = secure(
             builder,
             &machines.values().map(Machine::address).collect::<Vec<_>>(),
@@ -93,13 +97,16 @@ impl Cluster {
         .settings("remote.log.storage.system.enable=true")
         .settings(&store.settings())
         .format()?;
+
         if let Some(library) = &equipment.libfaketime {
             nodes
                 .iter_mut()
                 .try_for_each(|node| clocks::install(node, library))?;
         }
+
         nodes.start_all()?;
         nodes.iter().try_for_each(clocks::tidy)?;
+
         // Kafka's copier has no option for a login, so it uses the open listener, as the audit does.
         admit_clients(&nodes)?;
         allow_user(USER, &as_node(&nodes).each_ref().map(String::as_str))?;
@@ -144,6 +151,7 @@ impl Cluster {
                 fs::remove_file(&path)
             }?;
         }
+
         Ok(())
     }
 
@@ -155,6 +163,7 @@ impl Cluster {
             .filter(|(other, _)| **other != id)
             .map(|(_, it)| it)
             .collect();
+
         self.machines
             .get(&id)
             .context("the node has no machine")?

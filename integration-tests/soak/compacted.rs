@@ -31,6 +31,7 @@ fn latest(entries: impl IntoIterator<Item = Entry>) -> BTreeMap<u64, u64> {
             None => latest.remove(&key),
         };
     }
+
     latest
 }
 
@@ -48,6 +49,7 @@ pub(crate) fn check(reading: &[Entry], sent: u64) -> Result<Option<u64>> {
     let Some((index, last)) = last_value else {
         return Ok(None);
     };
+
     let numbers: Vec<u64> = reading.iter().filter_map(|(_, number)| *number).collect();
     if let Some(pair) = numbers.windows(2).find(|pair| pair[0] >= pair[1]) {
         bail!(
@@ -56,6 +58,7 @@ pub(crate) fn check(reading: &[Entry], sent: u64) -> Result<Option<u64>> {
             pair[0]
         );
     }
+
     let found = latest(reading[..=index].iter().copied());
     let expected = latest((0..=last).map(entry));
     if let Some((key, number)) = found.iter().find(|(key, _)| !expected.contains_key(key)) {
@@ -63,6 +66,7 @@ pub(crate) fn check(reading: &[Entry], sent: u64) -> Result<Option<u64>> {
             "revived: the deleted key {key} has the value {number}, in a log that goes on to {last}"
         );
     }
+
     // Compaction may have removed a record for the sake of one that came after the end of the reading.
     let is_replaced = |key: u64| (last + 1..sent).any(|later| entry(later).0 == key);
     if let Some((key, number)) = expected
@@ -74,6 +78,7 @@ pub(crate) fn check(reading: &[Entry], sent: u64) -> Result<Option<u64>> {
             found.get(key)
         );
     }
+
     Ok(Some(last))
 }
 

@@ -26,6 +26,7 @@ impl Run {
     /// Damages one segment of some replicas while their node is shut down, and waits for the repairs.
     pub(crate) fn damage_segments(&mut self, id: i32) -> Result<()> {
         self.cluster.nodes[id].stop()?;
+
         let mut details = Vec::new();
         for folder in sorted_entries(&self.cluster.disk(id))?
             .into_iter()
@@ -35,19 +36,23 @@ impl Run {
             let Some(last) = segments.len().checked_sub(1) else {
                 continue;
             };
+
             let (path, size_bytes) = &segments[usize::try_from(self.dice.roll(0..=last as u64))?];
             let position = self.dice.roll(0..=size_bytes - 1);
             let damage =
                 self.dice
                     .pick(&[Damage::FlippedBit, Damage::LostFile, Damage::ShortenedFile]);
             apply(damage, path, position).with_context(|| format!("damage {}", path.display()))?;
+
             details.push(format!(
                 "{damage:?} in {}",
                 path.strip_prefix(self.cluster.disk(id))?.display()
             ));
         }
+
         self.announce(&format!("node {id}: {}", details.join(", ")));
         self.cluster.start_again(&[id])?;
+
         self.wait_until("the repairs", |run| {
             let check = |topic| {
                 dohle_as_node(
@@ -55,6 +60,7 @@ impl Run {
                     &format!("recover check --topic {topic}"),
                 )
             };
+
             Ok(DAMAGED_TOPICS
                 .into_iter()
                 .find_map(|topic| check(topic).err())
@@ -65,6 +71,7 @@ impl Run {
     /// Lets a node run for a while, and then start from a copy that its disk had before.
     pub(crate) fn restore_old_disk(&mut self, id: i32, seconds: u64) -> Result<()> {
         self.announce(&format!("node {id} goes back by {seconds} s"));
+
         let snapshot = self.cluster.nodes.folder().join("snapshot");
         self.cluster.nodes[id].stop()?;
         copy_contents(&self.cluster.disk(id), &snapshot)?;
@@ -75,12 +82,14 @@ impl Run {
         self.cluster.erase_disk(id)?;
         copy_contents(&snapshot, &self.cluster.disk(id))?;
         fs::remove_dir_all(&snapshot)?;
+
         self.cluster.start_again(&[id])
     }
 }
 
 fn apply(damage: Damage, path: &Path, position: u64) -> std::io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
+
     match damage {
         Damage::FlippedBit => {
             let mut byte = [0];
@@ -110,6 +119,7 @@ fn filled_segments(folder: &Path) -> Result<Vec<(PathBuf, u64)>> {
             segments.push((path, size_bytes));
         }
     }
+
     Ok(segments)
 }
 

@@ -62,8 +62,10 @@ impl Run {
     pub(crate) fn disturb(&mut self, kind: Kind) -> Result<()> {
         let any = self.dice.pick(&NODES);
         let mortal = self.dice.pick(&MORTALS);
+
         // Some faults end before the session of a broker, and some after it.
         let seconds = self.dice.roll(2..=15);
+
         match kind {
             Kind::Kill => {
                 let count = self.dice.pick(&[1, 1, 2]);
@@ -71,6 +73,7 @@ impl Run {
                 self.announce(&format!("nodes {killed:?} for {seconds} s"));
                 killed.iter().for_each(|id| self.cluster.nodes[*id].kill());
                 self.last(seconds)?;
+
                 self.cluster.start_again(killed)
             }
             Kind::Absence => {
@@ -105,6 +108,7 @@ impl Run {
                 self.announce(&format!("node {any} by {jump:+} s for {} s", 3 + seconds));
                 clocks::set(&self.cluster.nodes[any], jump)?;
                 self.last(3 + seconds)?;
+
                 clocks::set(&self.cluster.nodes[any], 0)
             }
             Kind::Move => self.move_partitions(),
@@ -144,12 +148,14 @@ impl Run {
 
     fn fill_disk(&mut self, id: i32, seconds: u64) -> Result<()> {
         self.announce(&format!("node {id} for {seconds} s"));
+
         // A controller without room for its metadata exits.
         self.may_exit = self.cluster.nodes[id].is_controller().then_some(id);
         self.cluster.set_fault(id, Fault::FullDisk, true)?;
         self.wait_for_log(id, &["the disk is almost full", "No space left on device"])?;
         self.last(seconds)?;
         self.cluster.set_fault(id, Fault::FullDisk, false)?;
+
         // The node may be on its way out, so it is watched until the cluster has recovered.
         self.wait_until("the node to recover or to start again", |run| {
             if !run.cluster.nodes[id].is_running() {
@@ -157,6 +163,7 @@ impl Run {
             }
             Ok(run.sickness())
         })?;
+
         self.may_exit = None;
         Ok(())
     }
@@ -171,22 +178,27 @@ impl Run {
             ("__transaction_state", 4),
             ("__share_group_state", 2),
         ];
+
         let mut moves = Vec::new();
         for (topic, partitions) in of_load.chain(internal) {
             let partition = self.dice.roll(0..=u64::try_from(partitions - 1)?);
             moves.push(json!({"topic": topic, "partition": partition, "replicas": self.dice.shuffled(&NODES)[..3]}));
         }
+
         self.announce(&format!("{} partitions", moves.len()));
+
         let file = self.cluster.nodes.folder().join("moves.json");
         fs::write(
             &file,
             json!({"version": 1, "partitions": moves}).to_string(),
         )?;
+
         let tool = format!(
             "kafka-reassign-partitions --reassignment-json-file {}",
             file.display()
         );
         self.cluster.tool(&format!("{tool} --execute"))?;
+
         self.wait_until("the moves", |run| {
             let state = run
                 .cluster
@@ -201,12 +213,14 @@ impl Run {
         let next = self.other_build.take().context("there is no other build")?;
         self.other_build = Some(self.cluster.nodes[MORTALS[0]].program.clone());
         self.announce(&format!("all but node {ELDER} to {next:?}"));
+
         for id in self.dice.shuffled(&MORTALS) {
             self.cluster.nodes[id].stop()?;
             self.cluster.nodes[id].program = next.clone();
             self.cluster.start_again(&[id])?;
             self.wait_until("a healthy cluster", |run| Ok(run.sickness()))?;
         }
+
         Ok(())
     }
 }

@@ -48,11 +48,15 @@ impl Gauges {
         if self.sampled.elapsed() < INTERVAL {
             return Ok(());
         }
+
         self.sampled = Instant::now();
+
         for node in cluster.nodes.iter() {
             self.sample_process(&format!("node {}", node.id), node, node.id == ELDER)?;
         }
+
         self.sample_process("mirror", &mirror[mirror::NODE], true)?;
+
         // A lost disk takes its leaks out of the sum, so the disk of the elder is also judged alone.
         let all = NODES.map(|id| cluster.disk(id));
         let elder = [cluster.disk(ELDER)];
@@ -68,6 +72,7 @@ impl Gauges {
                 Some(16.0),
                 sizes.iter().sum::<u64>() as f64 / MIB,
             );
+
             self.add(
                 "Files on the disks",
                 subject,
@@ -75,10 +80,13 @@ impl Gauges {
                 sizes.len() as f64,
             );
         }
+
         let mut latencies = std::mem::take(&mut self.latencies_ms);
         latencies.sort_by(f64::total_cmp);
+
         if let Some(slowest) = latencies.last() {
             self.add("Slowest acknowledgement (ms)", "librdkafka", None, *slowest);
+
             // The median follows the other programs on the machine, so only the quick ones are judged.
             self.add(
                 "Acknowledgement (ms)",
@@ -86,6 +94,7 @@ impl Gauges {
                 None,
                 latencies[latencies.len() / 2],
             );
+
             self.add(
                 "Acknowledgement (ms)",
                 "10th percentile",
@@ -93,6 +102,7 @@ impl Gauges {
                 latencies[latencies.len() / 10],
             );
         }
+
         Ok(())
     }
 
@@ -105,7 +115,9 @@ impl Gauges {
             .iter()
             .filter(|path| !path.contains("/kept/"))
             .count();
+
         self.add("Objects", "bucket", Some(60.0), objects as f64);
+
         for (subject, line) in [
             ("groups", "kafka-groups --list"),
             ("transactional ids", "kafka-transactions list"),
@@ -113,6 +125,7 @@ impl Gauges {
             let count = cluster.tool(line)?.lines().skip(1).count();
             self.add("Stored ids", subject, Some(12.0), count as f64);
         }
+
         Ok(())
     }
 
@@ -124,12 +137,14 @@ impl Gauges {
                 fs::read_dir(format!("/proc/{process}/{name}"))
                     .map(|entries| entries.count() as f64)
             };
+
             Ok([
                 Memory::of(process)?.own as f64 / MIB,
                 count("fd")?,
                 count("task")?,
             ])
         };
+
         let [memory, files, threads] = match measure() {
             Err(_) if !is_lasting => return Ok(()),
             values => values.with_context(|| format!("measure {subject}"))?,
@@ -143,12 +158,14 @@ impl Gauges {
             memory <= limit.context("no memory limit")? / MIB,
             "{subject} exceeds its limit with {memory:.0} MiB"
         );
+
         self.add(
             "Memory without files (MiB)",
             subject,
             is_lasting.then_some(4.0),
             memory,
         );
+
         self.add("Open files", subject, is_lasting.then_some(30.0), files);
         self.add("Threads", subject, is_lasting.then_some(4.0), threads);
         Ok(())
@@ -156,6 +173,7 @@ impl Gauges {
 
     fn add(&mut self, measure: &'static str, subject: &str, slack: Option<f64>, value: f64) {
         let sample = (self.seconds(), value);
+
         match self
             .series
             .iter_mut()
@@ -180,6 +198,7 @@ fn file_sizes(folder: &Path) -> Vec<u64> {
         Ok(it) if entry.file_name() != "ballast" => vec![it.blocks() * 512],
         _ => Vec::new(),
     };
+
     fs::read_dir(folder)
         .into_iter()
         .flatten()

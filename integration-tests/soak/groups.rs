@@ -28,6 +28,7 @@ impl Group {
                 "doubled: {claim:?} was delivered after a commit of {committed}"
             );
         }
+
         self.unchecked.push(claim);
         Ok(())
     }
@@ -62,6 +63,7 @@ impl Group {
                 self.unchecked.push(claim);
             }
         }
+
         let complete = self.complete.entry(partition).or_default();
         while ledger
             .records
@@ -70,6 +72,7 @@ impl Group {
         {
             *complete += 1;
         }
+
         Ok(ledger
             .records
             .get(*complete)
@@ -101,6 +104,7 @@ mod tests {
             .unwrap();
         assert_eq!(group.first_missing(0, &ledger, 10).unwrap(), None);
         assert_eq!(group.first_missing(0, &ledger, 12).unwrap(), Some(1));
+
         group.receive(claim(1, 11)).unwrap();
         assert_eq!(group.first_missing(0, &ledger, 12).unwrap(), None);
     }
@@ -109,6 +113,7 @@ mod tests {
     fn a_record_that_is_done_does_not_come_again() {
         let mut group = Group::default();
         group.commit(0, 5);
+
         assert_eq!(
             [
                 verdict(group.receive(claim(5, 15))),

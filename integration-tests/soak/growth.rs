@@ -39,6 +39,7 @@ impl Series {
                     .collect(),
             )
         };
+
         let [first, second, last] = [third(0.0)?, third(1.0)?, third(2.0)?];
         let allowed = first * TOLERANCE + self.slack?;
         let keeps_growing =
@@ -65,6 +66,7 @@ mod tests {
             slack: Some(10.0),
             samples,
         };
+
         series
             .growth(judged_from(5400.0).unwrap(), 5400.0)
             .is_some()

@@ -60,6 +60,7 @@ impl Ledger {
                 "lost: the log starts at {start}, after the young {last:?}"
             );
         }
+
         let known_start = self
             .starts
             .iter()
@@ -70,7 +71,9 @@ impl Ledger {
                 "revived: {first:?} is back, after the log had started at {known}"
             );
         }
+
         self.starts.push((*at_ms, *start));
+
         let present = &records[records.partition_point(|it| it.offset < *start)..];
         if let Some((before, now)) = kept.iter().zip(present).find(|(before, now)| before != now) {
             let what = if now.offset < before.offset {
@@ -80,6 +83,7 @@ impl Ledger {
             };
             bail!("{what}: there is {now:?} where {before:?} was");
         }
+
         let end = self.records.last().map_or(0, |last| last.offset + 1);
         records
             .iter()
@@ -92,18 +96,22 @@ impl Ledger {
             // A copier sends the records of an aborted transaction again.
             bail!("doubled or aborted: {record:?} repeats {first:?}");
         }
+
         if let Some(last) = self.records.last() {
             ensure!(
                 record.number > last.number,
                 "reordered: {record:?} follows {last:?}"
             );
         }
+
         self.records.push(record);
+
         let count = self.records.len();
         ensure!(
             record.count.is_none_or(|it| it == count),
             "miscounted: {record:?} is record {count}"
         );
+
         Ok(())
     }
 
@@ -119,6 +127,7 @@ impl Ledger {
         if !self.reaches(claim.number) {
             return Ok(false);
         }
+
         match self.find(claim.number) {
             Some(record) if claim.offset < 0 || claim.offset == record.offset => Ok(true),
             Some(record) => bail!("moved: a client has seen {claim:?}, but there is {record:?}"),
@@ -138,6 +147,7 @@ impl Ledger {
                 "moved: {copy:?} mirrors {original:?}"
             );
         }
+
         Ok(())
     }
 
@@ -170,6 +180,7 @@ pub(crate) mod tests {
             count: None,
             timestamp_ms: 0,
         };
+
         Reading {
             records: records.iter().map(stored).collect(),
             start,
@@ -219,6 +230,7 @@ pub(crate) mod tests {
         ledger
             .add(&reading(KEPT_MS, 1, &all[1..]), KEPT_MS)
             .unwrap();
+
         assert_eq!(ledger.expired(), 1);
         assert_eq!(
             verdict(ledger.add(&reading(2 * KEPT_MS, 0, &all), KEPT_MS)),
@@ -234,6 +246,7 @@ pub(crate) mod tests {
             count: Some(3),
             timestamp_ms: 0,
         };
+
         assert_eq!(verdict(ledger(&[(0, 10)]).append(record)), "miscounted");
     }
 
@@ -247,6 +260,7 @@ pub(crate) mod tests {
                 number,
             })
         };
+
         assert!(claim(1, 12).unwrap() && claim(-1001, 12).unwrap() && !claim(2, 13).unwrap());
         assert_eq!(
             [verdict(claim(1, 11)), verdict(claim(2, 12))],

@@ -24,6 +24,7 @@ pub(crate) fn append(out: &Path, name: &str, lines: &[String]) -> Result<()> {
     if lines.is_empty() {
         return Ok(());
     }
+
     let file = out.join(format!("{name}.log"));
     let opened = File::options().create(true).append(true).open(&file);
     let written = opened.and_then(|mut it| it.write_all((lines.join("\n") + "\n").as_bytes()));
@@ -37,6 +38,7 @@ pub(crate) fn is_unexplained(line: &str, fault: Option<Kind>) -> bool {
             .iter()
             .any(|(kind, words)| Some(*kind) == fault && line.contains(words))
     };
+
     // All clients have valid logins, so a refusal is an error, too. A delayed request may outlast its session, though.
     let is_refusal =
         line.contains("not authenticated: ") && !line.contains("the session has ended");

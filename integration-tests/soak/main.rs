@@ -69,12 +69,15 @@ fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let length = Duration::try_from_secs_f64(arguments.minutes * 60.0).context("--minutes")?;
     interrupt::catch()?;
+
     let seed = arguments
         .seed
         .unwrap_or_else(|| now_ms().unsigned_abs() % 1_000_000);
     let out = std::path::absolute(arguments.out.join(format!("seed-{seed}")))?;
     empty(&out).with_context(|| format!("create {}", out.display()))?;
+
     let mut page = Page::new(seed, out.join("index.html"));
+
     // Whatever needs the network comes before this process leaves it.
     let programs = Programs::prepare()?;
     let other_build = arguments
@@ -83,11 +86,13 @@ fn main() -> Result<ExitCode> {
         .map(binary_of)
         .transpose()?
         .map(Program::Dohle);
+
     let (equipment, kinds) = equip(&arguments.faults, other_build, &mut page)?;
     say(&format!(
         "seed {seed}: starting the nodes and the clients, with their logs in {}",
         out.display()
     ));
+
     let mut run = Run::start(equipment, programs, seed, &out)?;
     let outcome = run.play(&kinds, length, &mut page);
     let has_passed = outcome.is_ok();
@@ -95,12 +100,14 @@ fn main() -> Result<ExitCode> {
         |error| format!("FAILED: {error:#}"),
         |()| "passed".to_owned(),
     );
+
     page.write(&run.gauges.series)?;
     say(&format!(
         "seed {seed}: {}\nthe plots are in {}",
         page.verdict,
         page.file.display()
     ));
+
     Ok(if has_passed {
         ExitCode::SUCCESS
     } else {
@@ -122,6 +129,7 @@ fn equip(
         .and_then(|()| {
             hosts::isolate().map_err(|_| Missing("root, needed by namespaces".to_owned()))
         });
+
     let libfaketime = clocks::library();
     let mut kinds = Vec::new();
     for kind in if wanted.is_empty() {
@@ -135,11 +143,13 @@ fn equip(
             _ => None,
         };
         missing.map(skip).transpose()?;
+
         let build = match kind {
             Kind::Upgrade if other_build.is_none() => Some("another build, which --from names"),
             Kind::Damage if other_build.is_some() => Some("repairs in the build that --from names"),
             _ => None,
         };
+
         match missing.map(|missing| missing.0.as_str()).or(build) {
             Some(missing) => {
                 ensure!(
@@ -151,6 +161,7 @@ fn equip(
             None => kinds.push(*kind),
         }
     }
+
     Ok((
         Equipment {
             has_machines: machines.is_ok(),

@@ -28,6 +28,7 @@ const MIRROR_SETTINGS: &str = "mirror.metadata.refresh.interval.ms=5000\nrequest
 pub(crate) fn start(source: &Cluster) -> Result<Nodes> {
     let secrets = source.certificates().path("trust");
     fs::write(format!("{secrets}/scram-password"), PASSWORD)?;
+
     let builder = combined(1)?
         .cluster_id(CLUSTER_ID)
         .settings(SETTINGS)
@@ -35,10 +36,12 @@ pub(crate) fn start(source: &Cluster) -> Result<Nodes> {
     let mirror = builder
         .settings(&format!("mirror.secrets.allowlist={secrets}"))
         .start()?;
+
     let rights = "--operation DescribeConfigs --cluster --group *";
     source.tool(&format!(
         "kafka-acls --add --allow-principal User:{USER} {rights}"
     ))?;
+
     let file = mirror.folder().join("mirror.properties");
     fs::write(
         &file,
@@ -47,11 +50,13 @@ pub(crate) fn start(source: &Cluster) -> Result<Nodes> {
             source.login(&format!("${{directory:{secrets}:scram-password}}"))
         ),
     )?;
+
     let names: Vec<&str> = TOPICS
         .iter()
         .filter(|topic| topic.is_mirrored)
         .map(|topic| topic.name)
         .collect();
+
     // The changelog of Kafka Streams is compacted, and has transactions.
     let topics = format!("{},.*-changelog", names.join(","));
     let from = source.secured_bootstrap();
@@ -62,6 +67,7 @@ pub(crate) fn start(source: &Cluster) -> Result<Nodes> {
             file.display()
         ),
     )?;
+
     Ok(mirror)
 }
 

@@ -56,6 +56,7 @@ impl Page {
         let mut measures: Vec<&str> = series.iter().map(|it| it.measure).collect();
         measures.sort_unstable();
         measures.dedup();
+
         let end = series
             .iter()
             .flat_map(|it| it.samples.last())
@@ -68,6 +69,7 @@ impl Page {
                 end,
             )
         };
+
         let row = |Round {
                        kind,
                        details,
@@ -81,6 +83,7 @@ impl Page {
                 audited - healed
             )
         };
+
         let page = format!(
             "<!doctype html>\n<html lang=en><meta charset=utf-8><title>Soak {seed}</title><style>{STYLE}</style>\n\
              <h1>Soak with seed {seed}</h1><pre>{}</pre><pre>{}</pre>\n\
@@ -92,6 +95,7 @@ impl Page {
             self.rounds.iter().map(row).collect::<String>(),
             seed = self.seed,
         );
+
         fs::write(&self.file, page).with_context(|| format!("write {}", self.file.display()))
     }
 
@@ -103,9 +107,11 @@ impl Page {
             .map(|(_, value)| *value)
             .fold(1.0, f64::max)
             .ceil();
+
         let x = |at: f64| at / end * WIDTH;
         let y = |value: f64| HEIGHT - value / top * HEIGHT;
         let mut legend = String::new();
+
         let mut shapes = String::new();
         for Round {
             kind,
@@ -122,6 +128,7 @@ impl Page {
                 "<rect x='{left:.1}' width='{width:.1}' height='{HEIGHT}' fill='#eee'><title>{kind}: {details}</title></rect>"
             );
         }
+
         for step in [0.0, 0.25, 0.5, 0.75, 1.0] {
             let across = step * WIDTH;
             let up = y(step * top);
@@ -132,6 +139,7 @@ impl Page {
                  <text x='{across}' y='{HEIGHT}' dy='18' text-anchor='middle'>{minutes:.1} min</text>"
             );
         }
+
         for (series, colour) in series.into_iter().zip(COLOURS) {
             let points: Vec<_> = series
                 .samples
@@ -139,6 +147,7 @@ impl Page {
                 .map(|(at, it)| format!("{:.1},{:.1}", x(*at), y(*it)))
                 .collect();
             let points = points.join(" ");
+
             let dashes = if series.slack.is_some() {
                 "none"
             } else {
@@ -149,6 +158,7 @@ impl Page {
             );
             legend += &format!(" <span style='color: {colour}'>■</span> {}", series.subject);
         }
+
         let view = format!("-60 -10 {} {}", WIDTH + 100.0, HEIGHT + 35.0);
         format!(
             "<h2>{measure}</h2>{legend}<svg viewBox='{view}' role=img aria-label='{measure}'>{shapes}</svg>\n"

@@ -65,6 +65,7 @@ impl Run {
         })?;
         observer.await_tiering()?;
         topics::create(&observer)?;
+
         let mirror = mirror::start(&cluster)?;
         let mut audit = Audit::new(cluster.nodes.bootstrap(), mirror.bootstrap());
         Ok(Self {
@@ -102,7 +103,9 @@ impl Run {
                 Err(error) => format!("the disks could not be kept: {error:#}"),
             });
         }
+
         played?;
+
         let unplayed = kinds
             .iter()
             .filter(|kind| page.rounds.iter().all(|round| round.kind != **kind));
@@ -113,13 +116,17 @@ impl Run {
                 unplayed.join(", ")
             ));
         }
+
         let end = self.gauges.seconds();
         page.note(self.audit.summary(judged_from(end).is_some())?);
+
         let Some(from) = judged_from(end) else {
             page.note("growth is not judged, because the run is too short".to_owned());
             return Ok(());
         };
+
         page.note(format!("growth is judged from {from:.0} s to {end:.0} s"));
+
         let growing = self.gauges.series.iter().filter_map(|series| {
             Some(format!(
                 "{} of {} keeps growing: {:.1?}",
@@ -128,18 +135,22 @@ impl Run {
                 series.growth(from, end)?
             ))
         });
+
         let growing: Vec<String> = growing.collect();
         ensure!(growing.is_empty(), "{}", growing.join("\n"));
+
         Ok(())
     }
 
     fn play_rounds(&mut self, kinds: &[Kind], length: Duration, page: &mut Page) -> Result<()> {
         self.recover().context("before the first fault")?;
+
         let mut left = Vec::new();
         while self.gauges.seconds() < length.as_secs_f64() {
             if left.is_empty() {
                 left = self.dice.shuffled(kinds);
             }
+
             let kind = left.pop().context("there are no faults")?;
             self.fault = None;
             self.clients.keep_copying(&mut self.audit, &self.out)?;
@@ -148,6 +159,7 @@ impl Run {
             self.watch()?;
             self.logged.clear();
             self.fault = Some((kind, String::new()));
+
             let began = self.gauges.seconds();
             let disturbed = self.disturb(kind);
             let healed = self.gauges.seconds();
@@ -157,9 +169,11 @@ impl Run {
                 .take()
                 .map(|(_, details)| details)
                 .unwrap_or_default();
+
             // The previous audit may have read a topic at its very beginning, and then waited for another one.
             let unread =
                 self.gauges.seconds() - page.rounds.last().map_or(0.0, |previous| previous.healed);
+
             page.rounds.push(Round {
                 kind,
                 details,
@@ -167,6 +181,7 @@ impl Run {
                 healed,
                 audited: self.gauges.seconds(),
             });
+
             let seconds = self.gauges.seconds() - began;
             let is_slow = unread > topics::KEPT.as_secs_f64();
             let doubt = if is_slow {
@@ -180,14 +195,18 @@ impl Run {
                     page.rounds.len()
                 )
             })?;
+
             page.write(&self.gauges.series)?;
         }
+
         // A replica that has stopped fetching leaves the ISR only after a while, perhaps after the check of its round.
         self.watch_for(REPLICA_LAG_MAX)?;
         self.wait_until("a healthy cluster", |run| Ok(run.sickness()))?;
+
         if judged_from(self.gauges.seconds()).is_some() {
             self.wait_until("retention", |run| topics::overdue(&run.cluster))?;
         }
+
         // This adds what the audit leaves out: the bytes of the batches, the changelog, and the offsets of the groups.
         self.wait_until("the verification of the mirror", |run| {
             Ok(mirror::difference(&run.mirror, &run.cluster))
@@ -201,6 +220,7 @@ impl Run {
             .iter_mut()
             .chain(self.mirror.iter_mut())
             .for_each(Node::kill);
+
         let of_cluster = NODES.map(|id| (format!("node-{id}"), self.cluster.disk(id)));
         for (name, disk) in of_cluster
             .into_iter()
@@ -215,14 +235,17 @@ impl Run {
                 ],
             )?;
         }
+
         Ok(())
     }
 
     /// Waits until all is well, and audits the records.
     fn recover(&mut self) -> Result<()> {
         self.wait_until("a healthy cluster", |run| Ok(run.sickness()))?;
+
         let before = self.audit.acknowledged.clone();
         self.wait_until("the producers", |run| Ok(run.audit.unserved_since(&before)))?;
+
         let goals = self.audit.begin();
         self.wait_until(
             "all acknowledged records to be stored, copied and received",
@@ -234,9 +257,11 @@ impl Run {
                 {
                     run.clients.keep_copying(&mut run.audit, &run.out)?;
                 }
+
                 Ok(behind)
             },
         )?;
+
         self.audited = goals;
         self.gauges.take_stock(&self.cluster)?;
         self.watch()
@@ -284,12 +309,14 @@ impl Run {
     ) -> Result<()> {
         let began = Instant::now();
         self.watch()?;
+
         while let Some(lag) = behind(self)? {
             ensure!(
                 began.elapsed() < RECOVERY_MAX,
                 "waited {} s for {what}: {lag}",
                 began.elapsed().as_secs()
             );
+
             logs::append(
                 &self.out,
                 "waiting",
@@ -297,6 +324,7 @@ impl Run {
             )?;
             self.watch_for(BETWEEN_LOOKS)?;
         }
+
         Ok(())
     }
 
@@ -313,6 +341,7 @@ impl Run {
     fn watch(&mut self) -> Result<()> {
         self.read_logs()?;
         self.clients.collect(&mut self.audit, &self.out)?;
+
         for acknowledgement in self.writer.take()? {
             self.audit
                 .acknowledge(acknowledgement.topic, acknowledgement.claim);
@@ -320,6 +349,7 @@ impl Run {
                 .latencies_ms
                 .push(acknowledgement.took.as_secs_f64() * 1000.0);
         }
+
         self.gauges.sample(&self.cluster, &self.mirror)
     }
 
@@ -332,18 +362,22 @@ impl Run {
             .nodes
             .iter_mut()
             .map(|node| (Some(node.id), node));
+
         for (id, node) in of_cluster.chain(self.mirror.iter_mut().map(|node| (None, node))) {
             let name = id.map_or_else(|| "mirror".to_owned(), |id| format!("node-{id}"));
+
             // A node that was killed or shut down has no process.
             let has_exited = node.process().is_ok() && !node.is_running();
             let lines = node.take_log();
             logs::append(&self.out, &name, &lines)?;
+
             let errors = lines
                 .iter()
                 .filter(|line| logs::is_unexplained(line, fault));
             problems.extend(
                 errors.map(|line| format!("{name} has logged an unexplained error: {line}")),
             );
+
             if has_exited && (id.is_none() || id != self.may_exit) {
                 // Only the status tells a crash without last words from a signal of another program.
                 problems.push(format!(
@@ -351,12 +385,15 @@ impl Run {
                     node.wait_for_exit()?.0
                 ));
             }
+
             self.logged
                 .extend(lines.into_iter().filter_map(|line| Some((id?, line))));
         }
+
         if let Some(problem) = problems.first() {
             bail!("{problem}");
         }
+
         Ok(())
     }
 }

@@ -102,6 +102,7 @@ pub(crate) fn create(observer: &Observer) -> Result<()> {
     for topic in &TOPICS {
         let retention = topic.retention.as_millis().to_string();
         let mut settings = vec![("retention.ms", retention.as_str())];
+
         // Kafka Streams passes on the time of its input, by which its output would expire early.
         settings.extend(
             topic
@@ -111,6 +112,7 @@ pub(crate) fn create(observer: &Observer) -> Result<()> {
         settings.extend(TIERING.into_iter().filter(|_| topic.is_tiered));
         observer.create_topic(topic.name, topic.partitions, &settings)?;
     }
+
     let retention = DELETE_RETENTION.as_millis().to_string();
     let settings = [
         ("cleanup.policy", "compact"),
@@ -124,6 +126,7 @@ pub(crate) fn create(observer: &Observer) -> Result<()> {
 pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
     /// A segment may span `log.roll.ms`, and a jump of the clock.
     const SEGMENT_SPAN_MAX: Duration = Duration::from_secs(20 + JUMP_MAX);
+
     for topic in &TOPICS {
         let offsets = |time: &str| -> Result<Vec<i64>> {
             let lines = cluster.tool(&format!(
@@ -131,13 +134,16 @@ pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
                 topic.name
             ))?;
             let offset = |line: &str| line.rsplit(':').next()?.parse().ok();
+
             lines
                 .lines()
                 .map(|line| offset(line).with_context(|| format!("no offset in {line}")))
                 .collect()
         };
+
         let expired_ms =
             now_ms() - i64::try_from((topic.retention + SEGMENT_SPAN_MAX).as_millis())?;
+
         // The start is read last, because it may move meanwhile.
         let young = offsets(&expired_ms.to_string())?;
         let earliest = offsets("earliest")?;
@@ -151,6 +157,7 @@ pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
                 topic.name
             )));
         }
+
         if topic.is_tiered
             && offsets("earliest-local")?
                 .iter()
@@ -163,5 +170,6 @@ pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
             )));
         }
     }
+
     Ok(None)
 }

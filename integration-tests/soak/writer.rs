@@ -61,6 +61,7 @@ impl Writer {
             .set("socket.timeout.ms", "60000")
             .set("reconnect.backoff.max.ms", "1000")
             .create_with_context(Reporting(sender.clone()))?;
+
         let shared = Arc::<Shared>::default();
         let own = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
@@ -68,6 +69,7 @@ impl Writer {
                 let _ = sender.send(Err(error));
             }
         });
+
         Ok(Self {
             shared,
             results,
@@ -122,8 +124,10 @@ fn write(producer: &ThreadedProducer<Reporting>, shared: &Shared) -> Result<()> 
                 producer.send(record).map_err(|(error, _)| error)?;
             }
         }
+
         std::thread::sleep(INTERVAL);
     }
+
     Ok(())
 }
 
@@ -145,6 +149,7 @@ impl ProducerContext for Reporting {
                     offset: message.offset(),
                     number,
                 };
+
                 Ok(Acknowledgement {
                     topic,
                     claim,

@@ -100,6 +100,7 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
         let access = Access::open(&nodes.bootstrap());
         return Ok((nodes, access));
     };
+
     let certificates = Certificates::make(builder.folder(), &[], USER)?;
     let (protocol, sasl) = if login == Login::Scram {
         ("SASL_SSL", SCRAM)
@@ -116,6 +117,7 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
 
     let open = nodes.bootstrap();
     let mut parameters = vec![("tls", certificates.path(USER))];
+
     if login == Login::Scram {
         let password = format!("SCRAM-SHA-512=[password={PASSWORD}]");
         dohle(&[
@@ -128,9 +130,12 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
             "--add-config",
             &password,
         ])?;
+
         parameters.push(("login", format!("{USER}:{PASSWORD}")));
     }
+
     allow_user(USER, &["--bootstrap-server", &open])?;
+
     let bootstrap = nodes.addresses("SECURED");
     Ok((
         nodes,
@@ -174,11 +179,13 @@ fn add_acls(user: &str, connection: &[&str], resource: &[&str], operations: &[&s
         resource,
     ]
     .concat();
+
     call.extend(
         operations
             .iter()
             .flat_map(|operation| ["--operation", operation]),
     );
+
     dohle(&call)
 }
 

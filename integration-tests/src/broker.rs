@@ -63,6 +63,7 @@ impl BrokerOptions {
                 format!("ulimit -n {max} && exec \"$0\" \"$@\""),
             ]
         };
+
         // A shell cannot restore a signal that was ignored when it started.
         let hangup = |ignores| {
             [
@@ -73,6 +74,7 @@ impl BrokerOptions {
                 ),
             ]
         };
+
         self.open_files_max
             .into_iter()
             .flat_map(limit)
@@ -98,16 +100,19 @@ impl Broker {
             !options.without_options || is_free(9092),
             "port 9092 is taken by another program"
         );
+
         let builder = Builder::new(temporary_folder()?, &dohle()?, [(1, Roles::Broker)])
             .quorum(Quorum::BuiltIn);
         let builder = builder.each(|node| {
             node.settings.clone_from(&options.overrides);
             node.wrapper = options.wrapper();
+
             if options.without_options {
                 node.set_host("localhost");
                 node.listeners[0].port = 9092;
             }
         });
+
         let (nodes, access) = start_with_access(builder, options.login)?;
         Ok(Self {
             options,
@@ -189,21 +194,25 @@ pub fn binary() -> Result<PathBuf> {
         None => {
             let running =
                 std::env::current_exe().context("find the path of the running program")?;
+
             // Test programs are in a folder below the others.
             let built = running
                 .ancestors()
                 .skip(1)
                 .find(|folder| !folder.ends_with("deps"));
+
             built
                 .context("the running program is not in a target folder")?
                 .join("dohle")
         }
     };
+
     if !path.is_file() {
         bail!(
             "no broker at {}: build it first (`cargo build`), or set DOHLE_BIN",
             path.display()
         );
     }
+
     Ok(std::path::absolute(path)?)
 }

@@ -21,10 +21,12 @@ pub fn binary_of(name: &str) -> Result<PathBuf> {
         run_to_end(version).with_context(|| format!("{name} is not a broker"))?;
         return path.canonicalize().with_context(|| name.to_owned());
     }
+
     ensure!(
         !path.exists(),
         "{name} is a folder; name the broker's binary, or a commit"
     );
+
     let commit = git(&[
         "rev-parse",
         "--quiet",
@@ -32,6 +34,7 @@ pub fn binary_of(name: &str) -> Result<PathBuf> {
         "--end-of-options",
         &format!("{name}^{{commit}}"),
     ]);
+
     let commit = commit
         .ok()
         .with_context(|| format!("{name} is neither a file nor a commit of this repository"))?;
@@ -45,15 +48,18 @@ pub fn binary_of(name: &str) -> Result<PathBuf> {
 #[expect(clippy::print_stderr, reason = "the person who waits should learn why")]
 fn build(commit: &str, out: &Path) -> Result<()> {
     eprintln!("building the broker of commit {commit}, which takes some minutes");
+
     let program = std::env::current_exe().context("find the path of the running program")?;
     let products = program
         .ancestors()
         .nth(2)
         .context("the running program is not in a target folder")?;
+
     // Cargo tells sources apart by their times only, so each checkout needs products of its own.
     let own_products = products.join("other-commit");
     std::fs::create_dir_all(&own_products)
         .with_context(|| format!("create {}", own_products.display()))?;
+
     if products.join("rocksdb").is_dir() && !own_products.join("rocksdb").exists() {
         // It is compiled again if the commit needs another version.
         let mut copy = Command::new("cp");
@@ -62,6 +68,7 @@ fn build(commit: &str, out: &Path) -> Result<()> {
             .arg(&own_products);
         run_to_end(copy)?;
     }
+
     let sources = out.join("sources");
     let sources_name = sources.display().to_string();
     git(&[
@@ -72,10 +79,12 @@ fn build(commit: &str, out: &Path) -> Result<()> {
         &sources_name,
         commit,
     ])?;
+
     let mut make = Command::new("make");
     make.arg("build")
         .current_dir(&sources)
         .env("CARGO_TARGET_DIR", &own_products);
+
     // Set by the Makefile of this checkout.
     for variable in [
         "ROCKSDB_LIB_DIR",
@@ -87,11 +96,13 @@ fn build(commit: &str, out: &Path) -> Result<()> {
     ] {
         make.env_remove(variable);
     }
+
     if std::env::var_os("RUSTC_WRAPPER")
         .is_some_and(|wrapper| Path::new(&wrapper).ends_with("scripts/compiler-cache"))
     {
         make.env_remove("RUSTC_WRAPPER");
     }
+
     // Its output shows the progress.
     let built = spawn(&mut make).and_then(|mut make| make.wait());
     git(&["worktree", "remove", "--force", &sources_name])?;
@@ -99,6 +110,7 @@ fn build(commit: &str, out: &Path) -> Result<()> {
         built.context("run make")?.success(),
         "`make build` fails for commit {commit}"
     );
+
     let binary = own_products.join("dist").join("dohle");
     std::fs::copy(&binary, out.join("dohle"))
         .with_context(|| format!("copy {}", binary.display()))?;
@@ -119,5 +131,6 @@ fn git(arguments: &[&str]) -> Result<String> {
         arguments[0],
         String::from_utf8_lossy(&said.stderr).trim()
     );
+
     Ok(String::from_utf8_lossy(&said.stdout).into_owned())
 }

@@ -23,6 +23,7 @@ pub fn made_once(
 ) -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     sources.hash(&mut hasher);
+
     let full_name = format!("{name}-{:016x}", hasher.finish());
     let lock = Arc::clone(
         BEING_MADE
@@ -31,18 +32,22 @@ pub fn made_once(
             .entry(full_name.clone())
             .or_default(),
     );
+
     let _making = lock.lock().unwrap_or_else(PoisonError::into_inner);
     let root = root()?;
     let folder = root.join(full_name);
     if folder.is_dir() {
         return Ok(folder);
     }
+
     std::fs::create_dir_all(&root).with_context(|| format!("create {}", root.display()))?;
+
     let temporary = tempfile::Builder::new()
         .prefix(".making-")
         .tempdir_in(&root)
         .context("create a temporary folder")?;
     make(temporary.path()).with_context(|| format!("build {name}"))?;
+
     let made = temporary.keep();
     if let Err(error) = std::fs::rename(&made, &folder) {
         // Another run of the suite was faster.
@@ -51,6 +56,7 @@ pub fn made_once(
             return Err(error).with_context(|| format!("create {}", folder.display()));
         }
     }
+
     Ok(folder)
 }
 
@@ -62,5 +68,6 @@ fn root() -> Result<PathBuf> {
         )
         .join(".cache"),
     };
+
     Ok(cache.join("dohle").join("integration-tests"))
 }

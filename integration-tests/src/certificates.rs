@@ -31,6 +31,7 @@ impl Certificates {
             "--user",
             user,
         ]);
+
         command.arg("--out").arg(&folder);
         run_to_end(command)?;
         Ok(Self { folder })

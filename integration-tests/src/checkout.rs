@@ -14,6 +14,7 @@ pub fn package_folder() -> PathBuf {
     let mut candidates = running
         .ancestors()
         .map(|folder| folder.join("integration-tests"));
+
     candidates
         .find(|folder| folder.join("Cargo.toml").is_file())
         .unwrap_or(running)

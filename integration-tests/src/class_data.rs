@@ -33,6 +33,7 @@ pub(crate) fn options(jars: &Path) -> Vec<String> {
             .entry(jars.to_owned())
             .or_default(),
     );
+
     let options = known.get_or_init(|| match archive(jars) {
         // Warnings about an archive would go to standard output, which tests read.
         Ok(archive) => vec![
@@ -44,6 +45,7 @@ pub(crate) fn options(jars: &Path) -> Vec<String> {
             Vec::new()
         }
     });
+
     options.clone()
 }
 
@@ -51,12 +53,14 @@ fn archive(jars: &Path) -> Result<PathBuf> {
     let lister = package_folder().join("kafka-tools/class-data/SharedClasses.java");
     let source =
         fs::read_to_string(&lister).with_context(|| format!("read {}", lister.display()))?;
+
     // A JVM ignores an archive of another JVM, or of jars that were written again.
     let version = Command::new("java")
         .arg("--full-version")
         .output()
         .context("run java")?
         .stdout;
+
     let written = fs::metadata(jars)?.modified()?;
     let inputs = format!(
         "{} {written:?} {}",
@@ -68,6 +72,7 @@ fn archive(jars: &Path) -> Result<PathBuf> {
         let mut listing = Command::new("java");
         listing.arg(&lister).arg(jars).arg(&list);
         run_to_end(listing)?;
+
         let mut dump = Command::new("java");
         dump.args(["-XX:+UseSerialGC", "-Xshare:dump", "-Xlog:cds*=off", "-cp"])
             .arg(jars.join("*"));
@@ -76,7 +81,9 @@ fn archive(jars: &Path) -> Result<PathBuf> {
             "-XX:SharedArchiveFile={}",
             folder.join(ARCHIVE).display()
         ));
+
         run_to_end(dump)
     })?;
+
     Ok(folder.join(ARCHIVE))
 }

@@ -40,6 +40,7 @@ impl Cluster {
                 bootstrap,
             });
         }
+
         let broker = Broker::start(options)?;
         let bootstrap = broker.bootstrap();
         Ok(Self {

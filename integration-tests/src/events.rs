@@ -74,6 +74,7 @@ impl Event {
                     .map(|text| text.parse().context(line.to_owned()))
                     .collect::<Result<_>>()?;
                 partitions.sort_unstable();
+
                 Self::Assigned(partitions)
             }
             ["committed", partition, offset] => {
@@ -91,6 +92,7 @@ impl Event {
             [first, _, ..] if KINDS.contains(first) => bail!("malformed event: {line:?}"),
             _ => return Ok(None),
         };
+
         Ok(Some(event))
     }
 
@@ -117,6 +119,7 @@ impl fmt::Display for Event {
                 record.partition, record.offset, record.value
             )
         };
+
         match self {
             Self::Part(name) => write!(line, "part\t{name}"),
             Self::Acked(acked) => record(line, "acked", acked),
@@ -130,6 +133,7 @@ impl fmt::Display for Event {
                     |(name, value): &(String, Option<String>)| format!("{name}={}", or_dash(value));
                 let headers: Vec<String> = payload.headers.iter().map(header).collect();
                 let headers = headers.join(";");
+
                 write!(
                     line,
                     "payload\t{}\t{}\t{key}\t{value}\t{headers}",
@@ -172,6 +176,7 @@ pub fn received(events: &[Event]) -> Vec<Record> {
             None
         }
     });
+
     records.cloned().collect()
 }
 
@@ -185,6 +190,7 @@ pub fn acked(events: &[Event]) -> Vec<Record> {
             None
         }
     });
+
     records.cloned().collect()
 }
 
@@ -198,6 +204,7 @@ pub fn payloads(events: &[Event]) -> Vec<Payload> {
             None
         }
     });
+
     payloads.cloned().collect()
 }
 
@@ -230,6 +237,7 @@ fn parse_record(fields: &[&str], line: &str) -> Result<Record> {
     let [partition, offset, key, value] = fields else {
         bail!("malformed record: {line:?}")
     };
+
     Ok(Record {
         partition: number(partition, line)?,
         offset: number(offset, line)?,
@@ -242,6 +250,7 @@ fn parse_payload(fields: &[&str], line: &str) -> Result<Payload> {
     let [partition, offset, key, value, headers] = fields else {
         bail!("malformed payload: {line:?}")
     };
+
     let headers = headers
         .split(';')
         .filter(|text| !text.is_empty())
@@ -251,6 +260,7 @@ fn parse_payload(fields: &[&str], line: &str) -> Result<Payload> {
                 .with_context(|| format!("malformed header in {line:?}"))?;
             Ok((name.to_owned(), unless_dash(value)))
         });
+
     Ok(Payload {
         partition: number(partition, line)?,
         offset: number(offset, line)?,
@@ -282,15 +292,18 @@ mod tests {
             key: key.map(str::to_owned),
             value: "v w".into(),
         };
+
         let check = |line: &str, event: Event| {
             let parsed = Event::parse(line).unwrap();
             assert_eq!(parsed.as_ref(), Some(&event), "{line:?}");
             let printed = event.to_string();
             assert_eq!(Event::parse(&printed).unwrap(), parsed, "{printed:?}");
         };
+
         check("part\tfirst", Event::Part("first".into()));
         check("acked\t1\t7\t-\tv w", Event::Acked(record(None)));
         check("received\t1\t7\tk\tv w", Event::Received(record(Some("k"))));
+
         let payload = |key: Option<&str>, value: Option<&str>, headers| {
             let key = key.map(str::to_owned);
             let value = value.map(str::to_owned);
@@ -302,7 +315,9 @@ mod tests {
                 headers,
             })
         };
+
         check("payload\t1\t7\t-\t\t", payload(None, Some(""), vec![]));
+
         let headers = vec![
             ("a".into(), Some("1".into())),
             ("a".into(), None),
@@ -312,6 +327,7 @@ mod tests {
             "payload\t1\t7\t\t-\ta=1;a=-;b=",
             payload(Some(""), None, headers),
         );
+
         check("assigned\t2,0", Event::Assigned(vec![0, 2]));
         check("assigned\t", Event::Assigned(vec![]));
         check("committed\t0\t12", Event::Committed(0, 12));

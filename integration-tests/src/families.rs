@@ -24,6 +24,7 @@ use crate::requirement::Missing;
 #[must_use]
 pub fn families(librdkafka_driver: &Path) -> Vec<Family> {
     use Kind::{Go, Java, Node, Program, Python};
+
     let table = [
         ("librdkafka", Program(librdkafka_driver.to_owned()), Crc32),
         (
@@ -98,6 +99,7 @@ pub fn families(librdkafka_driver: &Path) -> Vec<Family> {
             Murmur2Unsigned,
         ),
     ];
+
     table
         .into_iter()
         .map(|(name, kind, partitioner)| Family {
@@ -174,6 +176,7 @@ impl Family {
             Kind::Go(_) => go::toolchain(),
             Kind::Node(_) => node::toolchain(),
         };
+
         match toolchain {
             Ok(()) => self.driver().map(|_| Ok(())),
             Err(missing) => Ok(Err(missing)),
@@ -192,6 +195,7 @@ impl Family {
                 .iter()
                 .map(|(name, value)| format!("{name}={value}")),
         );
+
         Running::start(format!("{} {}", self.name, play.scenario), command)
     }
 

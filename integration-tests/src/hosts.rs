@@ -30,6 +30,7 @@ impl Network {
             "nsenter --net --target {pid} ip link add bridge type bridge
              nsenter --net --target {pid} ip link set bridge up"
         ))?;
+
         Ok(Self { bridge })
     }
 
@@ -56,6 +57,7 @@ impl Network {
              nsenter --net --target {pid} ip address add {address}/24 dev network
              nsenter --net --target {pid} ip link set network up"
         ))?;
+
         Ok(host)
     }
 }
@@ -153,12 +155,14 @@ impl Namespaces {
         command
             .args(kinds)
             .args(["--pid", "--fork", "--kill-child", "sh", "-c", script]);
+
         let process = Running::start(name, command)?;
         let pid = process.wait_for("the id of its first process", PATIENCE, |lines| {
             lines
                 .iter()
                 .find_map(|line| line.strip_prefix("held ")?.parse().ok())
         });
+
         Ok(Self {
             pid: pid.context("namespaces need root")?,
             _process: process,

@@ -26,6 +26,7 @@ pub fn catch() -> Result<()> {
             signal(SignalKind::terminate())?,
         )
     };
+
     std::thread::spawn(move || {
         runtime.block_on(async {
             tokio::select! {
@@ -33,8 +34,10 @@ pub fn catch() -> Result<()> {
                 _ = terminate.recv() => {}
             }
         });
+
         INTERRUPTED.store(true, Ordering::Relaxed);
     });
+
     Ok(())
 }
 

@@ -45,6 +45,7 @@ impl JvmPermits {
         while *free < count {
             free = FREED.wait(free).unwrap_or_else(PoisonError::into_inner);
         }
+
         *free -= count;
         Self(count)
     }
@@ -76,6 +77,7 @@ pub fn jars(name: &str, pom: &Path, properties: &[String]) -> Result<PathBuf> {
         std::fs::read_to_string(pom).with_context(|| format!("read {}", pom.display()))?;
     let mut sources = vec![pom_text.as_str()];
     sources.extend(properties.iter().map(String::as_str));
+
     made_once(name, &sources, |folder| {
         let mut maven = Command::new("mvn");
         maven
@@ -84,6 +86,7 @@ pub fn jars(name: &str, pom: &Path, properties: &[String]) -> Result<PathBuf> {
             .arg("dependency:copy-dependencies");
         maven.args(properties.iter().map(|property| format!("-D{property}")));
         maven.arg(format!("-DoutputDirectory={}", folder.display()));
+
         run_to_end(maven)
     })
 }
@@ -107,10 +110,12 @@ pub fn classes(name: &str, folders: &[PathBuf], jars: &Path) -> Result<PathBuf> 
                 "-d",
             ])
             .arg(folder);
+
         compiler
             .arg("-cp")
             .arg(jars.join("*"))
             .args(sources.iter().map(|source| &source.path));
+
         run_to_end(compiler)
     })
 }
@@ -130,15 +135,18 @@ pub(crate) fn jvm_options(jars: &Path) -> Vec<String> {
 pub fn java(class_path: &[PathBuf]) -> Command {
     let (jars, folders): (Vec<_>, Vec<_>) = class_path.iter().partition(|path| path.ends_with("*"));
     let mut command = Command::new("java");
+
     match jars.first().and_then(|all| all.parent()) {
         Some(folder) => command.args(jvm_options(folder)),
         None => command.args(JVM_OPTIONS),
     };
+
     let paths: Vec<String> = jars
         .iter()
         .chain(&folders)
         .map(|path| path.display().to_string())
         .collect();
     command.args(["-cp", &paths.join(":")]);
+
     command
 }

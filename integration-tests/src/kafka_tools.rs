@@ -107,6 +107,7 @@ pub fn main_class(name: &str) -> Result<String> {
             .find(|(known, _)| *known == name)
             .map(|(_, class)| *class),
     };
+
     let class = class.ok_or_else(|| anyhow::anyhow!("no main class known for {name}"))?;
     let package = match name {
         "kafka-metadata-shell" => "org.apache.kafka.shell",
@@ -129,9 +130,11 @@ impl KafkaTools {
     /// Fetching them fails.
     pub fn prepare() -> Result<Result<Self, Missing>> {
         static TOOLCHAIN: OnceLock<Result<(), Missing>> = OnceLock::new();
+
         if let Err(missing) = TOOLCHAIN.get_or_init(|| check_toolchain("Kafka's tools")) {
             return Ok(Err(missing.clone()));
         }
+
         Ok(Ok(Self {
             jars: kafka_jars()?,
             idle: Mutex::default(),
@@ -158,6 +161,7 @@ impl KafkaTools {
         let moves_records = ["console", "perf-test", "verifiable", "latency"]
             .iter()
             .any(|word| name.contains(word));
+
         // An Apache Kafka applies a change after it has answered, for which the start of the next JVM leaves it time.
         if !moves_records && external_bootstrap().is_none() {
             let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
@@ -167,6 +171,7 @@ impl KafkaTools {
             idle().push(session);
             return finished;
         }
+
         let mut running = self.start(name, arguments)?;
         // A tool that exits early does not read its input.
         let _ = running.write(input);
@@ -187,6 +192,7 @@ impl KafkaTools {
                 finished.text()
             );
         }
+
         Ok(finished)
     }
 }

@@ -71,6 +71,7 @@ impl Kdc {
     /// One of its programs fails.
     pub fn start(folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder)?;
+
         let files = Files(folder.to_owned());
         let address = format!("127.0.0.1:{}", free_port());
         let clients = format!(
@@ -78,15 +79,18 @@ impl Kdc {
              dns_canonicalize_hostname = false\nrdns = false\nqualify_shortname = \"\"\nudp_preference_limit = 1\n\
              [realms]\n{REALM} = {{\nkdc = {address}\n}}\n"
         );
+
         let server = format!(
             "[kdcdefaults]\nkdc_listen = \"\"\nkdc_tcp_listen = {address}\n[logging]\nkdc = STDERR\ndefault = STDERR\n\
              [realms]\n{REALM} = {{\ndatabase_name = {}\nkey_stash_file = {}\n}}\n",
             files.path("database"),
             files.path("stash")
         );
+
         fs::write(files.path("krb5.conf"), clients)?;
         fs::write(files.path("kdc.conf"), server)?;
         run_to_end(files.server_program("kdb5_util", &["create", "-s", "-W", "-P", "master"]))?;
+
         let mut process = Running::start("krb5kdc", files.server_program("krb5kdc", &["-n"]))?;
         process.wait_until_listening(&address)?;
         Ok(Self { files, process })
@@ -119,6 +123,7 @@ impl Kdc {
             &lifetime,
             principal,
         ];
+
         run_to_end(self.files.server_program("kadmin.local", &arguments))?;
         self.replace_key(principal, encryption_type, &self.keytab(principal))
     }

@@ -40,6 +40,7 @@ impl Batch {
             "a batch has only {} bytes",
             bytes.len()
         );
+
         Ok(Self {
             base_offset: i64::from_be_bytes(field(bytes, 0)?),
             size: bytes.len(),
@@ -77,6 +78,7 @@ pub fn raw_batches(folder: &Path) -> Result<Vec<Vec<u8>>> {
             segments.push(path);
         }
     }
+
     segments.sort();
     let mut batches = Vec::new();
     for segment in segments {
@@ -89,6 +91,7 @@ pub fn raw_batches(folder: &Path) -> Result<Vec<Vec<u8>>> {
                 "{} ends within a header",
                 segment.display()
             );
+
             let size =
                 OFFSET_AND_LENGTH_SIZE + usize::try_from(i32::from_be_bytes(field(rest, 8)?))?;
             ensure!(
@@ -96,10 +99,12 @@ pub fn raw_batches(folder: &Path) -> Result<Vec<Vec<u8>>> {
                 "{} ends within a batch",
                 segment.display()
             );
+
             batches.push(rest[..size].to_vec());
             rest = &rest[size..];
         }
     }
+
     Ok(batches)
 }
 

@@ -48,6 +48,7 @@ impl Network {
              ip link set dohle-{pid} up
              nsenter --net --target {pid} ip link set here master bridge up"
         ))?;
+
         Ok(Self(network))
     }
 
@@ -65,8 +66,10 @@ impl Network {
             bridge: self.0.pid(),
             data: folder.to_owned(),
         };
+
         let folder = folder.display();
         let image = image.display();
+
         // Nodes run as root here, and would go on writing into blocks that are reserved for it.
         shell(&format!(
             "truncate --size {mebibytes}M {image}
@@ -74,6 +77,7 @@ impl Network {
              mkdir {folder}
              nsenter --mount --target {pid} mount -o loop {image} {folder}"
         ))?;
+
         Ok(machine)
     }
 }
@@ -115,6 +119,7 @@ impl Machine {
         let pid = self.host.pid();
         let bridge = self.bridge;
         let data = self.data.display();
+
         let neighbour = |address: &str| {
             if fails {
                 format!("ip neighbour replace {address} lladdr {NOBODY} nud permanent")
@@ -122,6 +127,7 @@ impl Machine {
                 format!("ip neighbour del {address}")
             }
         };
+
         let script = match fault {
             Fault::Cut => {
                 let to = if fails { "nomaster" } else { "master bridge" };
@@ -136,6 +142,7 @@ impl Machine {
                         neighbour(&address)
                     )
                 };
+
                 addresses.map(lose).collect()
             }
             Fault::Deaf => {
@@ -146,6 +153,7 @@ impl Machine {
                         other.host.pid()
                     )
                 };
+
                 others
                     .iter()
                     .map(lose)
@@ -162,6 +170,7 @@ impl Machine {
             ),
             Fault::FullDisk => format!("nsenter --mount --target {pid} rm -f {data}/ballast"),
         };
+
         shell(&script).with_context(|| format!("{fault:?} on machine {id}"))
     }
 }

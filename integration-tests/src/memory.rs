@@ -36,6 +36,7 @@ fn field(status: &str, name: &str) -> Result<u64> {
             .parse::<u64>()
             .ok()
     };
+
     status
         .lines()
         .find_map(find)

@@ -33,6 +33,7 @@ pub fn installed(package: &Path) -> Result<PathBuf> {
     let packages = packages(&format!("node-{}", name.display()), package)?.join("node_modules");
     let sources = sources(&[parent.to_owned(), package.to_owned()], &[".mjs"])?;
     let where_packages_are = packages.display().to_string();
+
     // Node.js looks for packages beside the importing file, so the source files are copied into the cache as well.
     let inputs = texts(&sources, &[&where_packages_are]);
     let made = made_once(
@@ -40,15 +41,18 @@ pub fn installed(package: &Path) -> Result<PathBuf> {
         &inputs,
         |folder| {
             fs::create_dir(folder.join(name)).context("create the program's folder")?;
+
             for source in &sources {
                 let place = folder.join(source.path.strip_prefix(parent)?);
                 fs::write(&place, &source.text)
                     .with_context(|| format!("write {}", place.display()))?;
             }
+
             std::os::unix::fs::symlink(&packages, folder.join("node_modules"))
                 .context("link the packages")
         },
     )?;
+
     Ok(made.join(name))
 }
 
@@ -59,11 +63,13 @@ fn packages(name: &str, package: &Path) -> Result<PathBuf> {
         &["package.json", "package-lock.json"],
     )?;
     let version = version("node", "--version")?;
+
     made_once(name, &texts(&lists, &[&version]), |folder| {
         for list in &lists {
             let place = folder.join(list.path.file_name().context("a file has a name")?);
             fs::write(&place, &list.text).with_context(|| format!("write {}", place.display()))?;
         }
+
         let mut npm = Command::new("npm");
         npm.current_dir(folder).args([
             "ci",
@@ -72,6 +78,7 @@ fn packages(name: &str, package: &Path) -> Result<PathBuf> {
             "--no-fund",
             "--loglevel=error",
         ]);
+
         run_to_end(npm)
     })
 }

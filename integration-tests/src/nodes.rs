@@ -61,6 +61,7 @@ pub fn kafka_release(release: &str) -> Result<Program> {
     if release == "4.4" {
         return kafka();
     }
+
     let version = EARLIER_VERSIONS
         .iter()
         .find(|version| version.starts_with(release));
@@ -103,6 +104,7 @@ pub fn separate(controllers: i32, brokers: i32) -> Result<Builder> {
             Roles::Broker
         }
     };
+
     with_roles((1..=controllers + brokers).map(|id| (id, roles(id))))
 }
 
@@ -124,6 +126,7 @@ pub fn sample_cluster() -> Result<Builder> {
         let settings = sample_settings(&format!("cluster/node-{id}"))?;
         builder = builder.node(id, |node| node.set(&settings));
     }
+
     let transactions =
         "transaction.state.log.replication.factor=3\ntransaction.state.log.min.isr=2";
     Ok(builder
@@ -144,5 +147,6 @@ pub fn sample_settings(name: &str) -> Result<String> {
                 .split_once('=')
                 .is_some_and(|(name, _)| !OF_THE_BUILDER.contains(&name))
     };
+
     Ok(text.split_inclusive('\n').filter(is_kept).collect())
 }

@@ -58,6 +58,7 @@ impl Observer {
         let admin = settings(bootstrap)
             .create()
             .context("create the administration client")?;
+
         let consumer = consumer(bootstrap, NO_GROUP, isolation)?;
         Ok(Self {
             bootstrap: bootstrap.to_owned(),
@@ -95,12 +96,14 @@ impl Observer {
     ) -> Result<()> {
         let mut new_topic = NewTopic::new(topic, partitions, TopicReplication::Fixed(replicas));
         new_topic.config = configs.to_vec();
+
         let answers = self
             .runtime
             .block_on(self.admin.create_topics([&new_topic], &options()))?;
         for answer in answers {
             answer.map_err(|(name, error)| anyhow::anyhow!("create topic {name}: {error}"))?;
         }
+
         let end = Instant::now() + PATIENCE;
         loop {
             let leaders = self.leaders(topic)?;
@@ -109,6 +112,7 @@ impl Observer {
             if as_many_as_wanted && leaders.iter().all(|leader| *leader >= 0) {
                 return Ok(());
             }
+
             ensure!(Instant::now() < end, "{topic} has no leaders: {leaders:?}");
         }
     }
@@ -141,6 +145,7 @@ impl Observer {
         {
             answer.map_err(|(name, error)| anyhow::anyhow!("delete topic {name}: {error}"))?;
         }
+
         Ok(())
     }
 
@@ -157,6 +162,7 @@ impl Observer {
             .topics()
             .iter()
             .filter(|topic| !topic.name().starts_with("__"));
+
         Ok(topics
             .map(|topic| (topic.name().to_owned(), topic.partitions().len()))
             .collect())
@@ -179,6 +185,7 @@ impl Observer {
         let entry = answer
             .get(name)
             .with_context(|| format!("no {name} in {:?}", answer.entries))?;
+
         entry
             .value
             .clone()
@@ -203,6 +210,7 @@ impl Observer {
             .entries
             .into_iter()
             .filter(|entry| entry.source == ConfigSource::DynamicTopic);
+
         Ok(set
             .map(|entry| (entry.name, entry.value.unwrap_or_default()))
             .collect())
@@ -228,6 +236,7 @@ impl Observer {
             record.key = key.as_deref();
             record
         });
+
         self.send_all(records, extra)
     }
 
@@ -241,9 +250,11 @@ impl Observer {
         settings
             .set("linger.ms", "5")
             .set("enable.idempotence", "true");
+
         for (name, value) in extra {
             settings.set(*name, *value);
         }
+
         let producer: BaseProducer<Reports> = settings
             .create_with_context(Reports(reports))
             .context("producer")?;
@@ -254,22 +265,27 @@ impl Observer {
                 .map_err(|(error, _)| error)
                 .context("send")?;
             sent += 1;
+
             if sent % 1000 == 0 {
                 producer.poll(std::time::Duration::ZERO);
             }
         }
+
         producer
             .flush(PATIENCE)
             .context("waiting for acknowledgements")?;
+
         let mut acknowledged = Vec::with_capacity(sent);
         for answer in answers.try_iter() {
             acknowledged.push(answer.map_err(anyhow::Error::msg)?);
         }
+
         ensure!(
             acknowledged.len() == sent,
             "{} of {sent} records were reported",
             acknowledged.len()
         );
+
         acknowledged.sort();
         Ok(acknowledged)
     }
@@ -314,6 +330,7 @@ impl Observer {
                 .payload(value.as_str())
                 .timestamp(*time)
         });
+
         self.send_all(records, &[])
     }
 
@@ -332,6 +349,7 @@ impl Observer {
                 answer => Some(answer.with_context(|| what.clone())),
             }
         });
+
         answer?
     }
 
@@ -363,6 +381,7 @@ impl Observer {
         let mut settings = consumer_settings(&self.bootstrap, NO_GROUP, self.isolation);
         // Retention may delete the first records while they are being read.
         settings.set("auto.offset.reset", "earliest");
+
         // A partition may end with the marker of a transaction, which consumers do not receive.
         let consumer: BaseConsumer = settings
             .set("enable.partition.eof", "true")
@@ -377,7 +396,9 @@ impl Observer {
                 assignment.add_partition_offset(topic, partition, Offset::Offset(first))?;
             }
         }
+
         consumer.assign(&assignment).context("assign")?;
+
         let mut records = Vec::new();
         let limit = Instant::now() + PATIENCE;
         while !missing.is_empty() {
@@ -387,9 +408,11 @@ impl Observer {
                     records.len()
                 );
             }
+
             let Some(message) = consumer.poll(std::time::Duration::from_millis(100)) else {
                 continue;
             };
+
             let message = match message {
                 // The library connects again by itself.
                 Err(error)
@@ -404,6 +427,7 @@ impl Observer {
                 }
                 other => other.context("fetch")?,
             };
+
             let partition = message.partition();
             if missing
                 .get(&partition)
@@ -411,8 +435,10 @@ impl Observer {
             {
                 missing.remove(&partition);
             }
+
             records.push((partition, convert(&message)?));
         }
+
         // The sort is stable: records of a partition stay in order.
         records.sort_by_key(|(partition, _)| *partition);
         Ok(records.into_iter().map(|(_, record)| record).collect())
@@ -430,6 +456,7 @@ impl Observer {
             entry.set_offset(Offset::Offset(*offset))?;
             entry.set_metadata(*metadata);
         }
+
         let what = format!("commit for {group}");
         // librdkafka gives up after two retries. As in Kafka, a broker names itself as coordinator before it has opened
         // the logs.
@@ -451,6 +478,7 @@ impl Observer {
         for partition in 0..self.partitions(topic)? {
             list.add_partition(topic, partition);
         }
+
         let what = format!("offsets of {group}");
         // librdkafka gives up after two retries, and a Kafka that has just started needs longer to load its groups.
         let list = wait_for(&what, PATIENCE, || {
@@ -459,6 +487,7 @@ impl Observer {
                 answer => Some(answer.with_context(|| what.clone())),
             }
         })??;
+
         let offsets = list.elements();
         let known = offsets.iter().filter_map(|entry| match entry.offset() {
             Offset::Offset(offset) => {
@@ -466,6 +495,7 @@ impl Observer {
             }
             _ => None,
         });
+
         Ok(known.collect())
     }
 
@@ -491,6 +521,7 @@ impl Observer {
             .consumer
             .fetch_group_list(None, PATIENCE)
             .context("groups")?;
+
         Ok(groups
             .groups()
             .iter()
@@ -521,6 +552,7 @@ impl Observer {
             .topics()
             .first()
             .with_context(|| format!("no answer about {topic}"))?;
+
         Ok(topic
             .partitions()
             .iter()
@@ -532,17 +564,20 @@ impl Observer {
 /// Whether the error is transient, as after the start of a broker or a change of a topic.
 fn is_transient(error: &KafkaError) -> bool {
     use RDKafkaErrorCode as Code;
+
     let of_partitions = [
         Code::LeaderNotAvailable,
         Code::NotLeaderForPartition,
         Code::UnknownPartition,
         Code::UnknownTopicOrPartition,
     ];
+
     let of_groups = [
         Code::NotCoordinator,
         Code::CoordinatorNotAvailable,
         Code::CoordinatorLoadInProgress,
     ];
+
     error
         .rdkafka_error_code()
         .is_some_and(|code| of_partitions.contains(&code) || of_groups.contains(&code))
@@ -569,6 +604,7 @@ pub fn payload(message: &BorrowedMessage<'_>) -> Result<Payload> {
     let headers = message.headers().into_iter().flat_map(Headers::iter);
     let headers =
         headers.map(|header| Ok((header.key.to_owned(), header.value.map(text).transpose()?)));
+
     Ok(Payload {
         partition: message.partition(),
         offset: message.offset(),
@@ -607,6 +643,7 @@ fn settings(bootstrap: &str) -> ClientConfig {
         .set("reconnect.backoff.ms", "10")
         .set("reconnect.backoff.max.ms", "200")
         .set("retry.backoff.ms", "20");
+
     settings
 }
 
@@ -623,6 +660,7 @@ fn consumer_settings(bootstrap: &str, group: &str, isolation: &str) -> ClientCon
         .set("group.id", group)
         .set("enable.auto.commit", "false")
         .set("fetch.wait.max.ms", "50");
+
     settings
 }
 

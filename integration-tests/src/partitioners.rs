@@ -33,24 +33,28 @@ impl Partitioner {
 fn murmur2(bytes: &[u8]) -> u32 {
     const FACTOR: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
+
     // Only the low 32 bits of the length count, and no key is longer.
     #[expect(
         clippy::cast_possible_truncation,
         reason = "keys are shorter than 4 GiB"
     )]
     let mut hash = SEED ^ bytes.len() as u32;
+
     let (words, rest) = bytes.as_chunks::<4>();
     for word in words {
         let mut word = u32::from_le_bytes(*word).wrapping_mul(FACTOR);
         word ^= word >> 24;
         hash = hash.wrapping_mul(FACTOR) ^ word.wrapping_mul(FACTOR);
     }
+
     if !rest.is_empty() {
         for (place, byte) in rest.iter().enumerate() {
             hash ^= u32::from(*byte) << (8 * place);
         }
         hash = hash.wrapping_mul(FACTOR);
     }
+
     hash ^= hash >> 13;
     hash = hash.wrapping_mul(FACTOR);
     hash ^ (hash >> 15)

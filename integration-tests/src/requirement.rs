@@ -48,6 +48,7 @@ pub fn program(name: &str, version_option: &str, needed_by: &str) -> Result<(), 
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
+
     match spawn(&mut command).and_then(|mut child| child.wait()) {
         Ok(status) if status.success() => Ok(()),
         _ => Err(Missing(format!("{name}, needed by {needed_by}"))),
@@ -61,10 +62,12 @@ pub fn program(name: &str, version_option: &str, needed_by: &str) -> Result<(), 
 /// The program fails.
 pub(crate) fn version(name: &'static str, version_option: &str) -> Result<String> {
     static KNOWN: Mutex<BTreeMap<&str, String>> = Mutex::new(BTreeMap::new());
+
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(version) = known.get(name) {
         return Ok(version.clone());
     }
+
     let version = said(name, &[version_option])?;
     known.insert(name, version.clone());
     Ok(version)

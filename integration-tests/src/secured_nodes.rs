@@ -34,6 +34,7 @@ pub fn secure(builder: Builder, more_hosts: &[String]) -> Result<Builder> {
         builder.folder().join(CLIENT_FILE),
         client + &certificates.trust_settings()?,
     )?;
+
     Ok(builder
         .protocol("CONTROLLER", "SASL_SSL")
         .listener("NODES", "SASL_SSL", Purpose::Brokers)

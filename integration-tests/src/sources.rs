@@ -28,6 +28,7 @@ pub fn sources(folders: &[PathBuf], endings: &[&str]) -> Result<Vec<Source>> {
                 .unwrap_or_default()
                 .to_string_lossy()
                 .into_owned();
+
             if endings.iter().any(|ending| name.ends_with(ending)) {
                 let text = std::fs::read_to_string(&path)
                     .with_context(|| format!("read {}", path.display()))?;
@@ -35,6 +36,7 @@ pub fn sources(folders: &[PathBuf], endings: &[&str]) -> Result<Vec<Source>> {
             }
         }
     }
+
     sources.sort_by(|one, other| one.path.cmp(&other.path));
     Ok(sources)
 }

@@ -87,6 +87,7 @@ pub fn start_on(kind: StoreKind, host: &'static str) -> Result<Box<dyn Store>> {
         StoreKind::Azurite => "azurite-3.35.0/node_modules/.bin/azurite-blob",
     });
     let folder = temporary_folder()?;
+
     if program.is_file() {
         return Ok(match kind {
             StoreKind::SeaweedFs => Box::new(SeaweedFs::create(program, folder, host)?),
@@ -94,17 +95,20 @@ pub fn start_on(kind: StoreKind, host: &'static str) -> Result<Box<dyn Store>> {
             StoreKind::Azurite => Box::new(Azurite::create(program, folder, host)?),
         });
     }
+
     skip(&Missing(format!(
         "{kind:?}, which `scripts/setup bucket` installs"
     )))?;
     eprintln!(
         "Testing tiered storage with a directory instead of {kind:?}, which `scripts/setup bucket` installs."
     );
+
     let directory = Directory {
         root: folder.path().join(BUCKET),
         folder,
     };
     fs::create_dir(&directory.root)?;
+
     Ok(Box::new(directory))
 }
 
@@ -126,6 +130,7 @@ fn ask(address: &str, request: &str) -> Result<Option<BufReader<TcpStream>>> {
         stream,
         "{request} HTTP/1.0\r\nHost: {address}\r\nAccept: application/json\r\nContent-Length: 0\r\n\r\n"
     )?;
+
     let mut stream = BufReader::new(stream);
     let mut response = String::new();
     while !response.ends_with("\r\n\r\n") {
@@ -134,11 +139,13 @@ fn ask(address: &str, request: &str) -> Result<Option<BufReader<TcpStream>>> {
             "{request}: the response ends after {response:?}"
         );
     }
+
     let status = response.split(' ').nth(1).unwrap_or_default();
     ensure!(
         status == "404" || status.starts_with("20"),
         "{request}: {response}"
     );
+
     Ok((status != "404").then_some(stream))
 }
 
@@ -179,5 +186,6 @@ fn files_below(folder: &Path) -> Result<Vec<String>> {
             files.push(entry.path().display().to_string());
         }
     }
+
     Ok(files)
 }

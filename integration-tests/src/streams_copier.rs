@@ -26,5 +26,6 @@ pub fn command() -> Result<Command> {
         jars.join("*"),
     ]);
     command.arg("Copy");
+
     Ok(command)
 }

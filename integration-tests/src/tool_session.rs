@@ -28,6 +28,7 @@ impl ToolSession {
             &[package_folder().join("kafka-tools/session")],
             jars,
         )?;
+
         Ok(Self {
             class_path: [compiled, jars.join("*")],
             running: None,
@@ -51,6 +52,7 @@ impl ToolSession {
             !what.contains(['\t', '\n']),
             "a session cannot pass on the arguments of {what:?}"
         );
+
         let mut jvm = match self.running.take() {
             Some(running) => running,
             None => {
@@ -59,15 +61,18 @@ impl ToolSession {
                 Running::start("Kafka's tools", command)?
             }
         };
+
         let input = input.replace('\n', "\\n").replace('\t', "\\t");
         let before = jvm.output().len();
         jvm.write(&([&[class, &input], &arguments[..]].concat().join("\t") + "\n"))?;
+
         let code = jvm.wait_for(&what, PATIENCE, |lines| {
             lines[before..]
                 .iter()
                 .find_map(|line| line.strip_prefix("exit|"))
                 .map(str::to_owned)
         })?;
+
         let answer = jvm.output().split_off(before);
         let part = |mark: &str| {
             answer
@@ -76,6 +81,7 @@ impl ToolSession {
                 .map(str::to_owned)
                 .collect()
         };
+
         let status = if code == "ended" {
             jvm.wait(PATIENCE)?
         } else {
@@ -83,6 +89,7 @@ impl ToolSession {
             // The exit code is the second byte of a wait status.
             ExitStatus::from_raw((code.parse::<i32>()? & 0xff) << 8)
         };
+
         Ok(Finished {
             status,
             output: part("out|"),

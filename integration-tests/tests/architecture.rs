@@ -344,16 +344,19 @@ fn wrong_arrows(graph: &Graph) -> Vec<String> {
             ));
             continue;
         };
+
         for dependency in dependencies {
             if graph.contains_key(dependency) && !allowed.contains(&dependency.as_str()) {
                 wrong.push(format!("{name} depends on {dependency}"));
             }
+
             let kept_in = KEPT_IN.iter().find(|(kept, _)| kept == dependency);
             if kept_in.is_some_and(|(_, users)| !users.contains(&name.as_str())) {
                 wrong.push(format!("{name} uses {dependency}"));
             }
         }
     }
+
     wrong
 }
 
@@ -365,16 +368,19 @@ fn workspace() -> Graph {
         .no_deps()
         .exec()
         .expect("cargo knows its own workspace");
+
     let short = |name: &str| name.strip_prefix("dohle-").unwrap_or(name).to_owned();
     let dependencies = |package: &cargo_metadata::Package| {
         let dependencies = package
             .dependencies
             .iter()
             .filter(|dependency| dependency.kind != DependencyKind::Development);
+
         dependencies
             .map(|dependency| short(&dependency.name))
             .collect()
     };
+
     metadata
         .workspace_packages()
         .into_iter()
@@ -399,6 +405,7 @@ fn forbidden_layers(module: &str, source: &str) -> Vec<&'static str> {
         .filter(|line| !line.trim_start().starts_with("//"))
         .collect();
     let code = code.join("\n");
+
     // A statement is searched as a whole, so that grouped and relative imports count, too.
     let paths = code.split(';').filter_map(|statement| {
         statement
@@ -411,6 +418,7 @@ fn forbidden_layers(module: &str, source: &str) -> Vec<&'static str> {
     let used = BROKER_LAYERS
         .into_iter()
         .filter(|(layer, _)| names.contains(layer));
+
     used.filter(|(layer, user)| module != *layer && module != *user)
         .map(|(layer, _)| layer)
         .collect()
@@ -472,12 +480,14 @@ fn forbidden_dependency_is_reported() {
             Vec::<String>::new(),
             "no violation yet"
         );
+
         graph
             .entry(name.to_owned())
             .or_default()
             .insert(dependency.to_owned());
         assert_eq!(wrong_arrows(&graph), [expected]);
     };
+
     check("log", "replication", "log depends on replication");
     check("model", "log", "model depends on log");
     check("replication", "openraft", "replication uses openraft");
@@ -496,6 +506,7 @@ fn restricted_crate_is_allowed_in_its_users() {
         ("quorum-rocksdb", &["quorum", "rocksdb"]),
     ];
     assert_eq!(wrong_arrows(&graph(&drawn)), Vec::<String>::new());
+
     let drawn: [(&str, &[&str]); 1] = [("quorum", &["openraft", "rocksdb"])];
     assert_eq!(wrong_arrows(&graph(&drawn)), ["quorum uses rocksdb"]);
 }
@@ -506,6 +517,7 @@ fn broker_has_dispatch_above_the_handlers_and_everything_else_below() {
     for (layer, _) in BROKER_LAYERS {
         assert!(folder.join(layer).is_dir(), "{layer} does not exist");
     }
+
     for file in source_files(&folder) {
         let module = Path::new(file.strip_prefix(&folder).unwrap().iter().next().unwrap())
             .file_stem()
@@ -553,6 +565,7 @@ fn product_code(name: &str) -> Vec<(String, String)> {
     for file in source_files(&crates.join(name).join("src")) {
         let path = file.strip_prefix(&crates).unwrap().display().to_string();
         let text = fs::read_to_string(&file).unwrap();
+
         if !path.contains("tests") {
             code.push((
                 path,
@@ -563,6 +576,7 @@ fn product_code(name: &str) -> Vec<(String, String)> {
             ));
         }
     }
+
     code
 }
 
@@ -595,6 +609,7 @@ fn the_manual_has_each_reason_of_the_gates() {
         else {
             continue;
         };
+
         let body = rest.split("\n    }\n").next().unwrap();
         for reason in body.split('"').skip(1).step_by(2) {
             assert!(
@@ -604,5 +619,6 @@ fn the_manual_has_each_reason_of_the_gates() {
             count += 1;
         }
     }
+
     assert!(count >= 25, "only {count} reasons were found");
 }

@@ -32,6 +32,7 @@ fn source_files(path: &Path) -> Vec<PathBuf> {
     if !path.is_dir() {
         return vec![path.to_owned()];
     }
+
     let entries = fs::read_dir(path).expect("a readable folder");
     entries
         .flat_map(|entry| source_files(&entry.expect("an entry").path()))
@@ -54,6 +55,7 @@ fn violations(file: &str, source: &str) -> Vec<String> {
     let Some(own) = FOLDERS.iter().position(|folder| *folder == module[0]) else {
         return vec![format!("{file} is in none of the FOLDERS")];
     };
+
     let to_root = "super::".repeat(module.len());
     let mut found = Vec::new();
     for line in source
@@ -72,6 +74,7 @@ fn violations(file: &str, source: &str) -> Vec<String> {
             }
         }
     }
+
     found
 }
 
@@ -81,6 +84,7 @@ fn each_folder_uses_only_those_before_it() {
     for folder in FOLDERS {
         assert!(root.join(folder).is_dir(), "{folder} does not exist");
     }
+
     let mut found = Vec::new();
     for path in source_files(&root)
         .into_iter()
@@ -89,6 +93,7 @@ fn each_folder_uses_only_those_before_it() {
         let file = path.strip_prefix(&root).unwrap().to_str().unwrap();
         found.extend(violations(file, &fs::read_to_string(&path).unwrap()));
     }
+
     assert_eq!(found, Vec::<String>::new());
 }
 
@@ -107,6 +112,7 @@ fn use_of_a_later_folder_is_reported() {
             [format!("{file} uses state, which comes later in FOLDERS")]
         );
     }
+
     let allowed = "use crate::outbound::peers;\nuse super::state;\n/// See [`crate::node`].";
     assert_eq!(
         violations("sharing/fetch.rs", allowed),
@@ -120,6 +126,7 @@ fn ways_around_the_order_are_reported() {
         violations("loose.rs", ""),
         ["loose.rs is in none of the FOLDERS"]
     );
+
     for source in ["use crate::{outbound, state};", "use crate::Node;"] {
         assert_eq!(
             violations("sharing.rs", source),

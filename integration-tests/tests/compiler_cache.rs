@@ -72,16 +72,19 @@ impl Machine {
             for (file, text) in PROJECT {
                 machine.write(&format!("{checkout}/{file}"), text);
             }
+
             machine.write(
                 &format!("{checkout}/.cargo/config.toml"),
                 include_str!("../../.cargo/config.toml"),
             );
         }
+
         for (file, text) in [("rustc", COMPILER), ("bin/rustdoc", RUSTDOC)] {
             machine.write(file, text);
             fs::set_permissions(machine.path(file), fs::Permissions::from_mode(0o755))
                 .expect("the file is ours");
         }
+
         machine
     }
 
@@ -97,6 +100,7 @@ impl Machine {
 
     fn cargo(&self, checkout: &str, command: &str, variables: &[(&str, &str)]) -> Output {
         self.write("compiled", "");
+
         Command::new("cargo")
             .args(["--offline", "--quiet"])
             .args(command.split(' '))
@@ -121,6 +125,7 @@ impl Machine {
             "{}",
             String::from_utf8_lossy(&output.stderr)
         );
+
         let compiled = fs::read_to_string(self.path("compiled")).expect("the file is ours");
         [
             String::from_utf8_lossy(&output.stdout).into(),
@@ -131,11 +136,13 @@ impl Machine {
     /// Runs `scripts/rustdoc` as `make lint` does. Returns whether it has warned, and the crates that were checked.
     fn document(&self, checkout: &str, variables: &[(&str, &str)]) -> (bool, String) {
         self.write("checked", "");
+
         let path = format!(
             "{}:{}",
             self.path("bin").display(),
             std::env::var("PATH").expect("there is a PATH")
         );
+
         let wrapper = script().with_file_name("rustdoc").display().to_string();
         let variables = [
             &[("PATH", path.as_str()), ("RUSTDOC", wrapper.as_str())],
@@ -148,6 +155,7 @@ impl Machine {
             "{}",
             String::from_utf8_lossy(&output.stderr)
         );
+
         let checked = fs::read_to_string(self.path("checked")).expect("the file is ours");
         let mut checked: Vec<&str> = checked.lines().collect();
         checked.sort_unstable();
@@ -165,6 +173,7 @@ fn equal_checkout_compiles_nothing() {
         machine.run("a", &[]),
         ["first text -", "base middle program"]
     );
+
     machine.write("b c/base/src/lib.rs", PROJECT[3].1);
     assert_eq!(machine.run("b c", &[]), ["first text -", ""]);
     assert_eq!(machine.run("a", &[]), ["first text -", ""]);
@@ -177,6 +186,7 @@ fn checkout_runs_its_own_code_although_its_files_are_older_than_the_last_build()
         "b c/base/src/lib.rs",
         &PROJECT[3].1.replace("first", "other"),
     );
+
     assert_eq!(machine.run("a", &[])[0], "first text -");
     assert_eq!(
         machine.run("b c", &[]),
@@ -196,6 +206,7 @@ fn only_what_was_compiled_without_the_cache_is_distrusted() {
             .args(["base", "middle", "program"]);
         assert!(command.status().unwrap().success());
     };
+
     machine.write(
         "b c/base/src/lib.rs",
         &PROJECT[3].1.replace("first", "other"),
@@ -205,8 +216,10 @@ fn only_what_was_compiled_without_the_cache_is_distrusted() {
         machine.run("b c", &[("RUSTC_WRAPPER", "")])[0],
         "other text -"
     );
+
     distrust();
     assert_eq!(machine.run("a", &[])[0], "first text -");
+
     distrust();
     assert_eq!(
         machine.run("a", &[("RUSTC_WRAPPER", "")]),
@@ -234,6 +247,7 @@ fn options_of_the_compiler_are_inputs() {
         &format!("{}\n[lints.rust]\nmissing_docs = 'deny'", PROJECT[2].1),
     );
     machine.run("a", &[]);
+
     let output = machine.cargo("b c", "build", &[]);
     assert!(
         String::from_utf8_lossy(&output.stderr).contains("missing documentation"),
@@ -252,9 +266,11 @@ fn static_libraries_are_inputs() {
         assert!(machine.cargo(checkout, &build, &[]).status.success());
         fs::read_to_string(machine.path("compiled")).unwrap()
     };
+
     machine.write("native/libc++.a", "one");
     compiled("a");
     assert_eq!(compiled("b c"), "");
+
     machine.write("native/libc++.a", "another");
     assert_eq!(compiled("a"), "program\n");
 }
@@ -283,12 +299,15 @@ fn file_that_a_build_script_gives_to_the_linker_is_an_input() {
         std::fs::copy("options", &options).unwrap();
         println!("cargo::rustc-link-arg=@{options}");
     }"#;
+
     for checkout in ["a", "b c"] {
         machine.write(&format!("{checkout}/program/build.rs"), script);
         machine.write(&format!("{checkout}/program/options"), "-s");
     }
+
     machine.run("a", &[]);
     assert_eq!(machine.run("b c", &[])[1], "");
+
     machine.write("a/program/options", "-g");
     assert_eq!(machine.run("a", &[])[1], "program");
 }
@@ -321,6 +340,7 @@ fn warnings_and_errors_are_repeated() {
                 &format!("{checkout}/base/src/lib.rs"),
                 &format!("{} {fault}", PROJECT[3].1),
             );
+
             let output = machine.cargo(checkout, "build", &[]);
             assert!(
                 String::from_utf8_lossy(&output.stderr).contains(message),
@@ -342,6 +362,7 @@ fn clippy_follows_the_settings_of_the_checkout_that_runs_it() {
         eprintln!("skipped: {missing}");
         return;
     }
+
     let rule = "disallowed-methods = ['base::word']";
     for (first, second, settings) in [
         ("a", "b c", "clippy.toml"),
@@ -352,6 +373,7 @@ fn clippy_follows_the_settings_of_the_checkout_that_runs_it() {
     ] {
         let machine = Machine::new();
         symlink("a", machine.path("link")).unwrap();
+
         let objects = |checkout| {
             let output = machine.cargo(checkout, "clippy", &[]);
             assert!(output.status.success(), "{output:?}");
@@ -377,11 +399,13 @@ fn rustdoc_checks_what_has_changed_or_had_a_warning() {
             &format!("{} pub fn other() {{}}", PROJECT[3].1),
         );
     }
+
     assert_eq!(
         machine.document("a", &[]),
         (false, "base middle program".into())
     );
     assert_eq!(machine.document("b c", &[]), (false, String::new()));
+
     machine.write("b c/program/src/some text", "other text");
     assert_eq!(machine.document("b c", &[]), (false, "program".into()));
 
@@ -415,8 +439,10 @@ fn rustdoc_checks_documentation_from_outside_the_package_every_time() {
             PROJECT[3].1
         ),
     );
+
     machine.write("a/page.md", "A page.");
     assert!(!machine.document("a", &[]).0);
+
     machine.write("a/page.md", "A [missing] link.");
     assert!(machine.document("a", &[]).0);
 }

@@ -17,12 +17,14 @@ fn read_folder(root: &Path, folder: &Path, files: &mut Files) -> io::Result<()> 
     for entry in fs::read_dir(root.join(folder))? {
         let entry = entry?;
         let path = folder.join(entry.file_name());
+
         if !entry.file_type()?.is_dir() {
             files.insert(path, fs::read_to_string(entry.path()).unwrap_or_default());
         } else if !SKIPPED.iter().any(|name| entry.file_name() == *name) {
             read_folder(root, &path, files)?;
         }
     }
+
     Ok(())
 }
 
@@ -46,6 +48,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
             .to_lowercase()
             .replace(' ', "-");
         first.retain(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_'));
+
         let mut anchor = first.clone();
         let mut repetition = 0;
         while !anchors.insert(anchor) {
@@ -53,6 +56,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
             anchor = format!("{first}-{repetition}");
         }
     }
+
     anchors
 }
 
@@ -85,6 +89,7 @@ fn resolve(page: &Path, link: &str) -> Option<PathBuf> {
     if link.is_empty() {
         return Some(page.to_owned());
     }
+
     let mut path = page.parent()?.to_owned();
     for component in Path::new(link).components() {
         match component {
@@ -93,6 +98,7 @@ fn resolve(page: &Path, link: &str) -> Option<PathBuf> {
             _ => path.push(component),
         }
     }
+
     Some(path)
 }
 
@@ -117,6 +123,7 @@ fn broken_references(files: &Files) -> BTreeSet<String> {
                 broken.insert(format!("{} links to {target}", file.display()));
             }
         }
+
         for target in named_pages(text) {
             let (path, anchor) = split_anchor(target);
             if !exists(files, Path::new(path), anchor) {
@@ -124,6 +131,7 @@ fn broken_references(files: &Files) -> BTreeSet<String> {
             }
         }
     }
+
     broken
 }
 
@@ -135,8 +143,10 @@ fn all_links_and_named_pages_exist() {
         relative_links(&files[Path::new("README.md")]).count() > 10,
         "the README links to the manual"
     );
+
     // The examples below name pages that do not exist.
     files.insert(file!().into(), String::new());
+
     let broken = Vec::from_iter(broken_references(&files));
     assert!(
         broken.is_empty(),
@@ -157,43 +167,51 @@ fn missing_file_or_anchor_is_reported() {
             "{text}"
         );
     };
+
     let other = "docs/guides/other.md";
     check(
         other,
         "# Own\n[a](../page.md#the-ab-page-one) [b](../page.md#twice-1) [c](#own) [d](..)",
         &[],
     );
+
     check(
         other,
         "[a](https://example.com/x.md)\n```\n[b](missing.md)\n```",
         &[],
     );
+
     check(
         other,
         "[a](page.md)",
         &["docs/guides/other.md links to page.md"],
     );
+
     check(
         other,
         "| a |\n| - |\n| ![a\\|b](a.svg) |",
         &["docs/guides/other.md links to a.svg"],
     );
+
     check(
         other,
         "[two\nlines](../page.md#comment)",
         &["docs/guides/other.md links to ../page.md#comment"],
     );
+
     check(
         other,
         "[a](../../../docs)",
         &["docs/guides/other.md links to ../../../docs"],
     );
+
     check("src/main.rs", "// See docs/page.md#twice.", &[]);
     check(
         "src/main.rs",
         "include_str!(\"../docs/gone.md\")",
         &["src/main.rs names docs/gone.md"],
     );
+
     check(
         "src/main.rs",
         "// See `docs/page.md#thrice`.",

@@ -125,18 +125,21 @@ impl Cluster {
             .iter()
             .map(|broker| (broker.id, Load::default()))
             .collect();
+
         for partition in &self.partitions {
             for (position, replica) in partition.replicas.iter().enumerate() {
                 let load = loads.entry(replica.broker).or_default();
                 load.replicas += 1;
                 load.size_bytes = load.size_bytes.saturating_add(partition.size_bytes);
                 load.bytes_in = load.bytes_in.saturating_add(partition.bytes_in);
+
                 if position == 0 {
                     load.leaders += 1;
                     load.bytes_out = load.bytes_out.saturating_add(partition.leader_bytes_out());
                 }
             }
         }
+
         loads
     }
 

@@ -20,6 +20,7 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
     let cluster = brokers.cluster;
     let concerned = cluster.brokers.iter().zip(&brokers.rooms);
     let concerned = concerned.filter(|(it, _)| it.state == BrokerState::Open && it.disks.len() > 1);
+
     // The index and the place of each replica of these brokers.
     let mut held: BTreeMap<BrokerId, Vec<(usize, BrokerId)>> = concerned
         .clone()
@@ -28,16 +29,19 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
     if held.is_empty() {
         return 0;
     }
+
     let mut positions = vec![None; cluster.partitions.len()];
     moves
         .iter()
         .enumerate()
         .for_each(|(at, planned)| positions[planned.partition] = Some(at));
+
     for (index, partition) in cluster.partitions.iter().enumerate() {
         for replica in positions[index].map_or(&partition.replicas, |at| &moves[at].replicas) {
             let Some(held) = held.get_mut(&replica.broker) else {
                 continue;
             };
+
             match replica.disk {
                 Some(disk) => held.push((index, BrokerId(disk as i32))),
                 None if partition.replica_on(replica.broker).is_none() => {
@@ -47,9 +51,11 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
             }
         }
     }
+
     let mut all_deferred = 0;
     for (broker, room) in concerned {
         let held = &held[&broker.id];
+
         let local = |&(index, place): &(usize, BrokerId)| Partition {
             replicas: vec![Replica {
                 broker: place,
@@ -59,10 +65,12 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
             topic: index as u32,
             ..cluster.partitions[index]
         };
+
         let inside = Cluster {
             brokers: disks_of(broker, goal),
             partitions: held.iter().map(local).collect(),
         };
+
         // The replicas that leave a broker come from any of its disks. A little slack spares the copies that would
         // follow.
         let mean = held.len() as f64 / broker.disks.len() as f64;
@@ -71,14 +79,17 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
             deferred,
             ..
         } = replicas::place(&inside, goal, ((mean * goal.tolerance()) as usize).max(2));
+
         let disk = |local: &Move| {
             (
                 held[local.partition].0,
                 usize::try_from(local.replicas[0].broker.0).ok(),
             )
         };
+
         let mut disks: Vec<(usize, Option<usize>)> = placement.moves().iter().map(disk).collect();
         all_deferred += deferred;
+
         let arrivals = || (0..held.len()).filter(|at| held[*at].1 == OUTSIDE);
         if arrivals().any(|at| !placement.has_changed(at)) {
             // The disks are so full that the new replicas only fit in the way that has let the broker take them.
@@ -89,6 +100,7 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
                 .map(|at| (held[at].0, room.booked(held[at].0)))
                 .collect();
         }
+
         for (partition, disk) in disks {
             let at = *positions[partition].get_or_insert_with(|| {
                 moves.push(Move {
@@ -97,6 +109,7 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
                 });
                 moves.len() - 1
             });
+
             for replica in moves[at]
                 .replicas
                 .iter_mut()
@@ -106,6 +119,7 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
             }
         }
     }
+
     all_deferred
 }
 
@@ -116,6 +130,7 @@ fn disks_of(broker: &Broker, goal: Goal) -> Vec<Broker> {
             Goal::Drain => BrokerState::Cordoned,
             Goal::Balance { .. } => BrokerState::Draining,
         };
+
         Broker {
             id: BrokerId(index),
             rack: None,
@@ -123,6 +138,7 @@ fn disks_of(broker: &Broker, goal: Goal) -> Vec<Broker> {
             disks: vec![*disk],
         }
     });
+
     disks
         .chain([Broker {
             id: OUTSIDE,

@@ -44,17 +44,20 @@ impl<'a, 'b> Leaders<'a, 'b> {
             brokers,
             placement,
         };
+
         // Sets are built much faster at once than entry by entry.
         let mut offers: Vec<BTreeMap<usize, Vec<Leadership>>> = vec![BTreeMap::new(); count];
         for partition in 0..leaders.placement.current.len() {
             let Some(&leader) = leaders.placement.current[partition].first() else {
                 continue;
             };
+
             let traffic =
                 weight(leaders.placement.cluster.partitions[partition].leader_bytes_out());
             let led = Leadership { traffic, partition };
             leaders.counts[leader] += 1;
             leaders.traffic[leader] += led.traffic;
+
             let is_concerned = goal != Goal::Drain || leaders.placement.has_changed(partition);
             if is_concerned && leaders.may_lead[leader] && !leaders.placement.is_pinned[partition] {
                 for follower in leaders.placement.current[partition][1..]
@@ -65,12 +68,14 @@ impl<'a, 'b> Leaders<'a, 'b> {
                 }
             }
         }
+
         let as_set =
             |(follower, led): (usize, Vec<Leadership>)| (follower, BTreeSet::from_iter(led));
         leaders.offers = offers
             .into_iter()
             .map(|offers| offers.into_iter().map(as_set).collect())
             .collect();
+
         leaders
     }
 
@@ -95,6 +100,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
                 self.offers[from].remove(follower);
             }
         }
+
         let original = &self.placement.original[led.partition];
         // A partition that returns to its leader is as it was, and needs no move.
         holders.sort_by_key(|broker| {
@@ -106,6 +112,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
                     .unwrap_or(usize::MAX),
             )
         });
+
         self.counts[from] -= 1;
         self.counts[to] += 1;
         self.traffic[from] -= led.traffic;
@@ -121,6 +128,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
                 givers.remove(at);
                 continue;
             };
+
             // The chain is followed from its end, so that no partition is handed over twice.
             for (from, to) in chain {
                 let more = self.counts[from].saturating_sub(self.counts[to]).max(1);
@@ -143,6 +151,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
                 let earlier = |&(link, _): &(usize, usize)| Some((reached_from[link]?, link));
                 return Some(std::iter::successors(Some((from, taker)), earlier).collect());
             }
+
             for to in takers {
                 if to != giver && reached_from[to].is_none() {
                     reached_from[to] = Some(from);
@@ -150,6 +159,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
                 }
             }
         }
+
         None
     }
 
@@ -157,6 +167,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
     fn even_out_traffic(&mut self, goal: Goal) -> bool {
         let mut order = self.brokers.clone();
         order.sort_by_key(|broker| self.traffic[*broker]);
+
         let mut has_swapped = false;
         for &from in order.iter().rev() {
             let is_lighter = |to: &usize| {
@@ -168,6 +179,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
                 .copied()
                 .filter(is_lighter)
                 .find_map(|to| Some((to, self.best_swap(from, to)?)));
+
             if let Some((to, (given, taken))) = swap {
                 self.hand_over(given, to);
                 if let Some(taken) = taken {
@@ -176,6 +188,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
                 has_swapped = true;
             }
         }
+
         has_swapped
     }
 
@@ -194,6 +207,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
             let light = taken.map_or(0, |led| led.traffic);
             around(offers, light + gap / 2).map(move |given| (given.traffic - light, given, taken))
         });
+
         // Rates fluctuate, so a small difference between two partitions means nothing.
         let useful =
             swaps.filter(|(amount, given, _)| narrows(gap, *amount) && amount * 4 >= given.traffic);
@@ -209,6 +223,7 @@ fn around(offers: &BTreeSet<Leadership>, traffic: i128) -> impl Iterator<Item = 
         traffic,
         partition: 0,
     };
+
     offers
         .range(..bound)
         .next_back()

@@ -140,6 +140,7 @@ pub fn plan(cluster: &Cluster, goal: Goal) -> Plan {
         deferred,
     } = replicas::place(cluster, goal, 1);
     leaders::even_out(&mut placement, goal);
+
     let mut moves = placement.moves();
     let deferred = deferred + disks::even_out(&placement, goal, &mut moves);
     Plan {

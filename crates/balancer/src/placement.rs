@@ -59,6 +59,7 @@ impl<'a> Placement<'a> {
                 .rack
                 .as_ref()
                 .map_or(NO_RACK, |name| *racks.entry(name).or_insert(next));
+
             let is_closed =
                 !broker.disks.is_empty() && broker.disks.iter().all(|disk| disk.is_cordoned);
             let state = if is_closed && broker.state == BrokerState::Open {
@@ -66,17 +67,20 @@ impl<'a> Placement<'a> {
             } else {
                 broker.state
             };
+
             assert!(
                 indexes.insert(broker.id, nodes.len()).is_none(),
                 "broker {} is listed twice",
                 broker.id
             );
+
             nodes.push(Node {
                 id: broker.id,
                 rack,
                 state,
             });
         }
+
         let mut index_of = |replica: &Replica| {
             *indexes.entry(replica.broker).or_insert_with(|| {
                 nodes.push(Node {
@@ -84,14 +88,17 @@ impl<'a> Placement<'a> {
                     rack: NO_RACK,
                     state: BrokerState::Down,
                 });
+
                 nodes.len() - 1
             })
         };
+
         let original: Vec<Vec<usize>> = cluster
             .partitions
             .iter()
             .map(|it| it.replicas.iter().map(&mut index_of).collect())
             .collect();
+
         Self {
             cluster,
             rooms: (0..nodes.len())
@@ -191,6 +198,7 @@ impl<'a> Placement<'a> {
             .disk_of(partition, broker)
             .or((disks == 1).then_some(0))
             .filter(|disk| *disk < disks);
+
         disk.filter(|_| {
             self.departures == Departures::MakeRoom && !self.is_arrival(partition, broker)
         })
@@ -217,11 +225,14 @@ impl<'a> Placement<'a> {
             .for_each(|broker| *broker = to);
         self.moved_at[partition] = self.steps;
         self.steps += 1;
+
         let size = self.size(partition);
         self.rooms[from].release(partition, size);
+
         if self.is_arrival(partition, to) {
             self.rooms[to].book(partition, size);
         }
+
         for (broker, gain) in [(from, size), (to, -size)] {
             if let Some(disk) = self.relieved_disk(partition, broker) {
                 self.rooms[broker].add(disk, gain);
@@ -253,6 +264,7 @@ impl<'a> Placement<'a> {
                 undone += 1;
             }
         }
+
         self.rooms = rooms;
         self.departures = Departures::MakeNoRoom;
         undone
@@ -306,6 +318,7 @@ impl<'a> Placement<'a> {
     fn move_of(&self, partition: usize) -> Move {
         let old = &self.original[partition];
         let new = &self.current[partition];
+
         // A plan that broke one of these would cost a partition its redundancy.
         let is_drained = old
             .iter()
@@ -318,6 +331,7 @@ impl<'a> Placement<'a> {
             (1..new.len()).all(|at| !new[..at].contains(&new[at])),
             "a move names a broker twice"
         );
+
         let before = &self.cluster.partitions[partition];
         let replica = |index: &usize| {
             let broker = self.nodes[*index].id;
@@ -325,6 +339,7 @@ impl<'a> Placement<'a> {
                 .replica_on(broker)
                 .unwrap_or(Replica { broker, disk: None })
         };
+
         Move {
             partition,
             replicas: new.iter().map(replica).collect(),

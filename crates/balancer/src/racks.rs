@@ -23,6 +23,7 @@ impl<'a> Racks<'a> {
         of_broker
             .values()
             .for_each(|rack| *sizes.entry(*rack).or_default() += 1);
+
         Self { of_broker, sizes }
     }
 
@@ -53,6 +54,7 @@ impl<'a> Racks<'a> {
                 .map(|size| spread.min(*size))
                 .sum::<usize>()
         };
+
         (1..count)
             .find(|spread| places(*spread) >= count)
             .unwrap_or(count.max(1))

@@ -67,10 +67,12 @@ fn sample(list: &[usize], fits: impl Fn(usize) -> bool) -> Vec<usize> {
                 .copied()
                 .filter(|partition| fits(*partition)),
         );
+
         if found.len() >= SAMPLE / 2 {
             break;
         }
     }
+
     found
 }
 
@@ -93,6 +95,7 @@ pub(crate) fn place(cluster: &Cluster, goal: Goal, slack: usize) -> Placed<'_> {
         let stuck = drain::drain(&mut placement);
         Brokers::new(&mut placement, goal, slack).settle();
         placement.restore_positions();
+
         let deferred = placement.undo_what_does_not_fit();
         Placed {
             placement,
@@ -100,6 +103,7 @@ pub(crate) fn place(cluster: &Cluster, goal: Goal, slack: usize) -> Placed<'_> {
             deferred,
         }
     };
+
     let first = search(Departures::MakeRoom);
     let is_blocked = first.deferred > 0 && first.placement.current == first.placement.original;
     if is_blocked {
@@ -185,25 +189,30 @@ impl<'a, 'b> Brokers<'a, 'b> {
                     .topics
                     .entry(placement.cluster.partitions[partition].topic)
                     .or_default() += 1;
+
                 if !placement.is_pinned[partition] {
                     held.movable.size.push(partition);
                     held.movable.traffic.push(partition);
                 }
+
                 if let Some(disk) = placement.disk_of(partition, *broker) {
                     held.disks.resize(held.disks.len().max(disk + 1), 0);
                     held.disks[disk] += 1;
                 }
+
                 if placement.is_arrival(partition, *broker) {
                     held.arrivals.push(partition);
                 }
             }
         }
+
         for held in &mut all {
             for resource in Resource::ALL {
                 held.movable[resource]
                     .sort_by_cached_key(|partition| weights[*partition][resource]);
             }
         }
+
         let open = placement.brokers_in(&[BrokerState::Open]);
         let mean = |of: &dyn Fn(&BrokerReplicas) -> i128| {
             open.iter().map(|broker| of(&all[*broker])).sum::<i128>() as f64
@@ -224,11 +233,13 @@ impl<'a, 'b> Brokers<'a, 'b> {
             held: all,
             weights,
         };
+
         for partition in 0..brokers.weights.len() {
             if !brokers.placement.is_pinned[partition] {
                 brokers.count_barred(partition, 1);
             }
         }
+
         brokers
     }
 
@@ -239,6 +250,7 @@ impl<'a, 'b> Brokers<'a, 'b> {
             while self.even_out_totals() {
                 has_moved = true;
             }
+
             if !has_moved {
                 return;
             }
@@ -284,6 +296,7 @@ impl<'a, 'b> Brokers<'a, 'b> {
     fn count_barred(&mut self, partition: usize, change: isize) {
         let placement = &*self.placement;
         let holders = &placement.current[partition];
+
         // A rack without a replica of the partition is never barred.
         let mut racks: Vec<usize> = holders
             .iter()
@@ -292,6 +305,7 @@ impl<'a, 'b> Brokers<'a, 'b> {
             .collect();
         racks.sort_unstable();
         racks.dedup();
+
         for broker in holders {
             for rack in racks
                 .iter()
@@ -319,17 +333,20 @@ impl<'a, 'b> Brokers<'a, 'b> {
         self.count_barred(partition, -1);
         self.placement.replace(partition, from, to);
         self.count_barred(partition, 1);
+
         // The rack of a replica decides where the others of its partition may go.
         if self.placement.nodes[from].rack != self.placement.nodes[to].rack {
             self.placement.current[partition]
                 .iter()
                 .for_each(|it| self.held[*it].changed_in = self.passes);
         }
+
         let topic = self.topic(partition);
         for (broker, change) in [(from, -1), (to, 1)] {
             let held = &mut self.held[broker];
             held.changed_in = self.passes;
             *held.topics.entry(topic).or_default() += change;
+
             if let Some(count) = self
                 .placement
                 .disk_of(partition, broker)
@@ -337,8 +354,10 @@ impl<'a, 'b> Brokers<'a, 'b> {
             {
                 *count += change;
             }
+
             for resource in Resource::ALL {
                 held.load[resource] += i128::from(change) * self.weights[partition][resource];
+
                 let key = |it: &usize| (self.weights[*it][resource], *it);
                 let list = &mut held.movable[resource];
                 match list.binary_search_by_key(&key(&partition), key) {
@@ -347,11 +366,14 @@ impl<'a, 'b> Brokers<'a, 'b> {
                 }
             }
         }
+
         self.held[from].count -= 1;
         self.held[to].count += 1;
+
         if self.placement.is_arrival(partition, from) {
             self.held[from].arrivals.retain(|it| *it != partition);
         }
+
         if self.placement.is_arrival(partition, to) {
             self.held[to].arrivals.push(partition);
         }

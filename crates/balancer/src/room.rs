@@ -34,6 +34,7 @@ impl Room {
             Some(bytes) => weight(bytes),
             None => UNLIMITED,
         };
+
         let disks = broker
             .map(|broker| &broker.disks)
             .filter(|disks| !disks.is_empty());

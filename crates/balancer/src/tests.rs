@@ -45,6 +45,7 @@ fn cluster(
         if index % 10 == 0 {
             topic = [0; 3].map(|_| 1 + rng.below(10) as u64);
         }
+
         let mut ids: Vec<usize> = Vec::new();
         while ids.len() < factor.min(brokers) {
             let id = rng.below(brokers);
@@ -54,6 +55,7 @@ fn cluster(
                 ids.push(id);
             }
         }
+
         let [size, bytes_in, bytes_out] = topic.map(|base| base * (100 + rng.below(100) as u64));
         cluster.partitions.push(Partition {
             topic: index as u32 / 10,
@@ -70,6 +72,7 @@ fn cluster(
             is_pinned: false,
         });
     }
+
     cluster
 }
 
@@ -87,6 +90,7 @@ pub(crate) fn cluster_with_giants(
         partition.bytes_in = Sizes::HeavyTailed.draw(rng) << 10;
         partition.bytes_out = partition.bytes_in;
     }
+
     cluster.brokers.push(broker(brokers - 1, racks));
     cluster
 }
@@ -100,10 +104,12 @@ fn awkward_cluster(seed: u64) -> Cluster {
         rng.below(50),
         1 + rng.below(4),
     ];
+
     let mut cluster = cluster(rng, shape[0], shape[1], shape[2], shape[3]);
     cluster
         .brokers
         .extend((0..rng.below(3)).map(|more| broker(shape[0] + more, shape[1])));
+
     for broker in &mut cluster.brokers {
         let states = [
             BrokerState::Cordoned,
@@ -111,6 +117,7 @@ fn awkward_cluster(seed: u64) -> Cluster {
             BrokerState::Draining,
             BrokerState::Draining,
         ];
+
         broker.state = states
             .get(rng.below(14))
             .copied()
@@ -121,20 +128,24 @@ fn awkward_cluster(seed: u64) -> Cluster {
                 room_bytes: None,
             })
             .collect();
+
         if rng.below(5) == 0 {
             broker.rack = self::broker(rng.below(5), rng.below(5)).rack;
         }
     }
+
     for partition in &mut cluster.partitions {
         partition.is_pinned = rng.below(12) == 0;
         partition.size_bytes = [0, u64::MAX, partition.size_bytes * 50]
             .get(rng.below(40))
             .map_or(partition.size_bytes, |it| *it);
+
         for replica in &mut partition.replicas {
             let disks = cluster.brokers[replica.broker.0 as usize].disks.len();
             replica.disk = (disks > 0).then(|| rng.below(disks));
         }
     }
+
     cluster
 }
 
@@ -145,6 +156,7 @@ fn balanced_cluster(seed: u64) -> (Cluster, usize) {
     let racks = [0, 0, 2, 3][rng.below(4)];
     let factor = 1 + rng.below(3);
     let partitions = brokers * (20 + rng.below(20)) / factor;
+
     (
         after(&cluster(rng, brokers, racks, partitions, factor), BALANCE),
         racks,
@@ -199,11 +211,13 @@ fn can_be_drained(cluster: &Cluster, partition: &Partition) -> bool {
                 (Some(_), is_chosen) => is_chosen == (broker.state != BrokerState::Draining),
                 (None, is_chosen) => !is_chosen || is_open(broker),
             };
+
             let chosen = cluster
                 .brokers
                 .iter()
                 .enumerate()
                 .filter(|(at, _)| set >> at & 1 == 1);
+
             cluster.brokers.iter().enumerate().all(is_allowed)
                 && chosen
                     .filter_map(|(_, it)| it.rack.as_ref())
@@ -360,10 +374,12 @@ fn new_disk_gets_its_share_and_no_replica_leaves_the_broker() {
         .partitions
         .iter_mut()
         .for_each(|partition| partition.replicas[0].disk = Some(0));
+
     let mut sizes = [0, 0];
     for partition in after(&cluster, BALANCE).partitions {
         sizes[partition.replicas[0].disk.unwrap()] += partition.size_bytes;
     }
+
     assert!(
         sizes[0].abs_diff(sizes[1]) * 10 <= (sizes[0] + sizes[1]) / 2,
         "{sizes:?}"
@@ -374,12 +390,15 @@ fn new_disk_gets_its_share_and_no_replica_leaves_the_broker() {
 fn new_broker_takes_evenly_from_the_disks_of_the_others() {
     let mut cluster = cluster(&mut Rng(1), 1, 0, 12, 1);
     cluster.brokers[0].disks = vec![Disk::default(); 2];
+
     for (index, partition) in cluster.partitions.iter_mut().enumerate() {
         partition.size_bytes = 100 * MIB;
         partition.bytes_in = 0;
         partition.replicas[0].disk = Some(index / 6);
     }
+
     cluster.brokers.push(broker(1, 0));
+
     let moves = plan(&cluster, BALANCE).moves;
     assert_eq!((moves.len(), copied(&cluster, &moves).0), (6, 6));
 }
@@ -392,6 +411,7 @@ fn new_broker_gets_a_part_of_each_topic() {
         .iter_mut()
         .for_each(|it| (it.size_bytes, it.bytes_in) = (0, 0));
     cluster.brokers.push(broker(4, 0));
+
     for topic in after(&cluster, BALANCE).partitions.chunks(10) {
         let held = topic
             .iter()
@@ -406,6 +426,7 @@ fn many_new_brokers_get_their_share_of_everything_without_a_needless_copy() {
     for racks in [0, 3] {
         let mut before = after(&cluster(&mut Rng(1), 3, racks, 1200, 2), BALANCE);
         before.brokers.extend((3..9).map(|id| broker(id, racks)));
+
         let copies = copied(&before, &plan(&before, BALANCE).moves).0;
         let cluster = after(&before, BALANCE);
         assert_eq!(
@@ -416,12 +437,14 @@ fn many_new_brokers_get_their_share_of_everything_without_a_needless_copy() {
             range(&cluster, |it| it.replicas as u64).0 <= 1
                 && range(&cluster, |it| it.leaders as u64).0 <= 1
         );
+
         for (difference, mean) in [
             range(&cluster, |it| it.size_bytes),
             range(&cluster, |it| it.bytes_in),
         ] {
             assert!(difference * 10 <= mean, "{difference} of {mean}");
         }
+
         assert_eq!(plan(&cluster, BALANCE).moves, []);
     }
 }
@@ -431,6 +454,7 @@ fn replica_of_a_broker_whose_rack_is_unknown_goes_to_a_rack_that_its_partition_l
     let mut cluster = cluster(&mut Rng(1), 6, 3, 60, 3);
     cluster.brokers[0].rack = None;
     cluster.brokers[0].state = BrokerState::Draining;
+
     let cluster = after(&cluster, Goal::Drain);
     assert!(
         cluster
@@ -451,6 +475,7 @@ fn measure(name: &str, cluster: &mut Cluster, goal: Goal) {
         moves.len(),
         copied(cluster, &moves).0
     );
+
     cluster.apply(&moves);
     assert_eq!(plan(cluster, goal).moves.len(), 0);
 }
@@ -467,6 +492,7 @@ fn giants_among_up_to_a_million_replicas() {
         (0, 10_000),
     ] {
         println!("giants, {racks} racks, {replicas} replicas on each broker");
+
         let mut cluster = cluster_with_giants(1, 100, racks, replicas);
         measure("random placement and a new broker", &mut cluster, BALANCE);
         cluster.brokers[0].state = BrokerState::Draining;
@@ -483,18 +509,21 @@ fn giants_among_up_to_a_million_replicas() {
 fn million_replicas() {
     for (racks, disks) in [(3, 0), (0, 4)] {
         println!("{racks} racks, {disks} disks on each broker");
+
         let broker = |id| Broker {
             disks: vec![Disk::default(); disks],
             ..broker(id, racks)
         };
         let mut cluster = cluster(&mut Rng(1), 99, racks, 333_334, 3);
         cluster.brokers = (0..99).map(broker).collect();
+
         for (index, partition) in cluster.partitions.iter_mut().enumerate() {
             partition
                 .replicas
                 .iter_mut()
                 .for_each(|replica| replica.disk = index.checked_rem(disks));
         }
+
         measure("random placement", &mut cluster, BALANCE);
         cluster.brokers.push(broker(99));
         measure("new broker", &mut cluster, BALANCE);

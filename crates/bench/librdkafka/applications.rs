@@ -31,6 +31,7 @@ pub(crate) fn run() -> Result<()> {
                     .set("bootstrap.servers", bootstrap)
                     .set("security.protocol", "ssl");
                 config.set("ssl.ca.location", trust_store);
+
                 let producer: BaseProducer = config.clone().set("linger.ms", "0").create()?;
                 for topic in topics.split(',') {
                     // Otherwise librdkafka may ask for the topic only at its next scan, up to a second later.
@@ -39,12 +40,15 @@ pub(crate) fn run() -> Result<()> {
                         .fetch_metadata(Some(topic), LIMIT)
                         .context("find the leaders")?;
                 }
+
                 producers.insert(group.to_owned(), producer);
+
                 let consumer: BaseConsumer = config
                     .set("group.id", group)
                     .set("enable.partition.eof", "true")
                     .create()?;
                 consumer.subscribe(&topics.split(',').collect::<Vec<_>>())?;
+
                 consumers.push(std::thread::spawn(move || {
                     if let Err(error) = consume(&consumer) {
                         let _ = writeln!(stderr(), "{error:#}");
@@ -63,23 +67,27 @@ pub(crate) fn run() -> Result<()> {
                     .send(record)
                     .map_err(|(error, _)| error)
                     .context("produce")?;
+
                 // Discards a delivery report. The benchmark notices a record that never arrives.
                 producer.poll(Duration::ZERO);
             }
             ["close"] => {
                 IS_CLOSING.store(true, Ordering::Relaxed);
                 producers.clear();
+
                 for consumer in consumers.drain(..) {
                     consumer
                         .join()
                         .map_err(|_| anyhow!("a consumer panicked"))?;
                 }
+
                 IS_CLOSING.store(false, Ordering::Relaxed);
                 writeln!(stdout(), "closed")?;
             }
             _ => bail!("unknown command: {line}"),
         }
     }
+
     Ok(())
 }
 
@@ -92,11 +100,14 @@ fn consume(consumer: &BaseConsumer) -> Result<()> {
             Some(Err(error)) => return Err(error).context("join the group"),
             Some(Ok(_)) | None => {}
         }
+
         if assigned == 0 {
             assigned = consumer.assignment()?.count();
         }
     }
+
     writeln!(stdout(), "ready")?;
+
     while !IS_CLOSING.load(Ordering::Relaxed) {
         match consumer.poll(POLL) {
             Some(Ok(message)) => {
@@ -107,5 +118,6 @@ fn consume(consumer: &BaseConsumer) -> Result<()> {
             Some(Err(error)) => return Err(error).context("consume"),
         }
     }
+
     Ok(())
 }

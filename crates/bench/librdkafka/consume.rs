@@ -23,11 +23,14 @@ pub(crate) fn consume(records: &Records) -> Result<Value> {
         // pauses would dominate the measurement.
         .set("fetch.queue.backoff.ms", "1")
         .create()?;
+
     let mut assignment = TopicPartitionList::new();
     for partition in 0..records.partitions {
         assignment.add_partition_offset(&records.topic, partition, Offset::Offset(0))?;
     }
+
     consumer.assign(&assignment)?;
+
     let limit = Instant::now() + LIMIT;
     let mut began = None;
     let mut count = 0;
@@ -37,18 +40,22 @@ pub(crate) fn consume(records: &Records) -> Result<Value> {
             "{count} of {} records after {LIMIT:?}",
             records.count
         );
+
         let Some(message) = consumer.poll(POLL) else {
             continue;
         };
+
         let message = message.context("consume")?;
         let size = message.payload().map_or(0, <[u8]>::len);
         ensure!(
             size == records.value_bytes,
             "unexpected record of {size} bytes"
         );
+
         began.get_or_insert_with(Instant::now);
         count += 1;
     }
+
     let took = began.map_or(Duration::ZERO, |began| began.elapsed());
     Ok(json!({ "seconds": took.as_secs_f64(), "records": count }))
 }

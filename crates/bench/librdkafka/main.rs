@@ -66,5 +66,6 @@ fn main() -> Result<()> {
         Task::RoundTrip { topic, bootstrap } => round_trip::round_trip(&bootstrap, &topic)?,
         Task::Applications => return applications::run(),
     };
+
     writeln!(std::io::stdout(), "{report}").context("print the report")
 }

@@ -33,6 +33,7 @@ impl ProducerContext for Acknowledgements {
         if result.as_ref().is_ok_and(|record| record.partition() != 0) {
             return;
         }
+
         // Nobody listens any more if the measurement has failed.
         let _ = self.0.send(
             result
@@ -53,14 +54,17 @@ pub(crate) fn longest_pause(bootstrap: &str, topic: &str) -> Result<Value> {
         // The lost connection is expected. A record that is not delivered is still an error.
         .set_log_level(rdkafka::config::RDKafkaLogLevel::Emerg)
         .create_with_context(Acknowledgements(sender))?;
+
     producer
         .client()
         .fetch_metadata(Some(topic), LIMIT)
         .context("find the leader")?;
+
     let input = std::thread::spawn(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
     let began = Instant::now();
     let mut sent = 0;
     let mut acknowledged = 0;
+
     let mut last_needed = None;
     let mut latest = began;
     let mut longest = Duration::ZERO;
@@ -69,9 +73,11 @@ pub(crate) fn longest_pause(bootstrap: &str, topic: &str) -> Result<Value> {
             began.elapsed() < LIMIT,
             "{acknowledged} of {sent} records were acknowledged after {LIMIT:?}"
         );
+
         if input.is_finished() {
             last_needed.get_or_insert(sent + 1);
         }
+
         for partition in 0..PARTITIONS {
             let record = BaseRecord::<(), [u8]>::to(topic)
                 .partition(partition)
@@ -81,22 +87,28 @@ pub(crate) fn longest_pause(bootstrap: &str, topic: &str) -> Result<Value> {
                 .map_err(|(error, _)| error)
                 .context("produce")?;
         }
+
         sent += 1;
         std::thread::sleep(INTERVAL);
+
         for time in acknowledgements.try_iter() {
             let time = time.context("a record was not delivered")?;
             acknowledged += 1;
+
             if acknowledged == SETTLED {
                 writeln!(std::io::stdout(), "settled")?;
             } else if acknowledged > SETTLED {
                 longest = longest.max(time - latest);
             }
+
             latest = time;
         }
     }
+
     ensure!(
         acknowledged > SETTLED,
         "the standard input ended before the producer had settled"
     );
+
     Ok(json!({ "seconds": longest.as_secs_f64(), "records": acknowledged }))
 }

@@ -55,6 +55,7 @@ impl ProducerContext for Deliveries {
             &self.failed
         };
         count.fetch_add(1, Ordering::Relaxed);
+
         if sent != 0
             && let Ok(mut micros) = self.micros.lock()
         {
@@ -75,6 +76,7 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
             3,
         )?),
     };
+
     let producer: BaseProducer<Deliveries> = ClientConfig::new()
         .set("bootstrap.servers", &records.bootstrap)
         .set("acks", "all")
@@ -84,18 +86,22 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
         // The Java producer has as much. With the default of 1 GB, latency would only show the length of the queue.
         .set("queue.buffering.max.kbytes", "32768")
         .create_with_context(deliveries)?;
+
     let deliveries = producer.context();
+
     // Otherwise librdkafka may ask for the topic only at its next scan, up to a second later.
     producer
         .client()
         .fetch_metadata(Some(&records.topic), LIMIT)
         .context("find the leaders")?;
+
     let value: Vec<u8> = TEXT
         .iter()
         .copied()
         .cycle()
         .take(records.value_bytes)
         .collect();
+
     let began = Instant::now();
     let wait = || {
         ensure!(
@@ -104,11 +110,14 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
             deliveries.reported(),
             records.count
         );
+
         if !take_reports(&producer) {
             std::thread::sleep(NAP);
         }
+
         Ok(())
     };
+
     for (number, partition) in (0..records.count).zip((0..records.partitions).cycle()) {
         let sent = if number % TIMED_EVERY == 0 {
             deliveries.now()
@@ -128,14 +137,17 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
                 Err((error, _)) => return Err(error).context("produce"),
             }
         }
+
         // Polls for delivery reports now and then, as an application would.
         if number % 512 == 0 {
             take_reports(&producer);
         }
     }
+
     while deliveries.reported() < records.count {
         wait()?;
     }
+
     let took = began.elapsed();
     let failed = deliveries.failed.load(Ordering::Relaxed);
     ensure!(
@@ -143,11 +155,13 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
         "{failed} of {} records were not delivered",
         records.count
     );
+
     let p99 = deliveries
         .micros
         .lock()
         .map_err(|_| anyhow!("a delivery report panicked"))?
         .value_at_percentile(99.0);
+
     Ok(
         json!({ "seconds": took.as_secs_f64(), "records": deliveries.reported(), "p99_ms": p99 as f64 / 1e3 }),
     )

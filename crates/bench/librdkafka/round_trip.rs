@@ -19,10 +19,12 @@ pub(crate) fn round_trip(bootstrap: &str, topic: &str) -> Result<Value> {
     let began = Instant::now();
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap);
+
     let producer: BaseProducer = config.create()?;
     producer
         .send(BaseRecord::<(), _>::to(topic).payload(VALUE))
         .map_err(|(error, _)| error)?;
+
     // The crate's `flush` looks for the acknowledgement only every 100 ms.
     while producer.in_flight_count() > 0 {
         ensure!(
@@ -31,16 +33,19 @@ pub(crate) fn round_trip(bootstrap: &str, topic: &str) -> Result<Value> {
         );
         producer.poll(POLL);
     }
+
     let consumer: BaseConsumer = config
         .set("group.id", "bench")
         .set("auto.offset.reset", "earliest")
         .create()?;
     consumer.subscribe(&[topic])?;
+
     loop {
         ensure!(
             began.elapsed() < LIMIT,
             "the record has not arrived after {LIMIT:?}"
         );
+
         if let Some(message) = consumer.poll(POLL) {
             ensure!(
                 message?.payload() == Some(VALUE.as_bytes()),
@@ -49,6 +54,7 @@ pub(crate) fn round_trip(bootstrap: &str, topic: &str) -> Result<Value> {
             break;
         }
     }
+
     drop(consumer);
     Ok(json!({ "seconds": began.elapsed().as_secs_f64(), "records": 1 }))
 }

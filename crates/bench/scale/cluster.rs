@@ -46,6 +46,7 @@ impl Cluster {
             .into_iter()
             .chain([(BROKER, Roles::Broker)]);
         let mut monitoring = Vec::new();
+
         // A snapshot in the background would be counted as a part of something else.
         let settings = format!(
             "{more_settings}\nconsole.listener=\n\
@@ -55,6 +56,7 @@ impl Cluster {
             CHECK_INTERVAL.as_secs(),
             CHECK_INTERVAL.as_millis()
         );
+
         let nodes = Builder::new(temporary_folder()?, program, roles)
             .settings(&settings)
             // For `auto.balance.enable`.
@@ -66,6 +68,7 @@ impl Cluster {
             })
             .node(BROKER, |node| node.set("cordoned.log.dirs=*"))
             .start()?;
+
         let (active_id, active) = find_active(&nodes)?;
         Ok(Self {
             nodes,
@@ -123,6 +126,7 @@ impl Cluster {
             .lines()
             .find_map(|line| line.strip_prefix("VmHWM:"))
             .context("no VmHWM")?;
+
         Ok([
             resident_bytes(pid)?,
             peak.trim().trim_end_matches(" kB").parse::<f64>()? * 1024.0,
@@ -133,6 +137,7 @@ impl Cluster {
     pub(crate) fn settle(&mut self) -> Result<()> {
         let offset = self.offset()?;
         self.followers.wait_for(offset)?;
+
         if self.nodes[BROKER].is_running() {
             wait_for("the broker to have all metadata", PATIENCE, || {
                 let observers = describe_quorum(&mut self.active).ok()?.observers;
@@ -142,12 +147,14 @@ impl Cluster {
                     .then_some(())
             })?;
         }
+
         let used = || {
             self.nodes
                 .iter()
                 .map(|node| self.cpu(node.id).unwrap_or_default())
                 .collect::<Vec<_>>()
         };
+
         wait_for("the nodes to be quiet", PATIENCE, || {
             let before = used();
             sleep(QUIET);
@@ -184,6 +191,7 @@ impl Cluster {
         mut action: impl FnMut(&mut Self, usize) -> Result<()>,
     ) -> Result<Cost> {
         const ROUNDS: usize = 101;
+
         self.settle()?;
         let mut costs = Vec::new();
         for round in 0..ROUNDS {
@@ -193,6 +201,7 @@ impl Cluster {
                 cluster.followers.wait_for(offset)
             })?);
         }
+
         Ok([0, 1].map(|node| {
             costs
                 .select_nth_unstable_by_key(ROUNDS / 2, |cost| cost[node])
@@ -206,6 +215,7 @@ fn find_active(nodes: &Nodes) -> Result<(i32, Connection)> {
         let mut connection = Connection::open(&nodes[id].address()).ok()?;
         (describe_quorum(&mut connection).ok()?.leader_id == id).then_some((id, connection))
     };
+
     wait_for("an active controller", PATIENCE, || {
         CONTROLLERS.into_iter().find_map(leads)
     })
@@ -222,6 +232,7 @@ fn describe_quorum(controller: &mut Connection) -> Result<QuorumState> {
             topics: vec![topic],
         },
     )?;
+
     response
         .topics
         .into_iter()

@@ -25,6 +25,7 @@ impl Connection {
     pub(crate) fn exchange<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Bytes> {
         let mut writer = Writer::new();
         writer.int32(0);
+
         RequestHeader {
             api_key: Q::KEY.code(),
             api_version: version,
@@ -32,7 +33,9 @@ impl Connection {
             client_id: None,
         }
         .encode(&mut writer);
+
         request.encode(&mut writer, version);
+
         let mut length = u32::try_from(writer.len() - 4)?.to_be_bytes();
         writer.as_mut_slice()[..4].copy_from_slice(&length);
         self.0.write_all(writer.as_slice())?;
@@ -40,6 +43,7 @@ impl Connection {
         self.0
             .read_exact(&mut length)
             .with_context(|| format!("wait for the response to {:?}", Q::KEY))?;
+
         let mut response = vec![0; usize::try_from(u32::from_be_bytes(length))?];
         self.0.read_exact(&mut response)?;
         Ok(response.into())

@@ -58,12 +58,14 @@ fn main() -> Result<()> {
             options.brokers,
             options.partitions / size
         );
+
         let mut cluster = Cluster::start(
             &Program::Dohle(options.dohle.clone()),
             &options.set.join("\n"),
         )?;
         measure(&mut cluster, &options, *size).with_context(|| cluster.nodes.last_words())?;
     }
+
     Ok(())
 }
 
@@ -71,6 +73,7 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
     let controllers = CONTROLLERS.map(|id| cluster.nodes[id].address()).to_vec();
     let mut stand_ins = StandIns::new(&mut cluster.active, controllers)?;
     (1..=options.brokers).try_for_each(|id| stand_ins.start(&mut cluster.active, id))?;
+
     let followers = options.brokers;
     println!(
         "{:<58}{:>12}{:>12}",
@@ -83,6 +86,7 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
 
     // The stand-ins would only discard the whole log.
     cluster.follow(0, offset)?;
+
     let names: Vec<String> = (0..options.partitions / topic_size)
         .map(|number| format!("topic-{number}"))
         .collect();
@@ -90,6 +94,7 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
     row(cluster, "create all topics", |it| {
         batches.try_for_each(|all| requests::create(&mut it.active, all, topic_size))
     })?;
+
     let offset = cluster.offset()?;
     cluster.follow(followers, offset)?;
     start_of_broker(cluster)?;
@@ -99,10 +104,12 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
         |it| it.follow(followers, -1),
     )?;
     everyday_work(cluster, "full")?;
+
     let topics = requests_for_everything(cluster, options)?;
     failure_of_broker(cluster, &mut stand_ins, &topics)?;
     automatic_balancing(cluster)?;
     print_memory(cluster, "at the end")?;
+
     failure_of_controller(cluster, &stand_ins, followers)
 }
 
@@ -111,9 +118,11 @@ fn everyday_work(cluster: &mut Cluster, state: &str) -> Result<()> {
         requests::create(&mut it.active, &[format!("{state}-{round}")], 3)
     })?;
     print(&format!("{state}: a new topic with three partitions"), cost);
+
     let mut broker = cluster.broker()?;
     let cost = cluster.median_cost(|_, _| requests::metadata(&mut broker, "empty-0"))?;
     print(&format!("{state}: Metadata for one topic"), cost);
+
     let idle = |_: &mut Cluster| {
         sleep(CHECK_INTERVAL);
         Ok(())
@@ -122,6 +131,7 @@ fn everyday_work(cluster: &mut Cluster, state: &str) -> Result<()> {
         &format!("{state}: ten idle seconds, with one check of the leaders"),
         cluster.cost(idle)?,
     );
+
     let ports = [
         cluster.monitoring_port(cluster.active_id)?,
         cluster.monitoring_port(BROKER)?,
@@ -130,20 +140,24 @@ fn everyday_work(cluster: &mut Cluster, state: &str) -> Result<()> {
         &format!("{state}: the metrics"),
         cluster.cost(|_| ports.into_iter().try_for_each(requests::scrape))?,
     );
+
     Ok(())
 }
 
 fn start_of_broker(cluster: &mut Cluster) -> Result<()> {
     cluster.nodes[BROKER].stop()?;
     cluster.settle()?;
+
     let copy = cluster.nodes[BROKER].data().join("metadata-copy");
     std::fs::remove_file(&copy).with_context(|| format!("remove {}", copy.display()))?;
+
     let before = cluster.cpu(cluster.active_id)?;
     cluster.nodes.start(BROKER)?;
     wait_for("the broker's copy of the metadata", PATIENCE, || {
         copy.exists().then_some(())
     })?;
     cluster.settle()?;
+
     print(
         "a broker starts, and stores its copy of the metadata",
         [
@@ -151,6 +165,7 @@ fn start_of_broker(cluster: &mut Cluster) -> Result<()> {
             cluster.cpu(BROKER)?,
         ],
     );
+
     print_memory(cluster, "after that start")
 }
 
@@ -169,23 +184,28 @@ fn requests_for_everything(cluster: &mut Cluster, options: &Options) -> Result<V
             )
             .map(|it| size_bytes = it.len())
     })?;
+
     println!("  the response has {} MB", size_bytes / 1_000_000);
     row(cluster, "all pages of DescribeTopicPartitions", |_| {
         requests::describe_all(&mut broker).map(|it| topics = it)
     })?;
+
     let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     // A partition with three replicas takes more than this.
     ensure!(
         size_bytes > 40 * partitions,
         "Metadata has only {size_bytes} bytes for {partitions} partitions"
     );
+
     let mut command = Command::new(&options.dohle);
     command.args([
         "status",
         "--bootstrap-server",
         &cluster.nodes[BROKER].address(),
     ]);
+
     let before = cpu_of_children()?;
+
     row(cluster, "dohle status", |_| {
         // It finds problems, because the real broker cannot describe the settings of a stand-in.
         let finished = Running::start("dohle status", command)?.finish(PATIENCE)?;
@@ -194,12 +214,15 @@ fn requests_for_everything(cluster: &mut Cluster, options: &Options) -> Result<V
             .iter()
             .any(|line| line.starts_with(&format!("{partitions} partitions")));
         ensure!(has_report, "it gives no report: {}", finished.text());
+
         Ok(())
     })?;
+
     println!(
         "  the command itself uses {} ms",
         (cpu_of_children()? - before).as_millis()
     );
+
     Ok(topics)
 }
 
@@ -223,6 +246,7 @@ fn failure_of_broker(
             })
         },
     )?;
+
     let led = topics
         .iter()
         .flat_map(|topic| &topic.partitions)
@@ -238,9 +262,11 @@ fn failure_of_broker(
             ..last
         },
     )?;
+
     row(cluster, "it registers again, and is unfenced", |it| {
         stand_ins.start(&mut it.active, 1)
     })?;
+
     let expansions = requests::isr_expansions(topics, 1, stand_ins);
     row(
         cluster,
@@ -249,6 +275,7 @@ fn failure_of_broker(
             expansions
                 .iter()
                 .try_for_each(|request| it.active.succeed(3, request).map(drop))?;
+
             let mut returned = 0;
             wait_for("the preferred leaders", PATIENCE, || {
                 let lines = it.nodes[it.active_id].take_log();
@@ -258,6 +285,7 @@ fn failure_of_broker(
                         .parse::<usize>()
                         .ok()
                 };
+
                 returned += lines.iter().filter_map(count).sum::<usize>();
                 (returned >= led).then_some(())
             })
@@ -268,6 +296,7 @@ fn failure_of_broker(
         want_shut_down: true,
         ..stand_ins.silence(2)?
     };
+
     row(cluster, "a controlled shutdown", |it| {
         wait_for("the shutdown", PATIENCE, || {
             sleep(SHUTDOWN_PAUSE);
@@ -293,6 +322,7 @@ fn automatic_balancing(cluster: &mut Cluster) -> Result<()> {
             })
         },
     )?;
+
     requests::set_balancing(&mut broker, false)
 }
 
@@ -302,17 +332,20 @@ fn failure_of_controller(
     followers: i32,
 ) -> Result<()> {
     cluster.settle()?;
+
     let killed = cluster.active_id;
     let offset = cluster.offset()?;
     let before = CONTROLLERS.map(|id| (id, cluster.cpu(id).unwrap_or_default()));
     let broker_before = cluster.cpu(BROKER)?;
     cluster.kill_active()?;
+
     let beat = heartbeat(1, stand_ins.epoch(1));
     wait_for("the first decision", PATIENCE, || {
         cluster.active.succeed(1, &beat).ok()
     })?;
     cluster.follow(followers, offset)?;
     cluster.settle()?;
+
     let (_, before) = before
         .into_iter()
         .find(|(id, _)| *id == cluster.active_id)
@@ -329,7 +362,9 @@ fn failure_of_controller(
     cluster.nodes[killed].set("metadata.log.max.snapshot.interval.ms=30000");
     cluster.nodes.start(killed)?;
     cluster.settle()?;
+
     let before = cluster.cpu(killed)?;
+
     ensure!(
         !cluster.nodes[killed]
             .log()
@@ -337,17 +372,20 @@ fn failure_of_controller(
             .any(|line| line.contains("wrote a snapshot")),
         "the start was too slow"
     );
+
     cluster.nodes[killed].wait_for_log(&["wrote a snapshot"])?;
     print(
         "a controller writes a snapshot",
         [cluster.cpu(killed)? - before, Duration::ZERO],
     );
+
     cluster.nodes.restart(killed)?;
     cluster.settle()?;
     print(
         "a controller starts from it",
         [cluster.cpu(killed)?, Duration::ZERO],
     );
+
     Ok(())
 }
 
@@ -388,6 +426,7 @@ fn cpu_of_children() -> Result<Duration> {
         .split(' ')
         .skip(13)
         .take(2);
+
     Ok(Duration::from_millis(
         10 * fields.map(str::parse::<u64>).sum::<Result<u64, _>>()?,
     ))

@@ -29,6 +29,7 @@ pub(crate) fn create(active: &mut Connection, names: &[String], num_partitions: 
         replication_factor: 3,
         ..Default::default()
     };
+
     active.succeed(
         7,
         &CreateTopicsRequest {
@@ -36,6 +37,7 @@ pub(crate) fn create(active: &mut Connection, names: &[String], num_partitions: 
             ..Default::default()
         },
     )?;
+
     Ok(())
 }
 
@@ -45,6 +47,7 @@ pub(crate) fn metadata(broker: &mut Connection, topic: &str) -> Result<()> {
         name: Some(topic.to_owned()),
         ..Default::default()
     }]);
+
     broker
         .succeed(
             12,
@@ -63,9 +66,11 @@ pub(crate) fn describe_all(broker: &mut Connection) -> Result<Vec<Topic>> {
     loop {
         let page = broker.succeed(0, &request)?;
         topics.extend(page.topics);
+
         let Some(next) = page.next_cursor else {
             return Ok(topics);
         };
+
         request.cursor = Some(Cursor {
             topic_name: next.topic_name,
             partition_index: next.partition_index,
@@ -99,6 +104,7 @@ pub(crate) fn isr_expansions(
                 new_isr_with_epochs: partition.replica_nodes.iter().map(member).collect(),
                 ..Default::default()
             };
+
             let topics = by_leader
                 .entry(partition.replica_nodes[usize::from(has_led)])
                 .or_default();
@@ -114,6 +120,7 @@ pub(crate) fn isr_expansions(
             }
         }
     }
+
     let request = |(id, topics)| AlterPartitionRequest {
         broker_id: id,
         broker_epoch: stand_ins.epoch(id),
@@ -125,6 +132,7 @@ pub(crate) fn isr_expansions(
 /// Sets `auto.balance.enable` for the cluster.
 pub(crate) fn set_balancing(broker: &mut Connection, is_enabled: bool) -> Result<()> {
     const BROKER_RESOURCE: i8 = 4;
+
     let name = "auto.balance.enable".to_owned();
     let value = Some(is_enabled.to_string());
     let configs = vec![AlterableConfig {
@@ -137,6 +145,7 @@ pub(crate) fn set_balancing(broker: &mut Connection, is_enabled: bool) -> Result
         configs,
         ..Default::default()
     }];
+
     broker.succeed(
         1,
         &IncrementalAlterConfigsRequest {
@@ -144,6 +153,7 @@ pub(crate) fn set_balancing(broker: &mut Connection, is_enabled: bool) -> Result
             ..Default::default()
         },
     )?;
+
     Ok(())
 }
 
@@ -158,5 +168,6 @@ pub(crate) fn scrape(port: u16) -> Result<()> {
         "no metrics: {}",
         page.lines().next().unwrap_or_default()
     );
+
     Ok(())
 }

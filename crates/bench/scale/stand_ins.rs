@@ -47,16 +47,19 @@ impl StandIns {
     /// Registers a new process of a broker that has not shut down cleanly, and unfences it.
     pub(crate) fn start(&mut self, active: &mut Connection, id: i32) -> Result<()> {
         self.incarnations += 1;
+
         let mut incarnation_id = self.model.incarnation_id;
         let mut directory = self.model.log_dirs[0];
         incarnation_id.0[12..].copy_from_slice(&self.incarnations.to_be_bytes());
         directory.0[12..].copy_from_slice(&id.to_be_bytes());
+
         let listeners = self.model.end_points.iter().map(|it| Listener {
             name: it.name.clone(),
             host: it.host.clone(),
             port: it.port,
             security_protocol: it.security_protocol,
         });
+
         let features = self.model.features.iter().map(|it| Feature {
             name: it.name.clone(),
             min_supported_version: it.min_supported_version,
@@ -71,16 +74,19 @@ impl StandIns {
             log_dirs: vec![directory],
             ..Default::default()
         };
+
         let epoch = active.succeed(4, &request)?.broker_epoch;
         ensure!(
             !active.succeed(1, &heartbeat(id, epoch))?.is_fenced,
             "broker {id} stays fenced"
         );
+
         let (stop, stopped) = channel();
         let controllers = self.controllers.clone();
         let thread =
             thread::spawn(move || send_heartbeats(&controllers, &heartbeat(id, epoch), &stopped));
         self.live.insert(id, (epoch, stop, thread));
+
         Ok(())
     }
 
@@ -97,6 +103,7 @@ impl StandIns {
             .context("the broker is silent already")?;
         drop(stop);
         ensure!(thread.join().is_ok(), "the heartbeats have failed");
+
         Ok(heartbeat(id, epoch))
     }
 }
@@ -112,6 +119,7 @@ fn send_heartbeats(
         if let Ok(mut connection) = Connection::open(address) {
             while connection.succeed(1, request).is_ok() && goes_on_after(HEARTBEAT_INTERVAL) {}
         }
+
         if !goes_on_after(HEARTBEAT_INTERVAL / 10) {
             return;
         }
@@ -143,6 +151,7 @@ fn first_registration(active: &mut Connection) -> Result<RegisterBrokerRecord> {
     for entry in active.succeed(0, &follow(0, -1))?.entries {
         let mut reader = Reader::new(&entry.records);
         let _version = reader.int8()?;
+
         while reader.remaining() > 0 {
             let frame = reader.bytes(true)?;
             if let MetadataRecord::RegisterBroker(record) =
@@ -152,6 +161,7 @@ fn first_registration(active: &mut Connection) -> Result<RegisterBrokerRecord> {
             }
         }
     }
+
     bail!("no broker has registered")
 }
 
@@ -172,6 +182,7 @@ impl Followers {
             let shared = Arc::downgrade(&reached);
             let snapshots = Arc::clone(&followers.snapshots);
             followers.offsets.push(reached);
+
             thread::spawn(move || {
                 while let Some(reached) = shared.upgrade()
                     && let Ok(response) =
@@ -184,11 +195,13 @@ impl Followers {
                         // The controller is no longer the active one.
                         _ => return,
                     }
+
                     snapshots.fetch_add(response.snapshot.is_some().into(), Ordering::Relaxed);
                     reached.store(response.committed_offset, Ordering::Relaxed);
                 }
             });
         }
+
         Ok(followers)
     }
 
@@ -204,12 +217,15 @@ impl Followers {
             if behind < last_progress.0 {
                 last_progress = (behind, Instant::now());
             }
+
             ensure!(
                 last_progress.1.elapsed() < PATIENCE,
                 "{behind} stand-ins do not get the metadata up to {offset}"
             );
+
             thread::sleep(Duration::from_millis(1));
         }
+
         Ok(())
     }
 

@@ -88,14 +88,17 @@ impl Admin {
             .write_all(frame)
             .and_then(|()| self.stream.flush())
             .context("send a request")?;
+
         let mut length = [0; 4];
         self.stream
             .read_exact(&mut length)
             .context("wait for a response")?;
+
         let mut response = vec![0; usize::try_from(i32::from_be_bytes(length))?];
         self.stream
             .read_exact(&mut response)
             .context("read a response")?;
+
         Ok(response.into())
     }
 
@@ -149,12 +152,14 @@ impl Admin {
             configs: configs.iter().map(config).collect(),
             ..Default::default()
         };
+
         self.create(topic)?;
         let mut created = PARTITIONS_AT_ONCE;
         while created < partitions {
             created = partitions.min(created + PARTITIONS_AT_ONCE);
             self.grow_topic(name, created)?;
         }
+
         self.await_end_offsets(name, &Vec::from_iter(0..partitions))
             .map(drop)
     }
@@ -188,6 +193,7 @@ impl Admin {
                 partition_index,
                 broker_ids: replicas.map(i32::from).to_vec(),
             };
+
         self.create(CreatableTopic {
             name: name.to_owned(),
             num_partitions: -1,
@@ -237,6 +243,7 @@ impl Admin {
             topics,
             ..Default::default()
         };
+
         let response: ListOffsetsResponse =
             self.call(ApiKey::ListOffsets, versions::LIST_LOCAL_OFFSETS, &request)?;
         let result = response
@@ -257,6 +264,7 @@ impl Admin {
         let response: CreateTopicsResponse =
             self.call(ApiKey::CreateTopics, versions::CREATE_TOPICS, &request)?;
         let result = response.topics.first().context("no result for the topic")?;
+
         succeeded(&format!("create {name}"), result.error_code)
             .with_context(|| result.error_message.clone().unwrap_or_default())
     }
@@ -306,6 +314,7 @@ impl Admin {
             timeout_ms: i32::try_from(PATIENCE.as_millis())?,
             ..Default::default()
         };
+
         let response: CreatePartitionsResponse = self.call(
             ApiKey::CreatePartitions,
             versions::CREATE_PARTITIONS,
@@ -315,6 +324,7 @@ impl Admin {
             .results
             .first()
             .context("no result for the topic")?;
+
         succeeded(&format!("grow {name}"), result.error_code)
             .with_context(|| result.error_message.clone().unwrap_or_default())
     }
@@ -330,11 +340,13 @@ impl Admin {
         value: &str,
     ) -> Result<()> {
         const SET: i8 = 0;
+
         let (resource_type, resource_name) = match owner {
             ConfigOwner::Topic(topic) => (2, topic.to_owned()),
             ConfigOwner::Group(group) => (32, group.to_owned()),
             ConfigOwner::Brokers => (4, String::new()),
         };
+
         let config = AlterableConfig {
             name: name.to_owned(),
             config_operation: SET,
@@ -349,6 +361,7 @@ impl Admin {
             resources: vec![resource],
             validate_only: false,
         };
+
         let version = versions::INCREMENTAL_ALTER_CONFIGS;
         let response: IncrementalAlterConfigsResponse =
             self.call(ApiKey::IncrementalAlterConfigs, version, &request)?;
@@ -356,6 +369,7 @@ impl Admin {
             .responses
             .first()
             .context("no result for the setting")?;
+
         succeeded(&format!("set {name}"), result.error_code)
             .with_context(|| result.error_message.clone().unwrap_or_default())
     }
@@ -411,6 +425,7 @@ impl Admin {
             topics,
             ..Default::default()
         };
+
         let response: ListOffsetsResponse =
             self.call(ApiKey::ListOffsets, versions::LIST_OFFSETS, &request)?;
         let topic = response.topics.first().context("no result for the topic")?;
@@ -422,10 +437,12 @@ impl Admin {
             let index = partitions.binary_search(&partition.partition_index).ok();
             offsets[index.context("a partition that was not requested")?] = partition.offset;
         }
+
         ensure!(
             offsets.iter().all(|offset| *offset >= 0),
             "no result for some partitions"
         );
+
         Ok(Ok(offsets))
     }
 
@@ -438,6 +455,7 @@ impl Admin {
             transactional_id: None,
             ..Default::default()
         };
+
         wait_for("a producer id", PATIENCE, ASK_EVERY, || {
             let response: InitProducerIdResponse =
                 self.call(ApiKey::InitProducerId, versions::INIT_PRODUCER_ID, &request)?;
@@ -447,9 +465,11 @@ impl Admin {
                 error_code,
                 ..
             } = response;
+
             if may_pass(error_code) {
                 return Ok(None);
             }
+
             succeeded("a producer id", error_code)?;
             Ok(Some(Producer {
                 producer_id,
@@ -469,6 +489,7 @@ impl Admin {
             coordinator_keys,
             ..Default::default()
         };
+
         let request = InitProducerIdRequest {
             transactional_id: Some(transactional_id.to_owned()),
             transaction_timeout_ms: 60_000,
@@ -476,6 +497,7 @@ impl Admin {
             producer_epoch: -1,
             ..Default::default()
         };
+
         wait_for("a transactional producer", PATIENCE, ASK_EVERY, || {
             // Creates the topic of the coordinator.
             let _: FindCoordinatorResponse =
@@ -488,9 +510,11 @@ impl Admin {
                 error_code,
                 ..
             } = response;
+
             if may_pass(error_code) {
                 return Ok(None);
             }
+
             succeeded("a transactional producer", error_code)?;
             Ok(Some(Producer {
                 producer_id,
@@ -508,6 +532,7 @@ impl Admin {
             coordinator_keys: groups.to_vec(),
             ..Default::default()
         };
+
         wait_for("coordinators", PATIENCE, ASK_EVERY, || {
             let response: FindCoordinatorResponse = self.call(
                 ApiKey::FindCoordinator,
@@ -518,12 +543,14 @@ impl Admin {
                 response.coordinators.len() == groups.len(),
                 "the response does not cover all groups"
             );
+
             for coordinator in &response.coordinators {
                 if may_pass(coordinator.error_code) {
                     return Ok(None);
                 }
                 succeeded("a coordinator", coordinator.error_code)?;
             }
+
             Ok(Some(()))
         })
     }
@@ -535,6 +562,7 @@ impl Admin {
     pub(crate) fn fetch(&mut self, request: &FetchRequest) -> Result<FetchResponse> {
         let response: FetchResponse = self.call(ApiKey::Fetch, versions::FETCH, request)?;
         succeeded("fetch", response.error_code)?;
+
         for partition in response
             .responses
             .iter()
@@ -542,6 +570,7 @@ impl Admin {
         {
             succeeded("fetch", partition.error_code)?;
         }
+
         Ok(response)
     }
 
@@ -589,5 +618,6 @@ pub(crate) fn succeeded(what: &str, error_code: i16) -> Result<()> {
             ErrorCode::from_code(error_code).map_or("unknown", ErrorCode::name)
         );
     }
+
     Ok(())
 }

@@ -74,6 +74,7 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
     interrupt::catch()?;
     std::fs::create_dir_all(&options.data)
         .with_context(|| format!("create {}", options.data.display()))?;
+
     let note = options.data.join("endurance.json");
     let done = match std::fs::read(&note) {
         Ok(text) => {
@@ -81,10 +82,12 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
         }
         Err(_) => Done::default(),
     };
+
     let dohle = Dohle::new(std::path::absolute(&options.dohle)?)?;
     let address = SocketAddr::from(([127, 0, 0, 1], options.port));
     let mut running = dohle.start(&options.data, address)?;
     running.await_ready()?;
+
     let commits = options.commits / PARTITIONS.unsigned_abs() as u64;
     let batches = options.keys / SHAPE.records as u64 * VERSIONS;
     let left = commits.saturating_sub(done.commits) as f64 * COMMIT_SECONDS
@@ -98,13 +101,16 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
         progress,
         noted: Instant::now(),
     };
+
     run.commit_until(commits)?;
     run.write_until(batches)?;
+
     let topic = run.data.join(format!("{TOPIC}-0"));
     let before = bytes_in(&topic)?;
     let waited = Instant::now();
     let unique = batches / VERSIONS * SHAPE.build_keyed(0).bytes.len() as u64;
     run.await_compaction(unique * 11 / 10 + 2 * SEGMENT_BYTES, || bytes_in(&topic))?;
+
     let after = bytes_in(&topic)?;
     let waited = waited.elapsed();
     let data = run.data.clone();
@@ -118,6 +124,7 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
         data,
         ..
     } = run;
+
     running.stop()?;
     let mut running = dohle.start(&options.data, address)?;
     let mut admin = running.await_ready()?;
@@ -125,6 +132,7 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
     let found = wait_for("the committed offsets", LIMIT, LOOK_EVERY, || {
         committed(&mut admin)
     })?;
+
     let loaded = loading.elapsed();
     ensure!(
         found
@@ -132,10 +140,12 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
             .all(|offset| *offset == i64::try_from(commits).unwrap_or(0)),
         "committed offsets are lost: {found:?} instead of {commits}"
     );
+
     progress.show("reading the compacted topic");
     check_keys(&mut admin, batches)?;
     running.stop()?;
     progress.finish();
+
     let megabytes = |bytes: u64| bytes / 1_000_000;
     progress.note(&format!(
         "{} commits: the offsets topic never took more than {} MB, now {} MB; after a restart, its offsets were \
@@ -152,10 +162,12 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
         waited.as_secs_f64(),
         done.resident_bytes_max / 1e6,
     ));
+
     let is_good = done.offsets_bytes_max <= OFFSETS_BYTES_MAX && loaded <= LOADED_WITHIN;
     if !is_good {
         progress.note("this is more than expected");
     }
+
     Ok(if is_good {
         ExitCode::SUCCESS
     } else {
@@ -180,9 +192,12 @@ impl Run {
         if admin.end_offsets(CONSUMED, PARTITIONS).is_err() {
             admin.create_topic(CONSUMED, PARTITIONS, &[])?;
         }
+
         admin.await_coordinators(&[GROUP.to_owned()])?;
+
         while self.done.commits < requests {
             interrupt::check()?;
+
             let offset = i64::try_from(self.done.commits + 1)?;
             let response: OffsetCommitResponse = admin.call(
                 ApiKey::OffsetCommit,
@@ -194,6 +209,7 @@ impl Run {
                 .map(|partition| partition.error_code)
                 .find(|error_code| *error_code != 0);
             ensure!(failed.is_none(), "a commit failed with error {failed:?}");
+
             self.done.commits += 1;
             self.progress.advance(COMMIT_SECONDS);
             self.note(&format!(
@@ -201,6 +217,7 @@ impl Run {
                 self.done.commits
             ))?;
         }
+
         Ok(())
     }
 
@@ -217,8 +234,10 @@ impl Run {
             ];
             admin.create_topic(TOPIC, 1, &configs)?;
         }
+
         while self.done.batches < batches {
             interrupt::check()?;
+
             let first_key = self.done.batches % (batches / VERSIONS) * SHAPE.records as u64;
             let batch = SHAPE.build_keyed(first_key);
             admin.produce(&requests::produce(TOPIC, [0], &batch.bytes, 1))?;
@@ -229,6 +248,7 @@ impl Run {
                 self.done.batches, SHAPE.records
             ))?;
         }
+
         Ok(())
     }
 
@@ -252,6 +272,7 @@ impl Run {
             self.progress.show(step);
             self.noted = Instant::now();
         }
+
         Ok(())
     }
 
@@ -269,12 +290,14 @@ fn commit(offset: i64) -> OffsetCommitRequest {
         committed_leader_epoch: -1,
         committed_metadata: Some(String::new()),
     };
+
     let partitions = (0..PARTITIONS).map(partition).collect();
     let topic = OffsetCommitRequestTopic {
         name: CONSUMED.to_owned(),
         partitions,
         ..Default::default()
     };
+
     OffsetCommitRequest {
         group_id: GROUP.to_owned(),
         generation_id_or_member_epoch: -1,
@@ -299,10 +322,12 @@ fn committed(admin: &mut Admin) -> Result<Option<Vec<i64>>> {
         groups: vec![group],
         ..Default::default()
     };
+
     let response: OffsetFetchResponse =
         admin.call(ApiKey::OffsetFetch, versions::OFFSET_FETCH, &request)?;
     let group = response.groups.first().context("no result for the group")?;
     let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+
     Ok((group.error_code == 0).then(|| {
         partitions
             .map(|partition| partition.committed_offset)
@@ -314,11 +339,13 @@ fn committed(admin: &mut Admin) -> Result<Option<Vec<i64>>> {
 fn check_keys(admin: &mut Admin, batches: u64) -> Result<()> {
     let per_batch = SHAPE.records as u64;
     let keys = usize::try_from(batches / VERSIONS * per_batch)?;
+
     let mut latest = vec![-1_i64; keys];
     let end = admin.end_offsets(TOPIC, 1)?[0];
     let mut offset = 0;
     while offset < end {
         interrupt::check()?;
+
         let response: FetchResponse = admin.call(ApiKey::Fetch, versions::FETCH, &fetch(offset))?;
         let partition = response
             .responses
@@ -330,8 +357,10 @@ fn check_keys(admin: &mut Admin, batches: u64) -> Result<()> {
             "fetch at offset {offset}: error {}",
             partition.error_code
         );
+
         let mut bytes = partition.records.clone().unwrap_or_default();
         let before = offset;
+
         while let Ok(header) = BatchHeader::decode(&bytes)
             && header.size_bytes() <= bytes.len()
         {
@@ -344,10 +373,13 @@ fn check_keys(admin: &mut Admin, batches: u64) -> Result<()> {
                 let key = usize::try_from(key.context("a record has no key")?)?;
                 *latest.get_mut(key).context("an unknown key")? = record.offset;
             }
+
             offset = header.last_offset() + 1;
         }
+
         ensure!(offset > before, "nothing was received at offset {offset}");
     }
+
     let first_of_last = batches / VERSIONS * (VERSIONS - 1) * per_batch;
     let wrong = (first_of_last..)
         .zip(&latest)
@@ -356,22 +388,26 @@ fn check_keys(admin: &mut Admin, batches: u64) -> Result<()> {
         wrong.is_none(),
         "the latest record of a key is not the last one written: {wrong:?}"
     );
+
     Ok(())
 }
 
 fn fetch(offset: i64) -> FetchRequest {
     const BYTES_MAX: i32 = 8 << 20;
+
     let partition = FetchPartition {
         partition: 0,
         fetch_offset: offset,
         partition_max_bytes: BYTES_MAX,
         ..Default::default()
     };
+
     let topic = FetchTopic {
         topic: TOPIC.to_owned(),
         partitions: vec![partition],
         ..Default::default()
     };
+
     FetchRequest {
         max_wait_ms: 500,
         min_bytes: 1,
@@ -393,6 +429,7 @@ fn offsets_bytes(data: &Path) -> Result<u64> {
             bytes += bytes_in(&entry.path())?;
         }
     }
+
     Ok(bytes)
 }
 
@@ -406,5 +443,6 @@ pub(crate) fn bytes_in(folder: &Path) -> Result<u64> {
             bytes += path.metadata().map_or(0, |metadata| metadata.len());
         }
     }
+
     Ok(bytes)
 }

@@ -36,16 +36,19 @@ pub(crate) fn serve(
     }: FloorOptions,
 ) -> Result<()> {
     std::fs::create_dir_all(&data).with_context(|| format!("create {}", data.display()))?;
+
     let topics = Arc::new(Topics::new(data));
     let bind = |address: SocketAddr| {
         TcpListener::bind(address).with_context(|| format!("listen on {address}"))
     };
+
     if let Some((address, key_store)) = listen_tls.zip(key_store) {
         let listener = bind(address)?;
         let config = server_config(&key_store)?;
         let topics = Arc::clone(&topics);
         std::thread::Builder::new().spawn(move || accept(&listener, Some(&config), &topics))?;
     }
+
     accept(&bind(listen)?, None, &topics)
 }
 
@@ -58,6 +61,7 @@ fn accept(
         let (stream, _) = listener.accept().context("accept a connection")?;
         let tls = tls.cloned();
         let topics = Arc::clone(topics);
+
         // Errors of a connection are left for the client to notice.
         std::thread::Builder::new()
             .spawn(move || Connection::new(Socket::accept(stream, tls)?, topics).run())?;

@@ -26,6 +26,7 @@ fn crossed_by(results: &Results, case: &CaseResult) -> Option<String> {
     let name = &case.spec.name;
     let ours = results.server(Role::Ours)?;
     let floor = results.server(Role::Floor)?;
+
     // Ratios within a round are the least affected by other load, which comes and goes on the machines of CI.
     match ratios(case.values(metric, ours).zip(case.values(metric, floor))) {
         None => Some(format!("{name}: {} was not measured", metric.label)),
@@ -51,6 +52,7 @@ mod tests {
             Vec::<String>::new(),
             "the case has no limit"
         );
+
         results.cases[0].spec.guard = Some(Guard {
             metric: "cpu".into(),
             ratio_max: 2.5,
@@ -60,6 +62,7 @@ mod tests {
             Vec::<String>::new(),
             "a single bad round is noise"
         );
+
         results.cases[0].spec.guard = Some(Guard {
             metric: "cpu".into(),
             ratio_max: 2.4,
@@ -68,6 +71,7 @@ mod tests {
             crossed(&results),
             ["case: CPU is 2.50 times that of the floor, the limit is 2.4"]
         );
+
         results.cases[0].rounds.clear();
         assert_eq!(crossed(&results), ["case: CPU was not measured"]);
     }
@@ -80,11 +84,13 @@ mod tests {
             ratio_max: 3.0,
         });
         assert_eq!(reason_to_repeat(&results, &results.cases[0]), None);
+
         results.cases[0].spec.guard = Some(Guard {
             metric: "cpu".into(),
             ratio_max: 2.0,
         });
         assert!(reason_to_repeat(&results, &results.cases[0]).is_some());
+
         results.cases[0]
             .failures
             .insert("dohle".into(), "the server has exited".into());

@@ -41,10 +41,12 @@ pub(crate) fn pause(length: Duration) -> Result<()> {
     let end = Instant::now() + length;
     loop {
         check()?;
+
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Ok(());
         }
+
         std::thread::sleep(left.min(Duration::from_millis(50)));
     }
 }
@@ -64,9 +66,11 @@ pub(crate) fn wait_for<T>(
         if let Some(answer) = ask()? {
             return Ok(answer);
         }
+
         if Instant::now() > end {
             bail!("{what}: timed out after {} s", limit.as_secs());
         }
+
         pause(interval)?;
     }
 }

@@ -89,15 +89,18 @@ impl<'a> Measuring<'a> {
             .enumerate()
             .map(|(index, spec)| self.preparation_seconds(spec, &specs[..index]))
             .collect();
+
         let rounds = specs
             .iter()
             .map(|spec| self.round_seconds(spec) * self.planned_rounds(spec) as f64);
         self.progress
             .add(preparations.iter().copied().chain(rounds).sum());
+
         for (case, preparation) in cases.iter().zip(preparations) {
             let result = self.measure_case(case.as_ref(), preparation)?;
             done(result, self.progress.elapsed())?;
         }
+
         Ok(())
     }
 
@@ -132,11 +135,13 @@ impl<'a> Measuring<'a> {
         } else {
             0.0
         };
+
         let warmed = self
             .slots
             .iter()
             .filter(|slot| slot.launcher.wants_warming())
             .count();
+
         (spec.preparing_seconds + (start + spec.warming_seconds) * warmed as f64)
             * self.conditions.scale
     }
@@ -150,9 +155,11 @@ impl<'a> Measuring<'a> {
                 spec if spec.cluster => Ok(()),
                 _ => slot.discard_cluster(),
             };
+
             if let Err(error) = discarded {
                 self.progress.note(&format!("{error:#}"));
             }
+
             if slot.takes_part(&result.spec) {
                 let name = slot.launcher.name().to_owned();
                 entrants.push(Entrant {
@@ -163,9 +170,11 @@ impl<'a> Measuring<'a> {
                 });
             }
         }
+
         if !result.spec.alone {
             return self.measure_in_turns(case, entrants, preparation_seconds);
         }
+
         let preparation_seconds = preparation_seconds / entrants.len() as f64;
         for entrant in entrants {
             for error in self
@@ -175,8 +184,10 @@ impl<'a> Measuring<'a> {
             {
                 self.progress.note(&format!("{error:#}"));
             }
+
             result.add_servers(self.measure_in_turns(case, vec![entrant], preparation_seconds)?);
         }
+
         Ok(result)
     }
 
@@ -189,6 +200,7 @@ impl<'a> Measuring<'a> {
         let mut result = CaseResult::new(case.spec());
         self.prepare_all(case, &mut entrants, &mut result)?;
         self.progress.advance(preparation_seconds);
+
         let round_seconds = result.spec.seconds * self.conditions.scale * entrants.len() as f64;
         let mut repeated = 0;
         loop {
@@ -198,16 +210,20 @@ impl<'a> Measuring<'a> {
                 if !may_repeat || still_warming(&result).is_empty() {
                     break;
                 }
+
                 count_first_round_as_warming(&mut result);
                 repeated += 1;
                 continue;
             }
+
             let round = result.rounds.len() + repeated;
             if round >= self.planned_rounds(&result.spec) {
                 self.progress.add(round_seconds);
             }
+
             self.prepare_all(case, &mut entrants, &mut result)?;
             result.rounds.push(Round::default());
+
             for turn in 0..entrants.len() {
                 // Each round starts with a different server.
                 let index = (round + turn) % entrants.len();
@@ -215,24 +231,30 @@ impl<'a> Measuring<'a> {
                 let outcome = self.take_turn(case, entrant, &mut result);
                 self.note_failure(outcome, entrant, &mut result)?;
             }
+
             self.progress.advance(round_seconds);
         }
+
         for server in still_warming(&result) {
             result
                 .warm_ups
                 .entry(server)
                 .and_modify(|warm_up| warm_up.steady = false);
         }
+
         for entrant in &mut entrants {
             let Some(prepared) = &entrant.prepared else {
                 continue;
             };
+
             result.add_once(&entrant.name, prepared);
+
             let outcome = self.slots[entrant.slot]
                 .context(self.conditions)
                 .and_then(|context| case.clean(&context));
             self.note_failure(outcome, entrant, &mut result)?;
         }
+
         Ok(result)
     }
 
@@ -241,6 +263,7 @@ impl<'a> Measuring<'a> {
         if let Some(rounds) = self.rounds {
             return result.rounds.len() < rounds;
         }
+
         let servers: Vec<&str> = entrants
             .iter()
             .filter(|entrant| entrant.is_in())
@@ -275,6 +298,7 @@ impl<'a> Measuring<'a> {
                 self.note_failure(outcome, entrant, result)?;
             }
         }
+
         Ok(())
     }
 
@@ -291,16 +315,20 @@ impl<'a> Measuring<'a> {
             spec.row, spec.name, entrant.name
         ));
         slot.ensure_running(spec)?;
+
         let is_warmed = slot.launcher.wants_warming() && spec.warming_seconds > 0.0;
         if is_warmed {
             slot.warm(spec, self.conditions)?;
         }
+
         let prepared = case.prepare(&slot.context(self.conditions)?)?;
+
         if is_warmed {
             result
                 .warm_ups
                 .insert(entrant.name.clone(), self.warm(case, spec, entrant)?);
         }
+
         entrant.prepared = Some(prepared);
         Ok(())
     }
@@ -320,16 +348,19 @@ impl<'a> Measuring<'a> {
             if warm_up.steady && !compiles || is_late && pass >= passes_min(spec) {
                 break;
             }
+
             self.progress.show(&format!(
                 "row {} {}, warming {}",
                 spec.row, spec.name, entrant.name
             ));
             Slot::await_idle(self.conditions)?;
+
             let sample = case.measure(&self.slots[entrant.slot].context(self.conditions)?)?;
             warm_up.record(spec, &sample);
             compiles = is_compiling(&sample);
             warm_up.seconds = began.elapsed().as_secs_f64();
         }
+
         Ok(warm_up)
     }
 
@@ -340,14 +371,17 @@ impl<'a> Measuring<'a> {
         let (Some(_), Some(round)) = (&entrant.prepared, result.rounds.last_mut()) else {
             return Ok(());
         };
+
         self.progress.show(&format!(
             "row {} {}, round {number}: {}",
             spec.row, spec.name, entrant.name
         ));
+
         let idle = Slot::await_idle(self.conditions)?;
         let sample = case.measure(&self.slots[entrant.slot].context(self.conditions)?)?;
         round.idle_before.insert(entrant.name.clone(), idle);
         round.samples.insert(entrant.name.clone(), sample);
+
         Ok(())
     }
 
@@ -360,12 +394,14 @@ impl<'a> Measuring<'a> {
     ) -> Result<()> {
         let Err(error) = outcome else { return Ok(()) };
         interrupt::check()?;
+
         let slot = &mut self.slots[entrant.slot];
         self.progress.note(&format!(
             "{} failed in {}: {error:#}",
             entrant.name, result.spec.name
         ));
         self.progress.note(&slot.last_words());
+
         // The first line is the reason. The server's own output is not part of the results.
         let reason = format!("{error:#}")
             .lines()
@@ -375,9 +411,11 @@ impl<'a> Measuring<'a> {
         result.failures.insert(entrant.name.clone(), reason);
         entrant.failures += 1;
         entrant.prepared = None;
+
         if let Err(error) = slot.discard() {
             self.progress.note(&format!("{error:#}"));
         }
+
         Ok(())
     }
 }

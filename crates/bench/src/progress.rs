@@ -31,6 +31,7 @@ impl Progress {
             self.share() * 100.0,
             shown(self.left())
         );
+
         // Progress messages are optional, so errors are ignored.
         let _ = if self.in_place {
             write!(std::io::stderr(), "\r\x1b[K{line}")

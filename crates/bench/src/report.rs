@@ -45,14 +45,18 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
             .add_of_any_setup(Results::load(later)?)
             .with_context(|| later.display().to_string())?;
     }
+
     let samples = serde_json::to_string(&results)? + "\n";
     note_missing_cases(&mut results);
+
     if let Some(path) = &options.readme {
         update_readme(path, &results).with_context(|| format!("update {}", path.display()))?;
     }
+
     let folder = options.docs.join(document::FOLDER);
     remove_charts(&folder)?;
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+
     let charts = write_charts(&results, &folder)?;
     let files = [
         (folder.join(RESULTS), samples),
@@ -62,9 +66,11 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
         ),
         (folder.with_extension("md"), document::comparison(&results)),
     ];
+
     for (path, text) in files {
         std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
     }
+
     Ok(())
 }
 
@@ -73,6 +79,7 @@ fn remove_charts(folder: &Path) -> Result<()> {
     let Ok(page) = std::fs::read_to_string(folder.join(document::DETAILS)) else {
         return Ok(());
     };
+
     for entry in std::fs::read_dir(folder).with_context(|| format!("list {}", folder.display()))? {
         let entry = entry?;
         if page.contains(&format!("]({})", entry.file_name().display())) {
@@ -80,6 +87,7 @@ fn remove_charts(folder: &Path) -> Result<()> {
                 .with_context(|| format!("remove {}", entry.path().display()))?;
         }
     }
+
     Ok(())
 }
 
@@ -90,6 +98,7 @@ fn note_missing_cases(results: &mut Results) {
         .iter()
         .map(|left_out| left_out.row)
         .collect();
+
     for spec in all().iter().map(|case| case.spec()) {
         if results.case(&spec.name).is_none() && !explained.contains(&spec.row) {
             results.left_out.push(LeftOut {
@@ -116,11 +125,13 @@ pub(crate) fn list_rows() -> Result<()> {
             .find(|(_, row)| *row == spec.row)
             .map(|(part, _)| part.name())
             .unwrap_or_default();
+
         format!(
             "{:2} {}: {} [part {part}]{quick}\n",
             spec.row, spec.name, spec.about
         )
     };
+
     let text: String = all().iter().map(|case| line(case.spec())).collect();
     std::io::stdout()
         .write_all(text.as_bytes())
@@ -136,6 +147,7 @@ fn write_charts(results: &Results, folder: &Path) -> Result<Vec<charts::Named>> 
         std::fs::write(&path, chart.svg).with_context(|| format!("write {}", path.display()))?;
         named.push(chart.named);
     }
+
     Ok(named)
 }
 
@@ -155,6 +167,7 @@ mod tests {
             docs: docs.path().to_owned(),
             readme: None,
         };
+
         let mut results = results(&[(1.0, 2.0, 3.0)]);
         results.save(&options.results).unwrap();
         write(&options).unwrap();

@@ -142,10 +142,12 @@ impl CaseResult {
     pub(crate) fn add_servers(&mut self, other: Self) {
         self.rounds
             .resize_with(self.rounds.len().max(other.rounds.len()), Round::default);
+
         for (round, other) in self.rounds.iter_mut().zip(other.rounds) {
             round.samples.extend(other.samples);
             round.idle_before.extend(other.idle_before);
         }
+
         self.failures.extend(other.failures);
         self.warm_ups.extend(other.warm_ups);
     }
@@ -157,6 +159,7 @@ impl CaseResult {
             round.samples.retain(|name, _| is_kept(name));
             round.idle_before.retain(|name, _| is_kept(name));
         }
+
         self.failures.retain(|name, _| is_kept(name));
         self.warm_ups.retain(|name, _| is_kept(name));
     }
@@ -219,6 +222,7 @@ impl Results {
             .servers
             .iter()
             .find(|server| server.role == Role::Kafka);
+
         kafka
             .and_then(|kafka| kafka.description.split_once(','))
             .map_or("Apache Kafka", |(release, _)| release)
@@ -263,11 +267,13 @@ impl Results {
             "the rows were measured on another machine: {:?}",
             later.machine
         );
+
         let network = &later.machine.network;
         ensure!(
             self.machine.network == *network,
             "the rows were measured with another network: {network}"
         );
+
         let has_same_cache = self.machine.has_full_page_cache == later.machine.has_full_page_cache;
         ensure!(
             has_same_cache,
@@ -278,6 +284,7 @@ impl Results {
             "the rows were measured with {}",
             later.build.description()
         );
+
         self.take_cases(later)
     }
 
@@ -292,6 +299,7 @@ impl Results {
         later
             .servers
             .retain(|server| server.role != Role::Peer || is_known(server));
+
         for case in &mut later.cases {
             case.build = case
                 .build
@@ -300,6 +308,7 @@ impl Results {
             case.machine.get_or_insert_with(|| later.machine.clone());
             case.retain_servers(&later.servers);
         }
+
         self.take_cases(later)
     }
 
@@ -311,6 +320,7 @@ impl Results {
                 .map(|server| server.name.clone())
                 .collect::<Vec<_>>()
         };
+
         let are_same =
             names(self) == names(&later) && self.kafka_release() == later.kafka_release();
         ensure!(are_same, "the rows were measured with other servers");
@@ -318,6 +328,7 @@ impl Results {
             !later.quick && later.scale == self.scale,
             "the rows were measured at another scale"
         );
+
         let measured = later.when();
         for case in later.cases {
             self.cases
@@ -329,6 +340,7 @@ impl Results {
                 ..case
             });
         }
+
         self.cases.sort_by_key(|case| case.spec.row);
         Ok(())
     }
@@ -358,6 +370,7 @@ impl Results {
             path.display(),
             results.format
         );
+
         Ok(results)
     }
 }
@@ -375,6 +388,7 @@ pub(crate) mod tests {
         all.add(later.clone()).unwrap();
         assert_eq!((all.cases.len(), all.cases[0].rounds.len()), (1, 2));
         assert!(all.cases[0].measured.as_deref().unwrap().contains("abc"));
+
         let changes: [fn(&mut Results); 5] = [
             |run| run.machine.has_full_page_cache = true,
             |run| run.build = Build::of(Path::new("target/quick/dohle")),
@@ -382,6 +396,7 @@ pub(crate) mod tests {
             |run| run.machine.network = "the host's namespace, bbr".to_owned(),
             |run| run.servers[2].description = "Apache Kafka 3.9.1, one node".to_owned(),
         ];
+
         for change in changes {
             let mut other = later.clone();
             change(&mut other);
@@ -399,9 +414,11 @@ pub(crate) mod tests {
             role: Role::Peer,
             description: String::new(),
         });
+
         later.cases[0].rounds[0]
             .samples
             .insert("0.2.0".to_owned(), Sample::default());
+
         assert!(
             all.add_of_any_setup(Results {
                 scale: 0.1,
@@ -409,7 +426,9 @@ pub(crate) mod tests {
             })
             .is_err()
         );
+
         all.add_of_any_setup(later).unwrap();
+
         assert_eq!(
             (
                 all.machine_of(&all.cases[0]).cpus,
@@ -427,6 +446,7 @@ pub(crate) mod tests {
             unit: "us".into(),
             better: Better::Lower,
         };
+
         let mut spec = Spec::new(1, "case", "a case", vec![metric]);
         spec.goals = [Wanted::TimesKafka(5.0), Wanted::WithinFloor(1.3)]
             .map(|wanted| Goal {
@@ -434,6 +454,7 @@ pub(crate) mod tests {
                 wanted,
             })
             .into();
+
         let round = |(floor, ours, kafka): &(f64, f64, f64)| {
             let sample = |value: &f64| Sample::default().with("cpu", *value);
             let samples = [("floor", floor), ("dohle", ours), ("kafka", kafka)]
@@ -443,11 +464,13 @@ pub(crate) mod tests {
                 idle_before: BTreeMap::new(),
             }
         };
+
         let server = |(name, role): (&str, Role)| ServerInfo {
             name: name.to_owned(),
             role,
             description: String::new(),
         };
+
         Results {
             format: FORMAT,
             machine: Facts::default(),
@@ -480,11 +503,13 @@ pub(crate) mod tests {
             .samples
             .insert("peer".to_owned(), Sample::default().with("cpu", f64::NAN));
         results.save(&path).unwrap();
+
         let read = Results::load(&path).unwrap();
         assert_eq!(
             serde_json::to_value(&read).unwrap(),
             serde_json::to_value(&results).unwrap()
         );
+
         results.format = FORMAT + 1;
         results.save(&path).unwrap();
         assert!(Results::load(&path).is_err());

@@ -68,18 +68,21 @@ pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
     let Some(done) = servers.iter().map(|server| case.rounds_of(server)).min() else {
         return Need::None;
     };
+
     let is_unstable = spec.decisive_metrics().any(|metric| {
         servers
             .iter()
             .filter_map(|server| case.figures(metric, server))
             .any(|figures| figures.is_unstable())
     });
+
     let is_in_readme = HEADLINES.iter().any(|line| line.case == spec.name);
     let wanted = if is_unstable && is_in_readme {
         HEADLINE_ROUNDS_MAX
     } else {
         spec.rounds
     };
+
     if done < required(spec) {
         Need::Required
     } else if is_unstable && done < ENOUGH_ROUNDS {
@@ -139,9 +142,11 @@ mod tests {
                 until_limit,
                 planned: 1000.0,
             };
+
             [Need::Required, Need::Unstable, Need::Wanted, Need::None]
                 .map(|need| need.is_granted(10.0, time))
         };
+
         assert_eq!(granted(2000.0), [true, true, true, false]);
         assert_eq!(granted(1010.0), [true, true, false, false]);
         assert_eq!(granted(1009.0), [true, false, false, false]);
@@ -153,6 +158,7 @@ mod tests {
         let mut case = case(&[5.0; 5]);
         case.spec.headline = true;
         assert_eq!(need(&case, &BOTH), Need::None);
+
         case.rounds[2].samples.remove("kafka");
         assert_eq!(
             need(&case, &BOTH),

@@ -79,6 +79,7 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.push(Box::new(groups::Groups));
     cases.push(Box::new(lifecycle::StartStop));
     cases.extend(recovery::cases());
+
     cases.extend(real_client::cases());
     cases.extend(transactions::cases());
     cases.push(Box::new(compaction::Compaction));
@@ -86,6 +87,7 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.push(Box::new(consumer_groups::Rebalance {
         holds_heartbeats: false,
     }));
+
     cases.push(Box::new(consumer_groups::Rebalance {
         holds_heartbeats: true,
     }));
@@ -98,6 +100,7 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(tiered::cases());
     cases.extend(mirror::cases());
     cases.push(Box::new(test_run::TestRun { nodes: 1 }));
+
     cases.push(Box::new(test_run::TestRun { nodes: 3 }));
     cases.extend(busy_cluster::cases());
     cases.sort_by_key(|case| case.spec().row);
@@ -127,6 +130,7 @@ mod tests {
                 "duplicate name {}",
                 spec.name
             );
+
             let metrics: BTreeSet<&str> = spec.metrics.iter().map(|metric| &*metric.name).collect();
             assert_eq!(
                 metrics.len(),
@@ -134,19 +138,23 @@ mod tests {
                 "{}: duplicate metric",
                 spec.name
             );
+
             let wanted = spec
                 .goals
                 .iter()
                 .map(|goal| &*goal.metric)
                 .chain(spec.guard.iter().map(|guard| &*guard.metric));
+
             for metric in wanted {
                 assert!(metrics.contains(metric), "{}: {metric}", spec.name);
             }
+
             assert!(
                 spec.guard.is_none() || spec.floor,
                 "{}: a guard needs the floor",
                 spec.name
             );
+
             let guarded = spec
                 .guard
                 .as_ref()
@@ -178,6 +186,7 @@ mod tests {
             .filter(|spec| spec.guard.is_some())
             .map(|spec| spec.row)
             .collect();
+
         assert_eq!(guarded, BTreeSet::from([1, 2, 4, 10, 12, 18, 32]));
     }
 }

@@ -47,8 +47,10 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         "--scale must be above 0 and at most 1, not {}",
         options.scale
     );
+
     interrupt::catch()?;
     raise_open_files()?;
+
     let mut cases = selected(options);
     // Fetches the jars of Kafka while this process still has access to the network.
     let kafka = kafka(options, &cases)?;
@@ -58,9 +60,11 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         librdkafka: Librdkafka::find(),
         dohle: std::path::absolute(&options.dohle)?,
     };
+
     let network = network::isolate()?;
     let mut builder = tempfile::Builder::new();
     builder.prefix("dohle-bench-");
+
     let work = match &options.work {
         Some(parent) => builder.tempdir_in(parent),
         None => builder.tempdir(),
@@ -68,6 +72,7 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
     let work = work.context("create a folder for the brokers' data")?;
     std::fs::create_dir_all(&options.out)
         .with_context(|| format!("create {}", options.out.display()))?;
+
     let left_out = leave_out(&mut cases, &clients);
     let reasons: String = left_out
         .iter()
@@ -86,6 +91,7 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         );
         PageCache::full_if_possible(work.path())?
     };
+
     let servers = launchers.iter().map(|launcher| ServerInfo {
         name: launcher.name().to_owned(),
         role: launcher.role(),
@@ -103,6 +109,7 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         cases: Vec::new(),
         left_out,
     };
+
     let idle_wait = if options.quick {
         QUICK_IDLE_WAIT
     } else {
@@ -115,16 +122,19 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         clients: &clients,
         page_cache: &page_cache,
     };
+
     let slots = launchers
         .into_iter()
         .enumerate()
         .map(|(number, launcher)| Slot::new(launcher, number, work.path(), options.base_port))
         .collect::<Result<Vec<_>>>()?;
+
     let saved = if options.rows.is_some() || !options.parts.is_empty() {
         Saved::continuing(&options.out, &results)?
     } else {
         Saved::new(&options.out)?
     };
+
     let rounds = options
         .rounds
         .map(NonZeroUsize::get)
@@ -135,18 +145,22 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         rounds,
         Duration::from_secs(60 * options.minutes),
     );
+
     for warning in network::warning(&results.machine.network)
         .iter()
         .chain(saved.warning())
     {
         measuring.progress().note(warning);
     }
+
     measure(&mut measuring, &cases, &mut results, &saved)?;
+
     let repetitions = if options.quick {
         QUICK_REPETITIONS_MAX
     } else {
         0
     };
+
     for _ in 0..repetitions {
         // A change that puts a case well above its limit does so every time, while interference from other load comes
         // and goes.
@@ -162,15 +176,19 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
                 })
                 .is_some()
         });
+
         if cases.is_empty() {
             break;
         }
+
         measure(&mut measuring, &cases, &mut results, &saved)?;
     }
+
     let progress = measuring.finish();
     results.finished = true;
     saved.save(&results)?;
     report::show(&results, &options.out)?;
+
     Ok(exit_code(&results, &options.out, &progress))
 }
 
@@ -188,6 +206,7 @@ fn measure(
         results.cases.push(case);
         results.cases.sort_by_key(|case| case.spec.row);
         results.seconds = elapsed.as_secs_f64();
+
         saved.save(results)
     })
 }
@@ -195,6 +214,7 @@ fn measure(
 /// Returns Kafka if it is to be measured, or if its tools are needed and can be had.
 fn kafka(options: &RunOptions, cases: &[Box<dyn Case>]) -> Result<Option<Kafka>> {
     let prepare = || Kafka::prepare(options.kafka_home.as_deref());
+
     if options.without_kafka || options.quick {
         let is_needed = cases.iter().any(|case| {
             matches!(
@@ -202,12 +222,14 @@ fn kafka(options: &RunOptions, cases: &[Box<dyn Case>]) -> Result<Option<Kafka>>
                 Some(Client::Java | Client::JavaAndLibrdkafka)
             )
         });
+
         return match is_needed.then(prepare).transpose() {
             // Without the tools, their rows are reported as not measured.
             Err(_) if options.kafka_home.is_none() => Ok(None),
             kafka => kafka,
         };
     }
+
     prepare().map(Some).context(
         "Apache Kafka is not available: use --kafka-home to specify a distribution, or --without-kafka to skip it",
     )
@@ -217,9 +239,11 @@ fn kafka(options: &RunOptions, cases: &[Box<dyn Case>]) -> Result<Option<Kafka>>
 fn launchers(options: &RunOptions, kafka: Option<&Kafka>) -> Result<Vec<Box<dyn Launcher>>> {
     let dohle = std::path::absolute(&options.dohle)?;
     let mut launchers: Vec<Box<dyn Launcher>> = vec![Box::new(Floor), Box::new(Dohle::new(dohle)?)];
+
     if let Some(kafka) = kafka.filter(|_| !options.without_kafka) {
         launchers.push(Box::new(kafka.clone()));
     }
+
     launchers.extend(
         options
             .other_builds
@@ -227,6 +251,7 @@ fn launchers(options: &RunOptions, kafka: Option<&Kafka>) -> Result<Vec<Box<dyn 
             .cloned()
             .map(|build| Box::new(build) as Box<dyn Launcher>),
     );
+
     launchers.extend(
         options
             .peers
@@ -234,6 +259,7 @@ fn launchers(options: &RunOptions, kafka: Option<&Kafka>) -> Result<Vec<Box<dyn 
             .cloned()
             .map(|peer| Box::new(peer) as Box<dyn Launcher>),
     );
+
     Ok(launchers)
 }
 
@@ -251,8 +277,10 @@ fn selected(options: &RunOptions) -> Vec<Box<dyn Case>> {
                 .parts
                 .iter()
                 .any(|part| part.rows().contains(&spec.row));
+
         is_selected && (!options.quick || spec.guard.is_some())
     });
+
     cases.sort_by_cached_key(|case| Part::all_rows().position(|(_, row)| row == case.spec().row));
     cases
 }
@@ -265,12 +293,15 @@ fn leave_out(cases: &mut Vec<Box<dyn Case>>, clients: &Clients) -> Vec<LeftOut> 
         let Some(Err(error)) = spec.client.map(|client| clients.require(client)) else {
             return true;
         };
+
         left_out.push(LeftOut {
             row: spec.row,
             reason: format!("{}: {error}", spec.name),
         });
+
         false
     });
+
     left_out
 }
 
@@ -296,19 +327,23 @@ fn exit_code(results: &Results, out: &Path, progress: &Progress) -> ExitCode {
             .keys()
             .any(|name| own.contains(&Some(name)) || case.rounds_of(name) == 0)
     });
+
     let crossed = if results.quick {
         guard::crossed(results)
     } else {
         Vec::new()
     };
+
     for line in &crossed {
         progress.note(line);
     }
+
     progress.note(&format!(
         "{} and the charts are in {}",
         RESULTS,
         out.display()
     ));
+
     if failed || !crossed.is_empty() {
         ExitCode::FAILURE
     } else {

@@ -32,6 +32,7 @@ impl Saved {
             std::fs::copy(&path, folder.join(PREVIOUS))
                 .with_context(|| format!("copy {}", path.display()))?;
         }
+
         Ok(Self {
             path,
             earlier: None,
@@ -48,6 +49,7 @@ impl Saved {
         let earlier = Results::load(&path)
             .and_then(|earlier| earlier.clone().add(run.clone()).map(|()| earlier));
         let mut warning = None;
+
         if let Err(reason) = &earlier
             && path.exists()
         {
@@ -61,6 +63,7 @@ impl Saved {
                 kept.display()
             ));
         }
+
         Ok(Self {
             path,
             earlier: earlier.ok(),
@@ -102,6 +105,7 @@ mod tests {
             .unwrap()
             .save(later)
             .unwrap();
+
         let load = |name| Results::load(&folder.path().join(name)).unwrap();
         (load(RESULTS), load(PREVIOUS))
     }
@@ -132,6 +136,7 @@ mod tests {
                 .save(&run)
                 .unwrap();
         }
+
         assert_eq!(
             Results::load(&folder.path().join("results.replaced-1.json"))
                 .unwrap()

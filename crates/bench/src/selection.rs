@@ -33,10 +33,12 @@ impl FromStr for Selection {
         };
         for part in text.split(',').map(str::trim) {
             ensure!(!part.is_empty(), "empty entry in {text:?}");
+
             if !part.starts_with(|first: char| first.is_ascii_digit()) {
                 selection.names.push(part.to_owned());
                 continue;
             }
+
             let (first, last) = part.split_once('-').unwrap_or((part, part));
             let number = |text: &str| {
                 text.parse::<u32>()
@@ -44,6 +46,7 @@ impl FromStr for Selection {
             };
             selection.rows.push(number(first)?..=number(last)?);
         }
+
         let specs: Vec<Spec> = all().iter().map(|case| case.spec()).collect();
         for rows in &selection.rows {
             let first = rows.start();
@@ -54,6 +57,7 @@ impl FromStr for Selection {
                 "there is no row from {first} to {last}; `dohle-bench rows` lists them"
             );
         }
+
         for name in &selection.names {
             let exists = specs.iter().any(|spec| spec.name == *name);
             ensure!(
@@ -61,6 +65,7 @@ impl FromStr for Selection {
                 "there is no case {name:?}; `dohle-bench rows` lists them"
             );
         }
+
         Ok(selection)
     }
 }
@@ -78,6 +83,7 @@ mod tests {
             contains(1, "a") && contains(4, "a") && contains(6, "a") && contains(12, "fetch-hot")
         );
         assert!(!contains(2, "a") && !contains(7, "a") && !contains(12, "fetch-hot-4"));
+
         for wrong in ["1,,2", "1-x", "2,typo", "2,99", "2,7-3"] {
             assert!(wrong.parse::<Selection>().is_err(), "{wrong}");
         }

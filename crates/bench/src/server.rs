@@ -86,6 +86,7 @@ pub(crate) trait Launcher {
         let builder = self.single(folder, address)?.each(|node| {
             // The last listener to open is the one whose response is awaited.
             node.listeners[0].purpose = Purpose::Brokers;
+
             let mut listener =
                 Listener::new("SSL", "SSL", Purpose::Clients).on(&node.listeners[0].host);
             listener.port = tls.target.address.port();
@@ -95,6 +96,7 @@ pub(crate) trait Launcher {
                 tls.key_store.display()
             ));
         });
+
         Running::start(self.name(), builder.format()?.command(1)?, folder, address)
     }
 
@@ -158,6 +160,7 @@ fn common_settings() -> String {
 /// Has a node serve clients at `address`, and be a controller, if it is one, on that port of the same host.
 fn listen_at(node: &mut Node, address: SocketAddr, controller_port: u16) {
     node.set_host(&address.ip().to_string());
+
     for listener in &mut node.listeners {
         listener.port = if listener.purpose == Purpose::Controllers {
             controller_port

@@ -86,6 +86,7 @@ impl Slot {
         let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let work = work.join(launcher.name());
         std::fs::create_dir_all(&work)?;
+
         let folder = work.join("shared");
         Ok(Self {
             launcher,
@@ -130,6 +131,7 @@ impl Slot {
                 .is_none_or(|cluster| cluster.tls().is_ok() != spec.tls)
             {
                 self.discard_cluster()?;
+
                 self.cluster = Some(Cluster::start(
                     self.launcher.as_ref(),
                     &self.cluster_folder(),
@@ -138,16 +140,20 @@ impl Slot {
                     if spec.tls { "" } else { CLUSTER_SETTINGS },
                 )?);
             }
+
             return Ok(());
         }
+
         if self.running.is_some()
             && self.target.tls.is_some() == spec.tls
             && self.own_settings == spec.own_settings
         {
             return Ok(());
         }
+
         self.discard()?;
         std::fs::create_dir_all(&self.folder)?;
+
         let mut running = if spec.tls {
             let tls = TlsListener::new(&self.folder, self.tls_address)?;
             self.target = tls.target.clone();
@@ -159,6 +165,7 @@ impl Slot {
             self.launcher
                 .start_with_own_settings(&self.folder, self.address, &spec.own_settings)?
         };
+
         running.await_ready()?;
         self.running = Some(running);
         self.own_settings.clone_from(&spec.own_settings);
@@ -202,9 +209,11 @@ impl Slot {
         } else {
             &mut self.is_warm
         };
+
         if std::mem::replace(is_warm, true) {
             return Ok(());
         }
+
         warm(&self.context(conditions)?, mixed_load_seconds(spec))
     }
 
@@ -218,6 +227,7 @@ impl Slot {
             .as_ref()
             .map(Cluster::controller)
             .or(self.running.as_ref());
+
         Ok(Context {
             launcher: self.launcher.as_ref(),
             running: running.context("the server is not running")?,

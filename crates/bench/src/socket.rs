@@ -69,10 +69,12 @@ impl Socket {
 
     fn new(mut tcp: TcpStream, mut tls: Option<Connection>) -> Result<Self> {
         tcp.set_nodelay(true)?;
+
         if let Some(tls) = &mut tls {
             tls.set_buffer_limit(Some(CALL_BYTES));
             tls.complete_io(&mut tcp).context("TLS handshake")?;
         }
+
         Ok(Self {
             tcp,
             tls: tls.map(Box::new),
@@ -97,6 +99,7 @@ impl Read for Socket {
         let Some(tls) = &mut self.tls else {
             return self.tcp.read(buffer);
         };
+
         let mut count = 0;
         while count < buffer.len() {
             match tls.reader().read(&mut buffer[count..]) {
@@ -112,12 +115,14 @@ impl Read for Socket {
                     self.taken = 0;
                     self.received.clear();
                     self.received.reserve(CALL_BYTES);
+
                     if rustix::io::read(&self.tcp, spare_capacity(&mut self.received))? == 0 {
                         break;
                     }
                 }
             }
         }
+
         Ok(count)
     }
 }

@@ -26,14 +26,17 @@ impl Summary {
             .filter(|figure| figure.is_finite())
             .collect();
         sorted.sort_by(f64::total_cmp);
+
         if sorted.is_empty() {
             return None;
         }
+
         let outside = if sorted.len() >= ENOUGH_ROUNDS {
             0.25
         } else {
             0.0
         };
+
         Some(Self {
             low: quantile(&sorted, outside),
             median: quantile(&sorted, 0.5),

@@ -169,10 +169,12 @@ mod tests {
                 steady: true,
             },
         );
+
         for _ in 0..2 {
             assert_eq!(still_warming(&case), ["kafka"]);
             count_first_round_as_warming(&mut case);
         }
+
         assert!(still_warming(&case).is_empty());
         assert_eq!(case.warm_ups["kafka"].costs, [10.0, 10.0, 9.0, 7.0]);
         assert_eq!((case.rounds_of("dohle"), case.rounds_of("kafka")), (2, 2));

@@ -45,6 +45,7 @@ impl Object {
     /// An object whose content has yet to be written.
     fn new(size_bytes: usize) -> Result<Self> {
         static WRITES: AtomicUsize = AtomicUsize::new(0);
+
         let file = Arc::new(memfd_create("object", MemfdFlags::CLOEXEC)?.into());
         Ok(Self {
             file,
@@ -90,6 +91,7 @@ impl Store {
             address: listener.local_addr()?,
             contents: Arc::clone(&contents),
         };
+
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let contents = Arc::clone(&contents);
@@ -102,6 +104,7 @@ impl Store {
                 });
             }
         });
+
         Ok(store)
     }
 
@@ -163,17 +166,21 @@ impl Store {
             let mut size_bytes = 0;
             while let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed)) {
                 link.write(&format!("GET /{BUCKET}/{key} HTTP/1.1\r\n\r\n"))?;
+
                 let head = link.read_head()?;
                 ensure!(
                     head.word(1) == "200",
                     "download {key}: status {}",
                     head.word(1)
                 );
+
                 link.read_body(head.body_bytes()?, &mut std::io::sink())?;
                 size_bytes += head.body_bytes()?;
             }
+
             Ok(size_bytes)
         };
+
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..connections).map(|_| scope.spawn(download)).collect();
             threads
@@ -201,6 +208,7 @@ mod tests {
     fn download_takes_the_delay_and_the_time_of_its_bytes() {
         let store = Store::start(Some(10e6), Chunks::Kept).unwrap();
         store.insert("0.log", &vec![1; 1_000_000]).unwrap();
+
         let began = Instant::now();
         assert_eq!(store.download(&["0.log"], 2).unwrap(), 1_000_000);
         assert!(began.elapsed() >= DELAY + Duration::from_millis(100));
@@ -214,6 +222,7 @@ mod tests {
         for key in ["topic/manifest", "topic/segment/0.log", "other/manifest"] {
             store.insert(key, b"abc").unwrap();
         }
+
         let list = |query: &str| {
             let mut link = Link::new(TcpStream::connect(store.address).unwrap(), None).unwrap();
             let mut body = Vec::new();
@@ -221,17 +230,20 @@ mod tests {
                 "GET /{BUCKET}?list-type=2&{query} HTTP/1.1\r\n\r\n"
             ))
             .unwrap();
+
             let head = link.read_head().unwrap();
             link.read_body(head.body_bytes().unwrap(), &mut body)
                 .unwrap();
             String::from_utf8(body).unwrap()
         };
+
         let all = list("prefix=topic%2F");
         assert!(
             all.contains("<Key>topic/segment/0.log</Key><Size>3</Size>"),
             "{all}"
         );
         assert!(!all.contains("<Prefix>") && !all.contains("other"), "{all}");
+
         let top = list("delimiter=%2F&prefix=topic%2F");
         assert!(
             top.contains("<Key>topic/manifest</Key>")

@@ -36,10 +36,13 @@ impl TlsListener {
         let certificate = CertificateParams::new([address.ip().to_string()])?.self_signed(&key)?;
         let key_store = folder.join("server.pem");
         std::fs::write(&key_store, key.serialize_pem() + &certificate.pem())?;
+
         let trust_store = folder.join("trusted.pem");
         std::fs::write(&trust_store, certificate.pem())?;
+
         let mut trusted = RootCertStore::empty();
         trusted.add(certificate.der().clone())?;
+
         let mut provider = CryptoProvider {
             kx_groups: vec![ring::kx_group::X25519],
             ..cryptography()
@@ -47,11 +50,13 @@ impl TlsListener {
         provider
             .cipher_suites
             .retain(|suite| suite.suite() == CipherSuite::TLS13_AES_256_GCM_SHA384);
+
         let mut client = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(trusted)
             .with_no_client_auth();
         client.resumption = Resumption::disabled();
+
         Ok(Self {
             key_store,
             trust_store,
@@ -72,6 +77,7 @@ pub(crate) fn server_config(key_store: &Path) -> Result<Arc<ServerConfig>> {
     let key = PrivateKeyDer::from_pem_file(key_store)?;
     let builder = ServerConfig::builder_with_provider(Arc::new(cryptography()))
         .with_safe_default_protocol_versions()?;
+
     Ok(Arc::new(
         builder
             .with_no_client_auth()

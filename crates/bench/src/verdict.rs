@@ -70,11 +70,13 @@ impl<'a> Judged<'a> {
     /// How many times better Dohle is than another server.
     pub(crate) fn times_better(&self, metric: &Metric, than: &str) -> Option<Finding> {
         let ours = self.results.server(Role::Ours)?;
+
         // Ratios to peers serve tuning, for which a saturated machine is of interest, too.
         let is_kafka = self.results.server(Role::Kafka) == Some(than);
         // In the cases that measure idle time, all milliseconds are latencies.
         let is_saturated =
             is_kafka && metric.unit == "ms" && (self.saturates(ours) || self.saturates(than));
+
         Some(Finding {
             is_saturated,
             ..self.worse_over_better(metric, than, ours)?
@@ -100,6 +102,7 @@ impl<'a> Judged<'a> {
         let Some(metric) = self.case.spec.metric(&goal.metric) else {
             return Verdict::NotMeasured;
         };
+
         let finding = match goal.wanted {
             Wanted::TimesKafka(_) | Wanted::TimesKafkaOrFloor(..) => self.times_kafka(metric),
             Wanted::WithinFloor(_) => self.over_floor(metric),
@@ -111,12 +114,14 @@ impl<'a> Judged<'a> {
         let Some(value) = finding.claim() else {
             return Verdict::Unstable;
         };
+
         let is_met = match goal.wanted {
             Wanted::TimesKafka(least)
             | Wanted::TimesKafkaOrFloor(least, _)
             | Wanted::AtLeast(least) => value >= least,
             Wanted::WithinFloor(most) | Wanted::AtMost(most) => value <= most,
         };
+
         if is_met {
             Verdict::Met(value)
         } else if let Wanted::TimesKafkaOrFloor(times, within) = goal.wanted
@@ -143,6 +148,7 @@ impl<'a> Judged<'a> {
         let metric = raw.case.spec.metrics.first()?;
         let kafka = self.results.server(Role::Kafka)?;
         let floor = self.results.server(Role::Floor)?;
+
         Some((
             raw.worse_over_better(metric, kafka, floor)?.claim()?,
             raw.over_floor(metric)?.claim()?,
@@ -161,6 +167,7 @@ impl<'a> Judged<'a> {
             .figures(metric, self.results.server(Role::Ours)?)?;
         let is_stable = self.is_stable(ours);
         let has_bounds = ours.count >= ENOUGH_ROUNDS;
+
         Some(Finding {
             value: rounded(ours.median),
             low: ours.low,
@@ -187,6 +194,7 @@ impl<'a> Judged<'a> {
         };
         let numerator = rounded(above.median);
         let denominator = rounded(below.median);
+
         let are_repeated = one.count.min(other.count) > 1 || self.case.rounds.len() == 1;
         (are_repeated && numerator > 0.0 && denominator > 0.0).then(|| Finding {
             value: rounded(numerator / denominator),
@@ -269,8 +277,10 @@ mod tests {
             all.cases[0].spec.same_batches = Some("raw".into());
             all.cases.extend(results(&[raw]).cases);
             all.cases[1].spec.name = "raw".into();
+
             verdicts(&all)[0]
         };
+
         assert_eq!(
             verdict((1.0, 1.05, 2.5)),
             Verdict::MetAtFloor {
@@ -297,8 +307,10 @@ mod tests {
             verdicts(&results),
             [Verdict::Missed(3.0), Verdict::Missed(2.0)]
         );
+
         results.servers.pop();
         assert_eq!(verdicts(&results)[0], Verdict::NotMeasured);
+
         results.cases[0].spec.recorded_kafka_over_floor = Some(6.0);
         assert_eq!(
             Judged::new(&results, &results.cases[0]).recorded_times_kafka(),

@@ -366,19 +366,23 @@ fn read<R>(
     } else {
         NODE_ELEMENTS_FACTOR
     };
+
     let budget = context.broker.request_elements.as_ref();
     let elements_max = budget.map_or(usize::MAX, |budget| {
         budget.elements().saturating_mul(factor)
     });
     let mut reader = Reader::new(body).with_elements_max(elements_max);
     let allowed = reader.elements_left();
+
     // As in Kafka, trailing bytes are ignored.
     let request = decode(&mut reader, context.header.api_version)?;
+
     if let Some(admission) = context.admission {
         admission
             .admit(allowed - reader.elements_left())
             .map_err(NotHandled::MustWait)?;
     }
+
     Ok(request)
 }
 
@@ -400,6 +404,7 @@ fn finish<R: Message + Send + 'static>(
         let delay = meter.throttle(&mut response);
         encode(key, version, correlation_id, &response).with_throttle(delay)
     };
+
     match answer {
         Answer::Now(response) => Outcome::Now(encode(response)),
         Answer::Later(later) => Outcome::Later(Box::pin(async move { encode(later.await) })),

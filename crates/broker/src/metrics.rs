@@ -453,6 +453,7 @@ mod tests {
             .flat_map(|definition| definition.names())
             .collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
+
         for Definition {
             name,
             kind,
@@ -490,6 +491,7 @@ mod tests {
             )
             .unwrap();
         }
+
         text
     }
 
@@ -497,9 +499,11 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "updates the page on request")]
     fn documentation_lists_all_metrics() {
         const MARK: &str = "metrics.rs. -->\n\n";
+
         let page = include_str!("../../../docs/metrics.md");
         let (written, listed) = page.split_once(MARK).unwrap();
         let table = table();
+
         if std::env::var_os("DOHLE_UPDATE_DOCS").is_some() {
             // Read at run time: the test may have been compiled in another clone.
             let path = format!(

@@ -128,6 +128,7 @@ impl MetadataSource {
             dialer,
             ..
         } = context;
+
         let client_id = format!(
             "{}-{}",
             if config.roles.broker {
@@ -137,6 +138,7 @@ impl MetadataSource {
             },
             config.node_id
         );
+
         let addresses = config.controller_addresses.clone();
         let runtime = environment.control_runtime.clone();
         let controllers = Arc::new(ControllerConnections::new(
@@ -145,6 +147,7 @@ impl MetadataSource {
             client_id.clone(),
             runtime.clone(),
         ));
+
         if !config.roles.controller {
             return Ok(Self::Followed(Box::new(MetadataFollower::start(
                 controllers,
@@ -153,6 +156,7 @@ impl MetadataSource {
                 cluster_id,
             ))));
         }
+
         let replicas = Arc::new(ReplicaConnections::new(dialer.clone(), client_id, runtime));
         let options = ControllerOptions {
             directory_id,
@@ -161,6 +165,7 @@ impl MetadataSource {
             replicas,
             controllers,
         };
+
         Ok(Self::Controller(Box::new(
             ControllerRole::start(context, options).await?,
         )))
@@ -240,18 +245,21 @@ impl Node {
             loggers,
             open_store,
         } = options;
+
         let (directories, listeners, controller_listeners) = futures_util::future::join3(
             open_directories(&environment, &config, &cluster_id),
             Listeners::open(&config.listeners, &*network),
             Listeners::open(&config.controller_listeners, &*network),
         )
         .await;
+
         let Directories {
             logs,
             unopened,
             metadata: metadata_directory,
             metadata_id,
         } = directories?;
+
         let listeners = listeners?;
         let controller_listeners = controller_listeners?;
         let limits = connection_limits(&config, &*network).await?;
@@ -272,6 +280,7 @@ impl Node {
             loggers,
             limits,
         };
+
         let NodeContext {
             environment,
             config,
@@ -286,19 +295,23 @@ impl Node {
             failures.clone().watch(metadata.failed()),
             &environment.data_runtime,
         );
+
         let outages = OutageWatch::new(&context.dialer, environment, config, metadata.controller());
         tasks.spawn_on(
             failures.clone().watch(outages.run()),
             &environment.control_runtime,
         );
+
         let controller = metadata.controller();
         let subscription = metadata.subscribe();
+
         if context.authorizer.is_some() {
             tasks.spawn_on(
                 warn_of_ineffective_acls(metadata.subscribe()),
                 &environment.control_runtime,
             );
         }
+
         let broker = if config.roles.broker {
             let options = BrokerOptions {
                 controller,
@@ -313,6 +326,7 @@ impl Node {
                 listeners,
                 failures: failures.clone(),
             };
+
             // The broker would wait for metadata that never arrives.
             tokio::select! {
                 started = BrokerRole::start(&context, options) => Some(started?),
@@ -329,8 +343,10 @@ impl Node {
                 let settings = DynamicSettings::start(config, &controller.image(), network).await;
                 tasks.spawn_on(settings.run(subscription), &environment.control_runtime);
             }
+
             None
         };
+
         let of_controller = metadata
             .controller_role()
             .into_iter()
@@ -341,12 +357,14 @@ impl Node {
             .chain(of_controller)
             .cloned()
             .collect();
+
         let safe_stop = SafeStop::new(
             config,
             metadata.controller(),
             broker.as_ref(),
             metadata.controller_role(),
         );
+
         let monitor = monitor(context, &metadata, broker.as_ref());
         Ok(Self {
             broker,
@@ -384,9 +402,11 @@ impl Node {
             () = self.safe_stop.wait() => {}
             failure = self.failures.next() => tracing::error!(%failure, "the node failed while it waited for a safe stop"),
         }
+
         if let Some(broker) = self.broker {
             broker.shutdown(STOP_GRACE).await;
         }
+
         match self.metadata {
             MetadataSource::Controller(controller) => controller.shutdown(STOP_GRACE).await,
             MetadataSource::Followed(follower) => drop(follower),
@@ -415,5 +435,6 @@ fn monitor(
         quota_manager: context.quota_manager,
         joins_voters: context.config.controller_quorum_auto_join_enable,
     };
+
     NodeMonitor::new(sources, context.config.monitoring_listener().is_some())
 }

@@ -109,9 +109,11 @@ impl Group {
             .partitions
             .get(&id)
             .filter(|share| share.is_current())?;
+
         if verifies {
             share.verify();
         }
+
         Some(Arc::clone(share))
     }
 
@@ -142,19 +144,23 @@ impl Registry {
     /// read their state before that has ended. So do those with pauses, whose ends are not stored. Returns one of them.
     fn retire(&mut self, group_id: &Arc<str>) -> Option<Arc<SharePartition>> {
         let group = self.groups.get_mut(group_id)?;
+
         if self.sessions.has_group(group_id) {
             group.is_retiring = false;
             return None;
         }
+
         group.drop_partitions(|share| share.is_settled() && !share.has_pauses());
         group
             .partitions
             .values()
             .for_each(SharePartition::verify_if_waiting);
+
         let unsettled = group.partitions.values().next().cloned();
         if unsettled.is_none() {
             self.groups.remove(group_id);
         }
+
         unsettled
     }
 }
@@ -184,6 +190,7 @@ impl Drop for ConnectionSessions {
         let Some(manager) = self.shared.upgrade().map(SharePartitionManager) else {
             return;
         };
+
         let mut registry = manager.0.registry.write();
         for key in registry.sessions.close_connection(self.connection) {
             manager.release(&mut registry, &key);
@@ -200,6 +207,7 @@ impl SharePartitionManager {
             persister,
             dead_letters,
         } = options;
+
         let services = Arc::new(Services {
             environment,
             persister,
@@ -209,6 +217,7 @@ impl SharePartitionManager {
             unrecorded_reads: Mutex::default(),
             budget: effective.load().memory_budget().map(ShareBudget::new),
         });
+
         Self(Arc::new(Shared {
             effective,
             image,
@@ -223,6 +232,7 @@ impl SharePartitionManager {
             &self.0.effective.load(),
             &self.0.image.load().group_overrides(group_id),
         );
+
         GroupSettings {
             window: Settings {
                 lock_duration: config.record_lock_duration,
@@ -257,12 +267,14 @@ impl SharePartitionManager {
         let sessions_max =
             usize::try_from(self.0.effective.load().group_share_max_share_sessions).unwrap_or(0);
         let session = sessions.open(key, connection.id(), sessions_max, Session::new)?;
+
         if !is_known {
             connection.keep(ConnectionSessions {
                 shared: Arc::downgrade(&self.0),
                 connection: connection.id(),
             });
         }
+
         let new_group = || Group {
             settings: self.settings_of(&key.group_id),
             partitions: BTreeMap::new(),
@@ -292,6 +304,7 @@ impl SharePartitionManager {
             .settings;
         drop(registry);
         session.advance(epoch)?;
+
         Ok((session, settings.window.lock_duration))
     }
 
@@ -303,11 +316,13 @@ impl SharePartitionManager {
         let Some(budget) = &self.0.services.budget else {
             return Ok(());
         };
+
         let weighed = self.0.registry.write().sessions.weigh(
             key,
             |session| session.size(),
             budget.entries_max,
         );
+
         weighed.inspect_err(|_| {
             budget.warn(
                 "sessions with further partitions are refused",
@@ -347,17 +362,21 @@ impl SharePartitionManager {
     /// Releases the records of a session that has ended. The group's last one takes the share partitions with it.
     fn release(&self, registry: &mut Registry, key: &SessionKey) {
         self.0.session_ended.notify_one();
+
         let Some(group) = registry.groups.get_mut(&key.group_id) else {
             return;
         };
+
         for share in group.partitions.values() {
             share.release_all(&key.member_id);
         }
+
         if registry.sessions.has_group(&key.group_id)
             || std::mem::replace(&mut group.is_retiring, true)
         {
             return;
         }
+
         let shared = Arc::downgrade(&self.0);
         let group_id = Arc::clone(&key.group_id);
         self.0.services.spawn(async move {
@@ -395,14 +414,17 @@ impl SharePartitionManager {
                     .map(|&(id, verifies)| group.current(id, verifies).map(Ok))
                     .collect()
             });
+
         if let Some(loaded) = loaded {
             return loaded;
         }
+
         let Registry {
             sessions,
             groups,
             turns,
         } = &mut *self.0.registry.write();
+
         // Another connection may have closed the session by now. Nobody would drop a new share partition then.
         let Some(group) = groups
             .get_mut(group_id)
@@ -410,20 +432,24 @@ impl SharePartitionManager {
         else {
             return Vec::new();
         };
+
         let settings = group.settings;
         let services = &self.0.services;
         let find = |&(id, verifies): &(TopicIdPartition, bool)| {
             if let Some(share) = group.current(id, verifies) {
                 return Ok(share);
             }
+
             if let Some(obsolete) = group.partitions.remove(&id) {
                 obsolete.close();
             }
+
             let share =
                 SharePartition::open(group_id, find_log(id)?, settings, services, || false)?;
             group.partitions.insert(id, Arc::clone(&share));
             Ok(share)
         };
+
         let mut found: Vec<_> = partitions.iter().map(find).collect();
         for (result, &(id, _)) in found
             .iter_mut()
@@ -436,10 +462,12 @@ impl SharePartitionManager {
                 })
             };
             *result = find_log(id).and_then(open);
+
             if let (Ok(share), Some(group)) = (&*result, groups.get_mut(group_id)) {
                 group.partitions.insert(id, Arc::clone(share));
             }
         }
+
         found
     }
 
@@ -491,11 +519,13 @@ impl SharePartitionManager {
         if groups.is_empty() {
             return;
         }
+
         if !has_share_groups(&delta.to) {
             sessions.close_all();
             groups.clear();
             return;
         }
+
         let touched = &delta.touched;
         let concerns_all =
             touched.features().next().is_some() || touched.broker_configs().next().is_some();
@@ -509,6 +539,7 @@ impl SharePartitionManager {
                     .values()
                     .for_each(|share| share.set_settings(group.settings));
             }
+
             if !topics.is_empty() {
                 group.drop_partitions(|share| {
                     topics.contains(&share.log().topic_id()) && !share.is_current()
@@ -540,6 +571,7 @@ impl SharePartitionManager {
         {
             tracing::info!("shutting down before the state of all share partitions is written");
         }
+
         self.0.registry.write().groups.clear();
     }
 
@@ -568,6 +600,7 @@ impl SharePartitionManager {
             .acknowledged
             .each_ref()
             .map(|count| count.load(Ordering::Relaxed));
+
         AcknowledgementCounts {
             accepted: counts[AcknowledgeType::Accept as usize],
             released: counts[AcknowledgeType::Release as usize],

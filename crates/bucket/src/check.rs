@@ -12,10 +12,13 @@ use crate::{Bucket, BucketError, Version};
 pub async fn check(bucket: &dyn Bucket, key: &str) -> Result<(), BucketError> {
     let probe = Probe { bucket, key };
     let (folder, name) = key.rsplit_once('/').unwrap_or(("", key));
+
     // Some stores create a missing bucket on a write, which would hide a mistake in its name.
     bucket.list(folder).await?;
     bucket.put(key, "first".into()).await?;
+
     let first = probe.read("first").await?;
+
     if !bucket
         .list(folder)
         .await?
@@ -25,12 +28,14 @@ pub async fn check(bucket: &dyn Bucket, key: &str) -> Result<(), BucketError> {
     {
         return Err(probe.unfit("does not list an object that was just written"));
     }
+
     probe
         .expect_conflict(
             None,
             "ignores the condition that an object does not exist (If-None-Match)",
         )
         .await?;
+
     probe.write_if("second", Some(&first)).await?;
     probe
         .expect_conflict(
@@ -38,6 +43,7 @@ pub async fn check(bucket: &dyn Bucket, key: &str) -> Result<(), BucketError> {
             "ignores the condition that an object is unchanged (If-Match)",
         )
         .await?;
+
     probe.delete().await?;
     probe.write_if("third", None).await?;
     probe.delete().await
@@ -62,6 +68,7 @@ impl Probe<'_> {
             .get(self.key)
             .await?
             .filter(|object| object.bytes == content);
+
         Ok(object
             .ok_or_else(|| self.unfit("does not return what was just written"))?
             .version)

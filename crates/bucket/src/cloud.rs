@@ -126,6 +126,7 @@ impl CloudBucket {
         } else {
             e_tag
         };
+
         version
             .map(Version)
             .ok_or_else(|| Failure::Other("the answer has no version of the object".to_owned()))
@@ -134,11 +135,13 @@ impl CloudBucket {
     async fn write(&self, path: &Path, bytes: Bytes, mode: PutMode) -> Result<PutResult, Failure> {
         let client = self.client.get().await;
         let mut options = PutOptions::from(mode);
+
         if self.settings.sends_checksums()
             && let Some(checksum) = client.checksum(&bytes)
         {
             options.extensions.insert(checksum);
         }
+
         Ok(client.store().put_opts(path, bytes.into(), options).await?)
     }
 }
@@ -158,6 +161,7 @@ impl Bucket for CloudBucket {
                 Err(failure) if failure.is_missing_object() => return Ok(None),
                 result => result?,
             };
+
             let version = self.version(object.meta.e_tag.clone(), object.meta.version.clone())?;
             Ok(Some(Object {
                 bytes: object.bytes().await?,
@@ -190,6 +194,7 @@ impl Bucket for CloudBucket {
                 version: Some(version.clone()),
             })
         });
+
         let write = async {
             match self.write(&path, bytes, mode).await {
                 Ok(written) => self.version(written.e_tag, written.version).map(Some),
@@ -197,6 +202,7 @@ impl Bucket for CloudBucket {
                 Err(failure) => Err(failure),
             }
         };
+
         self.run("conditionally write", key, write)
             .await?
             .ok_or_else(|| BucketError::Conflict(key.to_owned()))
@@ -213,6 +219,7 @@ impl Bucket for CloudBucket {
                 .list_with_delimiter(Some(&path))
                 .await?)
         };
+
         let listed = self.run("list", folder, list).await?;
         let names = |paths: Vec<Path>| {
             // Web consoles mark a folder with an empty object of the same name.
@@ -225,13 +232,16 @@ impl Bucket for CloudBucket {
                 .map(str::to_owned)
                 .collect();
             names.sort();
+
             names
         };
+
         let objects = listed
             .objects
             .into_iter()
             .map(|object| object.location)
             .collect();
+
         Ok(Listing {
             folders: names(listed.common_prefixes),
             objects: names(objects),
@@ -248,10 +258,12 @@ impl Bucket for CloudBucket {
                     .as_ref()
                     .strip_prefix(path.as_ref())
                     .map(|rest| rest.trim_start_matches('/'));
+
                 if let Some(name) = rest.filter(|name| key::is_valid(name)) {
                     visitor(name, object.size);
                 }
             }
+
             Ok(())
         })
         .await
@@ -275,10 +287,12 @@ impl Bucket for CloudBucket {
                         }
                     })?;
                 }
+
                 Ok(())
             })
             .await?;
         }
+
         Ok(())
     }
 }

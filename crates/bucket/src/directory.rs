@@ -62,6 +62,7 @@ impl DirectoryBucket {
             offload,
             ..
         } = environment.clone();
+
         let pool = offload.pool("bucket", THREADS_MAX);
         Self {
             prefix,
@@ -101,6 +102,7 @@ impl DirectoryBucket {
                 .and_then(|work| work.lock().take())
                 .ok_or(ErrorKind::TimedOut)?;
             let result = work(&files);
+
             if !files
                 .disk
                 .facts(&files.root)?
@@ -111,8 +113,10 @@ impl DirectoryBucket {
                     files.root.display()
                 )));
             }
+
             result
         });
+
         let result = timeout(SILENCE_MAX, running).await;
         result
             .unwrap_or_else(|_| {
@@ -122,6 +126,7 @@ impl DirectoryBucket {
             })
             .map_err(|error| {
                 let text = format!("cannot {action} {self}/{key}: {error}");
+
                 match error.kind() {
                     ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
                         BucketError::Denied(text)
@@ -148,10 +153,12 @@ impl Files {
                 path.display()
             ))
         };
+
         let _turn = self
             .turn
             .try_lock_for(LOCK_PAUSE * LOCK_ATTEMPTS)
             .ok_or_else(taken)?;
+
         for _ in 0..LOCK_ATTEMPTS {
             match self.disk.lock(&path) {
                 Ok(_lock) => return work(),
@@ -159,6 +166,7 @@ impl Files {
                 Err(error) => return Err(error),
             }
         }
+
         Err(taken())
     }
 
@@ -188,6 +196,7 @@ impl Files {
         let Some(object) = self.read(path)? else {
             return Ok(None);
         };
+
         match self.sync_name(path) {
             Err(error) if error.kind() != ErrorKind::ReadOnlyFilesystem => Err(error),
             _ => Ok(Some(object)),
@@ -202,6 +211,7 @@ impl Files {
         condition: impl FnOnce() -> io::Result<bool>,
     ) -> io::Result<bool> {
         self.remove_old_uploads()?;
+
         let upload = self.root.join(format!(
             "{UPLOAD_PREFIX}{}~{}",
             self.clock.now_ms(),
@@ -214,6 +224,7 @@ impl Files {
                 file.write_vectored_at(&[IoSlice::new(bytes)], 0)?;
                 file.sync()
             });
+
         let publish = || {
             let holds = condition()?;
             if holds {
@@ -221,8 +232,10 @@ impl Files {
                     .create_directories(path.parent().unwrap_or(&self.root))?;
                 self.disk.rename(&upload, path)?;
             }
+
             Ok(holds)
         };
+
         let published = synced.and_then(|()| self.locked(publish));
         if matches!(published, Ok(true)) {
             self.sync_name(path)?;
@@ -230,6 +243,7 @@ impl Files {
             // If this fails, the file goes when it is old.
             let _ = self.disk.remove_file(&upload);
         }
+
         published
     }
 
@@ -241,6 +255,7 @@ impl Files {
                 .parse::<i64>()
                 .ok()
         };
+
         for entry in self.disk.list(&self.root)? {
             if started_ms(&entry.name)
                 .is_some_and(|time| time.abs_diff(self.clock.now_ms()) > UPLOAD_AGE_MAX_MS)
@@ -248,6 +263,7 @@ impl Files {
                 found(self.disk.remove_file(&self.root.join(entry.name)))?;
             }
         }
+
         Ok(())
     }
 
@@ -260,6 +276,7 @@ impl Files {
                 None => {}
             }
         }
+
         Ok(())
     }
 
@@ -268,11 +285,14 @@ impl Files {
         let Some(entries) = found(self.disk.list(folder))? else {
             return Ok(listing);
         };
+
         // This tidies up after crashes. It may fail, because a reader needs no right to write.
         let _ = self.remove_old_uploads();
+
         if entries.is_empty() && folder != self.root {
             let _ = self.locked(|| self.prune(folder));
         }
+
         for entry in entries
             .into_iter()
             .filter(|entry| key::is_valid(&entry.name))
@@ -284,6 +304,7 @@ impl Files {
             }
             .push(entry.name);
         }
+
         Ok(listing)
     }
 
@@ -298,6 +319,7 @@ impl Files {
                     .map(|facts| (name, facts.size_bytes)),
             );
         }
+
         Ok((folders, sizes))
     }
 
@@ -307,11 +329,13 @@ impl Files {
                 .iter()
                 .try_for_each(|path| found(self.disk.remove_file(path)).map(drop))?;
             paths.dedup_by(|a, b| a.parent() == b.parent());
+
             paths
                 .iter()
                 .filter_map(|path| path.parent())
                 .try_for_each(|folder| self.prune(folder))
         })?;
+
         paths.iter().try_for_each(|path| self.sync_name(path))
     }
 }
@@ -346,6 +370,7 @@ impl Bucket for DirectoryBucket {
                 .write(&path, &bytes, is_expected)?
                 .then(|| Object::of(bytes).version))
         };
+
         self.run("write", key, write)
             .await?
             .ok_or_else(|| BucketError::Conflict(key.to_owned()))
@@ -366,10 +391,12 @@ impl Bucket for DirectoryBucket {
                 .run("list", folder, move |files| files.measure(&path))
                 .await?;
             pending.extend(folders.iter().map(|name| format!("{inner}{name}/")));
+
             for (name, size_bytes) in objects {
                 visitor(&format!("{inner}{name}"), size_bytes);
             }
         }
+
         Ok(())
     }
 
@@ -382,6 +409,7 @@ impl Bucket for DirectoryBucket {
             self.run("delete", &keys[0], move |files| files.delete(paths))
                 .await?;
         }
+
         Ok(())
     }
 }

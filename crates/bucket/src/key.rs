@@ -16,6 +16,7 @@ pub(crate) fn of_object(prefix: &str, key: &str) -> Result<String, BucketError> 
             "{key:?} is no valid key of an object"
         )));
     }
+
     Ok(if prefix.is_empty() {
         key.to_owned()
     } else {

@@ -74,6 +74,7 @@ impl BucketSettings {
             .iter()
             .try_for_each(|(name, value)| check_setting(name, value))?;
         check_combinations(&values)?;
+
         let (store, name) = named_bucket(&values)?;
         let prefix = values
             .get(names::PREFIX)
@@ -85,6 +86,7 @@ impl BucketSettings {
                 "must be names of letters, digits and -_. with / between",
             ));
         }
+
         let is_unused = |name: &str| {
             is_tuning(name) || store == Store::Directory && names::OF_CLOUDS.contains(&name)
         };
@@ -93,6 +95,7 @@ impl BucketSettings {
             .filter(|name| is_unused(name))
             .cloned()
             .collect();
+
         Ok(Self {
             store,
             name,
@@ -116,12 +119,14 @@ impl BucketSettings {
         for name in &self.without_effect {
             tracing::warn!("rsm.config.{name} has no effect, and can be removed");
         }
+
         let plan = match self.store {
             Store::S3 => s3::plan(self)?,
             Store::Gcs => gcs::plan(self)?,
             Store::Azure => azure::plan(self)?,
             Store::Directory => return self.open_directory(environment),
         };
+
         Ok(Arc::new(CloudBucket::open(
             self,
             plan,
@@ -137,6 +142,7 @@ impl BucketSettings {
             .disk
             .absolute(Path::new(&self.name))
             .map_err(unusable)?;
+
         // Kafka creates this one. Any other may be missing because it is not mounted, and must not then look empty.
         if self.text(names::DIR).is_some() {
             environment
@@ -144,6 +150,7 @@ impl BucketSettings {
                 .create_directories(&root)
                 .map_err(unusable)?;
         }
+
         Ok(Arc::new(DirectoryBucket::new(
             root.components().collect(),
             self.prefix.clone(),
@@ -193,6 +200,7 @@ fn check_setting(name: &str, value: &str) -> Result<(), SettingsError> {
         || names::OF_CLOUDS.contains(&name)
         || names::STORES.iter().any(|(.., own)| own.contains(&name))
         || is_tuning(name);
+
     match names::FIXED.iter().find(|(fixed, ..)| *fixed == name) {
         Some((_, supported, _)) if value.eq_ignore_ascii_case(supported) => Ok(()),
         Some((.., remedy)) => Err(SettingsError(format!(
@@ -220,6 +228,7 @@ fn check_combinations(values: &BTreeMap<String, String>) -> Result<(), SettingsE
             .get(name)
             .is_some_and(|value| !value.eq_ignore_ascii_case("false"))
     };
+
     for group in names::ALTERNATIVES {
         let mut used = group.iter().filter(|name| is_used(name));
         if let (Some(first), Some(second)) = (used.next(), used.next()) {
@@ -229,6 +238,7 @@ fn check_combinations(values: &BTreeMap<String, String>) -> Result<(), SettingsE
             ));
         }
     }
+
     let id = names::AWS_KEY_ID;
     let secret = names::AWS_SECRET;
     for (name, needed) in [(id, secret), (secret, id), (names::AWS_TOKEN, id)] {
@@ -239,6 +249,7 @@ fn check_combinations(values: &BTreeMap<String, String>) -> Result<(), SettingsE
             ));
         }
     }
+
     Ok(())
 }
 
@@ -251,6 +262,7 @@ fn named_bucket(values: &BTreeMap<String, String>) -> Result<(Store, String), Se
             own.iter().find(|name| values.contains_key(**name))?,
         ))
     });
+
     let Some((store, class, naming, first)) = used.next() else {
         let choices = [
             names::S3_BUCKET,
@@ -259,16 +271,19 @@ fn named_bucket(values: &BTreeMap<String, String>) -> Result<(Store, String), Se
             names::ROOT,
         ]
         .join(", rsm.config.");
+
         return Err(SettingsError(format!(
             "remote.log.storage.system.enable=true needs a bucket: set one of rsm.config.{choices}"
         )));
     };
+
     if let Some((.., second)) = used.next() {
         return Err(SettingsError::about(
             first,
             format!("and rsm.config.{second} are for two stores: keep one"),
         ));
     }
+
     if values
         .get(names::BACKEND)
         .is_some_and(|named| named.rsplit('.').next() != Some(class))
@@ -278,9 +293,11 @@ fn named_bucket(values: &BTreeMap<String, String>) -> Result<(Store, String), Se
             format!("does not fit rsm.config.{first}: remove it"),
         ));
     }
+
     let name = values
         .get(naming)
         .ok_or_else(|| SettingsError::about(first, format!("needs rsm.config.{naming}")))?;
+
     if store != Store::Directory {
         plain_name(naming, name)?;
     } else if name.contains("://") {
@@ -289,6 +306,7 @@ fn named_bucket(values: &BTreeMap<String, String>) -> Result<(Store, String), Se
             "must be the path of a directory, and not a URL",
         ));
     }
+
     Ok((store, name.clone()))
 }
 
@@ -311,6 +329,7 @@ pub(crate) fn endpoint(source: &str, url: &str) -> Result<String, SettingsError>
     if has_scheme && !url.contains(['@', '?', '#']) && url.parse().is_ok_and(is_valid) {
         return Ok(url.trim_end_matches('/').to_owned());
     }
+
     Err(SettingsError(format!(
         "{source} must be a URL like https://host:port, without a user or a query"
     )))
@@ -324,6 +343,7 @@ impl fmt::Display for BucketSettings {
             Store::Azure => "az://",
             Store::Directory => "",
         };
+
         let separator = if self.prefix.is_empty() { "" } else { "/" };
         write!(f, "{scheme}{}{separator}{}", self.name, self.prefix)
     }

@@ -112,6 +112,7 @@ impl State {
             }
             Change::Delete(keys) => keys.iter().for_each(|key| drop(self.objects.remove(key))),
         }
+
         Ok(())
     }
 
@@ -126,6 +127,7 @@ impl State {
             let _entered = runtime.enter();
             self.now = self.now.max(*time + met.elapsed());
         }
+
         if let Ok(runtime) = Handle::try_current()
             && self
                 .clocks
@@ -134,6 +136,7 @@ impl State {
         {
             self.clocks.push((runtime, Instant::now(), self.now));
         }
+
         while self.late.first().is_some_and(|(due, _)| *due <= self.now) {
             let (_, change) = self.late.remove(0);
             // Nobody waits for the outcome any more.
@@ -239,6 +242,7 @@ impl SimulatedBucket {
         serve: impl FnOnce(&mut State) -> Result<T, BucketError>,
     ) -> Result<T, BucketError> {
         sleep(self.up_to(LATENCY_MAX)).await;
+
         if self.state().has_outage {
             return failed("has an outage");
         }
@@ -246,11 +250,14 @@ impl SimulatedBucket {
             sleep(SILENCE_MAX).await;
             return failed("does not answer");
         }
+
         if self.meets(|faults| faults.failures) {
             return failed("answers with an error");
         }
+
         let answer = serve(&mut self.state());
         sleep(self.up_to(LATENCY_MAX)).await;
+
         if self.meets(|faults| faults.lost_answers) {
             failed("has lost an answer")
         } else {
@@ -262,6 +269,7 @@ impl SimulatedBucket {
         if !self.meets(|faults| faults.late_writes) || self.state().has_outage {
             return self.request(|state| state.apply(change)).await;
         }
+
         {
             // Short delays race with the caller's next step, and long ones with its successor.
             let delay = self.up_to(LATENESS_MAX / (1 << self.randomness.below(10)));
@@ -270,6 +278,7 @@ impl SimulatedBucket {
             state.late.push((due, change));
             state.late.sort_by_key(|(due, _)| *due);
         }
+
         sleep(self.up_to(LATENCY_MAX)).await;
         failed("has closed the connection")
     }
@@ -303,6 +312,7 @@ impl Bucket for SimulatedBucket {
         expected: Option<&Version>,
     ) -> Result<Version, BucketError> {
         self.state().count(key, |counts| &mut counts.writes);
+
         let object = Object::of(bytes);
         let version = object.version.clone();
         self.change(Change::PutIf(
@@ -311,6 +321,7 @@ impl Bucket for SimulatedBucket {
             expected.cloned(),
         ))
         .await?;
+
         if self.meets(|faults| faults.self_conflicts) {
             Err(BucketError::Conflict(key.to_owned()))
         } else {
@@ -320,11 +331,13 @@ impl Bucket for SimulatedBucket {
 
     async fn list(&self, folder: &str) -> Result<Listing, BucketError> {
         self.state().count(folder, |counts| &mut counts.lists);
+
         let start = if folder.is_empty() {
             String::new()
         } else {
             key::of_object("", folder)? + "/"
         };
+
         self.request(|state| {
             let mut folders = BTreeSet::new();
             let mut objects = Vec::new();
@@ -338,6 +351,7 @@ impl Bucket for SimulatedBucket {
                     None => objects.push(rest.to_owned()),
                 }
             }
+
             Ok(Listing {
                 folders: folders.into_iter().map(str::to_owned).collect(),
                 objects,
@@ -348,6 +362,7 @@ impl Bucket for SimulatedBucket {
 
     async fn walk(&self, folder: &str, visitor: &mut Visitor<'_>) -> Result<(), BucketError> {
         self.state().count(folder, |counts| &mut counts.lists);
+
         let start = key::of_object("", folder)? + "/";
         self.request(|state| {
             let below = state
@@ -364,6 +379,7 @@ impl Bucket for SimulatedBucket {
                     },
                 );
             }
+
             Ok(())
         })
         .await
@@ -374,6 +390,7 @@ impl Bucket for SimulatedBucket {
             .count(keys.first().map_or("", String::as_str), |counts| {
                 &mut counts.deletes
             });
+
         let mut keys = keys
             .iter()
             .map(|key| key::of_object("", key))
@@ -381,6 +398,7 @@ impl Bucket for SimulatedBucket {
         let is_partial = self.meets(|faults| faults.failures);
         keys.retain(|_| !is_partial || self.randomness.below(2) == 0);
         self.change(Change::Delete(keys)).await?;
+
         if is_partial {
             failed("has deleted only some objects")
         } else {

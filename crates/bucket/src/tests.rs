@@ -41,6 +41,7 @@ async fn keeps_the_contract(handles: &[Arc<dyn Bucket>]) {
     let bucket = &*handles[0];
     assert!(bucket.get("a/missing").await.unwrap().is_none());
     assert_eq!(bucket.list("a").await.unwrap(), Listing::default());
+
     for key in ["", "/a", "a/", "a//b", "../a", "a b"] {
         assert_fails(bucket.put(key, Bytes::new()).await, "no valid key");
     }
@@ -51,17 +52,20 @@ async fn keeps_the_contract(handles: &[Arc<dyn Bucket>]) {
         bucket.put(key, bytes.clone()).await.unwrap();
         assert_eq!(bucket.get(key).await.unwrap().unwrap().bytes, bytes);
     }
+
     let listing = |folders, objects| {
         Ok(Listing {
             folders: strings(folders),
             objects: strings(objects),
         })
     };
+
     assert_eq!(
         bucket.list("a").await,
         listing(&["b", "b-1"], &["x.log", "y"])
     );
     assert_eq!(bucket.list("").await, listing(&["a", "ab"], &["top"]));
+
     let mut walked = Vec::new();
     bucket
         .walk("a", &mut |name, size_bytes| {
@@ -69,6 +73,7 @@ async fn keeps_the_contract(handles: &[Arc<dyn Bucket>]) {
         })
         .await
         .unwrap();
+
     walked.sort();
     assert_eq!(
         walked,
@@ -86,15 +91,19 @@ async fn keeps_the_contract(handles: &[Arc<dyn Bucket>]) {
             .iter()
             .filter(|result| matches!(result, Err(BucketError::Conflict(_))));
         assert_eq!(conflicts.count(), 5, "{results:?}");
+
         let winner = results.iter().position(Result::is_ok).unwrap();
         let object = bucket.get("c/race").await.unwrap().unwrap();
         assert_eq!(
             (object.bytes, Ok(&object.version)),
             (content(winner), results[winner].as_ref())
         );
+
         expected = Some(object.version);
     }
+
     check(bucket, "c/race").await.unwrap();
+
     let revived = bucket
         .put_if("c/race", Bytes::new(), expected.as_ref())
         .await;
@@ -103,7 +112,9 @@ async fn keeps_the_contract(handles: &[Arc<dyn Bucket>]) {
     bucket.delete(&[]).await.unwrap();
     bucket.delete(&keys[..2]).await.unwrap();
     assert_eq!(bucket.list("a").await.unwrap().objects, ["x.log", "y"]);
+
     bucket.delete(&keys).await.unwrap();
+
     for key in &keys {
         assert!(bucket.get(key).await.unwrap().is_none());
     }

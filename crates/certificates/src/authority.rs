@@ -89,6 +89,7 @@ impl Authority {
                     .pem()
                     .into_bytes();
                 create_folder(folder)?;
+
                 let mut batch = Batch::default();
                 batch.add(&key_path, key.serialize_pem().as_bytes(), FileAccess::Owner)?;
                 batch.add(&path, &pem, FileAccess::Everyone)?;
@@ -96,17 +97,21 @@ impl Authority {
                 return Ok((Self::new(&path, key, pem, now_s)?, true));
             }
         };
+
         Ok((Self::new(&path, stored.0, stored.1, now_s)?, false))
     }
 
     fn new(path: &Path, key: KeyPair, pem: Vec<u8>, now_s: i64) -> Result<Self, CertificatesError> {
         let (certificates, chain) = read_chain(&pem, &key, now_s)
             .map_err(|error| CertificatesError::unusable(path, error.to_string()))?;
+
         // The name is set when a certificate is signed.
         let mut params = CertificateParams::default();
+
         if let Some(id) = &chain[0].key_id {
             params.key_identifier_method = KeyIdMethod::PreSpecified(id.clone());
         }
+
         Ok(Self {
             pem,
             certificates,
@@ -168,16 +173,19 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+
         if member.kind == Kind::Node {
             params
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
+
         let key = new_key()?;
         let draft = params.signed_by(&key, &self.issuer)?;
         let certificate = self
             .with_own_name(draft.der())
             .and_then(|der| Certificate::parse(der).ok());
+
         Ok(Credentials {
             key,
             certificate: certificate.ok_or(rcgen::Error::CouldNotParseCertificate)?,
@@ -189,11 +197,14 @@ impl Authority {
     fn with_own_name(&self, certificate: &[u8]) -> Option<Vec<u8>> {
         /// The fields before it are the version, the serial number and the algorithm.
         const ISSUER: usize = 3;
+
         let [content, algorithm, _] = *Vec::<AnyRef<'_>>::from_der(certificate).ok()? else {
             return None;
         };
+
         let mut fields: Vec<AnyRef<'_>> = content.decode_as().ok()?;
         *fields.get_mut(ISSUER)? = AnyRef::from_der(&self.own().subject).ok()?;
+
         let content = Any::encode_from(&fields).ok()?;
         let signature = self.issuer.key().sign(&content.to_der().ok()?).ok()?;
         let signature = Any::encode_from(&BitStringRef::from_bytes(&signature).ok()?).ok()?;
@@ -212,11 +223,14 @@ fn read_chain(
     if own.public_key != key.public_key_raw() {
         return Err(AuthorityError::OtherKey);
     }
+
     check_authority(own, 0, now_s)?;
+
     let chain = chain(own, &certificates)?;
     for (below, certificate) in chain.iter().enumerate().skip(1) {
         check_authority(certificate, below, now_s)?;
     }
+
     Ok((certificates, chain))
 }
 
@@ -236,8 +250,10 @@ fn chain(
                 subject: readable(&last.subject),
             }
         })?;
+
         chain.push(issuer.clone());
     }
+
     Ok(chain)
 }
 
@@ -283,6 +299,7 @@ fn authority_params(now_s: i64) -> CertificateParams {
         now_s,
         now_s + i64::from(AUTHORITY_DAYS) * DAY_S,
     );
+
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params

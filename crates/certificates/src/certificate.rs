@@ -57,6 +57,7 @@ impl Certificate {
                 certificates.push(Self::parse(section.contents)?);
             }
         }
+
         Ok(certificates)
     }
 
@@ -76,6 +77,7 @@ impl Certificate {
             .unwrap_or_default();
         let mut key_id = None;
         let mut issuer_key_id = None;
+
         let mut path_length = None;
         let mut may_sign = true;
         let mut is_for_tls = true;
@@ -95,6 +97,7 @@ impl Certificate {
                 _ => {}
             }
         }
+
         Ok(Self {
             public_key: parsed.public_key().subject_public_key.data.to_vec(),
             life: (
@@ -119,6 +122,7 @@ impl Certificate {
     /// The certificate as a section of a PEM file.
     pub(crate) fn pem(&self) -> String {
         const LINE_BYTES: usize = 48;
+
         let lines: String = self
             .der
             .chunks(LINE_BYTES)
@@ -142,6 +146,7 @@ impl Certificate {
         ) else {
             return false;
         };
+
         own.issuer() == issuer.subject() && own.verify_signature(Some(issuer.public_key())).is_ok()
     }
 

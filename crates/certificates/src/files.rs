@@ -39,10 +39,12 @@ impl Batch {
         if read(path)?.is_some_and(|old| old == bytes) {
             return Ok(());
         }
+
         let temporary = temporary(path);
         // An interrupted run may have left one, with other permissions.
         remove(&temporary).map_err(CertificatesError::writing(&temporary))?;
         self.files.push((temporary.clone(), path.to_owned()));
+
         let mode = if access == FileAccess::Owner {
             0o600
         } else {
@@ -55,8 +57,10 @@ impl Batch {
                 .mode(mode)
                 .open(&temporary)?;
             file.write_all(bytes)?;
+
             file.sync_all()
         };
+
         write().map_err(CertificatesError::writing(path))
     }
 
@@ -76,12 +80,14 @@ impl Batch {
                     .collect();
                 return Err(CertificatesError::writing(&path)(error));
             }
+
             if let Some(folder) = path.parent() {
                 File::open(folder)
                     .and_then(|folder| folder.sync_all())
                     .map_err(CertificatesError::writing(folder))?;
             }
         }
+
         Ok(())
     }
 }
@@ -126,9 +132,11 @@ pub(crate) fn folders(path: &Path) -> Result<Vec<String>, CertificatesError> {
                 names.extend(entry.file_name().into_string().ok());
             }
         }
+
         names.sort();
         Ok(names)
     };
+
     match list() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         names => names.map_err(CertificatesError::reading(path)),

@@ -29,6 +29,7 @@ pub(crate) fn of_key<'a>(
     let chain = PrivateKeyChain::new(alias, PrivateKey::from_der(key)?, certificates);
     let mut store = KeyStore::new();
     store.add_entry(alias, KeyStoreEntry::PrivateKeyChain(chain));
+
     write(&store, password)
 }
 
@@ -49,6 +50,7 @@ pub(crate) fn of_trusted<'a>(
             KeyStoreEntry::Certificate(Certificate::from_der(certificate)?),
         );
     }
+
     write(&store, password)
 }
 

@@ -59,7 +59,9 @@ pub fn run(
         files::create_folder(&folder)?;
         Some(files::Lock::on(&folder)?)
     };
+
     let members = members::all(&folder, options)?;
+
     if options.dry_run && files::read(&folder.join("ca/ca.pem"))?.is_none() {
         let names = members.iter().map(|member| member.name.as_str());
         let changes: Vec<_> = ["CA"]
@@ -69,6 +71,7 @@ pub fn run(
             .collect();
         return report::write_preview(&changes, out).map_err(CertificatesError::Report);
     }
+
     let (authority, is_new) = Authority::open(&folder.join("ca"), now_s)?;
     let updater = MemberUpdater {
         folder: &folder,
@@ -79,6 +82,7 @@ pub fn run(
         node_folder: options.node_folder.as_deref(),
         super_users: &properties::super_users(&members),
     };
+
     if options.dry_run {
         let changes = members
             .iter()
@@ -86,12 +90,15 @@ pub fn run(
         let changes = changes.collect::<Result<Vec<_>, CertificatesError>>()?;
         return report::write_preview(&changes, out).map_err(CertificatesError::Report);
     }
+
     let mut states = Vec::new();
     for member in members {
         let result = updater.update(&member)?;
         states.push((member, result));
     }
+
     updater.update(&Member::anyone())?;
+
     let report = Report {
         folder: &folder,
         authority: &authority,
@@ -100,5 +107,6 @@ pub fn run(
         days: options.days,
         now_s,
     };
+
     report.write(out).map_err(CertificatesError::Report)
 }

@@ -69,10 +69,12 @@ impl Member {
                 hosts.push(host);
             }
         }
+
         let name = hosts[0].clone();
         if name.starts_with('*') {
             return Err(NameError::WildcardFirst(name));
         }
+
         check_name(&name)?;
         Ok(Self {
             kind: Kind::Node,
@@ -86,6 +88,7 @@ impl Member {
         if name.trim().is_empty() {
             return Err(NameError::Empty);
         }
+
         // Java writes most of these with a backslash in principals, where mapping rules and ACLs would have to repeat
         // it. The names in PKCS12 stores have characters of 16 bits.
         let special = |c: char| c.is_control() || c > '\u{ffff}' || "/\\,+\"<>;=#".contains(c);
@@ -95,6 +98,7 @@ impl Member {
         if name.trim() != name || name.starts_with('.') {
             return Err(NameError::InvalidEnds);
         }
+
         check_name(name)?;
         Ok(Self {
             kind: Kind::User,
@@ -120,6 +124,7 @@ fn check_name(name: &str) -> Result<(), NameError> {
     if RESERVED.contains(&name) {
         return Err(NameError::Reserved(name.to_owned()));
     }
+
     Ok(())
 }
 
@@ -132,8 +137,10 @@ fn host(text: &str) -> Result<String, NameError> {
     if let Ok(address) = bare.parse::<IpAddr>() {
         return Ok(address.to_string());
     }
+
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     let labels = name.strip_prefix("*.").unwrap_or(&name);
+
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label
@@ -142,6 +149,7 @@ fn host(text: &str) -> Result<String, NameError> {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
+
     // A last label of digits only is a mistyped address.
     let is_number = labels
         .rsplit('.')
@@ -150,6 +158,7 @@ fn host(text: &str) -> Result<String, NameError> {
     if name.len() <= 253 && labels.split('.').all(is_label) && !is_number {
         return Ok(name);
     }
+
     let is_with_port = text
         .rsplit_once(':')
         .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
@@ -174,6 +183,7 @@ pub(crate) fn all(
             Some(other) => return Err(conflict(other, member)),
         }
     }
+
     for name in files::folders(folder)? {
         let path = |file: &str| folder.join(&name).join(file);
         let node = files::read(&path("node.pem"))?;
@@ -183,6 +193,7 @@ pub(crate) fn all(
             (None, Some(_)) => Kind::User,
             (None, None) => continue,
         };
+
         match (members.iter().find(|member| member.name == name), node) {
             (Some(member), _) if member.kind == kind => {}
             (Some(member), _) => {
@@ -200,6 +211,7 @@ pub(crate) fn all(
                         let reason = format!("{reason}. Name the node with --node to replace it");
                         CertificatesError::unusable(&path("node.pem"), reason)
                     })?;
+
                 members.push(Member { kind, name, hosts });
             }
             (None, None) => members.push(Member {
@@ -209,9 +221,11 @@ pub(crate) fn all(
             }),
         }
     }
+
     if members.is_empty() {
         return Err(CertificatesError::NoMembers);
     }
+
     members.sort_by(|a, b| (a.kind, &a.name).cmp(&(b.kind, &b.name)));
     Ok(members)
 }

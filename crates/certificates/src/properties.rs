@@ -22,6 +22,7 @@ pub(crate) fn of_node(node: &Member, folder: &Path, password: &str, super_users:
     } else {
         node.name.clone()
     };
+
     let stores = stores(Some("node"), folder, password);
     format!(
         "# Written by `dohle certificates`, which replaces changes: copy the lines to server.properties, where they replace those with\n\
@@ -50,11 +51,13 @@ pub(crate) fn of_librdkafka(stem: Option<&str>, folder: &Path) -> String {
         "security.protocol=ssl\nssl.ca.location={}\n",
         file("ca.pem")
     );
+
     if let Some(stem) = stem {
         let certificate = file(&format!("{stem}.pem"));
         let key = file(&format!("{stem}.key"));
         text += &format!("ssl.certificate.location={certificate}\nssl.key.location={key}\n");
     }
+
     text
 }
 
@@ -66,6 +69,7 @@ fn stores(stem: Option<&str>, folder: &Path, password: &str) -> String {
             "ssl.{kind}.type=PKCS12\nssl.{kind}.location={location}\nssl.{kind}.password={password}\n"
         )
     };
+
     let keys = stem
         .map(|stem| store("keystore", &format!("{stem}.p12")))
         .unwrap_or_default();
@@ -87,5 +91,6 @@ fn escaped(value: &str) -> String {
             }
         }
     }
+
     text
 }

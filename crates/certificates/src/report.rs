@@ -29,6 +29,7 @@ impl Report<'_> {
         let width = names.max().unwrap_or_default().max("CA".len());
         let end_s = self.authority.expiry_s();
         let change = if self.is_new { "new" } else { "kept" };
+
         writeln!(out, "Certificates in {}:", self.folder.display())?;
         writeln!(
             out,
@@ -36,6 +37,7 @@ impl Report<'_> {
             "CA",
             day(end_s)
         )?;
+
         for (member, states) in self.states {
             writeln!(
                 out,
@@ -45,6 +47,7 @@ impl Report<'_> {
                 states.change
             )?;
         }
+
         if self.is_new {
             let key = self.folder.join("ca/ca.key");
             writeln!(
@@ -53,6 +56,7 @@ impl Report<'_> {
                 key.display()
             )?;
         }
+
         if self.authority.shortens(self.now_s, self.days) {
             writeln!(
                 out,
@@ -60,6 +64,7 @@ impl Report<'_> {
                 day(end_s)
             )?;
         }
+
         for (member, states) in self.states {
             if let Some(settings) = &states.settings {
                 let path = self.folder.join(&member.name).join("tls.properties");
@@ -71,6 +76,7 @@ impl Report<'_> {
                 )?;
             }
         }
+
         let user = self
             .states
             .iter()
@@ -82,6 +88,7 @@ impl Report<'_> {
         if let (true, Some((user, _)), Some((node, _))) = (self.is_new, user, node) {
             let settings = self.folder.join(&user.name).join("client.properties");
             writeln!(out, "\nTo connect as {}:\n", user.name)?;
+
             let host = if node.name.contains(':') {
                 format!("[{}]", node.name)
             } else {
@@ -93,6 +100,7 @@ impl Report<'_> {
                 settings.display()
             )?;
         }
+
         Ok(())
     }
 }

@@ -55,6 +55,7 @@ impl Folder {
             &mut out,
         )
         .map_err(|error| error.to_string())?;
+
         Ok(String::from_utf8(out).unwrap())
     }
 
@@ -87,6 +88,7 @@ impl Folder {
             .lines()
             .filter(|line| !line.starts_with('#'))
             .map(|line| line.split_once('=').unwrap());
+
         lines
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect()
@@ -104,6 +106,7 @@ impl Folder {
                     folders.push(path);
                     continue;
                 }
+
                 let name = path.strip_prefix(self.0.path()).unwrap().to_owned();
                 content.insert(
                     name.clone(),
@@ -111,6 +114,7 @@ impl Folder {
                 );
             }
         }
+
         content
     }
 }
@@ -145,6 +149,7 @@ fn files_with_keys_and_passwords_are_for_their_owner_only() {
             .collect::<Vec<_>>()
             .join(" ")
     };
+
     assert_eq!(names("ca"), "ca.key ca.pem");
     assert_eq!(
         names("broker-1.example.com"),
@@ -158,6 +163,7 @@ fn files_with_keys_and_passwords_are_for_their_owner_only() {
         names("trust"),
         "ca.p12 ca.pem client.properties librdkafka.properties password"
     );
+
     for (path, (bytes, mode)) in &content {
         let name = path.file_name().unwrap().to_str().unwrap();
         let is_public = ["ca.pem", "ca.p12", "node.pem", "user.pem"].contains(&name)
@@ -170,6 +176,7 @@ fn files_with_keys_and_passwords_are_for_their_owner_only() {
             path.display()
         );
     }
+
     assert_eq!(mode(&folder.path("ca")), 0o700);
 }
 
@@ -183,6 +190,7 @@ fn the_report_has_the_settings_of_each_node() {
             report.contains(&String::from_utf8(folder.read(&name)).unwrap()),
             "{report}"
         );
+
         let settings = folder.properties(&name);
         assert_eq!(
             settings["advertised.listeners"],
@@ -197,10 +205,12 @@ fn the_report_has_the_settings_of_each_node() {
             folder.path(node).join("node.p12").to_str().unwrap()
         );
     }
+
     assert!(
         report.contains("alice/client.properties --list"),
         "{report}"
     );
+
     let report = folder.run(0, "--node-folder /etc/dohle/tls").unwrap();
     assert_eq!(
         report

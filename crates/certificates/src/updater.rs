@@ -78,6 +78,7 @@ impl MemberUpdater<'_> {
         }
 
         create_folder(&folder)?;
+
         let mut batch = Batch::default();
         let secret = if member.kind == Kind::Anyone {
             FileAccess::Everyone
@@ -87,25 +88,30 @@ impl MemberUpdater<'_> {
         let password = password(&folder, &mut batch, secret)?;
         let mut change = Change::Kept;
         let mut end_s = self.authority.expiry_s();
+
         if let Some((Credentials { key, certificate }, own_change)) = credentials {
             change = own_change;
             end_s = certificate.life.1;
+
             let pem: String = self
                 .authority
                 .chain_of(&certificate)
                 .map(Certificate::pem)
                 .collect();
+
             batch.add(
                 &path("key"),
                 key.serialize_pem().as_bytes(),
                 FileAccess::Owner,
             )?;
             batch.add(&path("pem"), pem.as_bytes(), FileAccess::Everyone)?;
+
             let chain = || {
                 self.authority
                     .chain_of(&certificate)
                     .map(|certificate| certificate.der.as_slice())
             };
+
             let key = key.serialized_der();
             let store = read(&path("p12"))?;
             if !store.is_some_and(|store| key_stores::holds(&store, &password, Some(key), chain()))
@@ -123,12 +129,14 @@ impl MemberUpdater<'_> {
             &self.authority.pem,
             FileAccess::Everyone,
         )?;
+
         let trusted = || {
             self.authority
                 .certificates
                 .iter()
                 .map(|certificate| certificate.der.as_slice())
         };
+
         let store = read(&folder.join("ca.p12"))?;
         if !store.is_some_and(|store| key_stores::holds(&store, &password, None, trusted())) {
             batch.add(
@@ -139,6 +147,7 @@ impl MemberUpdater<'_> {
         }
 
         let mut settings = None;
+
         if member.kind == Kind::Node {
             let text = properties::of_node(
                 member,
@@ -146,12 +155,14 @@ impl MemberUpdater<'_> {
                 &password,
                 self.super_users,
             );
+
             if add_settings(&mut batch, &folder.join("tls.properties"), &text, secret)? {
                 settings = Some(text);
             }
         } else {
             let java = properties::of_java_client(stem, &folder, &password);
             add_settings(&mut batch, &folder.join("client.properties"), &java, secret)?;
+
             let librdkafka = properties::of_librdkafka(stem, &folder);
             add_settings(
                 &mut batch,
@@ -164,10 +175,13 @@ impl MemberUpdater<'_> {
         if change == Change::Kept && !batch.is_empty() {
             change = Change::Completed;
         }
+
         batch.finish()?;
+
         if let Some(stem) = stem {
             verification::check_files(member, &folder, stem, &password, self.now_s)?;
         }
+
         Ok(MemberState {
             change,
             end_s,
@@ -206,11 +220,13 @@ impl MemberUpdater<'_> {
             (None, Some(_)) => Change::Renewed("its key was missing".to_owned()),
             (Some(_), None) => Change::Renewed("it was missing".to_owned()),
         };
+
         Ok((self.authority.issue(member, self.now_s, self.days)?, change))
     }
 
     fn reason_to_renew(&self, member: &Member, certificate: &Certificate) -> Option<String> {
         let end_s = certificate.life.1;
+
         if !certificate.is_signed_by(self.authority.own()) {
             Some("another CA had signed it".to_owned())
         } else if certificate.hosts != member.hosts {
@@ -262,6 +278,7 @@ fn add_settings(
     if changes {
         batch.add(path, text.as_bytes(), access)?;
     }
+
     Ok(changes)
 }
 
@@ -279,6 +296,7 @@ fn password(
     {
         return Ok(password);
     }
+
     // 122 random bits.
     let password = LiveRandomness.uuid().to_string();
     batch.add(&path, format!("{password}\n").as_bytes(), access)?;

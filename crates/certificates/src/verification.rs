@@ -26,10 +26,12 @@ pub(crate) fn check_credentials(
         certificates,
         key: Some(credentials.key.serialize_pem()),
     };
+
     let trust = Store::Pem {
         certificates: authority.root().pem(),
         key: None,
     };
+
     check(member, keys, trust, now_s).map_err(|error| CertificatesError::Refused {
         name: member.name.clone(),
         error,
@@ -56,6 +58,7 @@ pub(crate) fn check_files(
         certificates: text("pem")?,
         key: Some(text("key")?),
     };
+
     check(member, file(&format!("{stem}.p12")), file("ca.p12"), now_s)
         .and_then(|()| check(member, pem, file("ca.pem"), now_s))
         .map_err(|error| {
@@ -72,6 +75,7 @@ fn check(member: &Member, keys: Store, trust: Store, now_s: i64) -> Result<(), T
     };
     let time = Duration::from_secs(now_s.try_into().unwrap_or_default());
     check_client_certificate(&options, &options, time)?;
+
     if member.kind == Kind::Node {
         let hosts: Vec<_> = member
             .hosts
@@ -80,5 +84,6 @@ fn check(member: &Member, keys: Store, trust: Store, now_s: i64) -> Result<(), T
             .collect();
         check_server_certificate(&options, &options, &hosts, time)?;
     }
+
     Ok(())
 }

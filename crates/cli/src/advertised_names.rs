@@ -30,16 +30,19 @@ impl Identity {
     /// `None` without TLS and Kerberos. So it is for settings that cannot be used, which opening the listener reports.
     fn of(listener: &Listener, config: &ServerConfig, disk: &dyn Disk) -> Option<Self> {
         let kerberos_host = kerberos_host(listener, config);
+
         if !listener.protocol.has_tls() {
             return kerberos_host.is_some().then_some(Self {
                 kerberos_host,
                 ..Self::default()
             });
         }
+
         let options = tls_settings::options(config, &listener.name, &HostSource(disk)).ok()?;
         let is_unchecked = listener.name == config.inter_broker_listener_name
             && !options.checks_host_name
             && kerberos_host.is_none();
+
         Some(Self {
             certified: CertifiedHosts::load(&options).ok()?,
             kerberos_host,
@@ -65,6 +68,7 @@ impl Identity {
             Some(host) => host.eq_ignore_ascii_case(name),
             None => !has_address && certified.covers(name),
         };
+
         // Only a name server may know the domain of the machine.
         let short = machine.split('.').next().unwrap_or(machine);
         let domains = kerberos_host
@@ -72,6 +76,7 @@ impl Identity {
             .chain(&certified.names)
             .filter_map(|name| name.split_once('.'));
         let guesses = domains.map(|(_, domain)| format!("{short}.{domain}"));
+
         let known = [voter, machine]
             .into_iter()
             .filter(|name| name.contains('.'))
@@ -79,6 +84,7 @@ impl Identity {
         let unsure = guesses
             .chain([voter, short].map(str::to_owned))
             .map(|name| (name, false));
+
         // A known name holds while the name servers are away, unless clients on this machine do well without it.
         let has_loopback = certified
             .addresses
@@ -112,6 +118,7 @@ fn kerberos_host(listener: &Listener, config: &ServerConfig) -> Option<String> {
     {
         return None;
     }
+
     let module =
         parse_module(config.jaas_of_listener(&listener.name, dohle_kerberos::MECHANISM)?).ok()?;
     let without_realm = module.options.get("principal")?.trim().split('@').next()?;
@@ -123,6 +130,7 @@ pub(crate) fn apply(config: &mut ServerConfig, disk: &dyn Disk) {
     // A bootstrap server does not count: it may be another node, or a name that all controllers share.
     let mut voters = config.static_voters.clone();
     voters.extend(config.founders());
+
     let voter = voters
         .into_iter()
         .find(|(id, ..)| *id == config.node_id.0)
@@ -134,7 +142,9 @@ pub(crate) fn apply(config: &mut ServerConfig, disk: &dyn Disk) {
             .map(|it| with_name(it, &voter, config, disk).unwrap_or_else(|| it.clone()))
             .collect()
     };
+
     config.listeners = named(&config.listeners, config);
+
     // Otherwise the settings of the quorum say where this controller is.
     if voter.is_empty() && config.controller_addresses.len() > 1 {
         config.controller_listeners = named(&config.controller_listeners, config);
@@ -150,6 +160,7 @@ fn with_name(
     let AdvertisedAddress::LocalAddress { port } = listener.advertised else {
         return None;
     };
+
     let identity = Identity::of(listener, config, disk)?;
     let name = machine::name(disk)?;
     match identity.choose(voter, &name, machine::is_at) {
@@ -164,6 +175,7 @@ fn with_name(
                 "the listener has no host, and advertises addresses because ssl.endpoint.identification.algorithm is empty. If \
                  clients check the name in its certificate, set advertised.listeners"
             );
+
             None
         }
         Choice::NothingFits => {
@@ -173,6 +185,7 @@ fn with_name(
                 "the listener has no host, and its certificate or principal is for no name of this machine that can be looked up. If \
                  clients refuse it, set advertised.listeners"
             );
+
             None
         }
     }
@@ -291,6 +304,7 @@ mod tests {
             dohle_config::Settings::from_properties("s.properties", lines.as_bytes()).unwrap();
         let mut config = ServerConfig::resolve(&settings).unwrap().0;
         apply(&mut config, &dohle_seams::live::LiveDisk);
+
         assert_ne!(
             config.listeners[0].advertised,
             AdvertisedAddress::Address {
@@ -311,11 +325,13 @@ mod tests {
             dohle_config::Settings::from_properties("s.properties", lines.as_bytes()).unwrap();
         let mut config = ServerConfig::resolve(&settings).unwrap().0;
         apply(&mut config, &dohle_seams::live::LiveDisk);
+
         let advertised: Vec<_> = config
             .listeners
             .into_iter()
             .map(|listener| listener.advertised)
             .collect();
+
         let local = |port| AdvertisedAddress::LocalAddress { port };
         assert_eq!(
             advertised,

@@ -25,6 +25,7 @@ fn limit_in(text: &str) -> Option<u64> {
         .lines()
         .find_map(|line| line.strip_prefix("hierarchical_memory_limit "))
         .unwrap_or(text);
+
     // Version 2 has the word `max` for no limit.
     number
         .trim()
@@ -53,18 +54,21 @@ fn limit_files(groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Vec<PathBuf> {
             ),
             _ => continue,
         };
+
         // A container without a namespace for its groups sees only its own part of the tree.
         let Some(below) =
             group.and_then(|group| Path::new(&group.pathname).strip_prefix(&mount.root).ok())
         else {
             continue;
         };
+
         files.extend(below.ancestors().flat_map(|path| {
             names
                 .iter()
                 .map(move |name| mount.mount_point.join(path).join(name))
         }));
     }
+
     files
 }
 
@@ -91,6 +95,7 @@ mod tests {
             limit_in("rss 4096\nhierarchical_memory_limit 268435456\ntotal_rss 4096\n"),
             Some(256 << 20)
         );
+
         for unlimited in [
             "max\n",
             "9223372036854771712\n",
@@ -109,6 +114,7 @@ mod tests {
             files("0::/a/b\n", unified),
             ["/cg/a/b/memory.max", "/cg/a/memory.max", "/cg/memory.max"]
         );
+
         let groups = "5:cpu:/other\n4:memory:/docker/1\n0::/\n";
         let own_part = "40 36 0:36 /docker/1 /cg/memory ro - cgroup cgroup rw,memory";
         assert_eq!(

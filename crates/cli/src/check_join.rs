@@ -60,20 +60,25 @@ pub(crate) fn run(options: &CheckJoinOptions, out: &mut dyn Write) -> anyhow::Re
     report
         .notes
         .extend(configuration::read_environment(&mut settings));
+
     for text in &options.overrides {
         settings.set_override(text)?;
     }
+
     if let Err(error) = configuration::complete(&mut settings, disk) {
         report.refuse(
             format!("{error:#}"),
             "Correct KAFKA_OPTS or that file, and run this command as Kafka's user.",
         );
     }
+
     report
         .checked
         .push(format!("the settings in {}", options.config.display()));
+
     if let Some(config) = check_settings(settings, &mut report) {
         report.check_directories(disk, &config);
+
         let pause = || environment.offload.pause(PAUSE);
         let effective = report.check_cluster(disk, &config, environment.clock.now_ms(), &pause);
         check_listeners(
@@ -82,11 +87,13 @@ pub(crate) fn run(options: &CheckJoinOptions, out: &mut dyn Write) -> anyhow::Re
             &mut report,
         );
     }
+
     let text = if options.json {
         format!("{:#}\n", as_json(&report))
     } else {
         text(&report)
     };
+
     // Ignore errors such as a closed pipe.
     let _ = out.write_all(text.as_bytes());
     Ok(if report.obstacles.is_empty() {
@@ -107,8 +114,10 @@ fn check_settings(settings: Settings, report: &mut JoinReport) -> Option<ServerC
             };
             report.refuse(error.to_string(), remedy);
         }
+
         ServerConfig::resolve(&without(&settings, &errors.0)?)
     });
+
     let Ok((config, warnings)) = resolved else {
         report.refuse(
             "The directories and the cluster were not checked.",
@@ -116,6 +125,7 @@ fn check_settings(settings: Settings, report: &mut JoinReport) -> Option<ServerC
         );
         return None;
     };
+
     report.notes.extend(warnings);
     report.check_settings(&config);
     Some(config)
@@ -142,6 +152,7 @@ fn without(
             rest.set(name, &setting.value, setting.origin.clone());
         }
     }
+
     Ok(rest)
 }
 
@@ -153,6 +164,7 @@ fn check_listeners(config: &ServerConfig, environment: &Environment, report: &mu
         .chain(&config.controller_listeners)
         .map(|it| &it.name)
         .collect();
+
     let of_brokers = Some(&config.inter_broker_listener_name).filter(|_| config.roles.broker);
     let dialed: Vec<&String> = config
         .controller_listener_names
@@ -160,6 +172,7 @@ fn check_listeners(config: &ServerConfig, environment: &Environment, report: &mu
         .into_iter()
         .chain(of_brokers)
         .collect();
+
     let all = own
         .iter()
         .chain(dialed.iter().filter(|name| !own.contains(name)));
@@ -170,12 +183,15 @@ fn check_listeners(config: &ServerConfig, environment: &Environment, report: &mu
                     tls_settings::principal_rules(config, name)?;
                     ServerTls::new(&options)?;
                 }
+
                 if dialed.contains(name) {
                     ClientTls::new(&options)?;
                 }
+
                 Ok(())
             },
         );
+
         match loaded {
             Ok(()) => report.checked.push(format!("the certificates of the listener {name}")),
             Err(error) => report.refuse(
@@ -184,6 +200,7 @@ fn check_listeners(config: &ServerConfig, environment: &Environment, report: &mu
             ),
         }
     }
+
     for error in dohle_broker::check_logins(config, environment.clone(), Arc::new(TcpConnector)) {
         let remedy = "If Kafka has a JAAS file, run this command with its KAFKA_OPTS. Otherwise change the login settings.";
         report.refuse(error.to_string(), remedy);
@@ -205,6 +222,7 @@ fn text(report: &JoinReport) -> String {
             .map(|line| format!("- {}\n", printable(line)))
             .collect::<String>()
     };
+
     let obstacles = report
         .obstacles
         .iter()
@@ -218,6 +236,7 @@ fn text(report: &JoinReport) -> String {
         .iter()
         .filter(|(_, lines)| !lines.is_empty())
         .map(|(title, lines)| format!("{title}\n{lines}\n"));
+
     let verdict = match report.obstacles.len() {
         0 => "nothing stands in the way".to_owned(),
         count => counted(count, "obstacle"),
@@ -248,6 +267,7 @@ mod tests {
             "principal.builder.class",
             "listener.name.plaintext.plain.sasl.server.callback.handler.class",
         ];
+
         let lines = names
             .map(|name| format!("{name}=com.example.Own\n"))
             .concat();
@@ -255,6 +275,7 @@ mod tests {
             "{lines}remote.log.storage.system.enable=true\nmetric.reporters=a.B"
         ));
         assert_eq!(config.unwrap().log_dirs, [PathBuf::from("/d")]);
+
         let text = text(&report);
         for name in names
             .iter()
@@ -262,6 +283,7 @@ mod tests {
         {
             assert!(text.contains(name), "{name}: {text}");
         }
+
         assert!(text.ends_with("\n6 obstacles\n"), "{text}");
     }
 
@@ -282,6 +304,7 @@ mod tests {
                        listener.name.sasl_ssl.plain.sasl.jaas.config=com.example.Ldap required;";
         let (config, mut report) = checked(secured);
         check_listeners(&config.unwrap(), &environment, &mut report);
+
         let text = text(&report);
         for words in [
             "/nonexistent/keys.p12",

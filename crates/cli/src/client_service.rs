@@ -58,6 +58,7 @@ impl ClientService {
                 report.used.join(", ")
             );
         }
+
         if !report.ignored.is_empty() {
             // This is no error, because Kubernetes sets such variables for a service with the name kafka-console.
             tracing::warn!(
@@ -71,12 +72,14 @@ impl ClientService {
                 .iter()
                 .for_each(|value| settings.set(property, value, Origin::Option { name }));
         }
+
         settings.resolve_references(&HostSource(disk));
         settings.check()?;
         settings
             .warnings()
             .iter()
             .for_each(|warning| tracing::warn!("{warning}"));
+
         let mut foreign = Vec::new();
         for (name, setting) in settings
             .iter()
@@ -91,6 +94,7 @@ impl ClientService {
                 tracing::warn!("{}: {name}: {slip}", setting.origin);
             }
         }
+
         if !foreign.is_empty() {
             // Their names are left out: a line without a name may be the rest of a password.
             tracing::warn!(
@@ -99,6 +103,7 @@ impl ClientService {
                 self.0
             );
         }
+
         Ok(settings)
     }
 
@@ -119,6 +124,7 @@ impl ClientService {
         if let Some(name) = client.iter().map(|(name, _)| name).find(is_own) {
             bail!("{name} is not a property of a client: move it to the file of --config");
         }
+
         Ok(client)
     }
 
@@ -138,6 +144,7 @@ impl ClientService {
             }
             None => client.set_default("bootstrap.servers", "localhost:9092"),
         }
+
         Ok(())
     }
 }

@@ -100,6 +100,7 @@ fn tools() -> String {
         "Run one of these by the name of its Java class",
     )]);
     let tools = tools.map(|(name, purpose)| format!("  {name:32} {purpose}\n"));
+
     format!(
         "Kafka's tools, with their usual options:\n{}",
         tools.collect::<String>()
@@ -119,9 +120,11 @@ impl CommandLine {
             }
             error
         })?;
+
         if let Command::Server(options) = &mut line.command {
             options.config = options.config.take().or_else(|| options.file.take());
         }
+
         Ok(line)
     }
 }
@@ -136,6 +139,7 @@ fn advice(error: &clap::Error, arguments: &[OsString]) -> Option<&'static str> {
     let Some(ContextValue::String(argument)) = error.get(kind) else {
         return None;
     };
+
     let lower = argument.to_ascii_lowercase();
     let is_file = [".properties", ".yaml", ".yml"]
         .iter()
@@ -190,6 +194,7 @@ fn advice(error: &clap::Error, arguments: &[OsString]) -> Option<&'static str> {
         _ if is_file => "start a node with this file with 'dohle server FILE'",
         _ => return None,
     };
+
     Some(advice)
 }
 
@@ -326,6 +331,7 @@ mod tests {
                     .get_arguments()
                     .find(|option| option.get_long() == Some(name))
             };
+
             if let (Some(dry_run), Some(yes)) = (option("dry-run"), option("yes")) {
                 assert!(
                     command.get_arg_conflicts_with(dry_run).contains(&yes),
@@ -333,6 +339,7 @@ mod tests {
                     command.get_name()
                 );
             }
+
             commands.extend(command.get_subcommands().cloned());
         }
     }
@@ -354,10 +361,12 @@ mod tests {
             "-f",
             "metadata.version=30",
         ];
+
         let parsed = CommandLine::try_parse_from(line).unwrap();
         let Command::Storage(StorageCommand::Format(options)) = parsed.command else {
             panic!("{parsed:?}")
         };
+
         assert!(options.standalone && options.ignore_formatted && options.cluster_id == "a");
         assert!(
             CommandLine::try_parse_from([
@@ -385,11 +394,13 @@ mod tests {
             let Command::Server(options) = read(line).unwrap().command else {
                 panic!("{line}")
             };
+
             assert_eq!(
                 (options.config, options.overrides),
                 (Some(PathBuf::from("f")), vec!["a=b".to_owned()])
             );
         }
+
         for line in [
             "dohle server f --config g",
             "dohle server f --listen :1",

@@ -26,6 +26,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Settings> {
         };
         format!("cannot read the configuration file {shown}{advice}")
     })?;
+
     Ok(Settings::from_file(&shown, &bytes)?)
 }
 
@@ -51,12 +52,14 @@ pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
 /// Applies `KAFKA_*` variables, and returns a line for the log that lists the ones used.
 pub(crate) fn read_environment(settings: &mut Settings) -> Option<String> {
     let mut report = settings.set_environment(variables());
+
     // This variable names no property, but `complete` reads its JAAS file.
     if JavaOptions(&java_options()).jaas_file().is_some() {
         report
             .used
             .extend(report.ignored.extract_if(.., |name| name == JAVA_OPTIONS));
     }
+
     let ignored = if report.ignored.is_empty() {
         String::new()
     } else {
@@ -83,25 +86,31 @@ pub(crate) fn load(
     if let Some(line) = read_environment(&mut settings) {
         tracing::info!("{line}");
     }
+
     if let Some(address) = &options.listen {
         settings.set_listen(address)?;
     }
+
     if let Some(folder) = &options.data {
         let folder = folder
             .to_str()
             .context("--data: the folder name is not valid UTF-8")?;
         settings.set("log.dirs", folder, Origin::Option { name: "--data" });
     }
+
     for text in &options.overrides {
         settings.set_override(text)?;
     }
+
     #[cfg(target_os = "linux")]
     if let Some(limit_bytes) = crate::cgroup::memory_limit() {
         settings.set_memory_limit(limit_bytes);
     }
+
     if cfg!(target_os = "macos") && settings.get(IGNORES_CASE).is_none() {
         settings.set(IGNORES_CASE, "true", Origin::BuiltIn);
     }
+
     complete(&mut settings, disk)?;
     Ok(ServerConfig::resolve(&settings)?)
 }

@@ -28,6 +28,7 @@ const CREDENTIALS: [&str; 2] = ["sasl.jaas.config", "sasl.oauthbearer.token.endp
 /// Serves the console until a signal arrives.
 pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
     logging::start()?;
+
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
@@ -38,6 +39,7 @@ pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
     let environment = Environment::live(runtime.handle().clone(), runtime.handle().clone());
     let settings = dohle_console::Settings::read(&property, Arc::new(TcpConnector), environment)?;
     let console = Console::start(settings, cluster_access(&LiveDisk, options)?)?;
+
     // The console also works if nobody reads this.
     let _ = writeln!(std::io::stdout(), "The console is at {}", console.url());
     runtime.block_on(async {
@@ -45,6 +47,7 @@ pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
         tracing::info!(signal, "stopping");
         console.shutdown().await;
     });
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -56,6 +59,7 @@ pub(crate) fn with_registry(
     let Some(registry) = registry else {
         return settings;
     };
+
     match registry.client_tls() {
         Ok(tls) => settings.with_own_registry(registry.url(), tls, registry.has_logins()),
         Err(error) => {
@@ -90,17 +94,21 @@ fn written_settings(
             options.schema_registry.clone(),
         ),
     ];
+
     CONSOLE.written_settings(disk, options.config.as_deref(), variables, &of_options)
 }
 
 fn cluster_access(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result<ClusterAccess> {
     let mut properties = Properties::default();
     let mut identity = Identity::Anonymous;
+
     if let Some(path) = &options.command_config {
         properties = CONSOLE.read_client(disk, path)?;
         identity = identity_in(&properties)?;
     }
+
     CONSOLE.set_brokers(&mut properties, options.bootstrap_server.as_deref())?;
+
     // A viewer's commands need a file with their own account.
     let shown = if matches!(identity, Identity::Viewer(_)) {
         Some(in_node::CLIENT_FILE.to_owned())
@@ -110,6 +118,7 @@ fn cluster_access(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result<C
             .as_ref()
             .map(|path| path.display().to_string())
     };
+
     Ok(ClusterAccess::new(properties, identity, shown))
 }
 
@@ -121,6 +130,7 @@ fn identity_in(properties: &Properties) -> anyhow::Result<Identity> {
     if !has_sasl || CREDENTIALS.iter().any(|name| text(name).is_some()) {
         return Ok(Identity::Operator);
     }
+
     Ok(Identity::Viewer(match text("sasl.mechanism") {
         Some(dohle_kerberos::MECHANISM) => {
             bail!("viewers cannot log in with GSSAPI: set sasl.jaas.config to your own account")
@@ -156,6 +166,7 @@ mod tests {
         let Command::Console(options) = line.command else {
             panic!("another command")
         };
+
         let variables = [
             ("KAFKA_CONSOLE_READ_ONLY", "true"),
             ("KAFKA_CFG_CONSOLE_HOSTS", "a.example"),
@@ -163,6 +174,7 @@ mod tests {
             ("KAFKA_CONSOLE_SERVICE_PORT", "80"),
             ("KAFKA_NODE_ID", "1"),
         ];
+
         let variables = variables
             .into_iter()
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -172,6 +184,7 @@ mod tests {
             .map(|(name, setting)| format!("{name}={}", setting.value))
             .collect();
         lines.sort();
+
         assert_eq!(
             lines,
             [
@@ -211,6 +224,7 @@ mod tests {
             identity("security.protocol=sasl_ssl").unwrap(),
             Identity::Viewer(SaslMechanism::ALL[..4].into())
         );
+
         let plain = identity("security.protocol=SASL_SSL\nsasl.mechanism=PLAIN").unwrap();
         assert_eq!(plain, Identity::Viewer(vec![SaslMechanism::Plain]));
         assert!(identity("security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI").is_err());

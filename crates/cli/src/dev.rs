@@ -94,19 +94,23 @@ async fn own(options: &DevOptions) -> anyhow::Result<ExitCode> {
                 .collect(),
             overrides: options.overrides.clone(),
         };
+
         let cluster = DevCluster::new(layout, &folder, options.verbose);
         let result = serve(options, &overrides, &cluster, &mut requests).await;
         stop(&cluster, &mut requests).await;
         result
     };
+
     let result = result.await;
     folder.release();
+
     if result
         .as_ref()
         .is_ok_and(|code| *code == ExitCode::from(INTERRUPTED))
     {
         requests.end_if_interrupted();
     }
+
     result
 }
 
@@ -118,11 +122,13 @@ async fn serve(
     requests: &mut StopRequests,
 ) -> anyhow::Result<ExitCode> {
     cluster.start_all()?;
+
     let registry = start_registry(overrides, &cluster.layout)?;
     let console = start_console(overrides, &cluster.layout, registry.as_ref())?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .await
         .context("there is no free port")?;
+
     let probe = Probe::new(cluster)?;
     tokio::select! {
         prepared = probe.prepare(&options.topics) => prepared?,
@@ -136,12 +142,14 @@ async fn serve(
         }
         _ = requests.next() => bail!("stopped before the cluster was ready"),
     }
+
     let addresses = Addresses {
         cluster,
         console: console.as_ref().map(Console::url),
         registry: registry.as_ref().map(Registry::url),
         control: listener.local_addr()?,
     };
+
     match (options.json, options.command.is_empty()) {
         // The program that has asked for them may have ended.
         (true, _) => {
@@ -150,6 +158,7 @@ async fn serve(
         (false, true) => drop(writeln!(io::stdout(), "{}", addresses.text())),
         (false, false) => say(&addresses.brief()),
     }
+
     let needed = async {
         match options.command.split_first() {
             Some(command) => command::run(command, addresses.variables(), requests).await,
@@ -159,6 +168,7 @@ async fn serve(
             }
         }
     };
+
     tokio::select! {
         code = needed => code,
         never = control::serve(&listener, cluster, &probe) => match never {},
@@ -169,6 +179,7 @@ async fn serve(
 /// It creates its topic only with the first schema, so a test that does not use it sees nothing of it.
 fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Option<Registry>> {
     const LISTENER: &str = "registry.listener";
+
     let property = |name: &str| match overrides.get(name) {
         // All clients of these nodes are anonymous.
         None if name == "registry.anonymous.access" => Some("write".to_owned()),
@@ -177,6 +188,7 @@ fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Optio
         }
         setting => setting.map(|setting| setting.value.clone()),
     };
+
     let settings = match property(LISTENER) {
         Some(address) if address.is_empty() => return Ok(None),
         Some(_) => dohle_schema_registry::Settings::read(&property)?,
@@ -191,15 +203,18 @@ fn start_console(
     registry: Option<&Registry>,
 ) -> anyhow::Result<Option<Console>> {
     const LISTENER: &str = "console.listener";
+
     let property = |name: &str| match overrides.get(name) {
         None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => {
             Some("127.0.0.1:0".to_owned())
         }
         setting => setting.map(|setting| setting.value.clone()),
     };
+
     if property(LISTENER).is_some_and(|address| address.is_empty()) {
         return Ok(None);
     }
+
     let environment = Environment::live(Handle::current(), Handle::current());
     let settings = dohle_console::Settings::read(&property, Arc::new(TcpConnector), environment)?;
     let settings = crate::console::with_registry(settings, registry);
@@ -236,6 +251,7 @@ async fn report_ended_nodes(cluster: &DevCluster<'_>) -> anyhow::Result<ExitCode
 async fn stop(cluster: &DevCluster<'_>, requests: &mut StopRequests) {
     if !cluster.folder.is_temporary() {
         cluster.terminate_all();
+
         let all_ended =
             async { while !cluster.running().is_empty() && next_ended(cluster).await.is_ok() {} };
         tokio::select! {
@@ -244,6 +260,7 @@ async fn stop(cluster: &DevCluster<'_>, requests: &mut StopRequests) {
             () = sleep(SHUTDOWN_MAX) => say("killing the nodes, which have not stopped in time"),
         }
     }
+
     cluster.kill_all().await;
 }
 

@@ -16,15 +16,18 @@ pub(crate) fn format(
     let Some(cluster_id) = config.id_of_founded_cluster() else {
         return Ok(());
     };
+
     let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]);
     let (empty, formatted): (Vec<_>, Vec<_>) =
         paths.partition(|path| matches!(disk.facts(&path.join("meta.properties")), Ok(None)));
     let Some(first) = empty.first() else {
         return Ok(());
     };
+
     if !formatted.is_empty() {
         tracing::warn!(directory = %first.display(), "a log directory is empty, but others are not: it counts as a new disk");
     }
+
     format_as(config, cluster_id, file, Voters::Unknown)
 }
 
@@ -56,6 +59,7 @@ pub(crate) fn format_as(
         add_scram: Vec::new(),
         add_scram_file: Vec::new(),
     };
+
     let mut output = Vec::new();
     let command = dohle_offline_tools::StorageCommand::Format(options);
     dohle_offline_tools::run(
@@ -64,6 +68,7 @@ pub(crate) fn format_as(
         &|_| Err(std::io::ErrorKind::Unsupported.into()),
         &mut output,
     )?;
+
     String::from_utf8_lossy(&output)
         .lines()
         .for_each(|line| tracing::info!(cluster_id, "{line}"));
@@ -78,5 +83,6 @@ pub(crate) fn check_cluster(config: &ServerConfig, found: &str) -> anyhow::Resul
         "cluster.id is {configured}, but the log directories belong to cluster {found}: correct cluster.id, or set log.dirs to \
          empty folders"
     );
+
     Ok(())
 }

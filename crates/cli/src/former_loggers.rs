@@ -256,6 +256,7 @@ pub(crate) fn current_names(logger: &str) -> Vec<String> {
                 .collect()
         }
     };
+
     for (former, current) in MOVED {
         if rest_below(logger, former).is_some()
             && !names.iter().any(|name| current.starts_with(name))
@@ -263,6 +264,7 @@ pub(crate) fn current_names(logger: &str) -> Vec<String> {
             names.push((*current).to_owned());
         }
     }
+
     names
 }
 
@@ -285,10 +287,12 @@ mod tests {
                 ["dohle_broker::dispatch::dispatcher"]
             );
         }
+
         assert_eq!(
             current_names("dohle_broker::lag::x"),
             ["dohle_broker::coordination::lag::x"]
         );
+
         for kept in [
             "dohle_broker::lagging",
             "dohle_broker::handlers::produce",

@@ -19,6 +19,7 @@ pub(crate) fn apply(settings: &mut Settings, disk: &dyn Disk, options: &str) -> 
     let Some(path) = options.jaas_file() else {
         return Ok(());
     };
+
     let bytes = disk
         .read_to_end(Path::new(path))
         .with_context(|| format!("cannot read {path}, which KAFKA_OPTS names"))?;
@@ -50,6 +51,7 @@ pub(crate) fn apply(settings: &mut Settings, disk: &dyn Disk, options: &str) -> 
             }
         }
     }
+
     Ok(())
 }
 
@@ -61,6 +63,7 @@ fn listeners(settings: &Settings) -> Vec<String> {
     let own = own.filter_map(|entry| Some(entry.split_once("://")?.0));
     let of_controllers =
         value("controller.listener.names").and_then(|names| names.split(',').next());
+
     own.chain(of_controllers)
         .map(|name| name.trim().to_ascii_lowercase())
         .collect()
@@ -87,10 +90,12 @@ mod tests {
     fn sections_apply_to_listeners_without_settings_of_their_own() {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/etc")).unwrap();
+
         let file = "\u{feff}KafkaServer { a.ScramLoginModule required username='${x}'; };\r\n\
                     tls.KafkaServer { a.PlainLoginModule required user_x=\"1\"; a.Krb5LoginModule required k='${y}'; };";
         disk.replace_file(Path::new("/etc/jaas.conf"), file.as_bytes())
             .unwrap();
+
         let text = "listeners=PLAIN://:1,TLS://:2\nlistener.name.plain.scram-sha-512.sasl.jaas.config=own\n";
         let mut settings = Settings::from_properties("s", text.as_bytes()).unwrap();
         apply(
@@ -99,6 +104,7 @@ mod tests {
             "-Xmx1g -Djava.security.auth.login.config=/etc/jaas.conf -Dx=all",
         )
         .unwrap();
+
         let value = |name: &str| {
             settings
                 .get(&format!("listener.name.{name}.sasl.jaas.config"))
@@ -126,6 +132,7 @@ mod tests {
             )
             .is_err()
         );
+
         apply(&mut settings, &*disk, "-Xmx1g").unwrap();
     }
 
@@ -133,10 +140,12 @@ mod tests {
     fn broker_gets_accounts_for_the_controllers_and_for_the_default_listener() {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/etc")).unwrap();
+
         let file = "KafkaServer { a.PlainLoginModule required username=\"common\"; };\n\
                     quorum.KafkaServer { a.PlainLoginModule required username=\"own\"; };";
         disk.replace_file(Path::new("/etc/jaas.conf"), file.as_bytes())
             .unwrap();
+
         for (names, listener, user) in [
             ("CONTROLLER", "controller", "common"),
             ("QUORUM, OLD", "quorum", "own"),
@@ -150,6 +159,7 @@ mod tests {
                 "-Djava.security.auth.login.config=/etc/jaas.conf",
             )
             .unwrap();
+
             let found = settings
                 .get(&format!("listener.name.{listener}.plain.sasl.jaas.config"))
                 .unwrap();

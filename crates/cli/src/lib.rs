@@ -54,8 +54,10 @@ use crate::command_line::{Command, CommandLine, RecoverCommand};
 #[must_use]
 pub fn main(commit: &'static str) -> ExitCode {
     version::set_commit(commit);
+
     let started = tokio::time::Instant::now();
     dohle_kerberos::apply_java_options();
+
     let line = match without_run_class(std::env::args_os().collect()) {
         Ok(line) => line,
         Err(error) => {
@@ -63,19 +65,23 @@ pub fn main(commit: &'static str) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     if let Some((tool, arguments)) = tool_of(line.iter().cloned()) {
         return dohle_tools::run(tool, &arguments);
     }
+
     if let Some(tool) = tool_to_explain(&line) {
         // Most of Kafka's tools fail after their help.
         let _ = dohle_tools::run(tool, &["--help".to_owned()]);
         return ExitCode::SUCCESS;
     }
+
     let command_line = match CommandLine::read(&with_own_names(line)) {
         Ok(command_line) => command_line,
         Err(error) => {
             // Ignore errors such as a closed pipe.
             let _ = error.print();
+
             // Like Kafka's tools, return 1 for invalid options, not 2.
             return match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,
@@ -83,7 +89,9 @@ pub fn main(commit: &'static str) -> ExitCode {
             };
         }
     };
+
     let _flush = log_queue::FinalFlush;
+
     let result = match &command_line.command {
         Command::Server(options) => server::run(options, started),
         Command::Dev(options) => dev::run(options, started),
@@ -140,6 +148,7 @@ pub fn main(commit: &'static str) -> ExitCode {
             &mut std::io::stdout().lock(),
         ),
     };
+
     match result {
         Ok(code) => code,
         Err(error) => {
@@ -162,6 +171,7 @@ fn tool_of(line: impl Iterator<Item = OsString>) -> Option<(&'static str, Vec<St
             tool
         }
     };
+
     Some((
         tool,
         line.map(|argument| argument.to_string_lossy().into_owned())
@@ -210,6 +220,7 @@ fn with_own_names(mut line: Vec<OsString>) -> Vec<OsString> {
         line.splice(..=at, ["dohle".into(), own.into()]);
         break;
     }
+
     line
 }
 
@@ -221,6 +232,7 @@ fn explain(error: &anyhow::Error) -> String {
             text = format!("{text}: {cause}");
         }
     }
+
     text
 }
 
@@ -273,6 +285,7 @@ mod tests {
             .context("cannot read x: no disk")
             .context("cannot start");
         assert_eq!(explain(&telling), "cannot start: cannot read x: no disk");
+
         let plain = anyhow::Error::new(io::Error::other("no disk")).context("cannot start");
         assert_eq!(explain(&plain), "cannot start: no disk");
     }

@@ -27,12 +27,14 @@ impl LogLevels {
             own: BTreeMap::new(),
             verbatim: Vec::new(),
         };
+
         for directive in directives
             .split(',')
             .map(str::trim)
             .filter(|directive| !directive.is_empty())
         {
             let is_about_spans = directive.contains(['[', '{']);
+
             match directive.split_once('=') {
                 _ if is_about_spans => levels.verbatim.push(directive.to_owned()),
                 Some((name, level)) => match level_of_text(level) {
@@ -45,6 +47,7 @@ impl LogLevels {
                 },
             }
         }
+
         levels
     }
 
@@ -55,6 +58,7 @@ impl LogLevels {
             .iter()
             .map(|(name, level)| format!("{name}={}", text_of_level(*level)));
         let root = text_of_level(self.root).to_owned();
+
         self.verbatim
             .iter()
             .cloned()
@@ -70,6 +74,7 @@ impl LogLevels {
             .own
             .iter()
             .filter(|(own, _)| name.starts_with(own.as_str()));
+
         above
             .max_by_key(|(own, _)| own.len())
             .map_or(self.root, |(_, level)| *level)
@@ -86,6 +91,7 @@ impl LogLevels {
             all.extend(name.match_indices("::").map(|(end, _)| &name[..end]));
             all.insert(name);
         }
+
         let below = all
             .into_iter()
             .map(|name| (name.to_owned(), self.level_of(name)));
@@ -147,15 +153,18 @@ mod tests {
         let mut levels = LogLevels::of_directives("info,openraft=warn");
         assert_eq!(levels.level_of("openraft::engine"), LogLevel::Warn);
         assert_eq!(levels.level_of("dohle_broker::node"), LogLevel::Info);
+
         levels.set("dohle", LogLevel::Debug);
         levels.set("dohle_broker::handlers", LogLevel::Fatal);
         levels.set(ROOT, LogLevel::Error);
+
         let names = ["dohle_broker::handlers::produce", "dohle_log", "hyper"];
         let all = levels.of_all(names.into_iter());
         let shown: Vec<_> = all
             .iter()
             .map(|(name, level)| format!("{name}={}", level.name()))
             .collect();
+
         let expected = [
             "dohle=DEBUG",
             "dohle_broker=DEBUG",
@@ -166,11 +175,13 @@ mod tests {
             "openraft=WARN",
             "root=ERROR",
         ];
+
         assert_eq!(shown, expected);
         assert_eq!(
             levels.directives(),
             "error,dohle=debug,dohle_broker::handlers=off,openraft=warn"
         );
+
         levels.unset("dohle");
         levels.unset("openraft");
         assert_eq!(

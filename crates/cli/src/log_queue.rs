@@ -34,7 +34,9 @@ pub(crate) fn start() -> io::Result<&'static LogQueue> {
                 });
             }
         })?;
+
     STDERR.state.lock().has_writer = true;
+
     let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if STDERR.flush_within(FLUSH_MAX) {
@@ -43,12 +45,14 @@ pub(crate) fn start() -> io::Result<&'static LogQueue> {
             STDERR.push(format!("{panic}\n").as_bytes(), WAITING_BYTES_MAX);
         }
     }));
+
     Ok(&STDERR)
 }
 
 /// Prints the last message of the process after all logged lines. It is never dropped for lack of room.
 pub(crate) fn print_last(text: &str) {
     let line = format!("{text}\n");
+
     if STDERR.state.lock().has_writer {
         STDERR.push(line.as_bytes(), usize::MAX);
     } else {
@@ -94,6 +98,7 @@ impl LogQueue {
             is_writing: false,
             has_writer: false,
         };
+
         Self {
             state: Mutex::new(state),
             queued: Condvar::new(),
@@ -117,13 +122,16 @@ impl LogQueue {
         let mut state = self.state.lock();
         self.queued
             .wait_while(&mut state, |state| state.waiting.is_empty());
+
         let lines = std::mem::take(&mut state.waiting);
         let dropped_lines = std::mem::take(&mut state.dropped_lines);
         state.is_writing = true;
         drop(state);
+
         if dropped_lines > 0 {
             report_dropped(dropped_lines);
         }
+
         // There is nowhere else to report an error.
         let _ = output.write_all(&lines);
         self.state.lock().is_writing = false;
@@ -162,11 +170,13 @@ mod tests {
         for line in [&long[..], b"lost\n", b"lost\n"] {
             queue.write_all(line).unwrap();
         }
+
         queue.push(b"last\n", usize::MAX);
         assert!(
             !queue.flush_within(Duration::from_millis(1)),
             "nothing writes"
         );
+
         let mut output = Vec::new();
         let mut dropped = 0;
         queue.write_next(&mut output, |lines| dropped = lines);
@@ -182,6 +192,7 @@ mod tests {
         let mut queue = &LogQueue::new();
         queue.write_all(b"one\n").unwrap();
         queue.write_all(b"two\n").unwrap();
+
         let mut output = Vec::new();
         std::thread::scope(|scope| {
             scope.spawn(|| queue.write_next(&mut output, |lines| panic!("{lines} were dropped")));

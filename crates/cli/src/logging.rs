@@ -67,8 +67,10 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
         directives
     };
     EnvFilter::try_new(&directives).with_context(|| format!("{VARIABLE}={directives}"))?;
+
     let levels = LogLevels::of_directives(&directives);
     let filter = EnvFilter::try_new(format!("{},{AWAITED}=info", levels.directives()))?;
+
     let is_json = match std::env::var(FORMAT_VARIABLE)
         .unwrap_or_default()
         .to_ascii_lowercase()
@@ -78,12 +80,14 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
         "json" => true,
         other => anyhow::bail!("{FORMAT_VARIABLE}={other}: the formats are text and json"),
     };
+
     let queue = log_queue::start().context("cannot start the thread that writes the log")?;
     let subscriber = tracing_subscriber::fmt()
         .with_writer(move || queue)
         .with_ansi(!is_json && std::io::stderr().is_terminal())
         .with_env_filter(filter);
     let seen = KnownLoggers::default();
+
     // Reloading must be added last: its type contains the types of the others.
     let reload: FilterReloader = if is_json {
         let subscriber = subscriber
@@ -92,6 +96,7 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
             .with_filter_reloading();
         let handle = subscriber.reload_handle();
         subscriber.finish().with(seen.clone()).init();
+
         Box::new(move |filter| handle.reload(filter))
     } else {
         let subscriber = subscriber.with_filter_reloading();
@@ -99,6 +104,7 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
         subscriber.finish().with(seen.clone()).init();
         Box::new(move |filter| handle.reload(filter))
     };
+
     Ok(Arc::new(ReloadedLoggers {
         levels: Mutex::new(levels),
         seen,
@@ -145,6 +151,7 @@ impl ReloadedLoggers {
     fn change(&self, change: impl FnOnce(&mut LogLevels)) {
         let mut levels = locked(&self.levels);
         change(&mut levels);
+
         let directives = levels.directives();
         let reloaded = EnvFilter::try_new(&directives).map_err(|error| error.to_string());
         if let Err(error) =
@@ -194,6 +201,7 @@ mod tests {
             let Ok(manifest) = std::fs::read_to_string(path.join("Cargo.toml")) else {
                 continue;
             };
+
             if manifest.lines().any(|line| line.starts_with("tracing.")) {
                 // The name of a library follows that of its package.
                 let name = manifest

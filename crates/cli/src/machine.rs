@@ -13,6 +13,7 @@ pub(crate) fn name(disk: &dyn Disk) -> Option<String> {
         .ok()
         .filter(|name| !name.is_empty())?
         .to_owned();
+
     let hosts = disk
         .read_to_end(Path::new("/etc/hosts"))
         .unwrap_or_default();
@@ -36,10 +37,12 @@ fn with_domain<'a>(name: &'a str, hosts: &'a str) -> &'a str {
             .split_whitespace()
             .skip(1)
     };
+
     let canonical = hosts
         .lines()
         .find(|line| names(line).any(|it| it == name))
         .and_then(|line| names(line).next());
+
     canonical
         .filter(|it| {
             it.strip_prefix(name)

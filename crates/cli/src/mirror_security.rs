@@ -51,27 +51,32 @@ impl SecretLoader {
             .secrets
             .resolve(settings, &HostSource(&*self.disk))
             .map_err(|error| error.to_string())?;
+
         // The client reports a file that it cannot read.
         let files: Vec<_> = resolved
             .files
             .iter()
             .map(|path| self.disk.facts(path).ok().flatten())
             .collect();
+
         if let Some(former) = former
             && let Some(loaded) = (&*former as &dyn Any).downcast_ref::<LoadedSecrets>()
             && (&loaded.resolved, &loaded.files) == (&resolved, &files)
         {
             return Ok(former);
         }
+
         let mut properties = Properties::default();
         resolved
             .properties
             .iter()
             .for_each(|(name, value)| properties.set(name, value));
+
         let security = StreamSecurity::new(&properties, |warning| {
             tracing::warn!(warning, "a mirror ignores a setting")
         });
         let security = security.map_err(|error| resolved.redact(&error.message()))?;
+
         Ok(Arc::new(LoadedSecrets {
             security,
             resolved,

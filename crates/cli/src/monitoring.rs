@@ -57,6 +57,7 @@ impl Monitoring {
         let Some(address) = address else {
             return monitoring;
         };
+
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 tracing::info!(address, "serving metrics and health over HTTP");
@@ -68,6 +69,7 @@ impl Monitoring {
                 tracing::warn!(%error, address, "no metrics and no health checks: cannot listen on monitoring.listener");
             }
         }
+
         monitoring
     }
 
@@ -84,6 +86,7 @@ impl Monitoring {
             head_time_max: REQUEST_MAX,
             single_request_time_max: Some(2 * REQUEST_MAX),
         };
+
         let monitoring = &self;
         let respond =
             |_, request: Request<Incoming>| async move { monitoring.respond(&request).await };
@@ -100,16 +103,19 @@ impl Monitoring {
                 "only GET, HEAD and OPTIONS are supported\n".into(),
             ),
         };
+
         let mut response = Response::new(Full::new(body));
         *response.status_mut() = status;
         response
             .headers_mut()
             .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+
         if status == StatusCode::METHOD_NOT_ALLOWED {
             response
                 .headers_mut()
                 .insert(ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS"));
         }
+
         response
     }
 
@@ -150,10 +156,12 @@ impl Monitoring {
                     .and_then(|value| value.to_str().ok())
                     .unwrap_or_default();
                 let is_open = accepted.contains("application/openmetrics-text");
+
                 let mut families = match self.node.get() {
                     Some(node) => node.scrape().await,
                     None => Vec::new(),
                 };
+
                 // The text of a large node has megabytes.
                 let write = move || {
                     let mut values = Values::default();
@@ -161,10 +169,12 @@ impl Monitoring {
                     families.append(&mut values.0);
                     exposition(families)
                 };
+
                 let text = self
                     .offload
                     .run(move || if is_open { write() } else { plain(&write()) })
                     .await;
+
                 (
                     StatusCode::OK,
                     if is_open { OPEN_METRICS } else { PROMETHEUS },
@@ -197,6 +207,7 @@ impl Collector for MetricValues {
                 Kind::Count => MetricType::Unknown,
                 Kind::Histogram => MetricType::Histogram,
             };
+
             for name in definition.names() {
                 // The library adds the suffix again.
                 let name = name.strip_suffix("_total").unwrap_or(name);
@@ -213,6 +224,7 @@ impl Collector for MetricValues {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -246,6 +258,7 @@ fn exposition(families: Vec<Family>) -> String {
 /// of unknown type is called untyped. Agents that read only this format drop a metric that is declared otherwise.
 fn plain(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len());
+
     // Precedes the type.
     let mut help = None;
     for line in open_metrics.lines() {
@@ -260,14 +273,17 @@ fn plain(open_metrics: &str) -> String {
                 "unknown" => ("", "untyped"),
                 _ => ("", kind),
             };
+
             if let Some((_, meaning)) = help.take() {
                 text.extend(["# HELP ", name, suffix, " ", meaning, "\n"]);
             }
+
             text.extend(["# TYPE ", name, suffix, " ", kind, "\n"]);
         } else {
             text.extend([line, "\n"]);
         }
     }
+
     text
 }
 
@@ -290,11 +306,13 @@ mod tests {
             .header(ACCEPT, accept)
             .body(())
             .unwrap();
+
         let response = monitoring.respond(&request).await;
         let content_type = response.headers()[CONTENT_TYPE]
             .to_str()
             .unwrap()
             .to_owned();
+
         let status = response.status().as_u16();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         (
@@ -319,12 +337,14 @@ mod tests {
                 "not ready: the node is starting\n".to_owned()
             )
         );
+
         let starting = (
             503,
             TEXT.to_owned(),
             "not caught up: the node is starting\n".to_owned(),
         );
         assert_eq!(ask("/health/caught-up").await, starting);
+
         let (status, content_type, metrics) = ask("/metrics").await;
         assert_eq!((status, &*content_type), (200, PROMETHEUS));
         assert!(
@@ -348,6 +368,7 @@ mod tests {
             get(&monitoring, Method::POST, "/metrics", "*/*").await.0,
             405
         );
+
         let open = get(
             &monitoring,
             Method::GET,
@@ -355,6 +376,7 @@ mod tests {
             "application/openmetrics-text;version=1.0.0,*/*;q=0.1",
         )
         .await;
+
         assert_eq!(open.1, OPEN_METRICS);
     }
 
@@ -394,6 +416,7 @@ mod tests {
                 samples: vec![sample(&[], Value::Number(4.0))],
             },
         ]);
+
         for line in [
             "# TYPE kafka_server_brokertopicmetrics_bytesin counter",
             "kafka_server_brokertopicmetrics_bytesin_total 3.0",
@@ -421,6 +444,7 @@ mod tests {
             .lines()
             .filter_map(|line| line.strip_prefix("# TYPE "))
             .collect();
+
         let expected = [
             "kafka_server_brokertopicmetrics_bytesin_total counter",
             "kafka_network_requestmetrics_totaltimems_count untyped",

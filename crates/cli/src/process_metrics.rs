@@ -13,6 +13,7 @@ pub(crate) fn read(values: &mut Values) {
         &BUILD_INFO,
         [([VERSION.to_owned(), commit().to_owned()], 1)],
     );
+
     #[cfg(target_os = "linux")]
     if let Err(error) = linux::read(values) {
         tracing::debug!(%error, "cannot read all metrics of the process");

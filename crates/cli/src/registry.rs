@@ -54,11 +54,13 @@ pub(crate) struct RegistryOptions {
 /// Serves the registry until a signal arrives.
 pub(crate) fn run(options: &RegistryOptions) -> anyhow::Result<ExitCode> {
     logging::start()?;
+
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot start")?;
     let mut signals = runtime.block_on(async { Signals::listen(&LiveDisk) })?;
+
     let of_options = [
         ("registry.listener", "--listen", options.listen.clone()),
         ("registry.topic", "--topic", options.topic.clone()),
@@ -67,11 +69,13 @@ pub(crate) fn run(options: &RegistryOptions) -> anyhow::Result<ExitCode> {
     let written =
         REGISTRY.written_settings(&LiveDisk, file, configuration::variables(), &of_options)?;
     let settings = Settings::read(&|name| written.get(name).map(|setting| setting.value.clone()))?;
+
     let mut client = match &options.command_config {
         Some(path) => REGISTRY.read_client(&LiveDisk, path)?,
         None => Properties::default(),
     };
     REGISTRY.set_brokers(&mut client, options.bootstrap_server.as_deref())?;
+
     let registry = Registry::start(settings, client)?;
     // The registry also works if nobody reads this.
     let _ = writeln!(
@@ -79,10 +83,12 @@ pub(crate) fn run(options: &RegistryOptions) -> anyhow::Result<ExitCode> {
         "The schema registry is at {}",
         registry.url()
     );
+
     runtime.block_on(async {
         let signal = signals.next().await;
         tracing::info!(signal, "stopping");
         registry.shutdown().await;
     });
+
     Ok(ExitCode::SUCCESS)
 }

@@ -23,6 +23,7 @@ pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
             config,
             open_store: &|folder| Ok(Arc::new(RocksDbStore::open(folder)?)),
         };
+
         restore::run(
             options,
             &node,
@@ -56,6 +57,7 @@ fn with_terminal(
         out: &mut std::io::stdout().lock(),
     };
     runtime.block_on(command(environment, terminal))?;
+
     Ok(ExitCode::SUCCESS)
 }
 

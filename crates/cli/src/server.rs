@@ -60,21 +60,26 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     // comes before the first thread, which logging starts.
     let small_pages = dohle_seams::os::use_small_pages();
     let loggers = logging::start()?;
+
     if let Err(error) = small_pages {
         tracing::debug!(%error, "cannot disable huge pages");
     }
+
     let (mut config, warnings) = configuration::load(&LiveDisk, options)?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+
     let open_files_max = raise_open_files_limit();
     adopt_memory_budget(&config);
+
     let waiting_max = config
         .memory_budget()
         .map_or(usize::MAX, |budget| budget.waiting_threads);
     let data = DataRuntime::start_with_at_most("dohle-data", data_workers(&config), waiting_max)
         .context("cannot start the data runtime")?;
     let control = control_runtime().context("cannot start the control runtime")?;
+
     // Before anything takes time: the first process of a container does not receive signals that it has no handler for.
     let signals = control.block_on(async { Signals::listen(&LiveDisk) })?;
     let environment = Environment::live(data.handle().clone(), control.handle().clone());
@@ -84,13 +89,16 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
         ..environment
     };
     advertised_names::apply(&mut config, &LiveDisk);
+
     let has_file = options.config.is_some();
     let console = PendingConsole::new(&config, has_file, &environment)?;
     let registry = PendingRegistry::new(&config)?;
     empty_directories::format(&LiveDisk, &config, options.config.as_ref())?;
+
     let cluster_id =
         log_directories::settle(Arc::new(LiveDisk), &LiveRandomness, &config, !has_file)?;
     empty_directories::check_cluster(&config, &cluster_id)?;
+
     let start = StartParameters {
         config,
         cluster_id,
@@ -98,7 +106,9 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
         loggers,
         open_files_max,
     };
+
     let code = control.block_on(serve(start, console, registry, signals, started));
+
     // If this takes too long, a second signal ends the process.
     data.shutdown(THREADS_END);
     control.shutdown_timeout(THREADS_END);
@@ -110,7 +120,9 @@ fn adopt_memory_budget(config: &ServerConfig) {
     let Some(budget) = config.memory_budget() else {
         return;
     };
+
     allocator::fit_into(budget.limit_bytes);
+
     tracing::info!(
         memory.limit.bytes = budget.limit_bytes,
         requests_bytes = budget.requests_bytes,
@@ -147,6 +159,7 @@ fn control_runtime() -> io::Result<Runtime> {
 /// new limit, or `None` if there is none.
 fn raise_open_files_limit() -> Option<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
     let limit = getrlimit(Resource::Nofile);
     let raise_to = |current| {
         setrlimit(
@@ -157,6 +170,7 @@ fn raise_open_files_limit() -> Option<u64> {
             },
         )
     };
+
     // macOS reports no maximum, but refuses more than it has.
     let modest = limit
         .current
@@ -166,6 +180,7 @@ fn raise_open_files_limit() -> Option<u64> {
     {
         tracing::warn!(%error, open_files_max = limit.current, "cannot raise the limit of open files");
     }
+
     let open_files_max = getrlimit(Resource::Nofile).current;
     let connections_max = open_files_max.map(tcp_network::connections_max);
     tracing::info!(
@@ -174,6 +189,7 @@ fn raise_open_files_limit() -> Option<u64> {
         was = limit.current,
         "limit of open files"
     );
+
     open_files_max
 }
 
@@ -187,6 +203,7 @@ async fn serve(
     let config = start.config.clone();
     let cluster_id = start.cluster_id.clone();
     let monitoring = Monitoring::start(config.monitoring_listener(), &start.environment).await;
+
     let node = tokio::select! {
         node = start_node(start) => node?,
         signal = signals.next() => {
@@ -194,12 +211,15 @@ async fn serve(
             return Ok(ExitCode::SUCCESS);
         }
     };
+
     monitoring.observe(node.monitor());
+
     // Only now, so that they cannot take the port of one of the node's listeners.
     let registry = registry.and_then(|registry| registry.start(node.listeners()));
     let console = console.and_then(|console| console.start(node.listeners(), registry.as_ref()));
     announce(&config, &cluster_id, &node, started);
     tell_service_manager(NotifyState::Ready);
+
     let signal = tokio::select! {
         signal = signals.next() => signal,
         // No clean shutdown: the next start determines what a failed disk or quorum still contains.
@@ -209,23 +229,29 @@ async fn serve(
             anyhow::bail!("the node has failed: {failure}")
         }
     };
+
     tracing::info!(signal, "stopping");
     tell_service_manager(NotifyState::Stopping);
+
     if let Some(wait) = dohle_broker::safe_shutdown_timeout(&config) {
         // Otherwise systemd would kill a node that waits for longer than the unit's `TimeoutStopSec`.
         let extension = format!("EXTEND_TIMEOUT_USEC={}", (wait + SHUTDOWN_MAX).as_micros());
         tell_service_manager(NotifyState::Custom(&extension));
     }
+
     let shutdown = async {
         // First, so that the node does not wait for their fetches.
         if let Some(console) = console {
             console.shutdown().await;
         }
+
         if let Some(registry) = registry {
             registry.shutdown().await;
         }
+
         node.shutdown().await;
     };
+
     tokio::select! {
         () = shutdown => tracing::info!("stopped"),
         signal = signals.next_deliberate() => {
@@ -233,6 +259,7 @@ async fn serve(
             log_queue::exit_with_failure();
         }
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -252,6 +279,7 @@ fn announce(config: &ServerConfig, cluster_id: &str, node: &Node, started: Insta
             .map(|(name, address)| format!("{name}://{address}"))
             .collect(),
     );
+
     let advertised = config.listeners.iter().map(|listener| {
         let bound = node
             .listeners()
@@ -266,9 +294,12 @@ fn announce(config: &ServerConfig, cluster_id: &str, node: &Node, started: Insta
             }
             (address, _) => address.clone(),
         };
+
         format!("{}://{address}", listener.name)
     });
+
     let advertised = join(advertised.collect());
+
     let log_dirs = join(
         config
             .log_dirs
@@ -276,6 +307,7 @@ fn announce(config: &ServerConfig, cluster_id: &str, node: &Node, started: Insta
             .map(|path| path.display().to_string())
             .collect(),
     );
+
     tracing::info!(
         version = version::VERSION,
         commit = version::commit(),
@@ -287,6 +319,7 @@ fn announce(config: &ServerConfig, cluster_id: &str, node: &Node, started: Insta
         took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         "ready"
     );
+
     // Set in the container image. Whatever starts containers in the place of Kafka's waits for one of these lines.
     if std::env::var_os("DOHLE_LOG_AS_KAFKA").is_some_and(|value| !value.is_empty()) {
         tracing::info!(target: logging::AWAITED, "Transitioning from RECOVERY to RUNNING");
@@ -319,6 +352,7 @@ async fn start_node(start: StartParameters) -> anyhow::Result<Node> {
         loggers,
         open_files_max,
     } = start;
+
     let offload = Arc::clone(&environment.offload);
     let network = Arc::new(TcpNetwork::new(&config, open_files_max, &environment));
     let bucket = if config.roles.broker {
@@ -338,5 +372,6 @@ async fn start_node(start: StartParameters) -> anyhow::Result<Node> {
         loggers,
         open_store: Box::new(move |folder| open_store(folder, &*offload)),
     };
+
     Ok(Node::start(options).await?)
 }

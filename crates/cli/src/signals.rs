@@ -50,6 +50,7 @@ impl Signals {
             interrupt,
             hangup,
         } = self;
+
         tokio::select! {
             signal = deliberate(terminate, interrupt) => signal,
             () = next_of(hangup) => "SIGHUP",
@@ -91,6 +92,7 @@ fn is_ignored(disk: &dyn Disk, signal: SignalKind) -> bool {
         .open(Path::new("/proc/self/status"), OpenMode::Read)
         .and_then(|file| file.read_at(&mut status, 0));
     status.truncate(read.unwrap_or(0));
+
     ignores(&String::from_utf8_lossy(&status), signal.as_raw_value())
 }
 
@@ -116,9 +118,11 @@ mod tests {
         let mut witness = signal(SignalKind::terminate()).unwrap();
         let mut second = std::pin::pin!(signals.next_deliberate());
         assert_eq!(second.as_mut().now_or_never(), None);
+
         kill_process(getpid(), Signal::TERM).unwrap();
         witness.recv().await;
         assert_eq!(second.as_mut().now_or_never(), None);
+
         advance(ECHO).await;
         kill_process(getpid(), Signal::INT).unwrap();
         assert_eq!(second.await, "SIGINT");

@@ -78,6 +78,7 @@ pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Resul
         !options.wait || options.subject.is_none(),
         "--wait cannot be used with a subcommand"
     );
+
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
@@ -90,21 +91,25 @@ pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Resul
         options,
         &AbortCommands::new(options, &properties),
     ));
+
     let Report {
         mut text,
         mut json,
         is_success,
     } = answer.map_err(|error| anyhow!(message(&error, options.subject.as_ref())))?;
+
     if options.json {
         json["as_of_ms"] = LiveClock.now_ms().into();
         json["is_success"] = is_success.into();
         text = format!("{json:#}\n");
     }
+
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         // A program such as `head` has seen enough.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
         written => written.context("cannot print the report")?,
     }
+
     Ok(if is_success {
         ExitCode::SUCCESS
     } else {
@@ -118,6 +123,7 @@ async fn ask(
     aborts: &AbortCommands,
 ) -> Result<Report, ClientError> {
     let as_of = text::as_of_now();
+
     let Some(subject) = &options.subject else {
         let report = if options.wait {
             overview::wait(admin, options.timeout.map(Duration::from_secs), aborts).await
@@ -125,9 +131,12 @@ async fn ask(
             let report = async { Ok(Overview::ask(admin).await?.into_report(admin, aborts).await) };
             with_outage(admin, report.await).await
         };
+
         return Ok(with_visibility(admin, report?).await);
     };
+
     admin.cluster().reach().await?;
+
     let report = match subject {
         Subject::Rebalances { group } => explanations::rebalances(admin, group.as_deref()).await,
         Subject::Lag { group } => explanations::lag(admin, group.as_deref()).await,
@@ -138,6 +147,7 @@ async fn ask(
         Subject::Tiering { topic } => tiering::explain(admin, topic.as_deref()).await,
         Subject::Clients => explanations::clients(admin).await,
     };
+
     let mut report = with_visibility(admin, report?).await;
     report.text.push_str(&format!("\n{as_of}\n"));
     Ok(report)
@@ -150,12 +160,14 @@ async fn with_visibility(admin: &Admin, mut report: Report) -> Report {
         .await
         .ok();
     report.json["has_authorizer"] = has_authorizer.into();
+
     // A report with hidden parts has said that already.
     if has_authorizer == Some(true) && report.json["hidden"][0].is_null() {
         report
             .text
             .push_str("\nwith ACLs, this covers only the topics, groups and transactions that you may describe\n");
     }
+
     report
 }
 
@@ -174,13 +186,16 @@ async fn with_outage(
     ) {
         return shown;
     }
+
     let Some(QuorumOutage { cause, advice }) = admin.describe_quorum_outage().await else {
         return shown;
     };
+
     let sentences = format!("{cause} {advice}").replace(". ", ".\n");
     let lines = sentences
         .lines()
         .map(|sentence| format!("  {}\n", printable(sentence)));
+
     // The node knows which voters are missing, so its advice replaces the general one.
     let finding = Finding::NoActiveController { error: None };
     let lines = lines.collect::<String>();
@@ -195,6 +210,7 @@ async fn with_outage(
             json!({ "findings": [json::finding(&finding)] }),
         ),
     };
+
     json["quorum_outage"] = json!({ "cause": cause, "remedy": advice });
     Ok(Report {
         text,
@@ -232,6 +248,7 @@ fn warn(text: &str) {
 /// The properties of the client, with the limits of this tool.
 fn properties(options: &StatusOptions) -> anyhow::Result<Properties> {
     let mut properties = Properties::default();
+
     if let Some(path) = &options.command_config {
         #[expect(
             clippy::disallowed_methods,
@@ -239,21 +256,26 @@ fn properties(options: &StatusOptions) -> anyhow::Result<Properties> {
         )]
         let bytes =
             std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+
         properties = Properties::from_file(&bytes)
             .with_context(|| path.display().to_string())?
             .resolved();
     }
+
     match &options.bootstrap_server {
         Some(servers) => properties.set("bootstrap.servers", servers),
         None if properties.get("bootstrap.controllers").is_some() => {}
         None => properties.set_default("bootstrap.servers", "localhost:9092"),
     }
+
     for limit in ["request.timeout.ms", "socket.connection.setup.timeout.ms"] {
         properties.set_default(limit, ANSWER_MAX_MS);
     }
+
     // The calls behind the explanations retry, and would keep an operator waiting for a minute if no broker answers.
     if options.subject.is_some() {
         properties.set_default("default.api.timeout.ms", RETRIES_MAX_MS);
     }
+
     Ok(properties)
 }

@@ -52,6 +52,7 @@ impl TcpNetwork {
             ),
             send_buffer_bytes: chosen("socket.send.buffer.bytes", config.socket_send_buffer_bytes),
         };
+
         let connections_max = open_files_max
             .map(|files| usize::try_from(connections_max(files)).unwrap_or(usize::MAX));
         Self {
@@ -79,6 +80,7 @@ impl TcpNetwork {
                 Err(error) => return Err(error),
             }
         }
+
         match missing {
             Some(error) if acceptors.is_empty() => Err(error),
             _ => Ok(acceptors),
@@ -163,6 +165,7 @@ impl Listen for TcpNetwork {
                 ),
                 false => None,
             };
+
             let acceptors = match &listener.host {
                 Some(host) => self.bind(
                     self.resolve(host, 0)
@@ -180,6 +183,7 @@ impl Listen for TcpNetwork {
                     other => other,
                 },
             }?;
+
             let encrypt = |acceptor| match &tls {
                 Some(tls) => Box::new(TlsAcceptor::new(acceptor, tls.clone())) as Box<dyn Acceptor>,
                 None => acceptor,
@@ -260,6 +264,7 @@ mod tests {
             None,
             &Environment::live(Handle::current(), Handle::current()),
         );
+
         for host in [Some("localhost"), Some("127.0.0.1"), None] {
             let acceptors = network.listen(&listener(host)).await.unwrap();
             let ports: Vec<_> = acceptors
@@ -271,6 +276,7 @@ mod tests {
                 "{ports:?}"
             );
         }
+
         network
             .listen(&listener(Some("192.0.2.1")))
             .await

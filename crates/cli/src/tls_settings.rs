@@ -28,12 +28,14 @@ pub(crate) fn options(
         if let Some(certificates) = secret(pem)? {
             return Ok(Some(Store::Pem { certificates, key }));
         }
+
         let password = secret(&format!("{kind}.password"))?;
         anyhow::Ok(text(&format!("{kind}.location")).map(|path| Store::File {
             path: PathBuf::from(path),
             password,
         }))
     };
+
     Ok(TlsOptions {
         keys: store(
             "ssl.keystore",
@@ -58,6 +60,7 @@ pub(crate) fn client_auth(config: &ServerConfig, listener: &str) -> ClientAuth {
             .map(str::to_owned),
         _ => config.text_of_listener(listener, "ssl.client.auth"),
     };
+
     match text.unwrap_or_default().to_ascii_lowercase().as_str() {
         "required" => ClientAuth::Required,
         "requested" => ClientAuth::Requested,

@@ -88,6 +88,7 @@ impl TlsStores {
         {
             return Ok(client);
         }
+
         self.open(listener, |tls| match &tls.client {
             Some(client) => Ok(client.clone()),
             None => Ok(tls
@@ -117,6 +118,7 @@ impl TlsStores {
     /// Uses the stores that `config` names from now on.
     pub(crate) async fn follow(self: &Arc<Self>, config: Arc<ServerConfig>) {
         *self.config.lock() = config;
+
         if self.watching.is_completed()
             && tokio::time::timeout(READING_MAX, self.read(Self::renew))
                 .await
@@ -155,6 +157,7 @@ impl TlsStores {
                     .spawn(Arc::clone(self).watch()),
             )
         });
+
         let listener = listener.to_owned();
         self.read(move |stores, config| {
             let mut tls = match stores.in_use().remove(&listener) {
@@ -166,6 +169,7 @@ impl TlsStores {
                     logged_error: None,
                 },
             };
+
             let added = add(&mut tls)?;
             stores.tls.lock().insert(listener, tls);
             Ok(added)
@@ -195,6 +199,7 @@ impl TlsStores {
                 Some(Store::File { path, .. }) => vec![path.clone()],
                 _ => Vec::new(),
             });
+
         let written = files
             .map(|file| {
                 std::fs::metadata(file)
@@ -202,6 +207,7 @@ impl TlsStores {
                     .ok()
             })
             .collect();
+
         Ok(StoreVersion { options, written })
     }
 
@@ -215,13 +221,17 @@ impl TlsStores {
         if version == tls.version {
             return Ok(());
         }
+
         let old = &tls.version.options;
         let new = &version.options;
+
         if let Some(server) = &tls.server {
             server.check_within(new, name_changes(config))?;
         }
+
         if tls.client.is_some() || listener == config.inter_broker_listener_name {
             ClientTls::new(new)?;
+
             // The other nodes probably have stores like the old ones. A node that they refuse could not even undo the
             // change.
             if try_handshake(old, old).is_ok() {
@@ -230,6 +240,7 @@ impl TlsStores {
                     .context("nodes with the former stores and this one would refuse each other")?;
             }
         }
+
         Ok(())
     }
 
@@ -249,6 +260,7 @@ impl TlsStores {
                     "the changed certificates cannot be used; the former ones stay"
                 );
             }
+
             self.tls.lock().insert(
                 listener,
                 ListenerTls {
@@ -270,12 +282,15 @@ impl TlsStores {
             if let Some(server) = &tls.server {
                 server.reload_within(&version.options, name_changes(config))?;
             }
+
             if let Some(client) = &tls.client {
                 client.reload(&version.options)?;
             }
+
             tls.version = version;
             tracing::info!(listener, "new connections use the renewed certificates");
         }
+
         Ok(())
     }
 }

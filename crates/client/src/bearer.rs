@@ -18,6 +18,7 @@ pub(crate) async fn begin(source: &TokenSource) -> Result<Exchange, LoginError> 
         network: Arc::new(Tcp::default()),
         environment: Environment::live(Handle::current(), Handle::current()),
     };
+
     source
         .message(&oauth)
         .await

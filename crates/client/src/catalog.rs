@@ -71,6 +71,7 @@ fn mechanism_of(name: &str) -> Option<&'static str> {
     {
         return Some(dohle_oauth::MECHANISM);
     }
+
     name.starts_with("sasl.kerberos.")
         .then_some(dohle_kerberos::MECHANISM)
 }
@@ -79,13 +80,16 @@ fn mechanism_of(name: &str) -> Option<&'static str> {
 /// signed.
 fn is_unused_for_assertions(name: &str, properties: &Properties) -> bool {
     const PREFIX: &str = "sasl.oauthbearer.assertion.";
+
     let Some(own) = name.strip_prefix(PREFIX) else {
         return false;
     };
+
     let has = |own: &str| properties.text(&format!("{PREFIX}{own}")).is_some();
     let is_grant = properties
         .text("sasl.oauthbearer.jwt.retriever.class")
         .is_some_and(|class| class.contains("JwtBearer"));
+
     if has("file") {
         own != "file"
     } else {
@@ -101,6 +105,7 @@ pub fn warning_without_group(properties: &Properties) -> Option<String> {
         OF_GROUPS.contains(name) && !value.is_empty() && !value.eq_ignore_ascii_case("false")
     });
     let names: Vec<&str> = unused.map(|(name, _)| name).collect();
+
     (!names.is_empty()).then(|| {
         format!(
             "These properties have no effect without a group: {}",
@@ -116,6 +121,7 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
     let mechanism = properties
         .text("sasl.mechanism")
         .unwrap_or(dohle_kerberos::MECHANISM);
+
     let [
         mut unknown,
         mut ignored,
@@ -123,6 +129,7 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
         mut of_others,
         mut of_assertions,
     ] = [const { Vec::new() }; 5];
+
     for (name, value) in properties.iter() {
         let cell = column(kind)
             .find(|(known, _)| *known == name)
@@ -154,6 +161,7 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
             Some(_) => {}
         }
     }
+
     let in_use = properties.get("security.protocol").unwrap_or("PLAINTEXT");
     let lists = [
         ("Unknown properties have no effect".to_owned(), unknown),
@@ -175,6 +183,7 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
             of_assertions,
         ),
     ];
+
     let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
     properties
         .slips()
@@ -209,6 +218,7 @@ mod tests {
     fn prepare(kind: ClientKind, lines: &str) -> Result<(), PropertyError> {
         let properties = file(lines);
         let topic = Subscription::Topic("t".to_owned());
+
         match kind {
             ClientKind::Admin => Cluster::new(&properties, "test", |_| {}).map(drop),
             ClientKind::Producer => Producer::new(&properties, "test", "t", |_| {}).map(drop),
@@ -226,25 +236,31 @@ mod tests {
                      sasl.oauthbearer.client.credentials.client.id=a\nsasl.oauthbearer.client.credentials.client.secret=b";
         let stores = "security.protocol=SSL\nssl.keystore.location=/missing\nssl.truststore.location=/missing";
         let texts = "security.protocol=SSL\nssl.keystore.certificate.chain=c\nssl.keystore.key=k\nssl.truststore.certificates=t";
+
         // The last property that Kerberos reads is invalid, so that its library is not loaded.
         let kerberos = "security.protocol=SASL_PLAINTEXT\nsasl.jaas.config=a.Krb5LoginModule required useTicketCache=true;\n\
                         sasl.kerberos.service.name=kafka\nsasl.kerberos.min.time.before.relogin=-1";
         for kind in KINDS {
             ASKED.take();
+
             for lines in ["", "group.protocol=consumer", token] {
                 prepare(kind, lines).unwrap();
             }
+
             for lines in [stores, texts] {
                 prepare(kind, lines).unwrap_err();
             }
+
             let refused = prepare(kind, kerberos).unwrap_err().to_string();
             assert!(
                 refused.contains("sasl.kerberos.min.time.before.relogin=-1 is not a number"),
                 "{refused}"
             );
+
             let mut asked: BTreeSet<String> = ASKED.take();
             // The tools pass the group to the consumer, and providers are found by going through all properties.
             asked.extend(["group.id", "config.providers"].map(str::to_owned));
+
             let is_wrong = |(name, cell): &(&str, &str)| {
                 *cell != "-" && asked.contains(*name) != matches!(*cell, "used" | "refused")
             };
@@ -253,6 +269,7 @@ mod tests {
                 [],
                 "{kind:?}"
             );
+
             let unlisted: Vec<_> = asked
                 .iter()
                 .filter(|name| column(kind).all(|(known, _)| known != *name))
@@ -330,6 +347,7 @@ mod tests {
             ),
             [""; 0]
         );
+
         let expected = [
             "These properties have no effect with security.protocol=SASL_PLAINTEXT: security.providers",
             "These properties have no effect with sasl.mechanism=PLAIN: sasl.login.read.timeout.ms, sasl.oauthbearer.scope",
@@ -341,6 +359,7 @@ mod tests {
             ),
             expected
         );
+
         let lines = "security.protocol=SASL_SSL\nsasl.kerberos.service.name=kafka\nsasl.oauthbearer.scope=a";
         for (choice, expected) in [
             ("", "GSSAPI: sasl.oauthbearer.scope"),

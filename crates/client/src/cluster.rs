@@ -199,6 +199,7 @@ impl Cluster {
         warnings(kind, properties)
             .iter()
             .for_each(|text| report(text));
+
         let (endpoint, bootstrap) = properties.bootstrap(kind)?;
         let size = |name| {
             properties
@@ -221,6 +222,7 @@ impl Cluster {
             security: Security::new(properties, report)?,
             connector: Arc::new(Connector::new(network.unwrap_or_else(|| Arc::new(tcp)))),
         };
+
         let api_timeout = match properties.get("default.api.timeout.ms") {
             Some(_) => properties.milliseconds("default.api.timeout.ms", 0)?,
             None => API_TIMEOUT.max(options.request_timeout),
@@ -236,6 +238,7 @@ impl Cluster {
             clock,
             state: Mutex::default(),
         };
+
         Ok(Self {
             shared: Arc::new(shared),
             operation: "fetchMetadata",
@@ -286,10 +289,12 @@ impl Cluster {
     /// See [`open`](Self::open).
     pub async fn reach(&self) -> Result<(), ClientError> {
         let cluster = self.without_retries().operation("connect");
+
         if self.shared.bootstrap.len() > 1 {
             // The first one may be a node that hangs.
             cluster.prefer_quickest_bootstrap_address().await?;
         }
+
         let connection = cluster.take_connection(Route::Any).await?;
         self.return_connection(Route::Any, connection);
         Ok(())
@@ -371,6 +376,7 @@ impl Cluster {
         if !self.retries {
             return Err(error.clone());
         }
+
         if self
             .remaining()
             .is_none_or(|remaining| remaining <= self.shared.retry_backoff)
@@ -384,8 +390,10 @@ impl Cluster {
                 }
                 other => format!("Call {} timed out: {other}", self.operation),
             };
+
             return Err(ClientError::TimedOut(text));
         }
+
         sleep(self.shared.retry_backoff).await;
         Ok(())
     }
@@ -430,6 +438,7 @@ impl Cluster {
                         ))
                         .await?;
                     }
+
                     target = Box::pin(self.controller()).await?;
                 }
                 other => return other,
@@ -444,6 +453,7 @@ impl Cluster {
             self.disconnect(Route::Any);
             return Ok(Route::Any);
         }
+
         let id = self.metadata(Some(&[])).await?.controller_id;
         // During an election there is none.
         Ok(if self.known_node(id).is_some() {
@@ -535,6 +545,7 @@ impl Cluster {
             self.disconnect(route);
             self.avoid(connection.address());
         }
+
         response
     }
 
@@ -573,6 +584,7 @@ impl Cluster {
         if self.wait_for_version::<Q>(route).await? >= version {
             return Ok(());
         }
+
         Err(ClientError::TooOld {
             feature: feature.to_owned(),
             api: Q::KEY.name(),
@@ -587,6 +599,7 @@ impl Cluster {
         {
             return Err(ClientError::Skipped { broker });
         }
+
         let idle = self.state().idle.get_mut(&route).and_then(|idle| {
             idle.retain(|connection| !connection.has_ended());
             idle.pop()
@@ -606,6 +619,7 @@ impl Cluster {
                 .get(&id)
                 .is_some_and(|node| connection.leads_to(node)),
         };
+
         if is_current
             && let idle = state.idle.entry(route).or_default()
             && idle.len() < IDLE_CONNECTIONS_MAX
@@ -652,6 +666,7 @@ impl Cluster {
             .bootstrap
             .iter()
             .any(|(host, port)| *host == node.host && *port == node.port);
+
         let opened = self
             .open_within(time, (&node.host, node.port), self.expected_node(node.id))
             .await;
@@ -702,10 +717,12 @@ impl Cluster {
         {
             Some(Err(error)) if error.code() == Some(ErrorCode::RebootstrapRequired) => {
                 self.rebootstrap();
+
                 // Callers that look for leaders or coordinators again would end with a timeout that names no cause.
                 if self.retries {
                     self.warn_once(error.message());
                 }
+
                 Err(ClientError::Disconnected(error.message()))
             }
             Some(opened) => opened,
@@ -720,6 +737,7 @@ impl Cluster {
             .cluster_id
             .clone()
             .filter(|_| self.shared.checks_brokers)?;
+
         Some(ExpectedNode {
             cluster_id,
             node_id,
@@ -750,6 +768,7 @@ impl Cluster {
             .filter(|node| node.address() != address);
         let others: Vec<(String, u16)> =
             others.map(|node| (node.host.clone(), node.port)).collect();
+
         // A bootstrap address may be another name of the same node.
         let is_elsewhere = state
             .preferred
@@ -773,9 +792,11 @@ impl Cluster {
         let mut state = self.state();
         let nodes = Vec::from_iter(nodes);
         let Some(first) = nodes.first() else { return };
+
         if let Some(idle) = state.idle.get_mut(&Route::Any) {
             idle.retain(|connection| nodes.iter().any(|node| connection.leads_to(node)));
         }
+
         if !nodes.iter().any(|node| {
             state
                 .preferred
@@ -805,6 +826,7 @@ impl Cluster {
             let cluster_id = known.cluster_id.clone();
             let nodes = known.nodes.clone();
             let preferred = known.preferred.clone();
+
             State {
                 cluster_id,
                 nodes,
@@ -812,6 +834,7 @@ impl Cluster {
                 ..State::default()
             }
         };
+
         *self.state() = learned;
     }
 
@@ -824,6 +847,7 @@ impl Cluster {
                     .map(|_| address)
             })
         });
+
         let (address, _) = futures_util::future::select_ok(attempts).await?;
         self.state().preferred = Some(address);
         Ok(())
@@ -842,7 +866,9 @@ impl Cluster {
                 .iter()
                 .cloned()
                 .chain(known.clone().map(|(address, _)| address));
+
             let others = all.filter(|address| state.preferred.as_ref() != Some(address));
+
             // A bootstrap address may lead to any broker.
             let node_ids = known
                 .filter(|(address, _)| !self.shared.bootstrap.contains(address))
@@ -852,11 +878,13 @@ impl Cluster {
                 node_ids,
             )
         };
+
         let expected = |address: &(String, u16)| self.expected_node(*node_ids.get(address)?);
         let addresses: Vec<_> = addresses
             .into_iter()
             .map(|address| (expected(&address), address))
             .collect();
+
         let mut failure = ClientError::Disconnected("there is no address".to_owned());
         let mut addresses = addresses.into_iter().peekable();
         while let Some((expected, (host, port))) = addresses.next() {
@@ -868,6 +896,7 @@ impl Cluster {
                     time
                 }
             });
+
             match self.open_within(time, (&host, port), expected).await {
                 Ok(connection) => {
                     self.state().preferred = Some((host, port));
@@ -878,12 +907,14 @@ impl Cluster {
                 Err(error) => return Err(error),
             }
         }
+
         Err(failure)
     }
 
     async fn open_active_controller(&self) -> Result<Connection, ClientError> {
         let mut first = self.open_any().await?;
         let described = within(self.remaining(), first.call(&self.describe_request())).await;
+
         let described = described.ok_or_else(|| no_answer(first.address()))??;
         let active = self
             .described_nodes(&described)?
@@ -958,6 +989,7 @@ impl Cluster {
         let metadata = self.call(Route::Any, &request).await?;
         ClientError::check(metadata.error_code, None)?;
         self.remember_brokers(&metadata);
+
         Ok(metadata)
     }
 
@@ -973,13 +1005,16 @@ impl Cluster {
             }
             Endpoint::Broker => brokers_in(&self.metadata(Some(&[])).await?).collect(),
         };
+
         nodes.sort_by_key(|node| node.id);
+
         let is_listed = |id: &i32| nodes.binary_search_by_key(id, |node| node.id).is_ok();
         let mut state = self.state();
         state.nodes.retain(|id, _| is_listed(id));
         state
             .idle
             .retain(|route, _| !matches!(route, Route::Node(id) if !is_listed(id)));
+
         Ok(nodes)
     }
 
@@ -997,16 +1032,19 @@ impl Cluster {
         described: &DescribeClusterResponse,
     ) -> Result<Vec<Node>, ClientError> {
         ClientError::check(described.error_code, described.error_message.as_deref())?;
+
         let nodes = described.brokers.iter().map(|it| Node {
             is_fenced: it.is_fenced,
             ..Node::new(it.broker_id, it.host.clone(), it.port, it.rack.clone())
         });
         let nodes: Vec<Node> = nodes.collect();
+
         self.state().cluster_id = Some(described.cluster_id.clone());
         nodes
             .iter()
             .filter(|node| !node.is_fenced)
             .for_each(|node| self.remember(node.clone()));
+
         Ok(nodes)
     }
 
@@ -1088,6 +1126,7 @@ mod tests {
             (request.cluster_id.as_deref(), request.node_id),
             (cluster_id, node_id)
         );
+
         exchange
     }
 
@@ -1095,18 +1134,21 @@ mod tests {
     async fn bootstrap(broker: &mut ScriptedBroker, cluster_id: &str) {
         let exchange = next_connection(broker, None, -1).await;
         broker.answer(exchange);
+
         let (host, port) = broker
             .properties("")
             .bootstrap(ClientKind::Admin)
             .unwrap()
             .1
             .remove(0);
+
         let brokers = vec![MetadataResponseBroker {
             node_id: 1,
             host,
             port: port.into(),
             rack: None,
         }];
+
         let metadata = MetadataResponse {
             brokers,
             cluster_id: Some(cluster_id.to_owned()),
@@ -1120,6 +1162,7 @@ mod tests {
         let mut broker = ScriptedBroker::start().await;
         let call = call_broker(&broker.properties("retry.backoff.ms=1"));
         bootstrap(&mut broker, "old").await;
+
         let refusal = ApiVersionsResponse {
             error_code: ErrorCode::RebootstrapRequired.code(),
             ..Default::default()
@@ -1129,6 +1172,7 @@ mod tests {
             .answer(&refusal);
 
         bootstrap(&mut broker, "new").await;
+
         let exchange = next_connection(&mut broker, Some("new"), 1).await;
         broker.answer(exchange);
         broker
@@ -1147,6 +1191,7 @@ mod tests {
         let opener = cluster.clone();
         let opening = tokio::spawn(async move { opener.open(Route::Node(1)).await.map(drop) });
         bootstrap(&mut broker, "cluster").await;
+
         let refusal = ApiVersionsResponse {
             error_code: ErrorCode::RebootstrapRequired.code(),
             ..Default::default()

@@ -78,6 +78,7 @@ impl Connection {
                 outcome => outcome.map(Ok),
             }
         };
+
         options
             .connector
             .connect((host, port), deadline, handshakes)
@@ -107,18 +108,21 @@ impl Connection {
             security,
             ..
         } = options;
+
         let address = format!("{host}:{port}");
         let stream = timeout_at(deadline, security.encrypt((host, port), stream))
             .await
             .map_err(|_| no_answer(&address))??;
         let credentials = security.login().map(|login| login.at(host));
         let has_login = credentials.is_some();
+
         let who = ClientOptions {
             client_id: client_id.clone(),
             is_node: false,
             credentials,
             expected_node,
         };
+
         match Client::open(
             stream,
             who,
@@ -267,9 +271,11 @@ impl Connection {
     ) -> Result<R, ClientError> {
         let answer = pending.wait().await.map_err(|error| self.error(error))?;
         self.has_answered = true;
+
         let mut response: R = answer.decode()?;
         self.is_misrouted |= self.client.may_be_another_broker(&response)
             && self.options.connector.on_refusal(&self.host, &self.client);
+
         if let Some(&mut throttle_time_ms) = response
             .throttle_time_ms_mut()
             .filter(|time_ms| **time_ms > 0)
@@ -278,6 +284,7 @@ impl Connection {
                 .throttled_until
                 .max(Some(Instant::now() + throttle_time(throttle_time_ms)));
         }
+
         Ok(response)
     }
 
@@ -289,6 +296,7 @@ impl Connection {
         if let Some(until) = self.throttled_until.filter(|until| *until > Instant::now()) {
             sleep_until(until).await;
         }
+
         self.client
             .send(call, Instant::now() + patience)
             .await
@@ -324,6 +332,7 @@ fn client_error(error: CallError, address: &str, protocol_fits: bool) -> ClientE
             } else {
                 ". If it expects TLS or SASL, set security.protocol"
             };
+
             ClientError::Disconnected(format!(
                 "{address} has closed the connection: {error}{hint}"
             ))

@@ -138,9 +138,11 @@ impl Consumer {
         report: fn(&str),
     ) -> Result<Self, PropertyError> {
         let cluster = Cluster::of_kind(ClientKind::Consumer, properties, client_id, report)?;
+
         if let Some(text) = warning_without_group(properties).filter(|_| group.is_none()) {
             report(&text);
         }
+
         let commits = properties.flag("enable.auto.commit", true)? && group.is_some();
         let records_max = properties
             .number_from("max.poll.records", 1, 500)?
@@ -148,6 +150,7 @@ impl Consumer {
         let commit_interval = commits
             .then(|| properties.milliseconds("auto.commit.interval.ms", 5000))
             .transpose()?;
+
         Ok(Self {
             feed: Feed::new(Fetcher::new(cluster.clone(), properties)?, records_max),
             lookup: Arc::new(TopicLookup::new(subscription, properties)?),
@@ -176,6 +179,7 @@ impl Consumer {
         if sink.is_done() {
             return Ok(ReadOutcome::Done);
         }
+
         let Err(end) = self
             .run(sink, patience.map_or(FAR, |patience| patience.min(FAR)))
             .await;
@@ -192,6 +196,7 @@ impl Consumer {
         let Some(membership) = &mut self.membership else {
             return;
         };
+
         let positions = self.feed.positions();
         if self.commit_interval.is_some() && positions != self.committed {
             let late = |_| {
@@ -199,21 +204,25 @@ impl Consumer {
                     "the coordinator did not answer in time".to_owned(),
                 ))
             };
+
             let committed = timeout(
                 patience + LAST_ANSWER,
                 membership.commit(&positions, patience),
             )
             .await;
+
             if let Err(error) = committed.unwrap_or_else(late) {
                 self.cluster.warn(&format!("Offset commit failed: {error}"));
             }
         }
+
         // The session ends by itself otherwise.
         let _ = timeout(patience, membership.leave()).await;
     }
 
     async fn run(&mut self, sink: &mut impl Sink, patience: Duration) -> Result<Infallible, End> {
         self.feed.wait_at_most(patience);
+
         if self.topics.is_empty() {
             self.topics = self
                 .feed
@@ -221,6 +230,7 @@ impl Consumer {
                 .await?
                 .map_err(failure)?;
         }
+
         let mut commit = Instant::now();
         let mut refresh_due = Instant::now() + self.lookup.interval;
         let mut refresh = self.refresh_at(refresh_due);
@@ -236,17 +246,22 @@ impl Consumer {
                 }
                 _ => {}
             }
+
             self.feed.is_paused = self.rebalance.is_some();
+
             let busy_since = self.feed.busy_since();
             if busy_since.is_none() && self.rebalance.is_some() {
                 self.advance_rebalance(sink).await?;
                 refresh = self.refresh_at(refresh_due);
+
                 // The time for the first join does not count as a wait for records.
                 if self.rebalance.is_none() && std::mem::take(&mut is_first) {
                     self.feed.wait_at_most(patience);
                 }
+
                 continue;
             }
+
             let member = self
                 .membership
                 .as_ref()
@@ -256,6 +271,7 @@ impl Consumer {
             let poll_due =
                 busy_since.unwrap_or(now) + member.map_or(FAR, Membership::poll_interval_max);
             let commit_due = commit + member.and(self.commit_interval).unwrap_or(FAR);
+
             if busy_since.is_some() && poll_due <= now {
                 self.leave_for_slow_sink(sink).await?;
             } else if heartbeat_due <= now {
@@ -292,6 +308,7 @@ impl Consumer {
         let (Some(membership), Some(_)) = (&mut self.membership, self.commit_interval) else {
             return Ok(());
         };
+
         let positions = self.feed.positions();
         let (committed, end) = to_its_end(
             &mut self.feed,
@@ -299,6 +316,7 @@ impl Consumer {
             membership.commit(&positions, patience),
         )
         .await?;
+
         match committed {
             Ok(()) => self.committed = positions,
             Err(error) if positions != self.committed => {
@@ -306,6 +324,7 @@ impl Consumer {
             }
             Err(_) => {}
         }
+
         end.map_or(Ok(()), Err)
     }
 
@@ -320,8 +339,10 @@ impl Consumer {
             .map(Membership::group_topics)
             .cloned()
             .unwrap_or_default();
+
         Box::pin(async move {
             sleep_until(due).await;
+
             let (topics, _) = lookup.topics(operation.clone()).await?;
             Ok(TopicUpdate {
                 topics,
@@ -352,14 +373,17 @@ impl Consumer {
     /// Lets other members have the partitions, because the sink has blocked for `max.poll.interval.ms`.
     async fn leave_for_slow_sink(&mut self, sink: &mut impl Sink) -> Result<(), End> {
         self.commit(sink, Duration::ZERO).await?;
+
         let Some(membership) = &mut self.membership else {
             return Ok(());
         };
+
         self.cluster.warn(
             "consumer poll timeout has expired: the output has blocked for longer than max.poll.interval.ms. The consumer leaves its \
              group, and joins again when the output goes on",
         );
         self.feed.is_paused = true;
+
         to_its_end(&mut self.feed, sink, membership.leave())
             .await?
             .1
@@ -373,12 +397,14 @@ impl Consumer {
             _ if self.membership.is_some() => self.join(sink).await?,
             _ => self.assign_without_group().map_err(Err)?,
         }
+
         if self.rebalance.is_none()
             && !self.feed.assignment().is_empty()
             && let Some(since) = self.unassigned.take()
         {
             sink.assigned(since.elapsed());
         }
+
         Ok(())
     }
 
@@ -393,18 +419,23 @@ impl Consumer {
         {
             self.commit_for_rebalance(sink).await?;
         }
+
         let Some(membership) = &mut self.membership else {
             return Ok(());
         };
+
         if !membership.keeps_partitions() {
             self.unassigned.get_or_insert_with(Instant::now);
         }
+
         self.feed.is_paused = !membership.reads_while_joining();
+
         let names: Vec<String> = self.topics.keys().cloned().collect();
         let joined = self.feed.during(sink, membership.join(&names)).await?;
         if let Some(assigned) = unless_temporary(&self.cluster, joined)?.flatten() {
             self.rebalance = Some(Rebalance::Apply(assigned));
         }
+
         Ok(())
     }
 
@@ -422,15 +453,19 @@ impl Consumer {
             // The partitions have no reader until this member joins again.
             self.commit_for_rebalance(sink).await?;
         }
+
         let Some(membership) = &mut self.membership else {
             return Ok(());
         };
+
         let mut starts = self.feed.assignment();
         starts.retain(|partition, _| assigned.contains(partition));
         self.committed
             .retain(|partition, _| assigned.contains(partition));
+
         // Reading may end before the offsets are known, and the partitions of other members must not be committed then.
         self.feed.assign(starts.clone());
+
         let is_kept = |partition: &PartitionName| {
             membership.keeps_partitions() && starts.contains_key(partition)
         };
@@ -443,15 +478,18 @@ impl Consumer {
         let Some(found) = unless_temporary(&self.cluster, found)? else {
             return Ok(());
         };
+
         let Some(mut found) = found else {
             // Positions from before a loss of the partitions do not count until they are compared with the committed
             // ones.
             if !membership.has_lost_partitions() {
                 membership.own(assigned);
             }
+
             self.rebalance = Some(Rebalance::Join);
             return Ok(());
         };
+
         for partition in open {
             let committed = found.remove(&partition);
             // If no other member has committed meanwhile, the consumer's own position is the latest.
@@ -468,6 +506,7 @@ impl Consumer {
                     .extend(committed.map(|position| (partition, position)));
             }
         }
+
         membership.own(assigned);
         self.feed.assign(starts);
         self.rebalance = must_revoke.then_some(Rebalance::Join);
@@ -476,6 +515,7 @@ impl Consumer {
 
     fn assign_without_group(&mut self) -> Result<(), ConsumerError> {
         let mut starts = self.feed.assignment();
+
         if let (Some((index, start)), Some(topic)) = (self.only, self.topics.keys().next()) {
             starts.entry((topic.clone(), index)).or_insert(start);
         } else {
@@ -485,6 +525,7 @@ impl Consumer {
             } else {
                 Some(Start::Earliest)
             };
+
             for (topic, count) in &self.topics {
                 for partition in (0..).take(*count).map(|index| (topic.clone(), index)) {
                     let start = start.ok_or_else(|| ConsumerError::NoOffset(partition.clone()))?;
@@ -492,6 +533,7 @@ impl Consumer {
                 }
             }
         }
+
         self.feed.assign(starts);
         self.rebalance = None;
         Ok(())

@@ -30,6 +30,7 @@ where
             }
         })
     };
+
     let keys = keys.iter().cloned().collect();
     let results = scatter(
         cluster,
@@ -39,6 +40,7 @@ where
         ask,
     )
     .await;
+
     results_for(keys, results)
 }
 
@@ -70,6 +72,7 @@ pub(crate) async fn find_coordinators(
                 error_message: found.error_message,
             });
         }
+
         for it in found.coordinators {
             let is_denied = it.error_code == ErrorCode::GroupAuthorizationFailed.code();
             let denial = is_denied.then(|| format!("Not authorized to access group: {}", it.key));
@@ -78,8 +81,10 @@ pub(crate) async fn find_coordinators(
                 let rack = cluster.known_node(it.node_id).and_then(|node| node.rack);
                 cluster.remember(Node::new(it.node_id, it.host, it.port, rack));
             }
+
             results.insert(it.key, checked.map(|()| it.node_id));
         }
     }
+
     Ok(results)
 }

@@ -80,6 +80,7 @@ impl ClientError {
             }
             _ => None,
         };
+
         Self::check(code, message.as_deref())
     }
 
@@ -256,6 +257,7 @@ pub fn exception_name(error: Option<ErrorCode>) -> String {
             return capitalised.collect::<String>() + "Exception";
         }
     };
+
     format!("{name}Exception")
 }
 
@@ -316,6 +318,7 @@ fn usual_message(code: i16) -> String {
         Some(known) => return known.name().to_owned(),
         None => return format!("error {code}"),
     };
+
     text.to_owned()
 }
 
@@ -338,6 +341,7 @@ mod tests {
         ] {
             assert_eq!(exception_name(Some(code)), name);
         }
+
         let error = ClientError::refused(
             ErrorCode::GroupIdNotFound.code(),
             Some("Group g not found."),

@@ -129,6 +129,7 @@ impl PartitionState {
         if leader_epoch.is_some() && leader_epoch < self.leader_epoch || metadata.leader_id < 0 {
             return None;
         }
+
         self.leader_epoch = leader_epoch;
         self.read_replica
             .take_if(|(replica, until)| *until <= now || !metadata.isr_nodes.contains(&replica.0));
@@ -206,10 +207,13 @@ impl Fetcher {
                 },
                 None => PartitionState::new(start),
             };
+
             self.partitions.insert(partition, state);
         }
+
         self.tasks.clear();
         self.lookup = None;
+
         if !self.partitions.is_empty() {
             self.look_up_at(Instant::now());
         }
@@ -221,6 +225,7 @@ impl Fetcher {
     /// Those of [`next`](Self::next), and if a partition has no position after `default.api.timeout.ms`.
     pub async fn locate_all(&mut self) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         let patience = self.cluster.api_timeout();
+
         let locating = async {
             let mut records = Vec::new();
             while self
@@ -230,8 +235,10 @@ impl Fetcher {
             {
                 records.extend(self.step().await?);
             }
+
             Ok(records)
         };
+
         let late = |_| {
             ClientError::TimedOut(
                 "Not all leaders have named the offsets of their partitions".to_owned(),
@@ -262,6 +269,7 @@ impl Fetcher {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             biased;
             metadata = lookup => {
@@ -285,6 +293,7 @@ impl Fetcher {
         {
             return;
         }
+
         let topics: BTreeSet<&String> = self.partitions.keys().map(|(topic, _)| topic).collect();
         let cluster = self.cluster.clone();
         let topics: Vec<String> = topics.into_iter().cloned().collect();
@@ -293,11 +302,13 @@ impl Fetcher {
             if due > Instant::now() {
                 tokio::time::sleep_until(due).await;
             }
+
             cluster
                 .single_attempt("fetch")
                 .metadata(Some(&topics))
                 .await
         };
+
         self.lookup = Some((due, Box::pin(lookup)));
     }
 
@@ -314,6 +325,7 @@ impl Fetcher {
             if !is_repeated {
                 self.backoff.reset();
             }
+
             let pause = self.backoff.next_pause();
             self.look_up_at(now + pause);
         }
@@ -327,11 +339,13 @@ impl Fetcher {
                 .get(broker)
                 .is_some_and(|targets| task.reads(targets))
         });
+
         for (broker, targets) in by_broker {
             if !self.tasks.contains_key(&broker)
                 && let Some(opening) = self.cluster.opening(broker.0)
             {
                 self.tasks_started += 1;
+
                 let id = TaskId {
                     broker,
                     number: self.tasks_started,
@@ -343,9 +357,11 @@ impl Fetcher {
                     self.settings.clone(),
                     self.sender.clone(),
                 );
+
                 self.tasks.insert(broker, task);
             }
         }
+
         let is_read = |partition| {
             self.tasks
                 .values()
@@ -356,6 +372,7 @@ impl Fetcher {
             .keys()
             .filter(|partition| !is_read(*partition))
             .collect();
+
         if let Some((topic, index)) = unread.first() {
             // An election is over before the pauses have grown so long.
             if self.backoff.has_reached_max() {
@@ -368,6 +385,7 @@ impl Fetcher {
                     "Waiting for a leader of partition {topic}-{index}{others}"
                 ));
             }
+
             self.look_up_soon();
         } else if let Some(until) = self
             .partitions
@@ -377,6 +395,7 @@ impl Fetcher {
         {
             self.look_up_at(until);
         }
+
         Ok(())
     }
 
@@ -393,12 +412,14 @@ impl Fetcher {
                 Err(error) if error.is_transient() => continue,
                 checked => checked?,
             }
+
             let mut is_recreated = false;
             for described in &topic.partitions {
                 let partition = (name.clone(), described.partition_index);
                 let Some(state) = self.partitions.get_mut(&partition) else {
                     continue;
                 };
+
                 if !state.topic_id.is_zero()
                     && !topic.topic_id.is_zero()
                     && state.topic_id != topic.topic_id
@@ -407,7 +428,9 @@ impl Fetcher {
                     *state = PartitionState::new(Start::Earliest);
                     is_recreated = true;
                 }
+
                 state.topic_id = topic.topic_id;
+
                 if let Some(broker) = state.update(described, now) {
                     let PartitionState {
                         start,
@@ -415,6 +438,7 @@ impl Fetcher {
                         leader_epoch,
                         ..
                     } = *state;
+
                     by_broker.entry(broker).or_default().insert(
                         partition,
                         Target {
@@ -425,12 +449,14 @@ impl Fetcher {
                     );
                 }
             }
+
             if is_recreated {
                 self.cluster.warn(&format!(
                     "Topic {name} was deleted and created again, reading it from its start"
                 ));
             }
         }
+
         Ok(by_broker)
     }
 
@@ -439,6 +465,7 @@ impl Fetcher {
         let Some(task) = self.tasks.get_mut(&id.broker).filter(|task| task.id == id) else {
             return Ok(Vec::new());
         };
+
         match event {
             Event::Records(partition, records, next) => {
                 if let Some(state) = self.partitions.get_mut(&partition) {
@@ -459,16 +486,21 @@ impl Fetcher {
             Event::Ended(error) => {
                 self.tasks.remove(&id.broker);
                 self.cluster.avoid_node(id.broker.0);
+
                 for state in self.partitions.values_mut() {
                     state.read_replica.take_if(|(replica, _)| *replica == id.broker);
                 }
+
                 self.look_up_soon();
+
                 if !error.is_transient() && error.code() != Some(ErrorCode::UnknownServerError) {
                     return Err(error.into());
                 }
+
                 self.cluster.warn_once(error.message());
             }
         }
+
         Ok(Vec::new())
     }
 
@@ -482,8 +514,10 @@ impl Fetcher {
         let Some(state) = self.partitions.get_mut(&partition) else {
             return Ok(());
         };
+
         let was_follower = state.read_replica.take().is_some();
         let (topic, index) = &partition;
+
         match (event, state.start) {
             (PartitionEvent::Redirected(replica), _) => {
                 state.read_replica =
@@ -498,12 +532,14 @@ impl Fetcher {
                             end_offset: end.offset,
                         });
                     }
+
                     self.cluster.warn(&format!(
                         "Truncation detected for partition {topic}-{index} at offset {offset}, resetting offset to {}: the records \
                          that were read from there on are lost",
                         end.offset
                     ));
                 }
+
                 state.start = Start::At(Position {
                     offset: end.offset.min(offset),
                     ..end
@@ -539,6 +575,7 @@ impl Fetcher {
                 _ => {}
             },
         }
+
         Ok(())
     }
 }
@@ -580,6 +617,7 @@ mod tests {
         .unwrap();
         let assignment = BTreeMap::from([(("t".to_owned(), 0), Start::At(7.into()))]);
         fetcher.assign(assignment.clone());
+
         for (code, goes_on) in [
             (ErrorCode::UnknownServerError, true),
             (ErrorCode::TopicAuthorizationFailed, false),
@@ -591,6 +629,7 @@ mod tests {
                 "{code:?}"
             );
         }
+
         assert_eq!(fetcher.assignment(), assignment);
     }
 

@@ -24,6 +24,7 @@ pub(crate) fn module(
     let Some(path) = options.jaas_file() else {
         return Ok(None);
     };
+
     let read = || -> Result<LoginModule, Box<dyn Error>> {
         let bytes = machine
             .file(Path::new(path))
@@ -32,10 +33,12 @@ pub(crate) fn module(
         let first = sections
             .get(SECTION)
             .and_then(|modules| modules.iter().find(|it| fits(it)).or(modules.first()));
+
         Ok(options.expand(first.ok_or_else(|| {
             format!("Could not find a '{SECTION}' entry in the JAAS configuration")
         })?)?)
     };
+
     read().map(Some).map_err(|error| {
         PropertyError::JaasFile(format!("{path}, which KAFKA_OPTS names: {error}"))
     })

@@ -42,6 +42,7 @@ pub(crate) async fn ask_leaders<Q: Request, T>(
             .await
             .map(read)
     };
+
     // The metadata has the last word on whether a partition exists and has a leader.
     scatter(
         cluster,
@@ -68,10 +69,13 @@ async fn leaders_of(
                 .iter()
                 .map(|it| ((name.clone(), it.partition_index), it.leader_id)),
         );
+
         codes.insert(name, topic.error_code);
     }
+
     let leader = |partition: &PartitionName| {
         ClientError::check(codes.get(&partition.0).copied().unwrap_or(0), None)?;
+
         match leaders.get(partition) {
             Some(leader @ 0..) => Ok(*leader),
             Some(_) => Err(no_leader()),
@@ -81,6 +85,7 @@ async fn leaders_of(
             )),
         }
     };
+
     Ok(partitions
         .iter()
         .map(|partition| (partition.clone(), leader(partition)))

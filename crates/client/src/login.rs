@@ -80,9 +80,11 @@ impl Login {
         machine: &dyn ReferenceSource,
     ) -> Result<Self, PropertyError> {
         properties.refuse_classes(&CLASSES)?;
+
         if let Some(login) = properties.login() {
             return Ok(login.clone());
         }
+
         // Java's default.
         let mechanism = properties
             .text(MECHANISM)
@@ -91,8 +93,11 @@ impl Login {
         if supported == Some(SaslMechanism::OAuthBearer) {
             return Self::with_token(properties, machine);
         }
+
         properties.refuse_classes(&["sasl.login.callback.handler.class"])?;
+
         let hash = supported.and_then(SaslMechanism::scram_hash);
+
         if supported == Some(SaslMechanism::Gssapi) {
             return Self::with_kerberos(properties, machine);
         }
@@ -100,6 +105,7 @@ impl Login {
             let instead = format!("set it to {}", SaslMechanism::SUPPORTED);
             return Err(PropertyError::not_supported(MECHANISM, mechanism, &instead));
         }
+
         let own = if hash.is_some() {
             "scram.ScramLoginModule"
         } else {
@@ -118,7 +124,9 @@ impl Login {
                 &format!("there is no account to log in with; write {line}"),
             ));
         };
+
         check(&module, hash, &line)?;
+
         let Some((user, password)) = module.login() else {
             return Err(PropertyError::value(
                 JAAS,
@@ -126,11 +134,13 @@ impl Login {
                 "username or password is missing",
             ));
         };
+
         let account = Account {
             hash,
             user: user.to_owned(),
             password: password.to_owned(),
         };
+
         Ok(if module.has_delegation_token() {
             Self::DelegationToken(account)
         } else {
@@ -163,11 +173,13 @@ impl Login {
                 Some(_) => format!("there is no login module for Kerberos; write {JAAS}={line}"),
             }));
         };
+
         let property = |name: &str| properties.get(name).map(str::to_owned);
         let initiator = Initiator::new(&dohle_kerberos::Settings {
             property: &property,
             module: &module,
         });
+
         initiator
             .map(|initiator| Self::Kerberos(Arc::new(initiator)))
             .map_err(|error| refusal(&error.to_string()))
@@ -179,6 +191,7 @@ impl Login {
     ) -> Result<Self, PropertyError> {
         // The source of the tokens would take a mistyped value for `false`.
         properties.flag("sasl.oauthbearer.header.urlencode", false)?;
+
         // The module has nothing to add if the properties name the client.
         let empty = || LoginModule {
             class: TOKEN_MODULE.to_owned(),
@@ -191,10 +204,12 @@ impl Login {
             Err(PropertyError::JaasFile(_)) if properties.text(TOKEN_ENDPOINT).is_some() => empty(),
             found => found?.unwrap_or_else(empty),
         };
+
         let source = TokenSource::new(&Settings {
             property: &|name| properties.get(name).map(str::to_owned),
             module: &module,
         });
+
         source
             .map(|source| Self::Token(Arc::new(source)))
             .map_err(|reason| {
@@ -263,6 +278,7 @@ pub(crate) fn refusal(error: LoginError, address: &str) -> ClientError {
                 )),
                 _ => None,
             };
+
             ClientError::refused(code, message.as_deref())
         }
         LoginError::Refused { code, message } => ClientError::refused(code, message.as_deref()),
@@ -298,6 +314,7 @@ fn check(module: &LoginModule, hash: Option<ScramHash>, line: &str) -> Result<()
             &format!("{reason}; write {line}"),
         ))
     };
+
     match (module.kind(), hash) {
         // Java logs in with PLAIN whichever of the two it is.
         ("ScramLoginModule", _) | ("PlainLoginModule", None) => Ok(()),
@@ -350,9 +367,11 @@ mod tests {
             Ok(Login::Password(account)) => format!("{}:{}", account.user, account.password),
             other => other.unwrap_err().message(),
         };
+
         let file =
             "KafkaClient { a.PlainLoginModule required username='file' password='${secret}'; };";
         assert_eq!(account("", file), "file:s3");
+
         let two = "KafkaClient { a.Krb5LoginModule optional; a.PlainLoginModule required username=second password=p; };";
         assert_eq!(account("", two), "second:p");
         assert_eq!(
@@ -385,6 +404,7 @@ mod tests {
             ),
             ("config.providers.jaas.param.escape", "jaas"),
         ];
+
         let providers =
             dohle_config::Providers::new(settings.into_iter(), &WithFile(None)).unwrap();
         let line = r#"a.PlainLoginModule required user_a="${jaas:/s:a}" user_b='${jaas:/s:b}';"#;
@@ -434,6 +454,7 @@ mod tests {
             .unwrap() else {
                 panic!("{mechanism} has a password")
             };
+
             assert_eq!(
                 (login.hash, login.user.as_str(), login.password.as_str()),
                 (hash, "a", "b;")
@@ -455,6 +476,7 @@ mod tests {
     #[test]
     fn unsupported_ways_are_refused_by_name() {
         const ACCOUNT: &str = "required username=a password=s3cret";
+
         for (lines, words) in [
             (
                 format!("sasl.jaas.config=x.PlainLoginModule {ACCOUNT};"),

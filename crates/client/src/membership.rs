@@ -89,6 +89,7 @@ impl Membership {
                 return Err(PropertyError::value("group.protocol", protocol, reason));
             }
         };
+
         if let Some((name, value)) = foreign
             .iter()
             .find_map(|name| Some((name, properties.text(name)?)))
@@ -99,14 +100,17 @@ impl Membership {
             );
             return Err(PropertyError::value(name, value, &reason));
         }
+
         let session_timeout = properties.milliseconds("session.timeout.ms", 45_000)?;
         let heartbeat_interval = properties.milliseconds("heartbeat.interval.ms", 3000)?;
+
         // The group would expel the member again and again, and others would repeat its records.
         if heartbeat_interval >= session_timeout {
             return Err(PropertyError::Conflict(
                 "heartbeat.interval.ms must be lower than session.timeout.ms",
             ));
         }
+
         Ok(Self {
             group: group.to_owned(),
             instance: properties.text("group.instance.id").map(str::to_owned),
@@ -172,6 +176,7 @@ impl Membership {
             _ if self.is_outdated(error) => {}
             _ => return Err(error.clone()),
         }
+
         Ok(())
     }
 
@@ -210,6 +215,7 @@ impl Membership {
             (Some(ErrorCode::RebalanceInProgress), _) => return true,
             _ => return false,
         }
+
         self.is_expelled = true;
         self.has_lost_partitions = true;
         true
@@ -227,6 +233,7 @@ impl Membership {
         let was_reading = self.reads_while_joining();
         while self.reads_while_joining() == was_reading {
             self.cluster.begin("joinGroup");
+
             let joined = match self.assignment {
                 Some(_) => self.take_assignment(topics).await,
                 None => self.classic_join(topics).await,
@@ -245,6 +252,7 @@ impl Membership {
                 }
             }
         }
+
         Ok(None)
     }
 
@@ -261,18 +269,21 @@ impl Membership {
         // The next heartbeat is the next attempt. An operation that waits meanwhile keeps its deadline.
         let operation = self.cluster.clone();
         self.cluster.begin_single_attempt("heartbeat");
+
         let beaten = match self.assignment {
             Some(_) => self.report_assignment().await,
             None => self.classic_heartbeat().await.map(|()| false),
         };
         self.cluster = operation;
         self.last_heartbeat = Instant::now();
+
         match beaten {
             Ok(must_join) => self.must_join |= must_join,
             Err(error) if self.is_outdated(&error) => self.must_join = true,
             Err(error) if error.is_temporary() => self.coordinator = None,
             Err(error) => return Err(error),
         }
+
         Ok(())
     }
 
@@ -343,6 +354,7 @@ impl Membership {
         if partitions.is_empty() {
             return Ok(Some(BTreeMap::new()));
         }
+
         let topics =
             by_topic(partitions).map(|(name, partition_indexes)| OffsetFetchRequestTopic {
                 name,
@@ -354,17 +366,21 @@ impl Membership {
             require_stable: true,
             ..Default::default()
         };
+
         self.cluster.begin("offsetFetch");
+
         loop {
             let found = self
                 .call(OFFSETS_VERSION_MAX, &request)
                 .await
                 .and_then(|fetched| {
                     ClientError::check(fetched.error_code, None)?;
+
                     let mut committed = BTreeMap::new();
                     for topic in fetched.topics {
                         for partition in topic.partitions {
                             ClientError::check(partition.error_code, None)?;
+
                             if partition.committed_offset >= 0 {
                                 let name = (topic.name.clone(), partition.partition_index);
                                 let offset = partition.committed_offset;
@@ -379,13 +395,17 @@ impl Membership {
                             }
                         }
                     }
+
                     Ok(committed)
                 });
+
             let Err(error) = &found else {
                 return found.map(Some);
             };
+
             self.recover(error)?;
             self.wait_after(error).await?;
+
             if self.must_join() {
                 return Ok(None);
             }
@@ -404,6 +424,7 @@ impl Membership {
         if positions.is_empty() {
             return Ok(());
         }
+
         let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
         for ((name, index), position) in positions {
             let partition = OffsetCommitRequestPartition {
@@ -412,6 +433,7 @@ impl Membership {
                 committed_leader_epoch: epoch_field(position.leader_epoch),
                 committed_metadata: Some(String::new()),
             };
+
             match topics.last_mut().filter(|last| last.name == *name) {
                 Some(last) => last.partitions.push(partition),
                 None => topics.push(OffsetCommitRequestTopic {
@@ -421,6 +443,7 @@ impl Membership {
                 }),
             }
         }
+
         let mut request = OffsetCommitRequest {
             group_id: self.group.clone(),
             generation_id_or_member_epoch: self.generation,
@@ -429,10 +452,12 @@ impl Membership {
             retention_time_ms: -1,
             topics,
         };
+
         match patience {
             Duration::ZERO => self.cluster.begin_single_attempt("offsetCommit"),
             _ => self.cluster.begin_within("offsetCommit", patience),
         }
+
         loop {
             // A group without members would accept the offsets, and those of a successor might be overwritten.
             if self.has_lost_partitions {
@@ -442,8 +467,10 @@ impl Membership {
                     Some(reason),
                 ));
             }
+
             // A heartbeat may have brought a new epoch.
             request.generation_id_or_member_epoch = self.generation;
+
             let committed = self
                 .call(COMMIT_VERSION_MAX, &request)
                 .await
@@ -453,6 +480,7 @@ impl Membership {
                     partitions
                         .try_for_each(|partition| ClientError::check(partition.error_code, None))
                 });
+
             let Err(error) = committed else { return Ok(()) };
             match error.code() {
                 // The response with the new epoch was lost.
@@ -467,6 +495,7 @@ impl Membership {
                 }
                 _ => return Err(error),
             }
+
             self.wait_after(&error).await?;
         }
     }
@@ -477,6 +506,7 @@ impl Membership {
         self.cluster.begin_single_attempt("leaveGroup");
         self.is_expelled = true;
         self.has_lost_partitions = true;
+
         // The session ends by itself otherwise.
         let _ = match self.assignment {
             Some(_) => self.give_up_assignment().await,

@@ -49,6 +49,7 @@ pub(crate) fn request(
         name,
         partitions: indexes.into_iter().map(partition).collect(),
     });
+
     ListOffsetsRequest {
         replica_id: -1,
         isolation_level: 0,
@@ -66,5 +67,6 @@ pub(crate) fn outcomes(response: ListOffsetsResponse) -> Outcomes<i64> {
             outcomes.insert((topic.name.clone(), it.partition_index), offset);
         }
     }
+
     outcomes
 }

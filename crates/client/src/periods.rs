@@ -8,6 +8,7 @@ pub fn duration_ms(text: &str) -> Option<i64> {
         .strip_prefix('P')?
         .split_once('T')
         .unwrap_or((text.strip_prefix('P')?, ""));
+
     let mut total = 0.0;
     let mut add = |part: &str, units: &[(char, f64)]| -> Option<()> {
         let mut number = String::new();
@@ -20,8 +21,10 @@ pub fn duration_ms(text: &str) -> Option<i64> {
                 None => number.push(character),
             }
         }
+
         number.is_empty().then_some(())
     };
+
     add(days, &[('D', 86_400_000.0)])?;
     add(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
     #[expect(
@@ -45,6 +48,7 @@ mod tests {
         ] {
             assert_eq!(duration_ms(text), Some(milliseconds), "{text}");
         }
+
         for wrong in ["", "P", "1D", "PT1", "P1H"] {
             assert_eq!(duration_ms(wrong), None, "{wrong}");
         }

@@ -169,44 +169,55 @@ impl Producer {
             if !error.is_transient() {
                 return Err(error);
             }
+
             let late = |_| {
                 ClientError::TimedOut(format!(
                     "Topic {} not present in metadata: {error}",
                     self.topic
                 ))
             };
+
             cluster.wait_after(&error).await.map_err(late)?;
         }
+
         self.refreshed = Instant::now();
+
         if self.settings.partitioner != Partitioner::RoundRobin {
             // Otherwise producers that send one batch each would all fill the same partition.
             let index = LiveRandomness.below(self.partition_count.unsigned_abs().into());
             self.current = PartitionIndex(i32::try_from(index).unwrap_or(0));
         }
+
         if self.settings.is_idempotent && self.producer.is_none() {
             self.producer = Some(self.init_producer_id().await?);
         }
+
         Ok(())
     }
 
     /// Takes the partitions and their leaders from metadata.
     fn update(&mut self, metadata: MetadataResponse) -> Result<(), ClientError> {
         self.cluster.remember_brokers(&metadata);
+
         let Some(topic) = metadata.topics.into_iter().next() else {
             return Err(ClientError::refused(
                 ErrorCode::UnknownTopicOrPartition.code(),
                 None,
             ));
         };
+
         ClientError::check_topic(topic.error_code, &self.topic)?;
+
         if topic.partitions.is_empty() {
             return Err(no_leader());
         }
+
         self.topic_id = topic.topic_id;
         self.partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         self.partitions
             .values_mut()
             .for_each(|partition| partition.leader = None);
+
         for described in topic.partitions {
             let partition = self.partition(PartitionIndex(described.partition_index));
             match described.leader_id {
@@ -214,6 +225,7 @@ impl Producer {
                 _ => partition.last_error = Some(no_leader()),
             }
         }
+
         Ok(())
     }
 
@@ -233,6 +245,7 @@ impl Producer {
             transaction_timeout_ms: self.settings.transaction_timeout_ms,
             ..Default::default()
         };
+
         async move {
             let check =
                 |answer: &InitProducerIdResponse| ClientError::check(answer.error_code, None);
@@ -250,6 +263,7 @@ impl Producer {
                 }
                 None => cluster.ask(Route::Any, &request, check).await?,
             };
+
             Ok((
                 ProducerId(answer.producer_id),
                 ProducerEpoch(answer.producer_epoch),
@@ -264,6 +278,7 @@ impl Producer {
     /// Before [`connect`](Self::connect) has succeeded.
     pub fn add(&mut self, record: ProducerRecord) -> bool {
         assert!(!self.partitions.is_empty(), "the producer is connected");
+
         if let Err(error) = self.settings.check_size(record.serialized_bytes()) {
             self.delivered.push(Delivery {
                 records: vec![record],
@@ -271,16 +286,19 @@ impl Producer {
             });
             return true;
         }
+
         let size_bytes = record.size_bytes();
         let batch_bytes = self.settings.batch_bytes;
         let index = self.choose_partition(record.key.as_deref());
         self.buffered_bytes += size_bytes;
+
         let is_full = self
             .partition(index)
             .add(index, record, size_bytes, batch_bytes);
         if is_full {
             self.pass_on(index);
         }
+
         is_full
     }
 
@@ -288,6 +306,7 @@ impl Producer {
         if let (Partitioner::ByKey, Some(key)) = (self.settings.partitioner, key) {
             return PartitionIndex(partition_of(key, self.partition_count));
         }
+
         if !self
             .partitions
             .get(&self.current)
@@ -295,10 +314,13 @@ impl Producer {
         {
             self.current = self.next_available();
         }
+
         let index = self.current;
+
         if self.settings.partitioner == Partitioner::RoundRobin {
             self.current = self.next_available();
         }
+
         index
     }
 
@@ -315,6 +337,7 @@ impl Producer {
             .range(PartitionIndex(self.current.0 + 1)..)
             .chain(&self.partitions);
         let next = later.find(|(_, partition)| partition.is_available());
+
         next.map_or(
             PartitionIndex(self.current.0 % self.partition_count),
             |(next, _)| *next,

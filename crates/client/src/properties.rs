@@ -92,6 +92,7 @@ impl PropertyError {
             "org.apache.kafka.common.config.ConfigException: ",
             "org.apache.kafka.common.KafkaException: ",
         ];
+
         prefixes
             .iter()
             .find_map(|prefix| text.strip_prefix(prefix))
@@ -180,11 +181,13 @@ impl Properties {
                 is_malformed,
                 ..
             } = entry;
+
             if is_malformed {
                 let text =
                     format!("line {line}: Malformed \\uxxxx encoding. Write a backslash twice.");
                 return Err(PropertyError::Syntax(text));
             }
+
             let name = key.trim();
             let earlier = properties
                 .lines
@@ -194,6 +197,7 @@ impl Properties {
                 slip.or(earlier.map(|earlier| format!("it replaces the value on line {earlier}")));
             properties.set(name, &value);
             properties.lines.insert(name.to_owned(), line);
+
             let subject = if is_plain_entry(name, &value) {
                 format!(", {name}")
             } else {
@@ -206,6 +210,7 @@ impl Properties {
                 )
             }));
         }
+
         Ok(properties)
     }
 
@@ -254,11 +259,13 @@ impl Properties {
                 .map(|(name, value)| (name.as_str(), value.trim())),
             &Machine,
         )?;
+
         for (name, value) in &mut self.values {
             if let Some(resolved) = providers.resolve(name, value, &Machine)? {
                 *value = resolved;
             }
         }
+
         Ok(())
     }
 
@@ -325,6 +332,7 @@ impl Properties {
         let Some(value) = self.get(name) else {
             return Ok(default);
         };
+
         value
             .trim()
             .parse()
@@ -372,6 +380,7 @@ impl Properties {
         let Some(value) = self.get(name) else {
             return Ok(default);
         };
+
         let parsed = value.trim().to_ascii_lowercase().parse();
         parsed.map_err(|_| {
             PropertyError::value(name, value, "Expected value to be either true or false")
@@ -394,12 +403,14 @@ impl Properties {
                 .strip_prefix(SECURITY_PACKAGE)
                 .is_some_and(|it| DEFAULT_CLASSES.contains(&it))
         };
+
         let mut classes = names
             .iter()
             .filter_map(|name| Some((name, self.text(name)?)));
         let Some((name, class)) = classes.find(|(_, class)| !is_default(class)) else {
             return Ok(());
         };
+
         Err(PropertyError::not_supported(
             name,
             class,
@@ -421,6 +432,7 @@ impl Properties {
         if let Some(reason) = &self.unresolved {
             return Err(PropertyError::Reference(reason.clone()));
         }
+
         let servers = "bootstrap.servers";
         let controllers = "bootstrap.controllers";
         let is_replaced = self.text(servers).is_some() && self.lines.contains_key(controllers);
@@ -430,6 +442,7 @@ impl Properties {
             }
             _ => (Endpoint::Broker, servers),
         };
+
         let value = self.get(name).unwrap_or_default();
         let names_of: fn(&str) -> Vec<String> = match self.text("client.dns.lookup").map(str::trim)
         {
@@ -440,6 +453,7 @@ impl Properties {
                 return Err(PropertyError::value("client.dns.lookup", other, reason));
             }
         };
+
         let mut addresses = Vec::new();
         for address in value
             .split(',')
@@ -457,12 +471,14 @@ impl Properties {
                     address: address.to_owned(),
                 });
             };
+
             addresses.extend(
                 names_of(host.trim_matches(['[', ']']))
                     .into_iter()
                     .map(|name| (name, port)),
             );
         }
+
         if addresses.is_empty() {
             let reason = "No resolvable bootstrap urls given".to_owned();
             Err(PropertyError::Value {
@@ -508,9 +524,11 @@ mod tests {
                 .bootstrap(ClientKind::Admin)
                 .map(|(_, addresses)| addresses)
         };
+
         let expected = vec![("a".to_owned(), 1), ("::1".to_owned(), 2)];
         assert_eq!(bootstrap("a:1, [::1]:2,").unwrap(), expected);
         assert_eq!(bootstrap("PLAINTEXT://a:1,[::1]:2").unwrap(), expected);
+
         for wrong in ["", "a", "a:b", ":1", "a:70000"] {
             bootstrap(wrong).unwrap_err();
         }
@@ -525,6 +543,7 @@ mod tests {
                 .bootstrap(ClientKind::Admin)
                 .map(|mut it| it.1.remove(0).0)
         };
+
         assert_eq!(host("use_all_dns_ips").unwrap(), "127.0.0.1");
         assert!(
             host("resolve_canonical_bootstrap_servers_only")
@@ -550,6 +569,7 @@ mod tests {
                 .map(|(endpoint, mut addresses)| (endpoint, addresses.remove(0).0))
                 .unwrap()
         };
+
         assert_eq!(
             host(ClientKind::Admin, "bootstrap.servers"),
             (Endpoint::Broker, "option".to_owned())
@@ -569,6 +589,7 @@ mod tests {
         let file = b"\xef\xbb\xbf# comment\r\nclient.id = x \r\nrequest.timeout.ms:5000\r\n";
         let properties = Properties::from_file(file).unwrap();
         assert_eq!(properties.get("client.id"), Some("x "));
+
         let properties = properties.resolved();
         assert_eq!(properties.get("client.id"), Some("x"));
         assert_eq!(
@@ -612,6 +633,7 @@ mod tests {
             let [slip] = slips[..] else {
                 panic!("{words}: {slips:?}")
             };
+
             assert!(
                 slip.contains("line 2") && slip.contains(words) && !slip.contains("s3cret"),
                 "{slip}"
@@ -649,6 +671,7 @@ mod tests {
                 .get("security.protocol"),
             Some("SSL")
         );
+
         let refused = Properties::from_file(b"a=1\nssl.truststore.location=C:\\users\\me")
             .unwrap_err()
             .to_string();

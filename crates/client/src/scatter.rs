@@ -28,6 +28,7 @@ pub(crate) fn results_for<K: Ord, T>(
             *result = answer;
         }
     }
+
     results
 }
 
@@ -71,6 +72,7 @@ where
                 Err(error) => drop(results.insert(key, Err(error))),
             }
         }
+
         let ask = &ask;
         let calls = by_node.into_iter().map(|(node, keys)| async move {
             let answered = ask(node, keys.clone()).await;
@@ -86,13 +88,16 @@ where
                 result => drop(results.insert(key, result)),
             }
         }
+
         if let Some(error) = retried.values().next()
             && let Err(late) = cluster.wait_after(error).await
         {
             results.extend(retried.into_keys().map(|key| (key, Err(late.clone()))));
             break;
         }
+
         open = retried.into_keys().collect();
     }
+
     Ok(results)
 }

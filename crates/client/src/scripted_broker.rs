@@ -51,7 +51,9 @@ impl Exchange {
             self.header.api_version,
             self.header.correlation_id,
         );
+
         response.encode(&mut writer, self.header.api_version);
+
         // The client may have closed the connection.
         let _ = self.reply.send(writer.into_bytes());
     }
@@ -76,6 +78,7 @@ impl ScriptedBroker {
                 tokio::spawn(serve(stream, sender.clone()));
             }
         });
+
         Self {
             port,
             exchanges,
@@ -104,6 +107,7 @@ impl ScriptedBroker {
                 }
             }
         };
+
         tokio::time::timeout(PATIENCE, serving)
             .await
             .unwrap_or_else(|_| panic!("no {key:?} arrives"))
@@ -114,6 +118,7 @@ impl ScriptedBroker {
         let node_id = NODE_ID;
         let host = HOST.to_owned();
         let port = self.port.into();
+
         match exchange.key {
             ApiKey::ApiVersions => {
                 let api_keys = (0..100).map(|api_key| ApiVersion {
@@ -132,12 +137,14 @@ impl ScriptedBroker {
                     .into_iter()
                     .map(|topic| self.describe(topic.name.unwrap()))
                     .collect();
+
                 let brokers = vec![MetadataResponseBroker {
                     node_id,
                     host,
                     port,
                     rack: None,
                 }];
+
                 exchange.answer(&MetadataResponse {
                     brokers,
                     topics,
@@ -156,6 +163,7 @@ impl ScriptedBroker {
                     port,
                     ..Default::default()
                 }];
+
                 exchange.answer(&FindCoordinatorResponse {
                     coordinators,
                     ..Default::default()
@@ -171,12 +179,14 @@ impl ScriptedBroker {
             leader_id: NODE_ID,
             ..Default::default()
         };
+
         let (error, topic_id, count) = match self.topics.get(name.as_str()) {
             Some(Ok(count)) => (ErrorCode::None, topic_id(&name), *count),
             Some(Err(error)) => (*error, Uuid::ZERO, 0),
             None => (ErrorCode::UnknownTopicOrPartition, Uuid::ZERO, 0),
         };
         let partitions = (0..count).map(partition).collect();
+
         MetadataResponseTopic {
             error_code: error.code(),
             name: Some(name),
@@ -204,6 +214,7 @@ pub(crate) async fn pass(time: Duration) {
 /// Reads requests as they arrive, and writes their responses in order.
 async fn serve(stream: TcpStream, exchanges: mpsc::UnboundedSender<Exchange>) -> Option<()> {
     stream.set_nodelay(true).ok()?;
+
     let (mut input, mut output) = stream.into_split();
     let (order, mut responses) = mpsc::unbounded_channel::<oneshot::Receiver<Bytes>>();
     tokio::spawn(async move {
@@ -211,6 +222,7 @@ async fn serve(stream: TcpStream, exchanges: mpsc::UnboundedSender<Exchange>) ->
             let Ok(response) = response.await else {
                 return std::future::pending().await;
             };
+
             let frame = [
                 &u32::try_from(response.len()).unwrap().to_be_bytes(),
                 &response[..],
@@ -218,11 +230,14 @@ async fn serve(stream: TcpStream, exchanges: mpsc::UnboundedSender<Exchange>) ->
             .concat();
             output.write_all(&frame).await.ok()?;
         }
+
         Some(())
     });
+
     loop {
         let mut frame = vec![0; input.read_u32().await.ok()? as usize];
         input.read_exact(&mut frame).await.ok()?;
+
         let frame = Bytes::from(frame);
         let mut reader = Reader::new(&frame);
         let header = RequestHeader::decode(&mut reader).unwrap();
@@ -230,6 +245,7 @@ async fn serve(stream: TcpStream, exchanges: mpsc::UnboundedSender<Exchange>) ->
         let body = frame.slice(reader.position()..);
         let (reply, response) = oneshot::channel();
         order.send(response).ok()?;
+
         exchanges
             .send(Exchange {
                 key,

@@ -61,6 +61,7 @@ impl Security {
         let login = has_login
             .then(|| Login::new(properties, machine))
             .transpose()?;
+
         let tls = has_tls
             .then(|| tls_properties::client(properties, machine, &report))
             .transpose()?;
@@ -88,6 +89,7 @@ impl Security {
             true => ". If it asks clients for a certificate, set ssl.keystore.location",
             false => "",
         };
+
         ClientError::Handshake(format!(
             "SSL handshake failed for {address}: {reason}{hint}"
         ))
@@ -106,6 +108,7 @@ impl Security {
         let Some(tls) = &self.tls else {
             return Ok(stream);
         };
+
         let refused = |reason: String| self.refusal(&format!("{host}:{port}"), &reason);
         let mut stream = tls
             .connect(host, stream)
@@ -139,13 +142,16 @@ mod tests {
     fn protocol_decides_which_properties_count() {
         let is_plain = |security: Security| !security.has_tls() && security.login().is_none();
         assert!(is_plain(security("").unwrap()));
+
         // Without TLS, no store is read.
         assert!(is_plain(
             security("security.protocol=plaintext\nssl.truststore.location=/missing").unwrap()
         ));
+
         let account = "sasl.mechanism=PLAIN\nsasl.jaas.config=a.PlainLoginModule required username=a password=b;";
         let plain = security(&format!("security.protocol=SASL_PLAINTEXT\n{account}")).unwrap();
         assert!(plain.tls.is_none() && plain.login.is_some());
+
         let missing =
             security("security.protocol=SSL\nssl.truststore.location=/missing").unwrap_err();
         assert!(

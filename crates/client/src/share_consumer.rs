@@ -128,9 +128,11 @@ impl ShareConsumer {
             client_id,
             report,
         )?;
+
         settings::warning(properties)
             .iter()
             .for_each(|text| report(text));
+
         Ok(Self {
             membership: Membership::start(cluster.clone(), settings.clone()),
             assignment: Partitions::new(),
@@ -160,18 +162,22 @@ impl ShareConsumer {
     /// checksum is wrong.
     pub async fn poll(&mut self, wanted: usize) -> Result<Vec<AcquiredRecord>, ClientError> {
         self.membership.set(Activity::Polling);
+
         loop {
             while let Some(completion) = self.requests.try_join_next() {
                 self.receive(joined(completion));
             }
+
             if !self.acquired.is_empty() {
                 // The locks of further records would run out while the caller is busy with these.
                 self.send(0);
             }
+
             if let Some(records) = self.acquired.pop_front() {
                 self.membership.set(Activity::BusySince(Instant::now()));
                 return Ok(records);
             }
+
             if let Some(DeferredError { error, damaged }) = self.deferred.take() {
                 for (broker, partition, offsets) in damaged {
                     self.unsent.entry(broker).or_default().add(
@@ -180,9 +186,12 @@ impl ShareConsumer {
                         Some(AcknowledgeType::Reject),
                     );
                 }
+
                 return Err(error);
             }
+
             self.send(wanted);
+
             tokio::select! {
                 biased;
                 assignment = self.membership.next_assignment() => self.assignment = assignment?,
@@ -210,8 +219,10 @@ impl ShareConsumer {
         self.assignment.clear();
         self.acquired.clear();
         self.deferred = None;
+
         loop {
             self.send(0);
+
             let has_acknowledgements = !self.unsent.is_empty()
                 || self
                     .in_flight
@@ -225,8 +236,10 @@ impl ShareConsumer {
             let Ok(Some(completion)) = timeout_at(deadline, self.requests.join_next()).await else {
                 break;
             };
+
             self.complete(joined(completion));
         }
+
         let late = ClientError::TimedOut(
             "the broker did not answer before the consumer closed".to_owned(),
         );
@@ -236,6 +249,7 @@ impl ShareConsumer {
         for acknowledgements in sent.chain(std::mem::take(&mut self.unsent).into_values()) {
             self.report_all_failed(&acknowledgements, &late);
         }
+
         self.requests.abort_all();
         self.membership.leave(patience.min(LEAVE_TIMEOUT)).await;
         self.failed_acknowledgements
@@ -246,6 +260,7 @@ impl ShareConsumer {
         let mut by_broker = self.leaders.by_broker(&self.assignment);
         let brokers = by_broker.len();
         self.idle.retain(ShareSession::is_usable);
+
         for broker in by_broker.keys() {
             if !self.in_flight.contains_key(broker)
                 && self.idle.iter().all(|session| session.broker != *broker)
@@ -253,12 +268,15 @@ impl ShareConsumer {
                 self.connect(*broker);
             }
         }
+
         self.discard_acknowledgements_of_lost_sessions();
+
         for mut session in std::mem::take(&mut self.idle) {
             let broker = session.broker;
             let partitions = by_broker.remove(&broker).unwrap_or_default();
             let acknowledgements = self.unsent.remove(&broker).unwrap_or_default();
             let limits = self.limits(wanted, brokers);
+
             // A fetch would add the partition of an acknowledgement to the session again.
             let can_fetch = acknowledgements
                 .partitions()
@@ -278,6 +296,7 @@ impl ShareConsumer {
                     self.idle.push_back(session);
                     continue;
                 };
+
             self.in_flight.insert(
                 broker,
                 InFlight {
@@ -285,6 +304,7 @@ impl ShareConsumer {
                     max_records,
                 },
             );
+
             self.requests.spawn(async move {
                 let response = session.call(request).await;
                 let is_connected = matches!(response, Ok(_) | Err(ClientError::Refused { .. }));
@@ -305,6 +325,7 @@ impl ShareConsumer {
             .iter()
             .flat_map(|it| &it.damaged)
             .map(|(broker, ..)| *broker);
+
         let acquired = self
             .acquired
             .iter()
@@ -326,8 +347,10 @@ impl ShareConsumer {
         let Some(opening) = self.cluster.opening(broker.0) else {
             return self.leaders.forget_broker(broker);
         };
+
         let settings = self.settings.clone();
         self.in_flight.insert(broker, InFlight::default());
+
         self.requests.spawn(async move {
             match opening.await {
                 Ok(connection) => {
@@ -374,10 +397,12 @@ impl ShareConsumer {
             .remove(&broker)
             .unwrap_or_default()
             .acknowledgements;
+
         match session {
             Some(session) => self.idle.push_back(session),
             None => self.cluster.avoid_node(broker.0),
         }
+
         match response {
             Ok(Response {
                 acknowledged,
@@ -388,11 +413,13 @@ impl ShareConsumer {
                         self.report_failed(&sent, partition, &error);
                     }
                 }
+
                 fetched
             }
             Err(error) => {
                 self.report_all_failed(&sent, &error);
                 self.leaders.forget_broker(broker);
+
                 match error {
                     ClientError::Disconnected(text) => self.cluster.warn_once(text),
                     _ if is_retried(&error) => self
@@ -400,6 +427,7 @@ impl ShareConsumer {
                         .warn_once(format!("Retrying broker {broker} after {error}")),
                     _ => self.defer(error, Vec::new()),
                 }
+
                 Vec::new()
             }
         }
@@ -429,13 +457,16 @@ impl ShareConsumer {
                         broker,
                         topic_id,
                     };
+
                     records.extend(unpacked.records.into_iter().map(acquired));
+
                     for gap in unpacked.gaps {
                         self.unsent
                             .entry(broker)
                             .or_default()
                             .add(partition, gap, None);
                     }
+
                     if let Some(error) = unpacked.error {
                         self.defer(
                             error,
@@ -449,6 +480,7 @@ impl ShareConsumer {
                 }
             }
         }
+
         if !records.is_empty() {
             self.acquired.push_back(records);
         }
@@ -478,7 +510,9 @@ impl ShareConsumer {
         let Some((count, offsets)) = acknowledgements.records(partition) else {
             return;
         };
+
         self.failed_acknowledgements += count;
+
         let topic = &self.settings.topic;
         let index = partition.1;
         let (first, last) = offsets.into_inner();
@@ -499,12 +533,14 @@ fn fetch_limits(
 ) -> FetchLimits {
     let total = wanted.min(settings.max_poll_records);
     let max_wait_ms = settings.max_wait_ms;
+
     if !settings.has_record_limit {
         return FetchLimits {
             max_records: total,
             max_wait_ms,
         };
     }
+
     let takes_turns = brokers > 1 && (total < settings.max_poll_records || total < brokers);
     FetchLimits {
         max_records: total
@@ -544,10 +580,12 @@ mod tests {
             "t",
         )
         .unwrap();
+
         let mut counts = Vec::new();
         for _ in 0..brokers {
             counts.push(fetch_limits(&settings, wanted, brokers, counts.iter().sum()).max_records);
         }
+
         (
             counts,
             fetch_limits(&settings, wanted, brokers, 0).max_wait_ms,

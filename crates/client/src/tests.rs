@@ -57,6 +57,7 @@ impl Broker {
             exchange: None,
             asked: Vec::new(),
         };
+
         while let Some(frame) = broker.receive().await {
             let mut reader = Reader::new(&frame);
             let header = RequestHeader::decode(&mut reader).unwrap();
@@ -65,13 +66,16 @@ impl Broker {
                 .find(|key| key.code() == header.api_key)
                 .unwrap();
             broker.asked.push(key);
+
             let mut writer = Writer::new();
             writer.int32(0);
             encode_response_header(&mut writer, key, header.api_version, header.correlation_id);
             broker.answer(key, header.api_version, &mut reader, &mut writer);
+
             let mut frame = writer.into_bytes().to_vec();
             let size = i32::try_from(frame.len() - 4).unwrap();
             frame[..4].copy_from_slice(&size.to_be_bytes());
+
             let sent = poll_fn(|context| {
                 broker
                     .stream
@@ -79,6 +83,7 @@ impl Broker {
             });
             assert_eq!(sent.await.unwrap(), frame.len());
         }
+
         broker.asked
     }
 
@@ -95,6 +100,7 @@ impl Broker {
                 .ok()
                 .filter(|read| *read > 0)?;
         }
+
         Some(bytes.freeze())
     }
 
@@ -121,6 +127,7 @@ impl Broker {
                 } else {
                     ErrorCode::UnsupportedSaslMechanism
                 };
+
                 let mechanisms = vec![self.mechanism.to_owned()];
                 SaslHandshakeResponse {
                     error_code: error.code(),
@@ -144,6 +151,7 @@ impl Broker {
                         ..Default::default()
                     },
                 };
+
                 answer.encode(writer, version);
             }
             _ => ListGroupsResponse::default().encode(writer, version),
@@ -157,6 +165,7 @@ impl Broker {
         if let Some(exchange) = self.exchange.take() {
             return exchange.finish(token).ok().map(|(_, last)| last);
         }
+
         let keys = hash.keys(
             &hash.salted_password(PASSWORD, b"salt", ITERATIONS_MIN),
             b"salt",
@@ -166,6 +175,7 @@ impl Broker {
         let (exchange, challenge) =
             ScramServer::begin(hash, token, "nonce", b"secret", keys_of).ok()?;
         self.exchange = Some(exchange);
+
         Some(challenge)
     }
 }
@@ -191,6 +201,7 @@ fn account(mechanism: &str, password: &str) -> String {
     } else {
         "scram.ScramLoginModule"
     };
+
     format!(
         "security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config=\
          org.apache.kafka.common.security.{module} required username=\"alice\" password=\"{password}\";"
@@ -202,6 +213,7 @@ async fn client_logs_in_and_renews_its_session() {
     for (mechanism, tokens) in [("PLAIN", 1), ("SCRAM-SHA-256", 2), ("SCRAM-SHA-512", 2)] {
         let (listener, port) = listener().await;
         let broker = tokio::spawn(Broker::serve(listener, mechanism, None));
+
         let mut connection = connect(port, &account(mechanism, PASSWORD)).await.unwrap();
         for _ in 0..2 {
             connection
@@ -209,6 +221,7 @@ async fn client_logs_in_and_renews_its_session() {
                 .await
                 .unwrap();
         }
+
         tokio::time::pause();
         tokio::time::advance(std::time::Duration::from_millis(SESSION_MS.unsigned_abs())).await;
         tokio::time::resume();
@@ -217,6 +230,7 @@ async fn client_logs_in_and_renews_its_session() {
             .await
             .unwrap();
         drop(connection);
+
         let login = [
             vec![ApiKey::SaslHandshake],
             vec![ApiKey::SaslAuthenticate; tokens],
@@ -230,6 +244,7 @@ async fn client_logs_in_and_renews_its_session() {
             &[ApiKey::ListGroups],
         ]
         .concat();
+
         assert_eq!(broker.await.unwrap(), expected, "{mechanism}");
     }
 }
@@ -287,6 +302,7 @@ fn certificate(host: &str) -> (ServerTls, String) {
 #[tokio::test]
 async fn server_must_have_a_trusted_certificate_with_its_name() {
     const NO_HOST_CHECK: &str = "ssl.endpoint.identification.algorithm=";
+
     let own = certificate("localhost");
     let other = certificate("broker.example.com");
     for (server, trusted, line, is_accepted) in [
@@ -304,6 +320,7 @@ async fn server_must_have_a_trusted_certificate_with_its_name() {
         )
         .await;
         assert_eq!(connected.is_ok(), is_accepted, "{connected:?}");
+
         if let Err(error) = connected {
             let text = error.to_string();
             assert!(
@@ -327,6 +344,7 @@ async fn client_without_a_certificate_learns_which_property_to_set() {
         certificates: certificates.clone(),
         key: None,
     };
+
     let keys = Store::Pem {
         certificates: certificates.clone(),
         key: Some(made.signing_key.serialize_pem()),
@@ -337,12 +355,14 @@ async fn client_without_a_certificate_learns_which_property_to_set() {
         client_auth: ClientAuth::Required,
         ..TlsOptions::default()
     };
+
     let (listener, port) = listener().await;
     let broker = tokio::spawn(Broker::serve(
         listener,
         "PLAIN",
         Some(ServerTls::new(&options).unwrap()),
     ));
+
     // With a newer version, the refusal arrives only after the handshake, and may be lost.
     let lines = format!(
         "security.protocol=SSL\nssl.enabled.protocols=TLSv1.2\nssl.truststore.certificates={}",
@@ -359,6 +379,7 @@ async fn client_without_a_certificate_learns_which_property_to_set() {
 #[tokio::test]
 async fn client_without_tls_learns_which_property_to_set() {
     const ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
+
     for (answer, words) in [
         (
             &ALERT[..],
@@ -377,6 +398,7 @@ async fn client_without_tls_learns_which_property_to_set() {
                 .unwrap();
             stream.write_all(answer).await.unwrap();
         };
+
         let (connected, ()) = tokio::join!(connect(port, ""), server);
         let error = connected.unwrap_err().to_string();
         assert!(error.contains(words), "{error}");

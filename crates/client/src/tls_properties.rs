@@ -26,6 +26,7 @@ pub(crate) fn client(
 ) -> Result<ClientTls, PropertyError> {
     let mut options = options(&with_trust_of_jvm(properties, machine, report))?;
     warnings(properties).iter().for_each(|text| report(text));
+
     loop {
         match ClientTls::new(&options) {
             // Lists for Java often end with old suites. An empty list would allow all.
@@ -57,6 +58,7 @@ fn warnings(properties: &Properties) -> Vec<String> {
             "ssl.truststore.location",
         ),
     ];
+
     let unused = passwords
         .into_iter()
         .filter(|(name, is_used, _)| has(name) && !is_used);
@@ -66,6 +68,7 @@ fn warnings(properties: &Properties) -> Vec<String> {
             .chain([&TLS_1_2])
             .any(|known| known.eq_ignore_ascii_case(value))
     };
+
     let version = properties
         .text("ssl.protocol")
         .filter(|value| !is_known(value));
@@ -107,6 +110,7 @@ fn with_trust_of_jvm(
     let Some(path) = option("javax.net.ssl.trustStore").filter(|_| !has_trust(&properties)) else {
         return properties;
     };
+
     // Such options often name a file of a JVM that is not installed here.
     if let Err(error) = machine.file(Path::new(path)) {
         report(&format!(
@@ -114,16 +118,19 @@ fn with_trust_of_jvm(
         ));
         return properties;
     }
+
     properties.set("ssl.truststore.location", path);
     properties.set(
         "ssl.truststore.password",
         option("javax.net.ssl.trustStorePassword").unwrap_or_default(),
     );
+
     properties
 }
 
 fn options(properties: &Properties) -> Result<TlsOptions, PropertyError> {
     properties.refuse_classes(&CLASSES)?;
+
     if let Some(other) = properties
         .text(HOST_CHECK)
         .filter(|name| !name.eq_ignore_ascii_case("https"))
@@ -131,9 +138,12 @@ fn options(properties: &Properties) -> Result<TlsOptions, PropertyError> {
         let instead = "use https, or nothing if the certificate need not name the host";
         return Err(PropertyError::not_supported(HOST_CHECK, other, instead));
     }
+
     check_stores(properties)?;
+
     let mut options = TlsOptions::of_client(&|name| properties.get(name))
         .map_err(|error| PropertyError::Tls(error.to_string()))?;
+
     // As in Java, this value is the highest version, whichever are enabled.
     if properties
         .get("ssl.protocol")
@@ -146,8 +156,10 @@ fn options(properties: &Properties) -> Result<TlsOptions, PropertyError> {
                 "ssl.protocol=TLSv1.2 allows none of ssl.enabled.protocols",
             ));
         }
+
         options.protocols = vec![TLS_1_2.to_owned()];
     }
+
     Ok(options)
 }
 
@@ -161,6 +173,7 @@ fn check_stores(properties: &Properties) -> Result<(), PropertyError> {
                 .iter()
                 .any(|known| known.eq_ignore_ascii_case(kind))
         };
+
         // A file is recognised by its content. Other types, such as PKCS11, need none.
         if let Some(kind) = properties.text(&name).filter(|kind| !is_file(kind))
             && properties.text(&format!("{store}.location")).is_none()
@@ -172,6 +185,7 @@ fn check_stores(properties: &Properties) -> Result<(), PropertyError> {
             ));
         }
     }
+
     let has = |name: &str| properties.text(name).is_some();
     let conflict = if has("ssl.keystore.key") && !has("ssl.keystore.certificate.chain") {
         "ssl.keystore.key is set, but ssl.keystore.certificate.chain is not"
@@ -184,6 +198,7 @@ fn check_stores(properties: &Properties) -> Result<(), PropertyError> {
     } else {
         return Ok(());
     };
+
     Err(PropertyError::Conflict(conflict))
 }
 
@@ -214,6 +229,7 @@ mod tests {
         client(&properties, &Machine, &|text| {
             reported.borrow_mut().push(text.to_owned())
         })?;
+
         Ok(reported.into_inner())
     }
 
@@ -248,6 +264,7 @@ mod tests {
                 "{line}"
             );
         }
+
         assert_eq!(reported("ssl.protocol=TLS").unwrap(), [""; 0]);
     }
 
@@ -305,12 +322,14 @@ mod tests {
              ssl.enabled.protocols=TLSv1.2, TLSv1.3\nssl.cipher.suites=X",
         )
         .unwrap();
+
         let file = |path: &str, password: &str| {
             Some(Store::File {
                 path: PathBuf::from(path),
                 password: Some(password.to_owned()),
             })
         };
+
         assert_eq!(
             (options.trust, options.keys),
             (file("t.jks", "a"), file("k.p12", "b"))
@@ -323,6 +342,7 @@ mod tests {
             (options.protocols, options.cipher_suites),
             (vec!["TLSv1.2".into(), "TLSv1.3".into()], vec!["X".into()])
         );
+
         let options = read(
             "ssl.truststore.certificates=t\nssl.keystore.certificate.chain=c\nssl.keystore.key=k",
         )
@@ -354,6 +374,7 @@ mod tests {
             Ok(true)
         );
         assert_eq!(checks("ssl.endpoint.identification.algorithm="), Ok(false));
+
         checks("ssl.endpoint.identification.algorithm=LDAPS").unwrap_err();
     }
 
@@ -371,6 +392,7 @@ mod tests {
             Ok(vec![TLS_1_2.to_owned()])
         );
         assert_eq!(protocols("ssl.protocol=TLSv1.3"), Ok(Vec::new()));
+
         protocols("ssl.protocol=TLSv1.2\nssl.enabled.protocols=TLSv1.3").unwrap_err();
     }
 
@@ -401,6 +423,7 @@ mod tests {
             refused.starts_with("ssl.engine.factory.class=com.example.Factory is not supported"),
             "{refused}"
         );
+
         reported(
             "ssl.engine.factory.class=org.apache.kafka.common.security.ssl.DefaultSslEngineFactory",
         )

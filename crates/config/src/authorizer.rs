@@ -48,11 +48,13 @@ impl ServerConfig {
         if !matches!(self.value(CLASS), Value::Text(class) if class == STANDARD) {
             return None;
         }
+
         let text = |name: &str| {
             self.static_values()
                 .get(name)
                 .map_or("", |text| text.trim())
         };
+
         Some(AuthorizerSettings {
             // Checked at start.
             super_users: parse_super_users(text(SUPER_USERS)).unwrap_or_default(),

@@ -40,15 +40,18 @@ pub fn validate_client_metrics(
     settings: &BTreeMap<String, String>,
 ) -> Result<(), ClientMetricsError> {
     let request = |message: String| Err(ClientMetricsError::Request(message));
+
     if subscription.is_empty() {
         return request("Subscription name can't be empty".to_owned());
     }
+
     if let Some(name) = settings
         .keys()
         .find(|name| properties().find(Scope::ClientMetrics, name).is_none())
     {
         return request(format!("Unknown client metrics configuration: {name}"));
     }
+
     let mut values = BTreeMap::new();
     for property in properties().of(Scope::ClientMetrics) {
         if let Some(text) = settings.get(property.name) {
@@ -58,6 +61,7 @@ pub fn validate_client_metrics(
             values.insert(property.name, value);
         }
     }
+
     if let Some(interval) = values.get("interval.ms").and_then(Value::as_i64)
         && !INTERVAL_MS.contains(&interval)
     {
@@ -65,6 +69,7 @@ pub fn validate_client_metrics(
             "Invalid value {interval} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
         ));
     }
+
     if let Some(Value::List(patterns)) = values.get("match")
         && let Some(pattern) = patterns.iter().find(|pattern| !is_pattern(pattern))
     {
@@ -72,6 +77,7 @@ pub fn validate_client_metrics(
             "Illegal client matching pattern: {pattern}"
         )));
     }
+
     Ok(())
 }
 
@@ -110,6 +116,7 @@ mod tests {
                 "request: Invalid value {text} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
             )
         };
+
         for (name, value, message) in [
             ("interval.ms", "50", interval("50")),
             ("interval.ms", "5000000", interval("5000000")),
@@ -142,6 +149,7 @@ mod tests {
         ] {
             assert_eq!(check(name, value), Err(message), "{name}={value}");
         }
+
         for (name, value) in [
             ("interval.ms", "100"),
             ("metrics", ""),
@@ -152,6 +160,7 @@ mod tests {
         ] {
             assert_eq!(check(name, value), Ok(()), "{name}={value}");
         }
+
         assert_eq!(
             validate_client_metrics("", &BTreeMap::new()),
             Err(ClientMetricsError::Request(

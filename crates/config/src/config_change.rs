@@ -76,6 +76,7 @@ pub fn change_list(
             _ => {}
         }
     }
+
     list.join(",")
 }
 
@@ -84,10 +85,12 @@ fn split(text: &str) -> Vec<&str> {
     if text.is_empty() {
         return vec![""];
     }
+
     let mut entries: Vec<&str> = text.split(',').collect();
     while entries.last() == Some(&"") {
         entries.pop();
     }
+
     entries
 }
 
@@ -114,15 +117,18 @@ pub fn change_broker_settings(
                     )),
                 });
             };
+
             let changed = change_list(
                 property,
                 settings.get(name).map(String::as_str),
                 operation,
                 value,
             );
+
             settings.insert(name.to_owned(), changed);
         }
     }
+
     Ok(())
 }
 
@@ -134,6 +140,7 @@ mod tests {
     #[test]
     fn lists_change_as_in_kafka() {
         use ConfigOperation::{Append, Subtract};
+
         let policy = list_property(Scope::Topic, "cleanup.policy").unwrap();
         for (current, operation, entries, expected) in [
             (None, Append, "compact", "delete,compact"),
@@ -157,6 +164,7 @@ mod tests {
                 "{current:?} {operation:?} {entries}"
             );
         }
+
         assert!(list_property(Scope::Topic, "retention.ms").is_none());
         assert!(list_property(Scope::ClientMetrics, "metrics").is_none());
     }
@@ -177,6 +185,7 @@ mod tests {
             change("log.retention.ms", ConfigOperation::Subtract, "a"),
             Err("Config value subtract is not allowed for config key: log.retention.ms".to_owned())
         );
+
         let map =
             |value: &str| BTreeMap::from([("log.cleanup.policy".to_owned(), value.to_owned())]);
         assert_eq!(

@@ -74,6 +74,7 @@ pub fn describe_topic(
         synonyms: include_synonyms,
         documentation: include_documentation,
     };
+
     let mut described = Vec::new();
     for property in properties().of(Scope::Topic) {
         let name = property.name;
@@ -81,6 +82,7 @@ pub fn describe_topic(
         if !wanted.includes(name) || (property.is_internal && own.is_none()) {
             continue;
         }
+
         let mut value = match own {
             Some(text) => value_of(Some(property), text),
             None => broker_default(property, |name| server.value(name).clone()),
@@ -90,7 +92,9 @@ pub fn describe_topic(
         {
             policies.retain(|policy| policy != "compact");
         }
+
         let mut layers = Vec::new();
+
         if own.is_some() {
             layers.push(ConfigSynonym {
                 name: name.to_owned(),
@@ -98,11 +102,14 @@ pub fn describe_topic(
                 source: ConfigSource::Topic,
             });
         }
+
         if let Some(synonym) = property.synonyms.first() {
             layers.extend(broker_layers(server, synonym.name, false));
         }
+
         described.push(entry(name, Some(property), value, false, layers, wanted));
     }
+
     described
 }
 
@@ -118,17 +125,20 @@ pub fn describe_new_topic(
         (&server.layers().default, ConfigSource::DynamicDefaultBroker),
         (server.static_values(), ConfigSource::StaticBroker),
     ];
+
     let wanted = DescribeOptions {
         names: None,
         synonyms: false,
         documentation: false,
     };
+
     let mut described = Vec::new();
     for property in properties().of(Scope::Topic) {
         let own = overrides.get(property.name);
         if property.is_internal && own.is_none() {
             continue;
         }
+
         let set_for_brokers = || {
             let set = layers.iter().flat_map(|(layer, source)| {
                 let of_layer = move |synonym: &crate::property::Synonym| {
@@ -140,10 +150,13 @@ pub fn describe_new_topic(
                     );
                     Some((text, *source))
                 };
+
                 property.synonyms.iter().filter_map(of_layer)
             });
+
             set.into_iter().next()
         };
+
         let (value, source) = match own
             .map(|text| (text.clone(), ConfigSource::Topic))
             .or_else(set_for_brokers)
@@ -151,6 +164,7 @@ pub fn describe_new_topic(
             Some((text, source)) => (Value::Text(text), source),
             None => (property.default_value(), ConfigSource::Default),
         };
+
         let layer = ConfigSynonym {
             name: property.name.to_owned(),
             value: None,
@@ -165,6 +179,7 @@ pub fn describe_new_topic(
             wanted,
         ));
     }
+
     described
 }
 
@@ -182,6 +197,7 @@ pub fn describe_broker(
         synonyms: include_synonyms,
         documentation: include_documentation,
     };
+
     let known = properties().of(Scope::Broker);
     let shown = known
         .iter()
@@ -192,6 +208,7 @@ pub fn describe_broker(
         .collect();
     names.sort_unstable();
     names.dedup();
+
     let mut described = Vec::new();
     for name in names.into_iter().filter(|name| wanted.includes(name)) {
         let value = match (
@@ -202,8 +219,10 @@ pub fn describe_broker(
             (None, Some(text)) => value_of(find_broker_property(name), text),
             (None, None) => Value::Null,
         };
+
         described.push(broker_entry(server, name, value, |_| true, wanted));
     }
+
     described
 }
 
@@ -225,6 +244,7 @@ pub fn describe_broker_default(
         .default
         .iter()
         .filter(|(name, _)| wanted.includes(name));
+
     let is_shown = |source| source == ConfigSource::DynamicDefaultBroker;
     set.map(|(name, text)| broker_entry(server, name, Value::Text(text.clone()), is_shown, wanted))
         .collect()
@@ -238,11 +258,13 @@ fn broker_entry(
     wanted: DescribeOptions<'_>,
 ) -> DescribedConfig {
     let property = find_broker_property(name);
+
     // Kafka looks up the whole name, so every name with a listener prefix counts as read-only.
     let is_read_only = find_dynamic(name).is_none();
     let is_sensitive = property.is_none_or(Property::is_sensitive);
     let mut layers = broker_layers(server, name, is_sensitive);
     layers.retain(|layer| shows(layer.source));
+
     entry(name, property, value, is_read_only, layers, wanted)
 }
 
@@ -267,6 +289,7 @@ pub fn describe_group(
             .get(name)
             .map(|text| value_of(Some(property), text));
         let mut layers = Vec::new();
+
         if let Some(value) = &own {
             layers.push(ConfigSynonym {
                 name: name.to_owned(),
@@ -274,6 +297,7 @@ pub fn describe_group(
                 source: ConfigSource::Group,
             });
         }
+
         match property.synonyms.first() {
             Some(synonym) => layers.extend(broker_layers(server, synonym.name, false)),
             None => layers.push(ConfigSynonym {
@@ -282,9 +306,11 @@ pub fn describe_group(
                 source: ConfigSource::Default,
             }),
         }
+
         let value = own.unwrap_or_else(|| group_config::fallback(server, name));
         entry(name, Some(property), value, false, layers, wanted)
     };
+
     let is_shown = |property: &&Property| {
         let is_set_for_broker = || {
             property
@@ -292,11 +318,13 @@ pub fn describe_group(
                 .iter()
                 .any(|synonym| server.set_values().contains_key(synonym.name))
         };
+
         wanted.includes(property.name)
             && (!property.is_internal
                 || overrides.contains_key(property.name)
                 || is_set_for_broker())
     };
+
     properties()
         .of(Scope::Group)
         .iter()
@@ -329,6 +357,7 @@ pub fn describe_client_metrics(
             value: value.text(),
             source: ConfigSource::ClientMetrics,
         });
+
         let value = own.unwrap_or_else(|| property.default_value());
         entry(
             name,
@@ -339,6 +368,7 @@ pub fn describe_client_metrics(
             wanted,
         )
     };
+
     properties()
         .of(Scope::ClientMetrics)
         .iter()
@@ -352,6 +382,7 @@ fn find_broker_property(name: &str) -> Option<&'static Property> {
     let of_kafka = properties()
         .find(Scope::Broker, name)
         .or_else(|| find_dynamic(name));
+
     // Dohle's texts are hidden like unknown ones, because some are URLs that may contain a password.
     let is_plain = |it: &&Property| {
         matches!(
@@ -359,6 +390,7 @@ fn find_broker_property(name: &str) -> Option<&'static Property> {
             ConfigType::Boolean | ConfigType::Int | ConfigType::Long
         )
     };
+
     of_kafka
         .or_else(|| listener_property(name))
         .or_else(|| properties().find(Scope::Dohle, name).filter(is_plain))
@@ -383,6 +415,7 @@ fn entry(
     let source = layers
         .first()
         .map_or(ConfigSource::Default, |layer| layer.source);
+
     DescribedConfig {
         name: name.to_owned(),
         value: if is_sensitive { None } else { value.text() },
@@ -418,6 +451,7 @@ fn broker_layers(server: &ServerConfig, name: &str, is_sensitive: bool) -> Vec<C
             })
         })
     });
+
     let defaults =
         names.iter().filter_map(
             |name| match properties().find(Scope::Broker, name)?.default {
@@ -429,6 +463,7 @@ fn broker_layers(server: &ServerConfig, name: &str, is_sensitive: bool) -> Vec<C
                 DefaultValue::Required | DefaultValue::Null => None,
             },
         );
+
     set.chain(defaults)
         .skip_while(|layer| layer.name != name)
         .collect()

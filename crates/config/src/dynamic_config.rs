@@ -64,11 +64,14 @@ impl DynamicConfig {
         if stored == self.stored {
             return Ok(None);
         }
+
         self.stored = stored.clone();
+
         let (layers, ignored) = DynamicLayers::of_stored(stored.0, stored.1);
         let layers = layers.clamped(self.file.values());
         let (effective, warnings) = self.file.with_layers(&layers)?;
         self.effective = Arc::new(effective);
+
         let is_set = |name| {
             layers.layer(Layer::Default).contains_key(name)
                 || layers.layer(Layer::Broker).contains_key(name)
@@ -82,6 +85,7 @@ impl DynamicConfig {
             .cloned()
             .collect();
         self.warnings = warnings;
+
         Ok(Some(new))
     }
 }
@@ -103,11 +107,13 @@ mod tests {
         let file = Arc::new(ServerConfig::zero_config(None).unwrap());
         let mut config = DynamicConfig::new(Arc::clone(&file));
         assert_eq!(config.update(BTreeMap::new(), BTreeMap::new()), Ok(None));
+
         let default = map(&[("log.retention.ms", "1000"), ("message.max.bytes", "2000")]);
         assert_eq!(
             config.update(default.clone(), map(&[("log.retention.ms", "500")])),
             Ok(Some(Vec::new()))
         );
+
         let effective = config.effective();
         assert_eq!(effective.topic_defaults.retention_ms, 500);
         assert_eq!(
@@ -154,6 +160,7 @@ mod tests {
             config.update(BTreeMap::new(), map(&[unused, ("log.retention.ms", "5")])),
             Ok(Some(Vec::new()))
         );
+
         let warned = config
             .update(map(&[("num.io.threads", "9")]), map(&[unused]))
             .unwrap()

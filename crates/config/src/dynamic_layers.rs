@@ -36,6 +36,7 @@ impl DynamicLayers {
                     false
                 }
             };
+
         let default = default
             .into_iter()
             .filter(|(name, text)| keep(name, text, Layer::Default))
@@ -94,6 +95,7 @@ impl DynamicLayers {
                 }
             }
         }
+
         self
     }
 
@@ -109,6 +111,7 @@ impl DynamicLayers {
                 settings.set(name, text, layer.origin());
             }
         }
+
         settings
     }
 }
@@ -150,6 +153,7 @@ fn takes_effect(name: &str, text: &str, layer: Layer) -> Result<(), StoredSettin
     if let Some(property) = find_dynamic(base_name(name)) {
         property.parse(text)?;
     }
+
     if is_read_only(name) {
         return Err(StoredSettingError::ReadOnly);
     }
@@ -159,6 +163,7 @@ fn takes_effect(name: &str, text: &str, layer: Layer) -> Result<(), StoredSettin
     if layer == Layer::Default && is_per_broker(name) {
         return Err(StoredSettingError::PerBroker);
     }
+
     Ok(())
 }
 
@@ -186,6 +191,7 @@ mod tests {
             ("listener.name.plaintext.ssl.keystore.location", "/x"),
             ("custom", "1"),
         ]);
+
         let (layers, ignored) = DynamicLayers::of_stored(stored.clone(), stored);
         let names =
             |settings: &BTreeMap<String, String>| settings.keys().cloned().collect::<Vec<_>>();
@@ -194,6 +200,7 @@ mod tests {
             names(&layers.default),
             [&common[..], &["log.retention.ms"]].concat()
         );
+
         let own = [
             "listener.name.plaintext.ssl.keystore.location",
             "listeners",
@@ -214,6 +221,7 @@ mod tests {
             b"log.retention.ms=1\nlog.roll.hours=2\nnum.partitions=3\n",
         )
         .unwrap();
+
         let layers = DynamicLayers {
             default: map(&[("log.retention.ms", "10"), ("log.roll.ms", "20")]),
             broker: map(&[("log.roll.ms", "30")]),
@@ -233,6 +241,7 @@ mod tests {
     fn assignment_intervals_stay_within_their_bounds() {
         let mut file = BrokerValues::defaults();
         file.set("group.share.max.assignment.interval.ms", Value::Int(1000));
+
         let interval = |kind: &str| format!("group.{kind}.assignment.interval.ms");
         let settings = map(&[
             (&interval("share"), "5000"),

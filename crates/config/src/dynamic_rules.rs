@@ -114,6 +114,7 @@ mod tests {
                 && !is_read_only("log.retention.ms")
                 && !is_read_only("zzz")
         );
+
         for name in KEY_STORES {
             assert!(
                 find_dynamic(name)
@@ -121,6 +122,7 @@ mod tests {
                 "{name}"
             );
         }
+
         assert_eq!(
             base_name("listener.name.x.plain.sasl.jaas.config"),
             "plain.sasl.jaas.config"

@@ -79,6 +79,7 @@ pub fn validate_dynamic_settings(
     changed.try_for_each(|(name, text)| current.providers().check_dynamic(name, text))?;
     check_names(layer, settings)?;
     check_connection_overrides(settings)?;
+
     let layers = current.layers().with(layer, settings.clone());
     let (new, _) =
         current
@@ -91,6 +92,7 @@ pub fn validate_dynamic_settings(
                     SettingError::Rule(other.map(|error| error.message).unwrap_or_default()).into()
                 }
             })?;
+
     check_changes(current, &new)?;
     check_served(current, &new)?;
     Ok(new)
@@ -108,6 +110,7 @@ fn check_names(
                 .map(String::as_str)
                 .filter(|name| is_wrong(name)),
         );
+
         let names: Vec<String> = wrong.into_iter().map(String::from).collect();
         if names.is_empty() {
             Ok(())
@@ -115,28 +118,33 @@ fn check_names(
             Err(DynamicSettingError::Names { refusal, names })
         }
     };
+
     refuse("Cannot update these configs dynamically", is_read_only)?;
     refuse(
         "These security configs can be dynamically updated only per-listener using the listener prefix",
         needs_listener_prefix,
     )?;
+
     for (name, text) in settings {
         if let Some(property) = find_dynamic(base_name(name)) {
             property.parse(text)?;
         }
     }
+
     if layer == Layer::Default {
         refuse(
             "Cannot update these configs at default cluster level, broker id must be specified",
             is_per_broker,
         )?;
     }
+
     Ok(())
 }
 
 /// Checks `host:count` entries like Kafka.
 fn check_connection_overrides(settings: &BTreeMap<String, String>) -> Result<(), SettingError> {
     const NAME: &str = "max.connections.per.ip.overrides";
+
     let text = settings.get(NAME).map(String::as_str).unwrap_or_default();
     let mut invalid = Vec::new();
     for entry in text
@@ -150,18 +158,21 @@ fn check_connection_overrides(settings: &BTreeMap<String, String>) -> Result<(),
                 "Error parsing configuration property '{NAME}': begin 0, end -1, length {length}"
             ))
         })?;
+
         if count.trim().parse::<i32>().is_err() {
             return Err(SettingError::Rule(format!(
                 "For input string: \"{}\"",
                 count.trim()
             )));
         }
+
         let is_of_host =
             |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '%' | '.' | '_' | ':');
         if !host.trim().chars().all(is_of_host) {
             invalid.push(host.trim());
         }
     }
+
     if invalid.is_empty() {
         Ok(())
     } else {
@@ -188,6 +199,7 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
             ));
         }
     }
+
     for listener in &new.listeners {
         let number = |config: &ServerConfig, name: &str| {
             config
@@ -196,6 +208,7 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
         };
         let name = "num.network.threads";
         check_threads(name, number(current, name), number(new, name))?;
+
         for name in ["max.connections", "max.connection.creation.rate"] {
             if let Some(limit) = number(new, name)
                 .filter(|limit| *limit <= 0 && number(current, name) != Some(*limit))
@@ -206,15 +219,20 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
             }
         }
     }
+
     check_cleaner_threads(current, new)?;
+
     for name in THREAD_POOLS {
         check_threads(name, current.value(name).as_i64(), new.value(name).as_i64())?;
     }
+
     check_local_retention(current, new)
         .map_err(|error| DynamicSettingError::Change(error.to_string()))?;
+
     for name in REMOTE_THREAD_POOLS {
         check_threads(name, current.value(name).as_i64(), new.value(name).as_i64())?;
     }
+
     Ok(())
 }
 
@@ -226,12 +244,14 @@ fn check_threads(
     let (Some(before), Some(after)) = (before, after) else {
         return Ok(());
     };
+
     let failed = |why: String| {
         let message = format!(
             "Dynamic thread count update validation failed for {name}={after}, value {why}"
         );
         Err(DynamicSettingError::Change(message))
     };
+
     if after == before {
         Ok(())
     } else if after <= 0 {
@@ -282,9 +302,11 @@ fn check_local_retention(current: &ServerConfig, new: &ServerConfig) -> Result<(
             config.topic_defaults.size_limits(),
         ]
     };
+
     if limits(current) == limits(new) {
         return Ok(());
     }
+
     limits(new)
         .iter()
         .try_for_each(|limits| limits.check_retention("log."))?;
@@ -314,6 +336,7 @@ fn check_served(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynami
                 .to_owned(),
         ));
     }
+
     let changed = new
         .set_values()
         .iter()
@@ -325,10 +348,12 @@ fn check_served(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynami
                 "{name} cannot be changed while the broker runs: change it in its file and restart it"
             )));
         }
+
         let (Some((_, rest)), Some(property)) = (listener_and_rest(name), listener_property(name))
         else {
             continue;
         };
+
         if let crate::property::Support::Refused { why } = property.served
             && property
                 .parse(text)
@@ -339,6 +364,7 @@ fn check_served(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynami
             )));
         }
     }
+
     Ok(())
 }
 
@@ -379,6 +405,7 @@ mod tests {
                 refusal,
                 format!("Cannot update these configs dynamically: [{name}]")
             );
+
             let (layers, ignored) = crate::DynamicLayers::of_stored(settings, BTreeMap::new());
             assert!(
                 layers.is_empty() && ignored[0].ends_with("only be changed with a restart"),
@@ -502,6 +529,7 @@ mod tests {
                 validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)]));
             assert_eq!(result.unwrap_err().to_string(), message, "{name}={value}");
         }
+
         for (name, value, message) in [
             (
                 "num.io.threads",
@@ -627,6 +655,7 @@ mod tests {
                 "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
             )
             .unwrap();
+
         let (server, _) = ServerConfig::resolve(&settings).unwrap();
         for name in [
             "sasl.enabled.mechanisms",

@@ -56,7 +56,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Contents, EncodingError> {
                     .filter(|byte| **byte == 0)
                     .count()
             };
+
             let most = bytes.len() / 4;
+
             match (zeros(0), zeros(1)) {
                 (high, low) if low > most && low > high => utf_16(bytes, u16::from_le_bytes)?,
                 (high, _) if high > most => utf_16(bytes, u16::from_be_bytes)?,
@@ -75,12 +77,15 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Contents, EncodingError> {
                     }
                 }
             }
+
             return Ok(Contents::Unidentified(kept));
         }
     };
+
     if text.contains('\0') {
         return Err(EncodingError::NotText);
     }
+
     Ok(Contents::Unicode(text.replace('\u{feff}', "")))
 }
 
@@ -120,10 +125,12 @@ mod tests {
         let unicode = Ok(Contents::Unicode(TEXT.to_owned()));
         let marked = format!("\u{feff}{TEXT}");
         assert_eq!(decode(marked.as_bytes()), unicode);
+
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
             assert_eq!(decode(&units(&marked, bytes)), unicode);
             assert_eq!(decode(&units(TEXT, bytes)), unicode);
         }
+
         assert_eq!(
             decode(TEXT.as_bytes()),
             Ok(Contents::Unidentified(TEXT.as_bytes().to_vec()))
@@ -138,6 +145,7 @@ mod tests {
     fn errors_name_the_cause() {
         let mut appended = units("\u{feff}a=1\n", u16::to_le_bytes);
         appended.extend(b"b=2");
+
         for (bytes, words) in [
             (&b"\xff\xfe\0\0a\0\0\0"[..], "UTF-32"),
             (&appended, "partly in another encoding"),

@@ -34,6 +34,7 @@ impl Settings {
         };
         let mut prefixes = vec![BUCKET_PREFIX.1.to_owned(), METADATA_PREFIX.1.to_owned()];
         prefixes.extend(self.get(BUCKET_PREFIX.0).map(|prefix| prefix.value.clone()));
+
         let set_here = variables
             .iter()
             .filter(|(variable, _)| name_of(variable).as_deref() == Some(BUCKET_PREFIX.0));
@@ -42,6 +43,7 @@ impl Settings {
                 .map(|(_, prefix)| prefix.trim().to_owned())
                 .filter(|prefix| !prefix.is_empty()),
         );
+
         for (variable, value) in variables {
             let Some(name) = name_of(&variable) else {
                 continue;
@@ -49,10 +51,12 @@ impl Settings {
             if value.trim().is_empty() {
                 continue;
             }
+
             if !is_known(&name) && !prefixes.iter().any(|prefix| name.starts_with(prefix)) {
                 report.ignored.push(variable);
                 continue;
             }
+
             self.set(
                 &name,
                 &value,
@@ -60,8 +64,10 @@ impl Settings {
                     name: variable.clone(),
                 },
             );
+
             report.used.push(variable);
         }
+
         if self
             .get("listeners")
             .is_some_and(|listeners| listeners.origin == Origin::BuiltIn)
@@ -73,6 +79,7 @@ impl Settings {
                 advertised.origin,
             );
         }
+
         report
     }
 }
@@ -105,6 +112,7 @@ fn without_hosts(listeners: &str) -> String {
             |(name, port)| format!("{name}://:{port}"),
         )
     };
+
     listeners
         .split(',')
         .map(without_host)
@@ -166,7 +174,9 @@ mod tests {
             ("KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR", "1"),
             ("KAFKA_LOG_DIRS", "/tmp/kraft-combined-logs"),
         ]);
+
         assert_eq!((report.used.len(), report.ignored.len()), (13, 0));
+
         let (config, warnings) = ServerConfig::resolve(&settings).unwrap();
         assert_eq!(warnings.len(), 0, "{warnings:?}");
         assert_eq!(
@@ -189,6 +199,7 @@ mod tests {
             ("KAFKA_CFG_MESSAGE_MAX_BYTES", "5000"),
         ]);
         assert_eq!((report.used.len(), report.ignored.len()), (2, 0));
+
         let config = ServerConfig::resolve(&settings).unwrap().0;
         assert_eq!((config.node_id.0, config.message_max_bytes), (7, 5000));
     }
@@ -204,6 +215,7 @@ mod tests {
             ("KAFKA_LOG_DIR", ""),
             ("PATH", "/bin"),
         ]);
+
         assert_eq!(settings, Settings::built_in());
         assert_eq!(
             report.ignored,
@@ -227,6 +239,7 @@ mod tests {
             (listeners[0].host.as_deref(), listeners[0].port),
             (None, 19092)
         );
+
         let address = AdvertisedAddress::Address {
             host: "kafka.example".to_owned(),
             port: 19092,

@@ -36,6 +36,7 @@ impl Settings {
         {
             settings.add_entry(file, &entry, slip);
         }
+
         Ok(settings)
     }
 
@@ -45,6 +46,7 @@ impl Settings {
             line: entry.line,
         };
         let name = entry.key.trim();
+
         if entry.is_malformed {
             let message = format!(
                 "{name}: \\u must be followed by four hexadecimal digits; write \\\\ for a backslash"
@@ -53,12 +55,14 @@ impl Settings {
                 .push((name.to_owned(), ConfigError::new(origin, message)));
             return;
         }
+
         if let Some(earlier) = self.entries.get(name) {
             let before = &earlier.origin;
             self.warnings.push(format!(
                 "{origin}: {name} was already set at {before}; the later line counts"
             ));
         }
+
         self.insert(
             name,
             Setting {
@@ -85,6 +89,7 @@ impl Settings {
             // Outside of settings, in comments, characters of another encoding do no harm.
             Contents::Unidentified(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         };
+
         // The parser rejects tabs in lines that are otherwise empty.
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let text: String = text
@@ -104,6 +109,7 @@ impl Settings {
                 )));
             }
         }
+
         Ok(settings)
     }
 
@@ -113,6 +119,7 @@ impl Settings {
                 self.refuse(prefix, format!("'{prefix}' holds a key that is not a name"));
                 continue;
             };
+
             let name = if prefix.is_empty() {
                 key
             } else {
@@ -129,6 +136,7 @@ impl Settings {
                 }
                 other => yaml_scalar(other),
             };
+
             match text {
                 Some(_) if self.entries.contains_key(&name) => self.refuse(&name, format!("{name} is set twice")),
                 Some(text) if text.contains('\u{fffd}') => {
@@ -164,6 +172,7 @@ fn merge_maps(value: &mut Yaml) -> Result<(), serde_yaml::Error> {
         Yaml::Sequence(entries) => entries.iter_mut().try_for_each(merge_maps)?,
         _ => {}
     }
+
     value.apply_merge()
 }
 
@@ -180,6 +189,7 @@ fn yaml_advice(text: &str) -> String {
     {
         return "; lines of the form name=value belong in a .properties file".to_owned();
     }
+
     let is_tab = |line: &str| {
         line.trim_start_matches(' ').starts_with('\t') && !line.trim_start().is_empty()
     };

@@ -30,6 +30,7 @@ impl ServerConfig {
             .filter_map(|(id, host, port)| Some((i32::try_from(id).ok()?, host, port)))
             .collect();
         founders.sort();
+
         founders
     }
 
@@ -63,6 +64,7 @@ impl Settings {
         let Some(setting) = self.get(OFFSET).cloned() else {
             return;
         };
+
         let is_written = |name: &str| {
             self.get(name)
                 .is_some_and(|id| id.origin != crate::Origin::BuiltIn)
@@ -72,6 +74,7 @@ impl Settings {
         } else {
             node_id(&setting.value, host_name)
         };
+
         match id {
             Ok(id) => self.set("node.id", &id.to_string(), setting.origin),
             Err(error) => self.errors.push((
@@ -89,6 +92,7 @@ fn node_id(offset: &str, host_name: &str) -> Result<i32, NodeIdError> {
         .ok()
         .filter(|offset| *offset >= 0);
     let offset = offset.ok_or(NodeIdError::InvalidOffset)?;
+
     let label = host_name.split('.').next().unwrap_or_default();
     let digits = &label[label
         .trim_end_matches(|character: char| character.is_ascii_digit())
@@ -96,6 +100,7 @@ fn node_id(offset: &str, host_name: &str) -> Result<i32, NodeIdError> {
     if digits.is_empty() {
         return Err(NodeIdError::NoNumber(label.to_owned()));
     }
+
     let id = digits
         .parse::<i32>()
         .ok()
@@ -169,12 +174,14 @@ mod tests {
                 .split(' ')
                 .for_each(|text| settings.set_override(text).unwrap());
             settings.drop_single_node_defaults_in_cluster();
+
             let config = ServerConfig::resolve(&settings).unwrap().0;
             assert_eq!(
                 config.value("offsets.topic.replication.factor").as_i64(),
                 Some(replicas),
                 "{overrides}"
             );
+
             let is_single = replicas == 1 && !overrides.contains("process.roles");
             assert_eq!(
                 config.log_dir_reserve_bytes_max(),
@@ -228,6 +235,7 @@ mod tests {
             let errors = resolve(&lines, host_name).unwrap_err();
             assert!(errors.contains(words), "{lines}: {errors}");
         }
+
         let (config, warnings) = resolve(
             "node.id=0\ncluster.id=a\ncontroller.quorum.voters=0@a:1",
             "",

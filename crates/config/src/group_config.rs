@@ -40,6 +40,7 @@ pub(crate) fn fallback(server: &ServerConfig, name: &str) -> Value {
     let Some(property) = properties().find(Scope::Group, name) else {
         return Value::Null;
     };
+
     match property.synonyms.first() {
         // The broker's setting is a list, which may name Java classes.
         Some(_) if name == STREAMS_ASSIGNOR => Value::Text(STICKY_ASSIGNOR.to_owned()),
@@ -61,6 +62,7 @@ pub(crate) fn group_value(
             .parse(text)
             .ok()
     });
+
     own.unwrap_or_else(|| fallback(server, name))
 }
 
@@ -76,6 +78,7 @@ pub fn group_number(
         .as_i64()
         .unwrap_or_default();
     let (min, max) = bounds_of(server, name);
+
     value
         .max(min.unwrap_or(i64::MIN))
         .min(max.unwrap_or(i64::MAX))
@@ -131,6 +134,7 @@ pub fn validate_group_configs(
     {
         return Err(SettingError::UnknownToGroups(name.clone()));
     }
+
     if overrides
         .get(RACK_AWARE_TAGS)
         .is_some_and(|tags| has_duplicates(tags))
@@ -139,21 +143,25 @@ pub fn validate_group_configs(
             "{RACK_AWARE_TAGS} must not contain duplicate tag keys."
         )));
     }
+
     for property in properties().of(Scope::Group) {
         if let Some(text) = overrides.get(property.name) {
             property.parse(text)?;
         }
     }
+
     let number = |name: &str| {
         group_value(server, overrides, name)
             .as_i64()
             .unwrap_or_default()
     };
+
     for name in BOUNDED
         .into_iter()
         .filter(|name| overrides.contains_key(*name))
     {
         let value = number(name);
+
         match bounds_of(server, name) {
             (Some(min), Some(max)) if !(min..=max).contains(&value) => {
                 return Err(SettingError::Rule(format!(
@@ -173,6 +181,7 @@ pub fn validate_group_configs(
             _ => {}
         }
     }
+
     if let Some(assignor) = overrides
         .get(STREAMS_ASSIGNOR)
         .map(|name| name.trim())
@@ -182,6 +191,7 @@ pub fn validate_group_configs(
             "{STREAMS_ASSIGNOR} '{assignor}' is not a registered task assignor. Registered assignors are: [{STICKY_ASSIGNOR}]."
         )));
     }
+
     for kind in ["consumer", "share", "streams"] {
         let session = format!("{kind}.session.timeout.ms");
         let heartbeat = format!("{kind}.heartbeat.interval.ms");
@@ -191,11 +201,13 @@ pub fn validate_group_configs(
             )));
         }
     }
+
     if number(RETRY_BACKOFF) > number(RETRY_BACKOFF_MAX) {
         return Err(SettingError::Rule(format!(
             "{RETRY_BACKOFF} must not be greater than {RETRY_BACKOFF_MAX}"
         )));
     }
+
     // As in Kafka, a range admits it.
     if matches!(group_value(server, overrides, RETRY_BACKOFF_MULTIPLIER), Value::Double(factor) if factor.is_nan())
     {
@@ -203,6 +215,7 @@ pub fn validate_group_configs(
             "{RETRY_BACKOFF_MULTIPLIER} must be a number"
         )));
     }
+
     if overrides
         .get(DEAD_LETTER_TOPIC)
         .is_some_and(|topic| topic.trim().starts_with("__"))
@@ -211,6 +224,7 @@ pub fn validate_group_configs(
             "{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"
         )));
     }
+
     Ok(())
 }
 
@@ -314,6 +328,7 @@ mod tests {
                 "{name}={value}"
             );
         }
+
         for (name, value) in [
             ("consumer.session.timeout.ms", "50000"),
             ("consumer.assignment.interval.ms", "5"),
@@ -324,6 +339,7 @@ mod tests {
         ] {
             assert_eq!(check(&[(name, value)]), Ok(()), "{name}={value}");
         }
+
         assert_eq!(
             check(&[("consumer.session.timeout.ms", "a"), ("zzz", "5")]),
             Err("Unknown group config name: zzz".to_owned())
@@ -338,6 +354,7 @@ mod tests {
             check(&[(DEAD_LETTER_TOPIC, " __consumer_offsets")]),
             Err(refusal.to_owned())
         );
+
         for accepted in ["", "dlq.jobs", "_jobs"] {
             assert_eq!(
                 check(&[(DEAD_LETTER_TOPIC, accepted)]),
@@ -353,6 +370,7 @@ mod tests {
             check(&[(RETRY_BACKOFF, "900000"), (RETRY_BACKOFF_MULTIPLIER, "1")]),
             Ok(())
         );
+
         for wrong in [
             &[(RETRY_BACKOFF, "2000"), (RETRY_BACKOFF_MAX, "1000")][..],
             &[(RETRY_BACKOFF_MAX, "900001")],
@@ -369,6 +387,7 @@ mod tests {
     #[test]
     fn stored_values_are_clamped_to_the_bounds() {
         const NAME: &str = "consumer.session.timeout.ms";
+
         let server = ServerConfig::zero_config(None).unwrap();
         let effective = |text: &str| {
             group_number(
@@ -377,6 +396,7 @@ mod tests {
                 NAME,
             )
         };
+
         assert_eq!(
             ["7", " 50000", "900000"].map(effective),
             [45_000, 50_000, 60_000]
@@ -392,12 +412,14 @@ mod tests {
             assert_ne!(bounds_of(&server, name), (None, None), "{name}");
             assert_eq!(property.synonyms[0].name, format!("group.{name}"));
         }
+
         let mut settings = crate::Settings::built_in();
         settings.set(
             "group.share.max.delivery.count.limit",
             "20",
             crate::Origin::BuiltIn,
         );
+
         let server = ServerConfig::resolve(&settings).unwrap().0;
         let overrides =
             BTreeMap::from([("share.delivery.count.limit".to_owned(), "20".to_owned())]);

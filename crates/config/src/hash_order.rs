@@ -21,10 +21,12 @@ pub fn in_buckets<T>(mut items: Vec<T>, buckets_min: usize, hash: impl Fn(&T) ->
         .div_ceil(3)
         .next_power_of_two()
         .max(buckets_min);
+
     // Stable: within a bucket, the order is that of insertion.
     items.sort_by_cached_key(|item| {
         let hash = hash(item);
         (hash ^ (hash >> 16)) as usize & (buckets - 1)
     });
+
     items
 }

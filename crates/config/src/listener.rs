@@ -162,6 +162,7 @@ impl Endpoint {
         let unable = || ListenerError::MalformedEndpoint(text.to_owned());
         let (name, address) = text.split_once("://").ok_or_else(unable)?;
         let (host, port) = address.rsplit_once(':').ok_or_else(unable)?;
+
         let host = host.strip_prefix('[').unwrap_or(host);
         let host = host.strip_suffix(']').unwrap_or(host);
         let is_host_character =
@@ -169,6 +170,7 @@ impl Endpoint {
         if name.is_empty() || !host.chars().all(is_host_character) {
             return Err(unable());
         }
+
         let port = port
             .parse()
             .map_err(|_| ListenerError::InvalidPort(text.to_owned()))?;
@@ -199,13 +201,16 @@ pub(crate) fn parse_endpoints(
             });
         }
     }
+
     let names: BTreeSet<_> = endpoints.iter().map(|endpoint| &endpoint.name).collect();
     if names.len() < endpoints.len() {
         return Err(ListenerError::SameName { listeners: shown });
     }
+
     if requires_distinct_ports {
         check_ports(&endpoints, &shown)?;
     }
+
     Ok(endpoints)
 }
 
@@ -215,6 +220,7 @@ fn check_ports(endpoints: &[Endpoint], shown: &str) -> Result<(), ListenerError>
     for endpoint in endpoints.iter().filter(|endpoint| endpoint.port != 0) {
         by_port.entry(endpoint.port).or_default().push(endpoint);
     }
+
     for (port, endpoints) in by_port {
         let addresses: Vec<Option<IpAddr>> = endpoints
             .iter()
@@ -236,6 +242,7 @@ fn check_ports(endpoints: &[Endpoint], shown: &str) -> Result<(), ListenerError>
             }
         }
     }
+
     Ok(())
 }
 
@@ -256,6 +263,7 @@ pub(crate) fn parse_protocols(
             .ok_or_else(|| ListenerError::UnknownProtocol(protocol.trim().to_owned()))?;
         protocols.insert(name.trim().to_ascii_uppercase(), protocol);
     }
+
     Ok(protocols)
 }
 
@@ -280,6 +288,7 @@ mod tests {
             parse("A://h-1.x_y:0"),
             Ok(("A".to_owned(), Some("h-1.x_y".to_owned()), 0))
         );
+
         for bad in [
             "foo",
             "A://h",

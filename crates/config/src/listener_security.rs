@@ -32,6 +32,7 @@ pub(crate) fn names_foreign_handler(name: &str, class: &str) -> bool {
     let is_kafkas = class
         .trim()
         .starts_with("org.apache.kafka.common.security.oauthbearer.");
+
     properties.contains(&listener_property(name).map_or(name, |property| property.name))
         && !is_kafkas
         && !class.trim().is_empty()
@@ -82,6 +83,7 @@ impl ServerConfig {
                 return Ok(Some(secret.trim().to_owned()));
             }
         }
+
         Ok(self.text_of_listener(listener, property))
     }
 

@@ -147,6 +147,7 @@ impl ServerConfig {
         let Some(budget @ MemoryBudget { limit_bytes, .. }) = self.memory_budget() else {
             return self;
         };
+
         let long = |budget: usize| i64::try_from(budget).unwrap_or(i64::MAX);
         let mut lower = |name: &str, value: i64, max_bytes: usize| {
             let lowered = value.min(long(max_bytes));
@@ -156,30 +157,37 @@ impl ServerConfig {
                      raise the limit, or set {LIMIT}=-1"
                 ));
             }
+
             lowered
         };
+
         let request = lower(
             "socket.request.max.bytes",
             self.socket_request_max_bytes.into(),
             budget.request_max_bytes,
         );
+
         let response = lower(
             "replica.fetch.response.max.bytes",
             self.replica_fetch_response_max_bytes.into(),
             budget.replica_fetch_bytes,
         );
+
         self.log_cleaner_dedupe_buffer_size = lower(
             "log.cleaner.dedupe.buffer.size",
             self.log_cleaner_dedupe_buffer_size,
             budget.dedupe_buffer_bytes,
         );
+
         let int = |value: i64| i32::try_from(value).unwrap_or(i32::MAX);
         self.socket_request_max_bytes = int(request);
         self.replica_fetch_response_max_bytes = int(response);
+
         // Only the user knows whether connections are mostly idle, and so take a few KiB.
         if self.origin("max.connections") == ConfigSource::Default {
             self.max_connections = int(long(budget.connections));
         }
+
         self
     }
 }
@@ -194,6 +202,7 @@ mod tests {
             .iter()
             .for_each(|text| settings.set_override(text).unwrap());
         settings.set_memory_limit(limit_bytes);
+
         ServerConfig::resolve(&settings)
             .map(|(config, _)| config)
             .map_err(|errors| errors.to_string())
@@ -208,6 +217,7 @@ mod tests {
                 config.max_connections,
             )
         };
+
         assert_eq!(
             sizes(resolve(&[], 256 << 20).unwrap()),
             (64 << 20, 16 << 20, 1024)
@@ -224,10 +234,12 @@ mod tests {
         let mut settings = Settings::built_in();
         settings.set_memory_limit(256 << 20);
         assert_eq!(ServerConfig::resolve(&settings).unwrap().1, [""; 0]);
+
         settings
             .set_override("socket.request.max.bytes=104857600")
             .unwrap();
         settings.set_override("max.connections=9000").unwrap();
+
         let (config, warnings) = ServerConfig::resolve(&settings).unwrap();
         assert_eq!((config.max_connections, warnings.len()), (9000, 1));
         assert!(
@@ -287,6 +299,7 @@ mod tests {
             coordinators_bytes: 22_369_621,
             producers_bytes: 11_184_810,
         };
+
         assert_eq!(
             resolve(&[], 256 << 20).unwrap().memory_budget(),
             Some(released)
@@ -301,6 +314,7 @@ mod tests {
         } else {
             format!("{},{:03}", budget / 1000, budget % 1000)
         };
+
         match share {
             Bytes(numerator, denominator) => format!(
                 "{numerator}/{denominator} | {} MiB",
@@ -322,14 +336,17 @@ mod tests {
             let (before, rest) = page.split_once(&mark).unwrap();
             let (_, after) = rest.split_once("\n\n").unwrap();
             let head = "| Budget | Share | With 256 MiB | Beyond it |\n| --- | --: | --: | --- |\n";
+
             let rows: Vec<_> = rows
                 .iter()
                 .map(|(share, limited, beyond)| {
                     format!("| {limited} | {} | {beyond} |", cells(*share))
                 })
                 .collect();
+
             page = format!("{before}{mark}{head}{}\n\n{after}", rows.join("\n"));
         }
+
         if std::env::var_os("DOHLE_UPDATE_DOCS").is_some() {
             // Read at run time: the test may have been compiled in another clone.
             let path = format!(

@@ -135,12 +135,14 @@ impl MirrorConfig {
         {
             return Err(MirrorConfigError::TooLarge);
         }
+
         let mut rest = UnreadSettings(
             settings
                 .iter()
                 .map(|(name, value)| (name.as_str(), value.trim()))
                 .collect(),
         );
+
         let servers = rest.0.remove(BOOTSTRAP_SERVERS).unwrap_or_default();
         let config = Self {
             client_id: rest.0.remove("client.id").map(str::to_owned),
@@ -177,6 +179,7 @@ impl MirrorConfig {
             security: MirrorSecurity::parse(&rest.0)?,
             bootstrap_servers: bootstrap_servers(servers)?,
         };
+
         if let Some(name) = REQUIRED_TOPIC_CONFIGS
             .iter()
             .find(|name| !config.copies_topic_config(name))
@@ -186,12 +189,14 @@ impl MirrorConfig {
                 format!("it matches {name}, which compacted topics need"),
             ));
         }
+
         if config.cluster_acls_enable && !config.acls_enable {
             return Err(invalid(
                 "mirror.cluster.acls.enable",
                 "it needs mirror.acls.enable=true",
             ));
         }
+
         Ok(config)
     }
 
@@ -262,6 +267,7 @@ impl UnreadSettings<'_> {
         let Some(text) = self.0.remove(name) else {
             return Ok(None);
         };
+
         match text.parse() {
             Ok(number) if range.contains(&number) => Ok(Some(number)),
             _ => Err(invalid(
@@ -310,11 +316,13 @@ fn bootstrap_servers(list: &str) -> Result<Vec<(String, u16)>, MirrorConfigError
             .rsplit_once(':')?;
         let host = host.trim_matches(['[', ']']);
         let is_host = (1..=255).contains(&host.len()) && is_made_of(host, ".-_:%");
+
         is_host.then_some((
             host.to_owned(),
             port.parse::<u16>().ok().filter(|port| *port > 0)?,
         ))
     };
+
     let servers: Option<Vec<_>> = crate::references::entries(list).map(server).collect();
     servers
         .filter(|servers| (1..=BOOTSTRAP_SERVERS_MAX).contains(&servers.len()))

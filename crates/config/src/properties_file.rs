@@ -68,6 +68,7 @@ fn parse(units: &[u16]) -> Vec<Entry> {
         if is_comment(part) {
             continue;
         }
+
         let mut logical = Vec::new();
         let is_complete = loop {
             let backslashes = part
@@ -75,24 +76,30 @@ fn parse(units: &[u16]) -> Vec<Entry> {
                 .rev()
                 .take_while(|unit| **unit == BACKSLASH)
                 .count();
+
             if backslashes % 2 == 0 {
                 logical.extend_from_slice(part);
                 break true;
             }
+
             logical.extend_from_slice(&part[..part.len() - 1]);
+
             match lines.next() {
                 Some((_, next)) => part = trim_start(next),
                 None => break true,
             }
+
             // Until something has been read, a line may still be a comment or empty.
             if logical.is_empty() && is_comment(part) {
                 break false;
             }
         };
+
         if is_complete {
             entries.push(entry(index + 1, &logical));
         }
     }
+
     entries
 }
 
@@ -105,12 +112,14 @@ fn natural_lines(units: &[u16]) -> impl Iterator<Item = &[u16]> {
             rest = None;
             return Some(units);
         };
+
         let width = if units[end..].starts_with(&[b'\r'.into(), b'\n'.into()]) {
             2
         } else {
             1
         };
         rest = Some(&units[end + width..]);
+
         Some(&units[..end])
     })
 }
@@ -132,11 +141,13 @@ fn entry(line: usize, logical: &[u16]) -> Entry {
     {
         key_end += if logical[key_end] == BACKSLASH { 2 } else { 1 };
     }
+
     let key_end = key_end.min(logical.len());
     let mut value = trim_start(&logical[key_end..]);
     if value.first().is_some_and(|first| is_one_of(*first, b"=:")) {
         value = trim_start(&value[1..]);
     }
+
     let mut entry = Entry {
         line,
         ..Entry::default()
@@ -144,6 +155,7 @@ fn entry(line: usize, logical: &[u16]) -> Entry {
     entry.key = unescape(&logical[..key_end], &mut entry);
     entry.has_lost_backslash = false;
     entry.value = unescape(value, &mut entry);
+
     let blanks = value
         .iter()
         .rev()
@@ -155,6 +167,7 @@ fn entry(line: usize, logical: &[u16]) -> Entry {
         .skip(blanks)
         .take_while(|unit| **unit == BACKSLASH)
         .count();
+
     // A value that is only an escaped blank is meant as such.
     entry.has_blank_after_backslash =
         blanks > 0 && backslashes % 2 == 1 && !entry.value.trim().is_empty();
@@ -183,9 +196,12 @@ fn unescape(units: &[u16], entry: &mut Entry) -> String {
                 }
                 _ => entry.is_malformed = true,
             }
+
             continue;
         }
+
         entry.has_lost_backslash |= character.is_ascii_alphanumeric();
+
         text.push(match character {
             b't' => b'\t'.into(),
             b'n' => b'\n'.into(),
@@ -194,6 +210,7 @@ fn unescape(units: &[u16], entry: &mut Entry) -> String {
             _ => escaped,
         });
     }
+
     String::from_utf16_lossy(&text)
 }
 
@@ -223,6 +240,7 @@ mod tests {
                 (4, "h", "i "),
             ],
         );
+
         check(
             "listeners=PLAINTEXT://:9092\n",
             &[(1, "listeners", "PLAINTEXT://:9092")],
@@ -266,6 +284,7 @@ mod tests {
             "a=\\t\\n\\u00e9\\q\nb=\\uD83D\\uDE00\n",
             &[(1, "a", "\t\n\u{e9}q"), (2, "b", "\u{1f600}")],
         );
+
         for malformed in ["\n\na=\\u12", "\n\na=\\users", "\n\na=\\u+123"] {
             let entry = &parse_text(malformed)[0];
             assert!(
@@ -273,6 +292,7 @@ mod tests {
                 "{entry:?}"
             );
         }
+
         assert_eq!(parse_latin_1(b"a=\xe9")[0].value, "\u{e9}");
     }
 

@@ -169,6 +169,7 @@ impl Property {
         } else {
             text.trim()
         };
+
         let invalid = |value: &str, why: ValueError| SettingError::InvalidValue {
             name,
             value: value.to_owned(),
@@ -192,8 +193,10 @@ impl Property {
                 Value::Double(_) => value.to_string(),
                 _ => shown.to_owned(),
             };
+
             return Err(invalid(&value, why));
         }
+
         if let Value::List(entries) = &value {
             if entries.is_empty() && self.refuses_empty_list() {
                 let valid = match &self.valid {
@@ -204,12 +207,14 @@ impl Property {
                     "Configuration '{name}' must not be empty. Valid values include: {valid}"
                 )));
             }
+
             if entries.iter().any(String::is_empty) && self.config_type == ConfigType::List {
                 return Err(SettingError::Rule(format!(
                     "Configuration '{name}' values must not be empty."
                 )));
             }
         }
+
         Ok(value)
     }
 
@@ -258,6 +263,7 @@ impl PropertyTable {
 /// The table.
 pub fn properties() -> &'static PropertyTable {
     static TABLE: OnceLock<PropertyTable> = OnceLock::new();
+
     TABLE.get_or_init(|| {
         let text = include_str!("../properties.tsv");
         let rows = text
@@ -280,6 +286,7 @@ pub fn own_setting(scope: Scope, name: &str) -> Option<&'static Property> {
         },
         name,
     )?;
+
     (property.is_own && property.update_mode != UpdateMode::ReadOnly).then_some(property)
 }
 
@@ -293,6 +300,7 @@ pub fn is_unknown_to_kafka_4_3(name: &str) -> bool {
         "log.remote.copy.lag.",
         "max.decompressed.message.bytes",
     ];
+
     const OF_GROUPS: [&str; 8] = [
         "consumer.assignor.offload.enable",
         "share.assignor.offload.enable",
@@ -303,6 +311,7 @@ pub fn is_unknown_to_kafka_4_3(name: &str) -> bool {
         "streams.rack.aware.assignment.tags",
         "streams.task.offset.interval.ms",
     ];
+
     BEGINNINGS
         .iter()
         .any(|beginning| name.starts_with(beginning))
@@ -315,15 +324,18 @@ fn row(line: &'static str) -> Option<Property> {
     let (_, scope) = *SCOPES.iter().find(|(name, _)| *name == scope_name)?;
     let name = cells.next()?;
     let config_type = ConfigType::from_name(cells.next()?)?;
+
     let default = match cells.next()? {
         "(required)" => DefaultValue::Required,
         "null" => DefaultValue::Null,
         "(empty)" | "(empty list)" => DefaultValue::Text(""),
         text => DefaultValue::Text(text),
     };
+
     let valid_text = cells.next()?;
     let valid = Validator::parse(valid_text)?;
     let importance = cells.next()?;
+
     let update_mode = match cells.next()? {
         "read-only" => UpdateMode::ReadOnly,
         "cluster-wide" => UpdateMode::ClusterWide,
@@ -331,10 +343,12 @@ fn row(line: &'static str) -> Option<Property> {
         "dynamic" => UpdateMode::Dynamic,
         _ => return None,
     };
+
     let synonyms = match cells.next()? {
         "-" => Vec::new(),
         text => text.split(',').map(synonym).collect::<Option<_>>()?,
     };
+
     // Clients that list the settings of a topic or a group expect Kafka's, so they see one of ours only where it is
     // set.
     let visibility = cells.next()?;
@@ -346,6 +360,7 @@ fn row(line: &'static str) -> Option<Property> {
         Some(("refused", why)) => Support::Refused { why },
         Some(_) => return None,
     };
+
     let sentence = cells.next()?;
     let property = Property {
         scope,
@@ -362,6 +377,7 @@ fn row(line: &'static str) -> Option<Property> {
         served,
         sentence,
     };
+
     cells.next().is_none().then_some(property)
 }
 
@@ -386,6 +402,7 @@ mod tests {
     fn every_row_parses_its_own_default() {
         for (_, scope) in SCOPES {
             assert!(!properties().of(scope).is_empty());
+
             for property in properties().of(scope) {
                 if let DefaultValue::Text(text) = property.default {
                     let value = property.config_type.parse(text).unwrap();
@@ -406,6 +423,7 @@ mod tests {
                 pair[1].name
             );
         }
+
         for synonym in rows.iter().flat_map(|row| &row.synonyms) {
             assert!(
                 properties().find(Scope::Broker, synonym.name).is_some(),
@@ -466,6 +484,7 @@ mod documentation {
                 format!("`{text}`")
             }
         };
+
         let mut rows = String::new();
         for property in listed(scope).filter(|property| property.served == Support::Yes) {
             let default = match property.default {
@@ -487,9 +506,11 @@ mod documentation {
                 property.update_mode.name(),
             );
         }
+
         if rows.is_empty() {
             return rows;
         }
+
         format!(
             "\n### {heading}\n\n| Property | Meaning | Default | Type | Values | Update |\n\
              | --- | --- | --- | --- | --- | --- |\n{rows}"
@@ -507,10 +528,12 @@ mod documentation {
                     .insert(format!("`{}`", property.name));
             }
         }
+
         let mut table = "| Missing feature or reason | Properties |\n| --- | --- |\n".to_owned();
         for (reason, names) in names {
             let _ = writeln!(table, "| {reason} | {} |", Vec::from_iter(names).join(", "));
         }
+
         table
     }
 
@@ -519,6 +542,7 @@ mod documentation {
             .into_iter()
             .map(|(scope, heading)| supported(scope, heading))
             .collect();
+
         let without_effect = by_reason(|served| {
             if let Support::NotYet { why } = served {
                 Some(why)
@@ -526,6 +550,7 @@ mod documentation {
                 None
             }
         });
+
         let refused = by_reason(|served| {
             if let Support::Refused { why } = served {
                 Some(why)
@@ -533,6 +558,7 @@ mod documentation {
                 None
             }
         });
+
         format!(
             "{supported}\n## Properties without effect\n\n\
              Dohle checks these properties as Kafka does, and then ignores them. A node warns if one of them does not have its\n\
@@ -549,6 +575,7 @@ mod documentation {
         let page = include_str!("../../../docs/configuration.md");
         let (written, listed) = page.split_once("properties.tsv. -->\n").unwrap();
         let tables = tables();
+
         if std::env::var_os("DOHLE_UPDATE_DOCS").is_some() {
             // Read at run time: the test may have been compiled in another clone.
             let path = format!(

@@ -162,6 +162,7 @@ impl Settings {
         let Some(origin) = self.get(PROVIDERS).map(|setting| setting.origin.clone()) else {
             return;
         };
+
         match Providers::new(
             self.iter()
                 .map(|(name, setting)| (name, setting.value.as_str())),
@@ -173,8 +174,10 @@ impl Settings {
                 ConfigError::new(origin, error.to_string()),
             )),
         }
+
         // They are not settings of the node.
         self.entries.retain(|name, _| !is_detail(name));
+
         let mut errors = Vec::new();
         for (name, setting) in &mut self.entries {
             match self.providers.resolve(name, &setting.value, source) {
@@ -186,6 +189,7 @@ impl Settings {
                 )),
             }
         }
+
         self.errors.append(&mut errors);
     }
 }
@@ -218,6 +222,7 @@ impl Providers {
                 ),
             ))
         });
+
         Ok(Self {
             by_name: by_name.collect::<Result<_, ReferenceError>>()?,
             settings,
@@ -244,8 +249,10 @@ impl Providers {
                 if has_class && name.ends_with("sasl.jaas.config") {
                     return Err(LookupError::UnlistedProvider(reference.provider.to_owned()));
                 }
+
                 return Ok(None);
             };
+
             Ok(Some(escape.apply(provider.resolve(reference, source)?)))
         })
     }
@@ -261,6 +268,7 @@ impl Providers {
                 .entry(name.to_owned())
                 .or_insert((provider, Escape::Nothing));
         }
+
         self
     }
 
@@ -278,6 +286,7 @@ impl Providers {
                 reference.provider
             ));
         };
+
         permit(match provider {
             Provider::File { .. } => Place::File(reference.path.into()),
             Provider::Directory { .. } => {
@@ -285,6 +294,7 @@ impl Providers {
             }
             Provider::Variable { .. } => Place::Variable(reference.key),
         })?;
+
         provider
             .resolve(&reference, source)
             .map_err(|error| error.to_string())
@@ -303,9 +313,11 @@ impl Providers {
                         .is_none_or(|known| known != value.trim())
             }
         };
+
         if is_new {
             return Err(ReferenceError::DynamicProvider(name.to_owned()));
         }
+
         let check = |reference: &Reference<'_>| match self
             .by_name
             .get(reference.provider)
@@ -322,6 +334,7 @@ impl Providers {
             )),
             Some(_) => Ok(None),
         };
+
         replace(name, value, check).map(drop)
     }
 }
@@ -354,6 +367,7 @@ fn provider(
             "{PROVIDERS} names {name}, but {PROVIDERS}.{name}.class is not set"
         ))
     })?;
+
     if classes
         .is_some_and(|classes| !entries(classes.trim_matches('"')).any(|allowed| allowed == class))
     {
@@ -361,10 +375,12 @@ fn provider(
             "{class} is not allowed: add it to {ALLOWED_CLASSES} in KAFKA_OPTS"
         )));
     }
+
     let paths = || -> Result<Option<Vec<PathBuf>>, ReferenceError> {
         let Some(paths) = get("param.allowed.paths") else {
             return Ok(None);
         };
+
         let absolute = |path: &str| {
             let path = PathBuf::from(path.trim());
             let is_absolute = path.is_absolute();
@@ -372,12 +388,14 @@ fn provider(
                 ReferenceError::Provider(format!("Path {} is not absolute", path.display()))
             })
         };
+
         paths
             .split(',')
             .map(absolute)
             .collect::<Result<_, _>>()
             .map(Some)
     };
+
     match class.strip_prefix(PACKAGE) {
         Some("FileConfigProvider") => Ok(Provider::File { allowed: paths()? }),
         Some("DirectoryConfigProvider") => Ok(Provider::Directory { allowed: paths()? }),
@@ -389,6 +407,7 @@ fn provider(
                     "{PROVIDERS}.{name}.param.allowlist.pattern: {error}"
                 ))
             })?;
+
             Ok(Provider::Variable { allowed })
         }
         _ => Err(ReferenceError::Provider(format!(
@@ -409,6 +428,7 @@ fn normal(path: &Path) -> PathBuf {
             other => normal.push(other),
         }
     }
+
     normal
 }
 
@@ -425,6 +445,7 @@ fn replace(
     while let Some(start) = rest.find("${") {
         let (before, from) = rest.split_at(start);
         replaced.push_str(before);
+
         let inner = from.find('}').map(|end| (&from[2..end], &from[end + 1..]));
         let Some((reference, after)) =
             inner.and_then(|(inner, after)| Some((parse(inner)?, after)))
@@ -433,6 +454,7 @@ fn replace(
             rest = &from[2..];
             continue;
         };
+
         let text = resolve(&reference).map_err(|error| ReferenceError::Reference {
             name: name.to_owned(),
             reason: error.to_string(),
@@ -444,8 +466,10 @@ fn replace(
             }
             None => replaced.push_str(&from[..from.len() - after.len()]),
         }
+
         rest = after;
     }
+
     replaced.push_str(rest);
     Ok(is_changed.then_some(replaced))
 }
@@ -490,17 +514,20 @@ impl Provider {
             {
                 return Err(LookupError::PathNotAllowed(path));
             }
+
             let bytes = source
                 .file(&path)
                 .map_err(|error| LookupError::Unreadable {
                     path: path.clone(),
                     error,
                 })?;
+
             match decode(&bytes) {
                 Ok(Contents::Unicode(text)) => Ok(text),
                 _ => String::from_utf8(bytes).map_err(|_| LookupError::NotUtf8(path)),
             }
         };
+
         match self {
             Self::File { .. } | Self::Directory { .. } if path.is_empty() => {
                 Err(LookupError::NoPath {
@@ -571,8 +598,10 @@ mod tests {
              config.providers.dir.class={PACKAGE}DirectoryConfigProvider\n\
              config.providers.env.class={PACKAGE}EnvVarConfigProvider\nbroker.rack={rack}\n{more}\n"
         );
+
         let mut settings = Settings::from_properties("s", text.as_bytes()).unwrap();
         settings.resolve_references(&Secrets);
+
         let (config, warnings) =
             ServerConfig::resolve(&settings).map_err(|errors| errors.to_string())?;
         let is_kept = config
@@ -580,6 +609,7 @@ mod tests {
             .as_ref()
             .is_some_and(|rack| rack.contains("${"));
         assert_eq!(warnings.len(), usize::from(is_kept), "{warnings:?}");
+
         Ok(config)
     }
 
@@ -616,6 +646,7 @@ mod tests {
             error.contains("the provider jaas is missing in config.providers"),
             "{error}"
         );
+
         resolve("user_admin=\"${other:/s:rack}\"").unwrap();
     }
 
@@ -652,6 +683,7 @@ mod tests {
             let error = validate(name, value).unwrap_err().to_string();
             assert!(error.contains(cause), "{name}={value}: {error}");
         }
+
         validate("config.providers", "dir").unwrap();
         validate("config.providers.dir.param.allowed.paths", "/s").unwrap();
         validate(PASSWORD, "${dir:/s:rack}").unwrap();
@@ -664,11 +696,13 @@ mod tests {
         let password = |value| {
             let mut stored = one(PASSWORD, value);
             stored.extend(one("config.providers.dir.param.allowed.paths", "/"));
+
             let (config, _) = file
                 .with_layers(&DynamicLayers::of_stored(BTreeMap::new(), stored).0)
                 .unwrap();
             config.secret_of_listener("C", "ssl.key.password", &Secrets)
         };
+
         assert_eq!(
             password("${dir:/s:rack}"),
             Ok(Some("from a folder".to_owned()))

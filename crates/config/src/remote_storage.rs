@@ -68,6 +68,7 @@ impl ServerConfig {
         let window = |samples, seconds| {
             Duration::from_secs((number(samples) * number(seconds)).unsigned_abs())
         };
+
         let own = |name| u64::try_from(self.own_value(name).as_i64()?).ok();
         let is_true = |name| *self.value(name) == Value::Boolean(true);
         RemoteLogConfig {
@@ -209,6 +210,7 @@ impl Limits {
         else {
             return Ok(());
         };
+
         let reason = match local {
             -1 => {
                 format!("Value must not be -1 as {prefix}retention.{unit} value is set as {total}.")
@@ -220,6 +222,7 @@ impl Limits {
             }
             _ => return Ok(()),
         };
+
         let name = format!("{prefix}local.retention.{unit}");
         Err(SettingError::Rule(format!(
             "Invalid value {local} for configuration {name}: {reason}"
@@ -233,6 +236,7 @@ impl Limits {
         if local < 0 || lag <= local {
             return Ok(());
         }
+
         Err(SettingError::Rule(format!(
             "Invalid value {lag} for configuration {prefix}remote.copy.lag.{unit}: Value must not exceed \
              {prefix}local.retention.{unit} (effective value: {local})"
@@ -252,6 +256,7 @@ pub fn validate_tiering(
 ) -> Result<(), SettingError> {
     let refuse = |message: &str| Err(SettingError::Rule(message.to_owned()));
     let was_tiered = TopicConfig::as_set(defaults, before).remote_storage_enable;
+
     let config = TopicConfig::as_set(defaults, after);
     if !config.remote_storage_enable {
         if was_tiered && !config.remote_log_delete_on_disable {
@@ -262,8 +267,10 @@ pub fn validate_tiering(
                  `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
             );
         }
+
         return Ok(());
     }
+
     // A default that came later does not apply to a tiered topic, so it must not block other changes.
     let keeps_policy = was_tiered && before.get("cleanup.policy") == after.get("cleanup.policy");
     if config.cleanup_policy.compact && !keeps_policy {
@@ -271,6 +278,7 @@ pub fn validate_tiering(
             "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.",
         );
     }
+
     let limits = [config.size_limits(), config.time_limits()];
     limits
         .iter()
@@ -278,6 +286,7 @@ pub fn validate_tiering(
     limits
         .iter()
         .try_for_each(|limits| limits.check_copy_lag(""))?;
+
     match limits
         .iter()
         .find(|limits| limits.local.is_some_and(|local| local != limits.total))

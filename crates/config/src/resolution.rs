@@ -92,9 +92,11 @@ pub(crate) fn resolve_layers(
         not_served: BTreeMap::new(),
         warns_of_file: layers.is_empty(),
     };
+
     resolution.read_all();
     resolution.check_required();
     resolution.check_rules();
+
     let listeners = if resolution.are_good(&LISTENER_PROPERTIES) {
         resolution.listeners()
     } else {
@@ -128,6 +130,7 @@ impl<'a> Resolution<'a> {
         if holds || self.bad.contains(name) {
             return;
         }
+
         let message = message();
         if !self.bad.iter().any(|bad| message.contains(bad.as_str())) {
             self.error(name, message);
@@ -160,6 +163,7 @@ impl<'a> Resolution<'a> {
                     .find(Scope::BrokerDynamic, name)
                     .filter(|_| is_dynamic)
             };
+
             if let Some(property) = properties().find(Scope::Broker, name) {
                 self.read(property, name, setting);
             } else if let Some(property) = of_brokers_that_run() {
@@ -200,9 +204,11 @@ impl<'a> Resolution<'a> {
                     setting.origin
                 ));
             }
+
             if names_foreign_handler(name, &setting.value) {
                 self.refuse(name, format!("{name} is not supported yet (Java classes cannot be loaded): remove it, or name Kafka's own handler for OAUTHBEARER"));
             }
+
             if setting.value.contains("${") && warns && !(is_dynamic && is_secret_of_store(name)) {
                 self.warnings.push(format!(
                     "{}: references such as ${{...}} in {name} are not resolved",
@@ -219,6 +225,7 @@ impl<'a> Resolution<'a> {
             slip,
         } = setting;
         let is_dynamic = matches!(origin, Origin::Dynamic { .. });
+
         match property.parse(text) {
             Err(error) => {
                 let allowed = match property.valid_text {
@@ -236,9 +243,11 @@ impl<'a> Resolution<'a> {
                 if let Some(slip) = slip.as_ref().filter(|_| is_dynamic || self.warns_of_file) {
                     self.warnings.push(format!("{origin}: {name}: {slip}"));
                 }
+
                 if value != property.default_value() {
                     self.note_served(property, name, origin);
                 }
+
                 self.values.set(name, value);
             }
         }
@@ -272,9 +281,11 @@ impl<'a> Resolution<'a> {
                 self.values.set(name, value);
             }
         }
+
         if self.is_for_zookeeper() {
             return self.refuse_zookeeper();
         }
+
         for property in properties().of(Scope::Broker) {
             let name = property.name;
             let is_missing = || !self.is_set(name) && *self.values.get(name) == Value::Null;
@@ -290,6 +301,7 @@ impl<'a> Resolution<'a> {
                 );
             }
         }
+
         if !self.is_set("process.roles") {
             // What else its only value needs is reported, too.
             self.bad.remove("process.roles");
@@ -324,6 +336,7 @@ impl<'a> Resolution<'a> {
                  deprecated, please use `node.id` instead."
             )
         });
+
         self.require("node.id", node_id >= 0, || {
             "node.id: Value must be at least 0".to_owned()
         });
@@ -339,11 +352,13 @@ impl<'a> Resolution<'a> {
             defaults.segment_jitter_ms >= 0,
             || "log.roll.jitter.ms must be greater than or equal to 0".to_owned(),
         );
+
         self.requirement(
             "log.retention.ms",
             defaults.retention_ms >= 1 || defaults.retention_ms == -1,
             || "log.retention.ms must be unlimited (-1) or, greater than or equal to 1".to_owned(),
         );
+
         let min = defaults.min_compaction_lag_ms;
         let max = defaults.max_compaction_lag_ms;
         self.require("log.cleaner.min.compaction.lag.ms", min <= max, || {
@@ -352,6 +367,7 @@ impl<'a> Resolution<'a> {
                  log.cleaner.min.compaction.lag.ms and log.cleaner.max.compaction.lag.ms"
             )
         });
+
         let per_thread = self.number("log.cleaner.dedupe.buffer.size")
             / self.number("log.cleaner.threads").max(1);
         self.requirement(
@@ -359,6 +375,7 @@ impl<'a> Resolution<'a> {
             per_thread > 1024 * 1024,
             || "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.".to_owned(),
         );
+
         for name in [
             "offsets.topic.compression.codec",
             "share.coordinator.state.topic.compression.codec",
@@ -368,8 +385,10 @@ impl<'a> Resolution<'a> {
                 format!("{name}: Unknown compression type id: {codec}")
             });
         }
+
         let log_dirs = self.log_dirs();
         self.warn_of_windows_paths(&log_dirs);
+
         let cordoned = self.values.list("cordoned.log.dirs").to_vec();
         if cordoned.iter().any(|entry| entry == "*") {
             self.requirement("cordoned.log.dirs", cordoned.len() == 1, || {
@@ -400,6 +419,7 @@ impl<'a> Resolution<'a> {
             let has_drive = bytes.len() > 2 && bytes[0].is_ascii_alphabetic() && bytes[1] == b':';
             has_drive && matches!(bytes[2], b'/' | b'\\') || path.starts_with("\\\\")
         };
+
         let metadata = self.values.string("metadata.log.dir").map(str::to_owned);
         if self.warns_of_file
             && let Some(path) = log_dirs.iter().chain(&metadata).find(is_windows)
@@ -417,11 +437,13 @@ impl<'a> Resolution<'a> {
              timeouts"
                 .to_owned()
         });
+
         self.require("replica.fetch.wait.max.ms", wait <= self.number("replica.lag.time.max.ms"), || {
             "replica.fetch.wait.max.ms should always be less than or equal to replica.lag.time.max.ms to prevent frequent \
              changes in ISR"
                 .to_owned()
         });
+
         let heartbeat = self.number("broker.heartbeat.interval.ms");
         let session = self.number("broker.session.timeout.ms");
         if self.warns_of_file && heartbeat.saturating_mul(2) > session {
@@ -429,6 +451,7 @@ impl<'a> Resolution<'a> {
                 "broker.heartbeat.interval.ms ({heartbeat}) should be at most half of broker.session.timeout.ms ({session})"
             ));
         }
+
         let memory = self
             .settings
             .get(memory_budget::LIMIT)
@@ -443,6 +466,7 @@ impl<'a> Resolution<'a> {
                 )
             },
         );
+
         if let Some(Err(message)) = self
             .settings
             .get(ALLOWLIST)
@@ -450,6 +474,7 @@ impl<'a> Resolution<'a> {
         {
             self.refuse(ALLOWLIST, message);
         }
+
         let queued = self.number("queued.max.request.bytes");
         self.require(
             "queued.max.request.bytes",
@@ -459,6 +484,7 @@ impl<'a> Resolution<'a> {
                     .to_owned()
             },
         );
+
         let overrides = self
             .values
             .string("max.connections.per.ip.overrides")
@@ -469,6 +495,7 @@ impl<'a> Resolution<'a> {
             .map(str::trim)
             .filter(|entry| !entry.is_empty())
             .collect();
+
         for entry in &entries {
             let is_good = entry.rsplit_once(':').is_some_and(|(host, count)| {
                 !host.is_empty() && count.trim().parse::<i32>().is_ok_and(|count| count >= 0)
@@ -477,11 +504,13 @@ impl<'a> Resolution<'a> {
                 format!("max.connections.per.ip.overrides: '{entry}' is not host:count")
             });
         }
+
         let needs_overrides = self.number("max.connections.per.ip") == 0;
         self.requirement("max.connections.per.ip", !needs_overrides || !entries.is_empty(), || {
             "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set."
                 .to_owned()
         });
+
         let delay = self.number("connection.failed.authentication.delay.ms");
         let idle = self.number("connections.max.idle.ms");
         self.require("connections.max.idle.ms", idle < 0 || delay < idle, || {
@@ -494,6 +523,7 @@ impl<'a> Resolution<'a> {
 
     fn check_replica_selector(&mut self) {
         const NAME: &str = "replica.selector.class";
+
         let class = self.values.get(NAME).text().unwrap_or_default();
         self.require(
             NAME,
@@ -512,6 +542,7 @@ impl<'a> Resolution<'a> {
         self.require(CLASS, class.is_empty() || class == STANDARD, || {
             format!("{CLASS}={class} is not supported: Java classes cannot be loaded. Use {CLASS}={STANDARD}")
         });
+
         let super_users = self
             .settings
             .get(SUPER_USERS)
@@ -519,6 +550,7 @@ impl<'a> Resolution<'a> {
         if let Some(Err(error)) = super_users {
             self.refuse(SUPER_USERS, error.to_string());
         }
+
         for name in [SUPER_USERS, AUDIT_LOG] {
             if self.warns_of_file && class.is_empty() && self.is_set(name) {
                 self.warnings.push(format!(
@@ -537,6 +569,7 @@ impl<'a> Resolution<'a> {
         self.require("group.coordinator.rebalance.protocols", has_classic, || {
             "group.coordinator.rebalance.protocols: Disabling the 'classic' protocol is not supported.".to_owned()
         });
+
         for class in self
             .values
             .list("group.consumer.assignors")
@@ -547,6 +580,7 @@ impl<'a> Resolution<'a> {
                 "group.consumer.assignors: {class} is ignored; Dohle has uniform and range"
             ));
         }
+
         for kind in ["consumer", "share", "streams"] {
             for setting in [
                 "session.timeout.ms",
@@ -555,6 +589,7 @@ impl<'a> Resolution<'a> {
             ] {
                 self.check_within(kind, setting);
             }
+
             let heartbeat = format!("group.{kind}.heartbeat.interval.ms");
             let session = format!("group.{kind}.session.timeout.ms");
             self.require(
@@ -568,10 +603,12 @@ impl<'a> Resolution<'a> {
     fn check_streams_groups(&mut self) {
         const ASSIGNORS: &str = "group.streams.assignors";
         const TAGS: &str = "group.streams.rack.aware.assignment.tags";
+
         const STICKY: [&str; 2] = [
             STICKY_ASSIGNOR,
             "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor",
         ];
+
         for role in ["standby", "warmup"] {
             let count = format!("group.streams.num.{role}.replicas");
             let max = format!("group.streams.max.{role}.replicas");
@@ -579,11 +616,13 @@ impl<'a> Resolution<'a> {
                 format!("{count} must be less than or equal to {max}")
             });
         }
+
         let interval = "group.streams.task.offset.interval.ms";
         let min = "group.streams.min.task.offset.interval.ms";
         self.require(interval, self.number(interval) >= self.number(min), || {
             format!("{interval} must be greater than or equal to {min}")
         });
+
         let repeats_a_tag = self
             .settings
             .get(TAGS)
@@ -591,6 +630,7 @@ impl<'a> Resolution<'a> {
         self.require(TAGS, !repeats_a_tag, || {
             format!("{TAGS} must not contain duplicate tag keys.")
         });
+
         for class in self
             .values
             .list(ASSIGNORS)
@@ -606,10 +646,12 @@ impl<'a> Resolution<'a> {
     fn check_share_groups(&mut self) {
         const ASSIGNORS: &str = "group.share.assignors";
         const PERSISTER: &str = "group.share.persister.class.name";
+
         const SIMPLE_ASSIGNOR: [&str; 2] = [
             "simple",
             "org.apache.kafka.coordinator.group.assignor.SimpleAssignor",
         ];
+
         for setting in [
             "delivery.count.limit",
             "partition.max.record.locks",
@@ -617,15 +659,18 @@ impl<'a> Resolution<'a> {
         ] {
             self.check_within("share", setting);
         }
+
         let sessions = "group.share.max.share.sessions";
         let size = "group.share.max.size";
         self.require(sessions, self.number(sessions) >= self.number(size), || {
             format!("{sessions} must be greater than or equal to {size}")
         });
+
         let count = self.values.list(ASSIGNORS).len();
         self.require(ASSIGNORS, count == 1, || {
             format!("{ASSIGNORS} must contain exactly one assignor, but found {count}")
         });
+
         for class in self
             .values
             .list(ASSIGNORS)
@@ -635,6 +680,7 @@ impl<'a> Resolution<'a> {
             self.warnings
                 .push(format!("{ASSIGNORS}: {class} is ignored; Dohle has simple"));
         }
+
         let class = self.values.get(PERSISTER).text().unwrap_or_default();
         if !SHARE_PERSISTERS.contains(&class.as_str()) {
             self.warnings.push(format!(
@@ -653,6 +699,7 @@ impl<'a> Resolution<'a> {
                 format!("{high} must be greater than or equal to {low}")
             });
         }
+
         self.require(&value, self.number(&value) <= self.number(&max), || {
             format!("{value} must be less than or equal to {max}")
         });
@@ -675,15 +722,18 @@ impl<'a> Resolution<'a> {
             Some(listeners) if self.errors.is_empty() => listeners,
             _ => return Err(ConfigErrors(self.errors)),
         };
+
         for (why, names) in &self.not_served {
             self.warnings
                 .push(format!("without effect ({why}): {}", names.join(", ")));
         }
+
         let log_dirs: Vec<PathBuf> = self.log_dirs().into_iter().map(PathBuf::from).collect();
         let metadata_log_dir = match self.values.string("metadata.log.dir") {
             Some(dir) => PathBuf::from(dir),
             None => log_dirs[0].clone(),
         };
+
         let node_id = self.number("node.id");
         let by_name = |settings: &Settings| {
             let mut values: BTreeMap<String, String> = settings
@@ -695,14 +745,17 @@ impl<'a> Resolution<'a> {
                     .entry(name.to_owned())
                     .or_insert_with(|| node_id.to_string());
             }
+
             values
         };
+
         let sources = Sources {
             file: Arc::clone(file),
             static_values: by_name(file),
             layers: layers.clone(),
             set_values: by_name(self.settings),
         };
+
         let config = ServerConfig::assemble(DerivedFields {
             node_id: BrokerId(i32::try_from(node_id).expect("node.id is an INT")),
             roles: self.roles(),
@@ -718,10 +771,12 @@ impl<'a> Resolution<'a> {
             values: self.values,
             sources,
         });
+
         let mut lowered = Vec::new();
         let config = config.within_memory(&mut lowered);
         self.warnings
             .extend(lowered.into_iter().filter(|_| self.warns_of_file));
+
         Ok((config, self.warnings))
     }
 }

@@ -130,6 +130,7 @@ impl PartialEq for Sources {
             layers,
             set_values,
         } = self;
+
         *static_values == other.static_values
             && *layers == other.layers
             && *set_values == other.set_values
@@ -415,6 +416,7 @@ impl ServerConfig {
             layers,
             ..
         } = &self.sources;
+
         if layers.broker.contains_key(name) {
             ConfigSource::DynamicBroker
         } else if layers.default.contains_key(name) {
@@ -507,6 +509,7 @@ impl ServerConfig {
             .static_values()
             .get("log.dir.stall.timeout.ms")
             .and_then(|text| text.trim().parse().ok());
+
         Duration::from_millis(
             u64::try_from(set.unwrap_or(self.broker_session_timeout_ms)).unwrap_or(0),
         )
@@ -516,6 +519,7 @@ impl ServerConfig {
     #[must_use]
     pub fn monitoring_listener(&self) -> Option<&str> {
         const NAME: &str = "monitoring.listener";
+
         let default = properties()
             .find(Scope::Dohle, NAME)
             .map(|property| property.default);
@@ -524,6 +528,7 @@ impl ServerConfig {
         } else {
             ""
         };
+
         Some(
             self.static_values()
                 .get(NAME)

@@ -126,6 +126,7 @@ impl fmt::Display for ConfigErrors {
             }
             write!(f, "{error}")?;
         }
+
         Ok(())
     }
 }
@@ -175,9 +176,11 @@ impl Settings {
         ] {
             settings.set(name, value, Origin::BuiltIn);
         }
+
         for (name, value) in SINGLE_NODE_DEFAULTS {
             settings.set(name, value, Origin::BuiltIn);
         }
+
         settings
     }
 
@@ -191,6 +194,7 @@ impl Settings {
                     .any(|(single, _)| *single == name)
                     && setting.origin == Origin::BuiltIn
             };
+
             self.entries
                 .retain(|name, setting| !is_default(name, setting));
         }
@@ -206,9 +210,11 @@ impl Settings {
             .chain(list("broker.id"))
             .next()
             .and_then(|id| id.parse().ok());
+
         let mut voters = list("controller.quorum.voters").chain(list(FOUNDERS));
         let is_only_voter =
             voters.all(|voter| parse_voter(voter).is_ok_and(|(id, ..)| Some(id) == node_id));
+
         // An address does not tell whose it is. A single one is usually that of a standalone controller itself.
         let has_several_addresses = list("controller.quorum.bootstrap.servers").count() > 1;
         let joins_others =
@@ -241,6 +247,7 @@ impl Settings {
                 self.entries.remove(*synonym);
             }
         }
+
         self.entries.insert(name.to_owned(), setting);
     }
 
@@ -255,6 +262,7 @@ impl Settings {
     /// The text has no `=`, or no name before it.
     pub fn set_override(&mut self, text: &str) -> Result<(), ConfigErrors> {
         let origin = Origin::Option { name: OVERRIDE };
+
         match text.split_once('=') {
             Some((name, value)) if !name.trim().is_empty() => {
                 self.set(name, value, origin);
@@ -285,12 +293,14 @@ impl Settings {
             );
             return Err(ConfigErrors(vec![ConfigError::new(origin, message)]));
         }
+
         let host = if matches!(bare, "0.0.0.0" | "::" | "*") {
             ""
         } else {
             host
         };
         self.set("listeners", &format!("PLAINTEXT://{host}:{port}"), origin);
+
         Ok(())
     }
 
@@ -355,6 +365,7 @@ mod tests {
         };
         let mut settings = Settings::built_in();
         settings.remove(RESERVE_MAX);
+
         let names = |settings: &Settings, start: &str| {
             settings
                 .iter()
@@ -363,25 +374,31 @@ mod tests {
                 .collect::<Vec<_>>()
                 .join(",")
         };
+
         settings.set("log.dir", "/a", file.clone());
         assert_eq!(names(&settings, "log.dir"), "log.dir");
+
         settings.set("log.dirs", "/b", file.clone());
         assert_eq!(
             names(&settings, "log.dir"),
             "log.dir,log.dirs",
             "one source may use both"
         );
+
         settings.set("log.dir", "/c", variable);
         assert_eq!(names(&settings, "log.dir"), "log.dir");
+
         settings.set("log.dirs", "/d", Origin::Option { name: "--data" });
         settings.set_override("log.dir=/e").unwrap();
         assert_eq!(names(&settings, "log.dir"), "log.dir");
+
         settings.set("log.retention.ms", "5", file.clone());
         settings.set("log.flush.interval.ms", "5", file);
         settings.set_override("log.retention.hours=1").unwrap();
         settings
             .set_override("log.flush.scheduler.interval.ms=1")
             .unwrap();
+
         assert_eq!(names(&settings, "log.retention"), "log.retention.hours");
         assert_eq!(
             names(&settings, "log.flush"),
@@ -397,6 +414,7 @@ mod tests {
                 .set_listen(address)
                 .map(|()| settings.get("listeners").unwrap().value.clone())
         };
+
         for (address, listeners) in [
             ("127.0.0.1:9000", "PLAINTEXT://127.0.0.1:9000"),
             ("0.0.0.0:9092", "PLAINTEXT://:9092"),
@@ -407,6 +425,7 @@ mod tests {
         ] {
             assert_eq!(listen(address).as_deref(), Ok(listeners));
         }
+
         for address in ["", "host", "host:", "host:x", "host:70000", "::1:9092"] {
             assert!(listen(address).is_err(), "{address}");
         }

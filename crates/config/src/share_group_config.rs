@@ -117,6 +117,7 @@ mod tests {
                     DefaultValue::Text(text) => Some((property.name, text)),
                     DefaultValue::Required | DefaultValue::Null => None,
                 });
+
         assert_eq!(resolve([]), resolve(defaults));
     }
 
@@ -134,6 +135,7 @@ mod tests {
             ("errors.deadletterqueue.topic.name", "dlq.jobs "),
             ("errors.deadletterqueue.copy.record.enable", "true"),
         ]);
+
         let expected = ShareGroupConfig {
             auto_offset_reset: OffsetReset::ByDuration(Duration::from_mins(1)),
             delivery_count_limit: 10,
@@ -148,6 +150,7 @@ mod tests {
             dead_letter_copy_record_enable: true,
             ..resolve([])
         };
+
         assert_eq!(config, expected);
     }
 }

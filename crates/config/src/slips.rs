@@ -18,10 +18,12 @@ pub(crate) fn slip_in_entry(entry: &mut Entry, is_latin_1: bool) -> Option<Strin
             value.trim().to_owned()
         }
     };
+
     if is_latin_1 {
         if let Some(key) = as_utf_8(&entry.key) {
             entry.key = key;
         }
+
         if let Some(value) = as_utf_8(&entry.value) {
             if value.trim().is_ascii() {
                 entry.value = value;
@@ -35,11 +37,13 @@ pub(crate) fn slip_in_entry(entry: &mut Entry, is_latin_1: bool) -> Option<Strin
             }
         }
     }
+
     if entry.has_blank_after_backslash {
         return Some(
             "blanks follow the backslash at the end, so the value does not continue on the next line".to_owned(),
         );
     }
+
     // Separators and PEM text have `\t` and `\n` on purpose.
     let is_separator = entry.key.ends_with(".separator") || entry.key.ends_with(".delimiter");
     if entry.has_lost_backslash
@@ -52,6 +56,7 @@ pub(crate) fn slip_in_entry(entry: &mut Entry, is_latin_1: bool) -> Option<Strin
             "a backslash starts an escape, so the value is {value:?}; write \\\\ for a backslash"
         ));
     }
+
     slip.or_else(|| slip_in_value(&entry.value, true))
 }
 
@@ -73,9 +78,11 @@ pub(crate) fn slip_in_value(value: &str, is_line: bool) -> Option<String> {
             '"' | '\'' | '\u{ab}' | '\u{bb}' | '\u{2018}'..='\u{201f}'
         )
     };
+
     if value.chars().count() > 1 && value.starts_with(is_quote) && value.ends_with(is_quote) {
         return Some("the quotes are part of the value: remove them".to_owned());
     }
+
     // No-break spaces, typographic dashes and quotes, zero-width characters, and the replacement character. Windows has
     // its typographic characters where Latin-1 has controls.
     let is_odd = |c: &char| matches!(c, '\u{80}'..='\u{a0}' | '\u{2000}'..='\u{206f}' | '\u{fffd}');
@@ -85,17 +92,20 @@ pub(crate) fn slip_in_value(value: &str, is_line: bool) -> Option<String> {
             u32::from(odd)
         ));
     }
+
     if is_line && value.starts_with('[') && value.ends_with(']') {
         return Some(
             "the brackets are part of the value: remove them, or name the file .yaml if it is YAML"
                 .to_owned(),
         );
     }
+
     if is_line && value.contains(" #") {
         return Some(
             "the value includes the text after #: a comment needs a line of its own".to_owned(),
         );
     }
+
     None
 }
 
@@ -105,6 +115,7 @@ pub(crate) fn instead_of(name: &str) -> Option<String> {
     if let Some(property) = properties().find(Scope::Broker, &lower) {
         return Some(format!("did you mean {}?", property.name));
     }
+
     let new = match name {
         "port" | "host.name" => "listeners",
         "advertised.port" | "advertised.host.name" => "advertised.listeners",
@@ -129,6 +140,7 @@ mod tests {
             let slip = slip_in_value(value, is_line).unwrap();
             assert!(slip.contains(words), "{slip}");
         }
+
         for value in [
             "",
             "\"",
@@ -139,6 +151,7 @@ mod tests {
         ] {
             assert_eq!(slip_in_value(value, true), None, "{value}");
         }
+
         assert_eq!(slip_in_value("[a] # b", false), None);
     }
 

@@ -71,12 +71,15 @@ mod tests {
             "zone",
             Origin::BuiltIn,
         );
+
         settings.set(
             "group.streams.initial.rebalance.delay.ms",
             "7",
             Origin::BuiltIn,
         );
+
         let server = ServerConfig::resolve(&settings).unwrap().0;
+
         let of_broker = StreamsGroupConfig {
             acceptable_recovery_lag: 10_000,
             assignment_interval: Duration::from_secs(1),
@@ -87,6 +90,7 @@ mod tests {
             session_timeout: Duration::from_secs(45),
             task_offset_interval: Duration::from_mins(1),
         };
+
         assert_eq!(
             StreamsGroupConfig::resolve(&server, &BTreeMap::new()),
             of_broker
@@ -98,8 +102,10 @@ mod tests {
             (RACK_AWARE_TAGS, "room, rack"),
             ("streams.task.offset.interval.ms", "1"),
         ];
+
         let overrides =
             BTreeMap::from(overrides.map(|(name, value)| (name.to_owned(), value.to_owned())));
+
         let expected = StreamsGroupConfig {
             acceptable_recovery_lag: 5_000_000_000,
             num_standby_replicas: 2,
@@ -107,6 +113,7 @@ mod tests {
             task_offset_interval: Duration::from_secs(15),
             ..of_broker
         };
+
         assert_eq!(StreamsGroupConfig::resolve(&server, &overrides), expected);
     }
 }

@@ -64,6 +64,7 @@ impl ThrottledReplicas {
                 BrokerId(broker.trim().parse().ok()?),
             ))
         };
+
         Self {
             are_all: entries.iter().any(|entry| entry == "*"),
             listed: entries.iter().filter_map(replica).collect(),
@@ -228,6 +229,7 @@ impl TopicConfig {
             ]
             .map(i64::cast_unsigned)
         };
+
         limits(&Self::resolve(
             self,
             &BTreeMap::from([(name.to_owned(), value.to_owned())]),
@@ -246,6 +248,7 @@ impl TopicConfig {
                 config.set(name, &value);
             }
         }
+
         if let Some(Value::Int(bytes)) = overrides.get("internal.segment.bytes").and_then(|text| {
             properties()
                 .find(Scope::Topic, "internal.segment.bytes")
@@ -253,6 +256,7 @@ impl TopicConfig {
         }) {
             config.segment_bytes = bytes;
         }
+
         config
     }
 
@@ -265,6 +269,7 @@ impl TopicConfig {
                 &broker_default(property, |name| values.get(name).clone()),
             );
         }
+
         config.remote_log_storage_system_enable =
             *values.get(SYSTEM_ENABLE) == Value::Boolean(true);
         config
@@ -276,16 +281,19 @@ impl TopicConfig {
                 *field = *number;
             }
         };
+
         let long = |field: &mut i64| {
             if let Value::Long(number) = value {
                 *field = *number;
             }
         };
+
         let boolean = |field: &mut bool| {
             if let Value::Boolean(is_true) = value {
                 *field = *is_true;
             }
         };
+
         match name {
             "cleanup.policy" => {
                 if let Value::List(entries) = value {
@@ -378,6 +386,7 @@ pub(crate) fn broker_default(property: &Property, broker_value: impl Fn(&str) ->
             Value::Null => continue,
             value => value,
         };
+
         // `log.retention.hours` is an INT, `retention.ms` a LONG.
         let value = match (value.as_i64(), property.default_value()) {
             (Some(number), Value::Long(_)) => Value::Long(number.saturating_mul(synonym.factor)),
@@ -388,6 +397,7 @@ pub(crate) fn broker_default(property: &Property, broker_value: impl Fn(&str) ->
             value => value,
         };
     }
+
     property.default_value()
 }
 
@@ -399,6 +409,7 @@ pub fn validate_topic_config(name: &str, value: Option<&str>) -> Result<(), Sett
     let Some(text) = value else {
         return Err(SettingError::NullValues(vec![name.to_owned()]));
     };
+
     let property = properties()
         .find(Scope::Topic, name)
         .ok_or_else(|| SettingError::UnknownToTopics(name.to_owned()))?;
@@ -419,18 +430,22 @@ pub fn validate_topic_configs(
         .filter(|(_, value)| value.is_none())
         .map(|(name, _)| name.clone())
         .collect();
+
     if !nulls.is_empty() {
         return Err(SettingError::NullValues(nulls));
     }
+
     if let Some(name) = overrides
         .keys()
         .find(|name| properties().find(Scope::Topic, name).is_none())
     {
         return Err(SettingError::UnknownToTopics(name.clone()));
     }
+
     for (name, value) in overrides {
         validate_topic_config(name, value.as_deref())?;
     }
+
     let values = overrides
         .iter()
         .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
@@ -443,6 +458,7 @@ pub fn validate_topic_configs(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
         )));
     }
+
     Ok(())
 }
 
@@ -481,6 +497,7 @@ mod tests {
                 ("flush.ms", "x"),
             ]),
         );
+
         let expected = TopicConfig {
             cleanup_policy: CleanupPolicy {
                 delete: true,
@@ -494,7 +511,9 @@ mod tests {
             preallocate: true,
             ..TopicConfig::default()
         };
+
         assert_eq!(config, expected);
+
         let config = TopicConfig::resolve(
             &TopicConfig::default(),
             &map(&[
@@ -502,6 +521,7 @@ mod tests {
                 ("internal.segment.bytes", "100"),
             ]),
         );
+
         assert_eq!(config.segment_bytes, 100);
     }
 
@@ -589,6 +609,7 @@ mod tests {
                 message,
                 "{name}={value}"
             );
+
             let overrides = BTreeMap::from([(name.to_owned(), Some(value.to_owned()))]);
             assert_eq!(
                 validate_topic_configs(&TopicConfig::default(), &overrides)
@@ -598,6 +619,7 @@ mod tests {
                 "{name}={value}"
             );
         }
+
         for (name, value) in [
             ("cleanup.policy", ""),
             ("cleanup.policy", "delete,delete"),
@@ -626,10 +648,12 @@ mod tests {
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned)))
                 .collect();
+
             validate_topic_configs(&TopicConfig::default(), &overrides)
                 .unwrap_err()
                 .to_string()
         };
+
         assert_eq!(
             check(&[
                 ("min.compaction.lag.ms", Some("10")),

@@ -138,6 +138,7 @@ fn parse_list(text: &str) -> Vec<String> {
     if text.is_empty() {
         return Vec::new();
     }
+
     let mut seen = BTreeSet::new();
     text.split(',')
         .map(str::trim)
@@ -218,6 +219,7 @@ fn java_double(number: f64) -> String {
     if magnitude == 0.0 || (1e-3..1e7).contains(&magnitude) {
         return format!("{number:?}");
     }
+
     let text = format!("{number:e}");
     match text.split_once('e') {
         Some((digits, exponent)) if digits.contains('.') => format!("{digits}E{exponent}"),
@@ -272,6 +274,7 @@ impl Validator {
                 ignore_case: true,
             });
         }
+
         Some(match text {
             "-" | "non-null string" | "Type:name separated by ;" => Self::Any,
             "non-empty string" => Self::NotEmpty,
@@ -285,6 +288,7 @@ impl Validator {
                 },
                 Some((min, rest)) => {
                     let min = min.strip_prefix('[')?;
+
                     match rest.split_once("] or ") {
                         Some((max, or)) => Self::RangeOr {
                             min: min.parse().ok()?,
@@ -336,19 +340,23 @@ impl Validator {
                         }
                     })
                 };
+
                 let good = match value {
                     Value::Text(text) => allowed(text),
                     Value::List(entries) => entries.iter().all(|entry| allowed(entry)),
                     _ => true,
                 };
+
                 if good {
                     return Ok(());
                 }
+
                 let case = if *ignore_case {
                     " (case insensitive)"
                 } else {
                     ""
                 };
+
                 Err(ValueError::Other(format!(
                     "String must be one of{case}: {}",
                     words.join(", ")
@@ -449,11 +457,13 @@ fn duration_parts(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
             .ok()
             .filter(|_| !digits.starts_with('+'))
     };
+
     let mut total = (!text.is_empty()).then_some(Duration::ZERO)?;
     for (unit, seconds) in units {
         let Some((amount, rest)) = text.split_once(*unit) else {
             continue;
         };
+
         let (whole, nanoseconds) = match amount.split_once('.') {
             None => (amount, 0),
             Some((whole, fraction)) if *unit == 'S' && fraction.len() <= 9 => {
@@ -461,11 +471,13 @@ fn duration_parts(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
             }
             Some(_) => return None,
         };
+
         let part = Duration::from_secs(number(whole)?.checked_mul(*seconds)?)
             + Duration::from_nanos(nanoseconds);
         total = total.checked_add(part)?;
         text = rest;
     }
+
     text.is_empty().then_some(total)
 }
 
@@ -492,12 +504,14 @@ mod tests {
         assert_eq!(ConfigType::Int.parse(" 12 "), Ok(Value::Int(12)));
         assert_eq!(ConfigType::Double.parse("0.5f"), Ok(Value::Double(0.5)));
         assert_eq!(ConfigType::Double.parse("5e-1"), Ok(Value::Double(0.5)));
+
         for text in ["", "abc", "1.5", "0x10", "1e6", "99999999999999999999"] {
             assert_eq!(
                 ConfigType::Int.parse(text).unwrap_err().to_string(),
                 "Not a number of type INT"
             );
         }
+
         for text in ["", "x", "NaN", "Infinity", "f"] {
             assert_eq!(
                 ConfigType::Double.parse(text).unwrap_err().to_string(),
@@ -544,10 +558,12 @@ mod tests {
                 "{text}"
             );
         }
+
         assert_eq!(
             ["latest", "earliest"].map(OffsetReset::parse),
             [OffsetReset::Latest, OffsetReset::Earliest].map(Some)
         );
+
         for bad in [
             "",
             "none",
@@ -559,6 +575,7 @@ mod tests {
         ] {
             assert_eq!(OffsetReset::parse(bad), None, "{bad}");
         }
+
         for bad in ["P1DT", "P1.5D", "PT1S1M", "PT-1S", "P99999999999999999D"] {
             assert_eq!(iso_duration(bad), None, "{bad}");
         }

@@ -34,6 +34,7 @@ impl Context {
         if let Some(runtime) = &*slot {
             return Ok(runtime.handle().clone());
         }
+
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("dohle-search")
@@ -44,6 +45,7 @@ impl Context {
             })
             .enable_all()
             .build()?;
+
         Ok(slot.insert(runtime).handle().clone())
     }
 

@@ -59,6 +59,7 @@ impl History {
                 .viewer()
                 .spawn(Arc::clone(&history).run(Arc::clone(request.viewer())));
         }
+
         history
     }
 
@@ -90,6 +91,7 @@ impl History {
                 |_| Admin::new(viewer.admin().cluster().without_retries()),
                 |it| viewer.admin().in_view_of(&it),
             );
+
             let start = Instant::now();
             let earlier = async {
                 let is_first = *self.phase.borrow() == Phase::Starting;
@@ -97,14 +99,17 @@ impl History {
                     self.add_earlier(admin, None).await;
                 }
             };
+
             let ((), lags) = join(earlier, admin.list_group_lag(None, LagDetail::Topics)).await;
             self.samples().add_lags(LiveClock.now_ms(), lags);
             self.phase.send_replace(Phase::Sampled);
+
             let wants_end_offsets = self.samples().wants_end_offsets;
             if wants_end_offsets {
                 let offsets = end_offsets(admin).await;
                 self.samples().add_end_offsets(LiveClock.now_ms(), offsets);
             }
+
             let is_watched_gap = !self.samples().has_all_lags && viewer.idle_time() < PAUSE_MIN;
             let pause = (start.elapsed() * PAUSE_PER_SAMPLE_TIME).clamp(PAUSE_MIN, PAUSE_MAX);
             sleep(if is_watched_gap {
@@ -114,6 +119,7 @@ impl History {
             })
             .await;
         }
+
         *self.samples() = Samples::default();
         self.phase.send_replace(Phase::Stopped);
     }
@@ -134,6 +140,7 @@ async fn end_offsets(admin: &Admin) -> Result<Offsets, ClientError> {
             .filter(|partition| partition.leader.is_some());
         partitions.extend(led.map(|partition| (name.clone(), partition.index)));
     }
+
     let offsets = admin.list_offsets(&partitions, OffsetSpec::Latest).await?;
     Ok(offsets
         .into_iter()
@@ -156,6 +163,7 @@ pub(crate) async fn group_lag_chart(request: &Request, group_id: &str) -> Markup
     if is_new {
         history.add_earlier(request.admin(), Some(group_id)).await;
     }
+
     let samples = history.samples();
     let now_ms = request.now_ms();
     let remark = &measured_since(
@@ -167,6 +175,7 @@ pub(crate) async fn group_lag_chart(request: &Request, group_id: &str) -> Markup
             label: label.to_owned(),
             points: samples.lag_of(group_id).filter_map(value).collect(),
         };
+
         Chart {
             title,
             remark,
@@ -175,6 +184,7 @@ pub(crate) async fn group_lag_chart(request: &Request, group_id: &str) -> Markup
             now_ms,
         }
     };
+
     ui::columns(html! {
         (chart("Lag in records", "All partitions", Unit::Count, LagPoint::records))
         (chart("Lag in time", "Oldest record", Unit::Seconds, LagPoint::seconds))

@@ -35,11 +35,13 @@ pub(crate) fn routes() -> Vec<Route> {
         quotas::routes(),
         clients::routes(),
     ];
+
     // The overview says more about an outage than the notice on the other pages.
     let others = sections
         .into_iter()
         .flatten()
         .map(|route| route.shown_through(outage::around));
+
     // A registry may answer while the brokers do not.
     overview::routes()
         .into_iter()

@@ -207,6 +207,7 @@ impl Registry {
             owner,
             authorization: authorization.map(str::to_owned),
         });
+
         RegistryClient {
             registry: Arc::clone(self),
             login,
@@ -253,8 +254,10 @@ impl RegistryClient {
             {
                 return result;
             }
+
             index = (index + 1) % servers.len();
             preferred.store(index, Ordering::Relaxed);
+
             if index == first {
                 return result;
             }
@@ -270,6 +273,7 @@ fn segment(subject: &str) -> Option<String> {
     } else {
         ""
     };
+
     (!subject.is_empty())
         .then(|| utf8_percent_encode(&format!("{context}{subject}"), ESCAPED).to_string())
 }
@@ -288,9 +292,11 @@ impl Server {
     ) -> Result<Response<Bytes>, HttpError> {
         let url = format!("{}/{path}", self.url.to_string().trim_end_matches('/'));
         let mut request = Request::get(url).header(ACCEPT, "application/json");
+
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
+
         self.client
             .exchange(request.body(Bytes::new())?, limits)
             .await

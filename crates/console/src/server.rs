@@ -56,6 +56,7 @@ impl Console {
         let listener = listener.map_err(|error| StartError::Listen(settings.address, error))?;
         let address = listener.local_addr()?;
         let url = start_url(&settings, address, &admission);
+
         let options = ServerOptions {
             name: "console",
             tls: settings.tls.clone(),
@@ -63,6 +64,7 @@ impl Console {
             head_time_max: Duration::from_secs(20),
             single_request_time_max: None,
         };
+
         let context = Arc::new(Context::new(settings, cluster));
         let thread =
             ServerThread::start("dohle-console", listener, async move |listener, stop| {
@@ -78,6 +80,7 @@ impl Console {
                 .await;
                 context.stop_searches();
             })?;
+
         Ok(Self {
             url,
             address,
@@ -112,7 +115,9 @@ fn start_url(settings: &Settings, address: SocketAddr, admission: &Admission) ->
         (None, None) if address.ip().is_unspecified() => format!("{scheme}://localhost:{port}"),
         (None, None) => format!("{scheme}://{address}"),
     };
+
     let root = Url::root(settings.path_prefix());
+
     match admission {
         Admission::StartToken(token) => {
             format!(

@@ -96,6 +96,7 @@ impl Settings {
         let listener = listener
             .transpose()
             .map_err(|reason| invalid("listener", reason))?;
+
         let address = listener
             .as_ref()
             .map_or(DEFAULT_LISTENER, |listener| listener.address);
@@ -104,8 +105,10 @@ impl Settings {
         if !address.ip().is_loopback() && tls.is_none() && proxy.is_none() {
             return Err(SettingsError::Unprotected(address));
         }
+
         let mut hosts = hosts(&text("hosts").unwrap_or_default())?;
         hosts.extend(listener.as_ref().and_then(|listener| listener.name.clone()));
+
         let flag = |name| {
             text(name).map_or(Ok(false), |value| {
                 value
@@ -114,6 +117,7 @@ impl Settings {
                     .map_err(|_| invalid(name, "the value must be true or false"))
             })
         };
+
         let is_read_only = flag("read.only")?;
         let proxy_reports_address = flag("proxy.reports.address")?;
         if proxy_reports_address && proxy.is_none() {
@@ -122,6 +126,7 @@ impl Settings {
                 "it needs console.proxy.url",
             ));
         }
+
         let registry = Registry::new(&own, &network, &environment.offload)
             .map_err(SettingsError::Registry)?
             .map(Arc::new);
@@ -161,6 +166,7 @@ impl Settings {
         if self.registry.is_some() {
             return self;
         }
+
         match Registry::own(url, tls, &self.network, &self.offload) {
             Ok(own) => {
                 self.registry = Some(Arc::new(if has_logins {
@@ -171,6 +177,7 @@ impl Settings {
             }
             Err(error) => tracing::warn!(%error, "the console cannot use the schema registry"),
         }
+
         self
     }
 
@@ -209,12 +216,15 @@ fn proxy(value: &str) -> Result<Proxy, SettingsError> {
             "the value must be an address like https://ops.example.com/kafka",
         )
     };
+
     let url: Uri = value.parse().map_err(|_| malformed())?;
     let (Some(scheme @ ("http" | "https")), Some(authority)) = (url.scheme_str(), url.authority())
     else {
         return Err(malformed());
     };
+
     let path_prefix = url.path().trim_end_matches('/');
+
     // The prefix becomes part of links and of the cookie.
     let is_plain = |segment: &str| {
         !matches!(segment, "" | "." | "..")
@@ -222,9 +232,11 @@ fn proxy(value: &str) -> Result<Proxy, SettingsError> {
                 .chars()
                 .all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
     };
+
     if value.contains(['@', '?', '#']) || !path_prefix.split('/').skip(1).all(is_plain) {
         return Err(malformed());
     }
+
     let host = authority.host().to_ascii_lowercase();
     if scheme == "http" && !is_loopback(&host) {
         return Err(invalid(
@@ -232,12 +244,14 @@ fn proxy(value: &str) -> Result<Proxy, SettingsError> {
             "the address must begin with https://, unless its host is localhost",
         ));
     }
+
     let default_port = if scheme == "http" { 80 } else { 443 };
     let port = match authority.port_u16() {
         None if authority.as_str().len() > host.len() => return Err(malformed()),
         Some(port) if port != default_port => format!(":{port}"),
         _ => String::new(),
     };
+
     Ok(Proxy {
         origin: format!("{scheme}://{host}{port}"),
         host,
@@ -255,6 +269,7 @@ fn hosts(list: &str) -> Result<Vec<String>, SettingsError> {
             format!("'{entry}' must be one host, without a scheme, a port or a wildcard"),
         )),
     };
+
     list.split(',')
         .map(str::trim)
         .filter(|entry| !entry.is_empty())
@@ -291,6 +306,7 @@ pub(crate) mod tests {
                 .find_map(|line| line.strip_prefix(&start))
                 .map(str::to_owned)
         };
+
         Settings::read(
             &property,
             Arc::new(NoNetwork),
@@ -322,6 +338,7 @@ pub(crate) mod tests {
                     .is_exposed()
             );
         }
+
         for address in ["localhost:1", "127.0.0.2:1", "[::1]:1"] {
             assert!(
                 !read(&format!("listener={address}")).unwrap().is_exposed(),
@@ -371,6 +388,7 @@ pub(crate) mod tests {
             );
             assert!(!message.contains("secret"), "{message}");
         }
+
         assert!(read("ssl.keystore.password=a").is_err());
     }
 }

@@ -46,6 +46,7 @@ pub(crate) fn create_acls(
     let mut create = |creation: &AclCreation| -> Result<(), ApiError> {
         let acl = acl(creation)?;
         check_host(context, &acl.host)?;
+
         if context.image.acls().contains(&acl) || new.contains(&acl) {
             return Ok(());
         }
@@ -55,6 +56,7 @@ pub(crate) fn create_acls(
         if records.len() >= RECORDS_MAX {
             return Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
         }
+
         let record = AccessControlEntryRecord {
             id: context.randomness.uuid(),
             resource_type: acl.resource.code(),
@@ -65,14 +67,17 @@ pub(crate) fn create_acls(
             operation: acl.operation.code(),
             permission_type: acl.permission.code(),
         };
+
         tracing::info!(
             permission = %acl.permission, principal = acl.principal, host = acl.host, operation = %acl.operation,
             resource = %acl.resource, pattern = %acl.pattern, name = acl.name, "adding an ACL"
         );
         records.push(record.into());
         new.insert(acl);
+
         Ok(())
     };
+
     let results = request.creations.iter().map(|creation| {
         // Unlike in most responses, Kafka's message for a success is empty, not null.
         create(creation).map_or_else(
@@ -83,17 +88,20 @@ pub(crate) fn create_acls(
             |()| AclCreationResult::default(),
         )
     });
+
     let response = CreateAclsResponse {
         results: results.collect(),
         ..Default::default()
     };
     readable_records::announce(context, &records);
+
     Decision { records, response }
 }
 
 /// Checks an ACL in Kafka's order.
 fn acl(creation: &AclCreation) -> Result<Acl, ApiError> {
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidRequest, message);
+
     let AclCreation {
         resource_type,
         resource_name,
@@ -103,15 +111,18 @@ fn acl(creation: &AclCreation) -> Result<Acl, ApiError> {
         operation,
         permission_type,
     } = creation;
+
     let resource = ResourceType::from_code(*resource_type);
     if resource == Some(ResourceType::Cluster) && resource_name != CLUSTER_NAME {
         return Err(invalid(format!(
             "The only valid name for the CLUSTER resource is {CLUSTER_NAME}"
         )));
     }
+
     if resource_name.is_empty() {
         return Err(invalid("Invalid empty resource name".to_owned()));
     }
+
     let wrong = |what: &str, code: i8| invalid(format!("Invalid {what} {}", unusable(code)));
     let acl = Acl {
         resource: resource.ok_or_else(|| wrong("resourceType", *resource_type))?,
@@ -125,12 +136,14 @@ fn acl(creation: &AclCreation) -> Result<Acl, ApiError> {
         permission: Permission::from_code(*permission_type)
             .ok_or_else(|| wrong("permissionType", *permission_type))?,
     };
+
     if !principal.contains(':') {
         return Err(invalid(format!(
             "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
              principal name)"
         )));
     }
+
     Ok(acl)
 }
 
@@ -141,6 +154,7 @@ fn check_host(context: &Context<'_>, host: &str) -> Result<(), ApiError> {
             "Host pattern cannot be null or empty",
         ));
     }
+
     if !is_network(host) {
         return Ok(());
     }
@@ -148,12 +162,14 @@ fn check_host(context: &Context<'_>, host: &str) -> Result<(), ApiError> {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
+
     let invalid = |reason| {
         ApiError::new(
             ErrorCode::InvalidRequest,
             format!("Invalid CIDR notation '{host}': {reason}"),
         )
     };
+
     host.parse::<Cidr>().map(drop).map_err(invalid)
 }
 
@@ -165,6 +181,7 @@ pub(crate) fn delete_acls(
     let acls = context.image.acls();
     let mut removed: BTreeMap<Uuid, &Acl> = BTreeMap::new();
     let mut results = Vec::with_capacity(request.filters.len());
+
     let refuse = |message: String| {
         let refused = DeleteAclsFilterResult {
             error_code: ErrorCode::InvalidRequest.code(),
@@ -172,11 +189,13 @@ pub(crate) fn delete_acls(
             matching_acls: Vec::new(),
         };
         let filter_results = vec![refused; request.filters.len()];
+
         Decision::unchanged(DeleteAclsResponse {
             filter_results,
             ..Default::default()
         })
     };
+
     // The response lists an ACL for each filter that matches it.
     let is_memory_limited = context.config.memory_budget().is_some();
     let mut match_count = 0;
@@ -187,32 +206,38 @@ pub(crate) fn delete_acls(
         let matching_acls = selected.iter().map(|(_, acl)| described(acl)).collect();
         match_count += selected.len();
         removed.extend(selected);
+
         if is_memory_limited && match_count - removed.len() > RECORDS_MAX {
             return refuse(
                 "The filters match the same acls too often for memory.limit.bytes.".to_owned(),
             );
         }
+
         results.push(DeleteAclsFilterResult {
             error_code: ErrorCode::None.code(),
             error_message: None,
             matching_acls,
         });
     }
+
     if removed.len() > RECORDS_MAX {
         return refuse(format!(
             "Cannot remove more than {RECORDS_MAX} acls in a single delete operation."
         ));
     }
+
     for acl in removed.values() {
         tracing::info!(
             permission = %acl.permission, principal = acl.principal, host = acl.host, operation = %acl.operation,
             resource = %acl.resource, pattern = %acl.pattern, name = acl.name, "removing an ACL"
         );
     }
+
     let records = removed
         .into_keys()
         .map(|id| RemoveAccessControlEntryRecord { id }.into())
         .collect();
+
     Decision {
         records,
         response: DeleteAclsResponse {

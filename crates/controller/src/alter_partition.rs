@@ -26,6 +26,7 @@ pub(crate) fn alter_partition(
             ..Default::default()
         });
     }
+
     let mut records = Vec::new();
     let topics = request.topics.iter().map(|topic| {
         let image = context.image.topic_by_id(TopicId(topic.topic_id));
@@ -38,23 +39,27 @@ pub(crate) fn alter_partition(
                         .as_ref()
                         .is_some_and(|record| record.leader != LEADER_UNCHANGED);
                     records.extend(record.map(Into::into));
+
                     if moves_leader {
                         Err(ErrorCode::NewLeaderElected)
                     } else {
                         Ok(answer)
                     }
                 });
+
             decided.unwrap_or_else(|error| PartitionData {
                 partition_index: proposed.partition_index,
                 error_code: error.code(),
                 ..Default::default()
             })
         };
+
         TopicData {
             topic_id: topic.topic_id,
             partitions: topic.partitions.iter().map(&mut alter).collect(),
         }
     });
+
     let topics = topics.collect();
     Decision {
         records,
@@ -79,6 +84,7 @@ fn alter_one(
         .partition(index)
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let recovery_state = check(context, leader, partition, proposed)?;
+
     let isr: Vec<BrokerId> = proposed
         .new_isr_with_epochs
         .iter()
@@ -91,6 +97,7 @@ fn alter_one(
         .recovery_state(recovery_state)
         .record(topic.id, index);
     let changed = i32::from(record.is_some());
+
     let isr = record.as_ref().and_then(|record| record.isr.clone());
     let answer = PartitionData {
         partition_index: index.0,
@@ -101,6 +108,7 @@ fn alter_one(
         leader_recovery_state: proposed.leader_recovery_state,
         partition_epoch: partition.partition_epoch.0 + changed,
     };
+
     Ok((answer, record))
 }
 
@@ -117,6 +125,7 @@ fn check(
         // The leader has newer metadata than this controller, which must have lost its leadership.
         return Err(ErrorCode::NotController);
     }
+
     if proposed.leader_epoch < leader_epoch {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
@@ -126,12 +135,14 @@ fn check(
     if proposed.partition_epoch < partition_epoch {
         return Err(ErrorCode::InvalidUpdateVersion);
     }
+
     let members: Vec<BrokerId> = proposed
         .new_isr_with_epochs
         .iter()
         .map(|member| BrokerId(member.broker_id))
         .collect();
     let is_repeated = |(at, id): (usize, &BrokerId)| members[..at].contains(id);
+
     let recovery_state = LeaderRecoveryState::from_code(proposed.leader_recovery_state)
         .ok_or(ErrorCode::InvalidRequest)?;
     let recovers_again = recovery_state == LeaderRecoveryState::Recovering
@@ -143,6 +154,7 @@ fn check(
     {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let is_eligible = |(id, epoch): (i32, i64)| {
         let broker = context.image.broker(BrokerId(id));
         broker.is_some_and(|broker| broker.is_active() && (epoch == -1 || broker.epoch.0 == epoch))

@@ -37,6 +37,7 @@ pub(crate) fn assign_replicas_to_dirs(
             return Decision::unchanged(response);
         }
     };
+
     let mut records = Vec::new();
     let mut directories = Vec::with_capacity(request.directories.len());
     for directory in &request.directories {
@@ -51,6 +52,7 @@ pub(crate) fn assign_replicas_to_dirs(
                     key,
                     request.has_lost_end,
                 );
+
                 let error = assigned
                     .map(|record| records.extend(record.map(Into::into)))
                     .err();
@@ -59,6 +61,7 @@ pub(crate) fn assign_replicas_to_dirs(
                     error_code: error.unwrap_or(ErrorCode::None).code(),
                 }
             };
+
             let partitions = topic
                 .partitions
                 .iter()
@@ -69,11 +72,13 @@ pub(crate) fn assign_replicas_to_dirs(
                 partitions,
             });
         }
+
         directories.push(DirectoryData {
             id: directory.id,
             topics,
         });
     }
+
     Decision {
         records,
         response: AssignReplicasToDirsResponse {
@@ -100,6 +105,7 @@ fn assign_one(
     if !partition.replicas.contains(&broker.id) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
+
     let change = PartitionChange::new(context, topic, partition)
         .elect(allowed_election(context, topic))
         .place(broker.id, directory);
@@ -114,5 +120,6 @@ fn assign_one(
         // The directory has failed before the controller knew that the replica is in it.
         change.without(broker.id)
     };
+
     Ok(change.record(topic.id, index))
 }

@@ -21,6 +21,7 @@ pub(crate) fn activation_records(
     if image.feature_level(METADATA_VERSION).is_some() {
         return Vec::new();
     }
+
     let enabled = levels.iter().filter(|(_, level)| *level > 0);
     let mut records: Vec<MetadataRecord> = enabled
         .map(|(name, level)| {
@@ -31,12 +32,14 @@ pub(crate) fn activation_records(
             .into()
         })
         .collect();
+
     if levels
         .iter()
         .any(|(name, level)| name == ELIGIBLE_LEADER_REPLICAS && *level > 0)
     {
         records.extend(common_min_isr(image, file));
     }
+
     records.extend(accounts.iter().cloned().map(MetadataRecord::from));
     records
 }
@@ -50,11 +53,13 @@ pub(crate) fn common_min_isr(image: &Image, file: &ServerConfig) -> Vec<Metadata
         name: MIN_INSYNC_REPLICAS.to_owned(),
         value,
     };
+
     let has_default = image
         .broker_overrides(None)
         .contains_key(MIN_INSYNC_REPLICAS);
     let default = (!has_default).then(|| file.topic_defaults.min_insync_replicas.to_string());
     let default = default.map(|value| record(String::new(), Some(value)));
+
     let own = image.configured().filter_map(|resource| match resource {
         ConfigResource::Broker(Some(id))
             if image
@@ -65,6 +70,7 @@ pub(crate) fn common_min_isr(image: &Image, file: &ServerConfig) -> Vec<Metadata
         }
         _ => None,
     });
+
     default
         .into_iter()
         .chain(own)

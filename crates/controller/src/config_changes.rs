@@ -59,8 +59,10 @@ pub(crate) fn incremental_alter_configs(
                 let error = ApiError::without_message(ErrorCode::UnknownServerError);
                 return Decision::unchanged(incremental(refuse_all(names, &error)));
             };
+
             operations.push((config.name.as_str(), operation, config.value.as_deref()));
         }
+
         changes.add(
             resource.resource_type,
             &resource.resource_name,
@@ -73,6 +75,7 @@ pub(crate) fn incremental_alter_configs(
             },
         );
     }
+
     let Decision { records, response } = changes.decide(context, request.validate_only);
     Decision {
         records,
@@ -95,6 +98,7 @@ pub(crate) fn alter_configs(
                 .iter()
                 .map(|config| (config.name.clone(), config.value.clone()))
         };
+
         changes.add(
             resource.resource_type,
             &resource.resource_name,
@@ -104,6 +108,7 @@ pub(crate) fn alter_configs(
                 let set = wanted().filter(|(name, value)| {
                     is_recorded(resource, current.get(name), value.as_ref())
                 });
+
                 let gone = current
                     .keys()
                     .filter(|name| !names.contains(*name))
@@ -111,11 +116,14 @@ pub(crate) fn alter_configs(
                 let changed: Vec<NewValue> = set.chain(gone).collect();
                 check(context, resource, current.clone(), &changed, requester)?;
                 mirrors.check_change(context, resource, &changed)?;
+
                 Ok(changed)
             },
         );
     }
+
     let Decision { records, response } = changes.decide(context, request.validate_only);
+
     let result = |(resource_type, resource_name, outcome): Outcome| {
         let (error_code, error_message) = ApiError::parts(outcome.err());
         LegacyResult {
@@ -125,6 +133,7 @@ pub(crate) fn alter_configs(
             resource_name,
         }
     };
+
     let responses = response.into_iter().map(result).collect();
     Decision {
         records,
@@ -144,6 +153,7 @@ pub(crate) fn checked_records(
     let current = context.image.overrides(resource);
     values.retain(|(name, value)| current.get(name) != value.as_ref());
     check(context, resource, current, &values, &Requester::Node)?;
+
     let (resource_type, resource_name) = resource.type_and_name();
     let record = |(name, value)| {
         ConfigRecord {
@@ -154,6 +164,7 @@ pub(crate) fn checked_records(
         }
         .into()
     };
+
     Ok(values.into_iter().map(record).collect())
 }
 
@@ -167,6 +178,7 @@ fn incremental(outcomes: Vec<Outcome>) -> IncrementalAlterConfigsResponse {
             resource_name,
         }
     };
+
     IncrementalAlterConfigsResponse {
         responses: outcomes.into_iter().map(result).collect(),
         ..Default::default()
@@ -202,11 +214,14 @@ impl Changes {
                 self.twice.insert(resource);
                 return Err(duplicate());
             }
+
             self.seen.insert(resource.clone(), self.outcomes.len());
+
             let changed = decide(&resource)?;
             self.records_of.insert(resource, changed);
             Ok(())
         });
+
         self.outcomes
             .push((resource_type, name.to_owned(), outcome));
     }
@@ -217,6 +232,7 @@ impl Changes {
             self.records_of.remove(resource);
             self.outcomes[self.seen[resource]].2 = Err(duplicate());
         }
+
         if self.records_of.values().map(Vec::len).sum::<usize>() > RECORDS_MAX {
             let names = self
                 .outcomes
@@ -225,12 +241,15 @@ impl Changes {
             let error = ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS);
             return Decision::unchanged(refuse_all(names, &error));
         }
+
         if validate_only {
             self.records_of.clear();
         }
+
         // In request order, like the outcomes.
         let mut changed: Vec<_> = std::mem::take(&mut self.records_of).into_iter().collect();
         changed.sort_by_key(|(resource, _)| self.seen[resource]);
+
         for (resource, changed) in changed {
             let (resource_type, resource_name) = resource.type_and_name();
             let names: Vec<&str> = changed.iter().map(|(name, _)| name.as_str()).collect();
@@ -240,6 +259,7 @@ impl Changes {
                 ?names,
                 "changing configuration"
             );
+
             self.records
                 .extend(changed.into_iter().map(|(name, value)| {
                     let resource_name = resource_name.clone();
@@ -251,9 +271,11 @@ impl Changes {
                     })
                 }));
         }
+
         if context.keeps_eligible_replicas() {
             self.clear_eligible_replicas();
         }
+
         Decision {
             records: self.records,
             response: self.outcomes,
@@ -273,6 +295,7 @@ impl Changes {
             }
             _ => None,
         };
+
         let cleared: Vec<String> = self.records.iter().filter_map(topic_of).collect();
         self.records.extend(
             cleared
@@ -286,6 +309,7 @@ impl Changes {
 /// replicas are eligible for leadership.
 fn check_min_isr(resource: &ConfigResource, value: Option<&str>) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidConfig, message));
+
     match (resource, value) {
         (ConfigResource::Broker(Some(_)), _) => refuse(format!(
             "Broker-level {MIN_INSYNC_REPLICAS} cannot be altered while ELR is enabled."
@@ -309,6 +333,7 @@ fn check_cordoned(before: Option<&String>, after: &str) -> Result<(), ApiError> 
     if after.trim().is_empty() || directories(after).is_subset(&before) {
         return Ok(());
     }
+
     let message = format!(
         "When updating {CORDONED_DIRECTORIES} via controllers,  the new value must be a subset of the current \
          configuration value."
@@ -363,6 +388,7 @@ fn apply(
                         format!("Can't {operation} to key {name} because its type is not LIST.");
                     ApiError::new(ErrorCode::InvalidConfig, message)
                 })?;
+
                 Some(change_list(
                     property,
                     before.map(String::as_str),
@@ -371,10 +397,12 @@ fn apply(
                 ))
             }
         };
+
         if is_recorded(resource, before, after.as_ref()) {
             changed.push((name.to_owned(), after));
         }
     }
+
     Ok(changed)
 }
 
@@ -388,14 +416,17 @@ fn check(
     requester: &Requester,
 ) -> Result<(), ApiError> {
     let mut all = current;
+
     // Kafka 3.9 has stored settings that later releases refuse. They have no effect, and must not block other changes.
     if matches!(resource, ConfigResource::Topic(_)) {
         all.retain(|name, value| validate_topic_config(name, Some(value)).is_ok());
     }
+
     for (name, value) in changed {
         if name == MIN_INSYNC_REPLICAS && context.keeps_eligible_replicas() {
             check_min_isr(resource, value.as_deref())?;
         }
+
         if name == CORDONED_DIRECTORIES && value.is_some() && !context.can_cordon_directories() {
             return Err(ApiError::new(
                 ErrorCode::InvalidConfig,
@@ -404,17 +435,20 @@ fn check(
                 ),
             ));
         }
+
         if let (CORDONED_DIRECTORIES, Some(value), true) =
             (name.as_str(), value, requester.is_unchecked())
         {
             check_cordoned(all.get(name), value)?;
         }
+
         if let Some(value) = value {
             readable_records::check_setting(context, scope_of(resource), name, value)?;
             if matches!(resource, ConfigResource::Group(_)) {
                 crate::controller_registration::check_group_settings(context)?;
             }
         }
+
         match value {
             Some(value) if value.encode_utf16().count() > VALUE_LENGTH_MAX => {
                 let message = format!(
@@ -427,10 +461,13 @@ fn check(
             None => drop(all.remove(name)),
         }
     }
+
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidConfig, message);
+
     match resource {
         ConfigResource::Topic(name) => {
             check_topic_name(name)?;
+
             let set = all
                 .iter()
                 .map(|(name, value)| (name.clone(), Some(value.clone())))
@@ -438,10 +475,12 @@ fn check(
             validate_topic_configs(&context.config.topic_defaults, &set)
                 .map_err(|error| invalid(error.to_string()))?;
             tiering::check_topic(context, name, &all)?;
+
             if context.image.topic(name).is_none() {
                 let message = format!("The topic '{name}' does not exist.");
                 return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
             }
+
             Ok(())
         }
         ConfigResource::Broker(None) => Ok(()),
@@ -451,6 +490,7 @@ fn check(
             if is_controller || context.image.broker(*id).is_some() {
                 return Ok(());
             }
+
             Err(ApiError::new(
                 ErrorCode::BrokerIdNotRegistered,
                 format!("No node with id {id} found."),
@@ -481,6 +521,7 @@ fn check_topic_name(name: &TopicName) -> Result<(), ApiError> {
             "Default topic resources are not allowed.",
         ));
     }
+
     name.validate()
         .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))
 }

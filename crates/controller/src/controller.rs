@@ -118,6 +118,7 @@ impl Controller {
             QuotaKind::ControllerMutation,
             QuotaWindow::new(samples, seconds),
         );
+
         let tokens = DelegationTokens::new(&settings.config, &committed);
         let mut controller = Self {
             settings,
@@ -135,6 +136,7 @@ impl Controller {
             loads: LoadReports::default(),
             logs: ReplicaLogs::new(now),
         };
+
         controller.follow_dynamic_settings();
         controller
     }
@@ -148,6 +150,7 @@ impl Controller {
             self.records.is_empty(),
             "the records of the previous batch were not taken"
         );
+
         // The final index of the entry is not known yet, but it will not be lower.
         self.decided = Replay::new(Arc::clone(&committed), committed.metadata_offset() + 1);
         self.committed = committed;
@@ -180,6 +183,7 @@ impl Controller {
             &self.settings.new_cluster_accounts,
             &self.settings.config,
         );
+
         self.adopt_settings(Decision {
             records,
             response: (),
@@ -269,7 +273,9 @@ impl Controller {
                 error_code: error.code(),
             };
         }
+
         self.logs.add(request, now);
+
         let records =
             leadership::elections_by_logs(&context, &self.sessions, &mut self.logs, request, now);
         if !records.is_empty() {
@@ -278,6 +284,7 @@ impl Controller {
                 "elected the replicas with the best logs, which may lack records"
             );
         }
+
         self.adopt(Decision {
             records,
             response: ReportLogsResponse::default(),
@@ -314,6 +321,7 @@ impl Controller {
             request,
             self.settings.clock.now_ms(),
         );
+
         self.adopt(decision)
     }
 
@@ -366,6 +374,7 @@ impl Controller {
             self.quorum_kind,
             request,
         );
+
         self.adopt_settings(decision)
     }
 
@@ -549,9 +558,11 @@ impl Controller {
             requester,
             now,
         );
+
         if !decision.records.is_empty() {
             self.logs.on_registration(BrokerId(request.broker_id), now);
         }
+
         self.adopt(decision)
     }
 
@@ -580,6 +591,7 @@ impl Controller {
             request,
             now,
         );
+
         self.adopt(decision)
     }
 
@@ -635,6 +647,7 @@ impl Controller {
     /// Fences a broker that is known to be gone, before its session expires.
     pub fn fence_lost_broker(&mut self, broker: BrokerId) {
         self.sessions.end(broker);
+
         let records = registration::fence(
             &context(&self.settings, &self.config, &self.decided, &self.voters),
             broker,
@@ -654,12 +667,14 @@ impl Controller {
             &self.decided,
             &self.voters,
         ));
+
         if !records.is_empty() {
             tracing::warn!(
                 partitions = records.len(),
                 "elected leaders that may lack records, as the last resort"
             );
         }
+
         self.adopt(Decision {
             records,
             response: (),
@@ -706,6 +721,7 @@ impl Controller {
     fn follow_dynamic_settings(&mut self) {
         let image = self.decided.image();
         let id = self.settings.config.node_id;
+
         // An inconsistent configuration changes nothing. The broker in this process reports it, as well as
         // overrides without any effect.
         let _ = self.config.update(
@@ -722,6 +738,7 @@ impl Controller {
             &self.decided,
             &self.voters,
         ));
+
         self.adopt(Decision {
             records,
             response: (),
@@ -756,6 +773,7 @@ impl Controller {
                 .apply(record)
                 .expect("the records of a decision can be replayed");
         }
+
         self.records.extend(decision.records);
         decision.response
     }

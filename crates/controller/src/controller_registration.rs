@@ -23,12 +23,14 @@ pub(crate) fn register_controller(
     if known.is_some_and(|known| known.incarnation_id == request.incarnation_id) {
         return Decision::unchanged(ControllerRegistrationResponse::default());
     }
+
     let end_points = request.listeners.iter().map(|listener| ControllerEndpoint {
         name: listener.name.clone(),
         host: listener.host.clone(),
         port: listener.port,
         security_protocol: listener.security_protocol,
     });
+
     let features = request.features.iter().map(|feature| ControllerFeature {
         name: feature.name.clone(),
         min_supported_version: feature.min_supported_version,
@@ -41,6 +43,7 @@ pub(crate) fn register_controller(
         end_points: end_points.collect(),
         features: features.collect(),
     };
+
     Decision {
         records: vec![record.into()],
         response: ControllerRegistrationResponse::default(),
@@ -64,9 +67,11 @@ pub(crate) fn check_group_settings(context: &Context<'_>) -> Result<(), ApiError
                 .get(GROUP_VERSION)
                 .is_none_or(|range| range.max == 0)
     });
+
     let Some(voter) = returning else {
         return Ok(());
     };
+
     let message = format!(
         "Groups cannot have settings yet: controller {} can still return to Kafka 3.9. Run `dohle storage adopt --finalize` on each \
          controller to end the way back.",
@@ -97,12 +102,14 @@ pub(crate) fn unregister_controller(
         )
     } else {
         tracing::info!(controller = controller_id, "unregistering a controller");
+
         let records = vec![UnregisterControllerRecord { controller_id }.into()];
         return Decision {
             records,
             response: UnregisterControllerResponse::default(),
         };
     };
+
     let error_code = error.code();
     let error_message = Some(message);
     Decision::unchanged(UnregisterControllerResponse {

@@ -31,12 +31,14 @@ pub(crate) fn create_partitions(
         .map(|topic| topic.name.as_str())
         .filter(|name| !seen.insert(*name))
         .collect();
+
     let duplicate = || ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
     let mut results: Vec<_> = twice
         .iter()
         .map(|name| result(name, Err(duplicate())))
         .collect();
     let mut records = Vec::new();
+
     // Partitions that do not fit have been placed, too. If they did not count, one request could occupy the controller
     // for long.
     let mut unfit_count = 0;
@@ -54,16 +56,20 @@ pub(crate) fn create_partitions(
                 .inspect_err(|_| unfit_count += added.len())?;
             quota.take(added.len())?;
             headroom.take(&added);
+
             Ok(added)
         });
+
         results.push(result(
             &topic.name,
             added.map(|added| records.extend(added)),
         ));
     }
+
     if request.validate_only {
         records.clear();
     }
+
     Decision {
         records,
         response: CreatePartitionsResponse {
@@ -106,10 +112,12 @@ pub(crate) fn new_partitions(
             ),
         ));
     }
+
     // Check before placing the partitions: otherwise a request could demand any amount of time and memory.
     if additional > records_max {
         return Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
     }
+
     let first = topic.partition_count();
     let replication_factor = topic
         .partitions()
@@ -124,6 +132,7 @@ pub(crate) fn new_partitions(
             .collect::<Result<Vec<_>, _>>()?,
         None => place_automatically(context, additional, replication_factor)?,
     };
+
     Ok((first..)
         .zip(placed)
         .map(|(index, partition)| partition.record(context, topic.id.0, index).into())
@@ -137,6 +146,7 @@ fn additional_partitions(
 ) -> Result<usize, ApiError> {
     let current = topic.partition_count();
     let refuse = |message| Err(ApiError::new(ErrorCode::InvalidPartitions, message));
+
     match usize::try_from(asked.count) {
         Ok(count) if count == current => {
             refuse(format!("Topic already has {current} partition(s)."))
@@ -178,6 +188,7 @@ fn place_automatically(
         replication_factor,
         context.randomness,
     );
+
     placed
         .map_err(|error| impossible(error.to_string()))?
         .into_iter()

@@ -51,11 +51,13 @@ pub(crate) fn create_topics(
             .iter()
             .map(|topic| refusal(&topic.name, error.clone()))
             .collect();
+
         Decision::unchanged(CreateTopicsResponse {
             topics,
             ..Default::default()
         })
     };
+
     let mut seen = BTreeSet::new();
     let mut refused: BTreeMap<&str, ApiError> = BTreeMap::new();
     for topic in &request.topics {
@@ -65,6 +67,7 @@ pub(crate) fn create_topics(
         } else {
             name.to_owned()
         };
+
         if !seen.insert(folder_name) {
             refused.insert(
                 name,
@@ -75,11 +78,13 @@ pub(crate) fn create_topics(
             refused.insert(name, ApiError::new(ErrorCode::InvalidRequest, message));
         }
     }
+
     let wanted: Vec<&CreatableTopic> = request
         .topics
         .iter()
         .filter(|topic| !refused.contains_key(topic.name.as_str()))
         .collect();
+
     if wanted
         .iter()
         .map(|topic| partitions_asked_for(context, topic))
@@ -88,6 +93,7 @@ pub(crate) fn create_topics(
     {
         return refuse_all("Excessively large number of partitions per request.");
     }
+
     let mut records = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in wanted {
@@ -100,15 +106,18 @@ pub(crate) fn create_topics(
             }
             Err(error) => topics.push(refusal(&topic.name, error)),
         }
+
         if records.len() > RECORDS_MAX {
             return refuse_all(TOO_MANY_RECORDS);
         }
     }
+
     topics.extend(
         refused
             .into_iter()
             .map(|(name, error)| refusal(name, error)),
     );
+
     if request.validate_only {
         records.clear();
     } else {
@@ -120,11 +129,13 @@ pub(crate) fn create_topics(
             Ok(narrowing) => records.extend(narrowing),
             Err(error) => return refuse_all(&error.message.unwrap_or_default()),
         }
+
         for topic in created {
             let partitions = topic.num_partitions;
             tracing::info!(topic = topic.name, topic_id = %topic.topic_id, partitions, "creating a topic");
         }
     }
+
     Decision {
         records,
         response: CreateTopicsResponse {
@@ -138,6 +149,7 @@ fn partitions_asked_for(context: &Context<'_>, topic: &CreatableTopic) -> i64 {
     if !topic.assignments.is_empty() {
         return i64::try_from(topic.assignments.len()).unwrap_or(i64::MAX);
     }
+
     match topic.num_partitions {
         DEFAULT => context.config.num_partitions.into(),
         count => i64::from(count).max(0),
@@ -169,18 +181,21 @@ impl NewTopic {
         let name = TopicName::from(topic.name.as_str());
         name.validate()
             .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
+
         if context.image.topic(&name).is_some() {
             return Err(ApiError::new(
                 ErrorCode::TopicAlreadyExists,
                 format!("Topic '{name}' already exists."),
             ));
         }
+
         if let Some(other) = colliding_topic(context, &name) {
             return Err(ApiError::new(
                 ErrorCode::InvalidTopicException,
                 format!("Topic '{name}' collides with existing topic: {other}"),
             ));
         }
+
         // If a property is given twice, the last value wins.
         let configs: BTreeMap<String, Option<String>> = topic
             .configs
@@ -189,6 +204,7 @@ impl NewTopic {
             .collect();
         validate_topic_configs(&context.config.topic_defaults, &configs)
             .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+
         for (name, value) in &configs {
             readable_records::check_setting(
                 context,
@@ -197,16 +213,19 @@ impl NewTopic {
                 value.as_deref().unwrap_or_default(),
             )?;
         }
+
         let overrides = configs
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)))
             .collect();
         tiering::check_topic(context, &name, &overrides)?;
+
         let placed = if topic.assignments.is_empty() {
             place_automatically(context, topic)?
         } else {
             place_as_assigned(context, topic)?
         };
+
         let id = unused_id(context);
         Ok(Self {
             records: topic_records(context, &name, id, &overrides, &placed),
@@ -228,6 +247,7 @@ impl NewTopic {
         if !self.name.is_internal() || self.partition_count > EXEMPT_PARTITIONS_MAX {
             headroom.check(&self.records)?;
         }
+
         quota.take(self.partition_count)?;
         headroom.take(&self.records);
         Ok(())
@@ -242,6 +262,7 @@ impl NewTopic {
             config_source: config.source.code(),
             is_sensitive: config.is_sensitive,
         });
+
         CreatableTopicResult {
             name: self.name.as_str().to_owned(),
             topic_id: self.id,
@@ -279,11 +300,13 @@ fn topic_records(
             value,
         })
     }));
+
     let partitions = placed
         .iter()
         .enumerate()
         .map(|(index, placed)| placed.record(context, id, index));
     records.extend(partitions.map(MetadataRecord::from));
+
     records
 }
 
@@ -297,6 +320,7 @@ fn colliding_topic<'a>(context: &Context<'a>, name: &str) -> Option<&'a TopicNam
     {
         return Some(&other.name);
     }
+
     context.image.colliding_topic(name)
 }
 
@@ -309,6 +333,7 @@ fn capped(context: &Context<'_>, topic: &str, wanted: i32) -> i32 {
     else {
         return wanted;
     };
+
     // `dohle dev` looks for this line.
     tracing::warn!(
         "the topic {topic} asks for {wanted} replicas and gets {cap}, because of replication.factor.cap"
@@ -329,6 +354,7 @@ fn place_automatically(
         DEFAULT => context.config.num_partitions,
         count => count,
     };
+
     let Some(replication_factor) = usize::try_from(replication_factor)
         .ok()
         .filter(|count| *count > 0)
@@ -338,18 +364,21 @@ fn place_automatically(
             "Replication factor must be larger than 0, or -1 to use the default value.",
         ));
     };
+
     let Some(partitions) = usize::try_from(partitions).ok().filter(|count| *count > 0) else {
         return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             "Number of partitions was set to an invalid non-positive value.",
         ));
     };
+
     let impossible = |message: &str| {
         ApiError::new(
             ErrorCode::InvalidReplicationFactor,
             format!("Unable to replicate the partition {replication_factor} time(s): {message}"),
         )
     };
+
     let candidates = candidates(context.image);
     let placed = place(
         &candidates,
@@ -358,6 +387,7 @@ fn place_automatically(
         context.randomness,
     )
     .map_err(|error| impossible(&error.to_string()))?;
+
     placed
         .into_iter()
         .map(|replicas| {
@@ -377,12 +407,14 @@ fn place_as_assigned(
             format!("A manual partition assignment was specified, but {what} was not set to -1.");
         Err(ApiError::new(ErrorCode::InvalidRequest, message))
     };
+
     if i32::from(topic.replication_factor) != DEFAULT {
         return contradiction("replication factor");
     }
     if topic.num_partitions != DEFAULT {
         return contradiction("numPartitions");
     }
+
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     let mut placed: BTreeMap<i32, NewPartition> = BTreeMap::new();
     let mut replication_factor = None;
@@ -393,25 +425,31 @@ fn place_as_assigned(
                 "Found multiple manual partition assignments for partition {index}"
             ));
         }
+
         let replicas: Vec<BrokerId> = assignment
             .broker_ids
             .iter()
             .copied()
             .map(BrokerId)
             .collect();
+
         check_replicas(context.image, &replicas, replication_factor)?;
         replication_factor = Some(replicas.len());
+
         let Some(partition) = NewPartition::new(context, replicas) else {
             return refuse(format!(
                 "All brokers specified in the manual partition assignment for partition {index} are fenced or in \
                  controlled shutdown."
             ));
         };
+
         placed.insert(index, partition);
     }
+
     if !placed.keys().copied().eq((0..).take(placed.len())) {
         return refuse("partitions should be a consecutive 0-based integer sequence".to_owned());
     }
+
     Ok(placed.into_values().collect())
 }
 

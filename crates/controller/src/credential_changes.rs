@@ -24,6 +24,7 @@ pub(crate) fn alter_credentials(
     request: &AlterUserScramCredentialsRequest,
 ) -> Decision<AlterUserScramCredentialsResponse> {
     let readable = readable_records::check(context);
+
     // As in Kafka, deletions come first, a user appears only once, and the first error counts.
     let mut decided: BTreeMap<&str, Result<MetadataRecord, ApiError>> = BTreeMap::new();
     let twice = || {
@@ -32,6 +33,7 @@ pub(crate) fn alter_credentials(
             "A user credential cannot be altered twice in the same request",
         )
     };
+
     for deletion in &request.deletions {
         let of_user = decided.entry(&deletion.name);
         of_user
@@ -42,6 +44,7 @@ pub(crate) fn alter_credentials(
             })
             .or_insert_with(|| delete(context, deletion));
     }
+
     for upsertion in &request.upsertions {
         let of_user = decided.entry(&upsertion.name);
         of_user
@@ -54,6 +57,7 @@ pub(crate) fn alter_credentials(
                 upsert(upsertion).and_then(|record| readable.clone().map(|()| record))
             });
     }
+
     let mut records = Vec::new();
     let results = decided.into_iter().map(|(user, outcome)| {
         let error = outcome.map(|record| records.push(record)).err();
@@ -64,11 +68,13 @@ pub(crate) fn alter_credentials(
             error_message,
         }
     });
+
     let response = AlterUserScramCredentialsResponse {
         results: results.collect(),
         ..Default::default()
     };
     readable_records::announce(context, &records);
+
     Decision { records, response }
 }
 
@@ -78,6 +84,7 @@ fn delete(
 ) -> Result<MetadataRecord, ApiError> {
     let ScramCredentialDeletion { name, mechanism } = deletion;
     check(name, *mechanism)?;
+
     if context
         .image
         .accounts()
@@ -87,6 +94,7 @@ fn delete(
         let message = "Attempt to delete a user credential that does not exist";
         return Err(ApiError::new(ErrorCode::ResourceNotFound, message));
     }
+
     Ok(RemoveUserScramCredentialRecord {
         name: name.clone(),
         mechanism: *mechanism,
@@ -105,10 +113,12 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiErr
     if iterations > ITERATIONS_MAX {
         return unacceptable("Too many iterations");
     }
+
     // Everyone could prove to know it.
     if upsertion.salted_password.is_empty() {
         return unacceptable("Password must not be empty");
     }
+
     let keys = hash.keys(&upsertion.salted_password, &upsertion.salt, iterations);
     Ok(UserScramCredentialRecord {
         name: upsertion.name.clone(),
@@ -128,6 +138,7 @@ fn check(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
             "Username must not be empty",
         ));
     }
+
     ScramHash::from_code(mechanism).ok_or_else(|| {
         ApiError::new(
             ErrorCode::UnsupportedSaslMechanism,

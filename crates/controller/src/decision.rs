@@ -86,6 +86,7 @@ impl Context<'_> {
         if !self.keeps_eligible_replicas() {
             return None;
         }
+
         let own = self
             .image
             .topic_override(&topic.name, MIN_INSYNC_REPLICAS)

@@ -52,6 +52,7 @@ impl DelegationTokens {
                 token.token_id.clone(),
             ))
         };
+
         let ids = image.accounts().tokens().filter_map(entry).collect();
         Self { secret, ids }
     }
@@ -75,6 +76,7 @@ impl DelegationTokens {
             token_requester_principal_name: client.name().to_owned(),
             ..Default::default()
         };
+
         let secret = match client_of(requester)
             .and_then(|_| self.check_creation(context, request, &owner))
         {
@@ -84,6 +86,7 @@ impl DelegationTokens {
                 return Decision::unchanged(response);
             }
         };
+
         let config = context.config;
         let max_timestamp = after(
             now_ms,
@@ -105,6 +108,7 @@ impl DelegationTokens {
                 .min(max_timestamp),
             token_id: context.randomness.uuid().to_string(),
         };
+
         let hmac = secret.hmac(&token.token_id);
         self.ids.insert(hmac.clone(), token.token_id.clone());
         tracing::info!(token_id = token.token_id, %owner, requester = %client, "creating a delegation token");
@@ -113,6 +117,7 @@ impl DelegationTokens {
         response.max_timestamp_ms = max_timestamp;
         response.token_id.clone_from(&token.token_id);
         response.hmac = hmac.into();
+
         let records = vec![token.into()];
         readable_records::announce(context, &records);
         Decision { records, response }
@@ -125,6 +130,7 @@ impl DelegationTokens {
         owner: &Principal,
     ) -> Result<&SecretKey, ErrorCode> {
         let secret = self.secret(context)?;
+
         // A login makes a user of the owner's name, so an owner of another kind would act as someone whom no ACL has
         // been checked for.
         if owner.kind() != Principal::USER
@@ -135,11 +141,13 @@ impl DelegationTokens {
         {
             return Err(ErrorCode::InvalidPrincipalType);
         }
+
         let names = request
             .renewers
             .iter()
             .map(|renewer| renewer.principal_name.as_str())
             .chain([owner.name()]);
+
         if names
             .map(|name| Principal::USER.len() + 1 + name.len())
             .sum::<usize>()
@@ -147,11 +155,13 @@ impl DelegationTokens {
         {
             return Err(ErrorCode::InvalidRequest);
         }
+
         readable_records::check(context).map_err(|error| {
             // The response has no field for a message.
             tracing::info!(reason = error.message, "cannot create a delegation token");
             error.code
         })?;
+
         Ok(secret)
     }
 
@@ -166,6 +176,7 @@ impl DelegationTokens {
         let renewal = self.find(context, &request.hmac).and_then(|token| {
             check_validity(token, now_ms)?;
             check_renewer(token, requester)?;
+
             let end = after(
                 now_ms,
                 request.renew_period_ms,
@@ -173,6 +184,7 @@ impl DelegationTokens {
             );
             Ok(expiring_at(token, end))
         });
+
         decision(renewal, |error_code, expiry_timestamp_ms| {
             RenewDelegationTokenResponse {
                 error_code,
@@ -193,15 +205,18 @@ impl DelegationTokens {
     ) -> Decision<ExpireDelegationTokenResponse> {
         let expiry = self.find(context, &request.hmac).and_then(|token| {
             check_renewer(token, requester)?;
+
             if request.expiry_time_period_ms < 0 {
                 return Ok((self.remove(token), now_ms));
             }
+
             check_validity(token, now_ms)?;
             Ok(expiring_at(
                 token,
                 now_ms.saturating_add(request.expiry_time_period_ms),
             ))
         });
+
         decision(expiry, |error_code, expiry_timestamp_ms| {
             ExpireDelegationTokenResponse {
                 error_code,
@@ -225,9 +240,11 @@ impl DelegationTokens {
             owner = token.owner,
             "removing a delegation token"
         );
+
         if let Some(secret) = &self.secret {
             self.ids.remove(&secret.hmac(&token.token_id));
         }
+
         RemoveDelegationTokenRecord {
             token_id: token.token_id.clone(),
         }
@@ -239,6 +256,7 @@ impl DelegationTokens {
             .secret
             .as_ref()
             .ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
+
         features::has_delegation_tokens(context.image)
             .then_some(secret)
             .ok_or(ErrorCode::UnsupportedVersion)
@@ -265,6 +283,7 @@ pub fn named_owner(request: &CreateDelegationTokenRequest) -> Option<Principal> 
         .owner_principal_name
         .as_deref()
         .filter(|name| !name.is_empty())?;
+
     Some(Principal::new(
         request.owner_principal_type.as_deref().unwrap_or_default(),
         name,

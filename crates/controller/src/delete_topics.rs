@@ -31,6 +31,7 @@ pub(crate) fn delete_topics(
         .cloned()
         .chain(request.topic_names.iter().map(by_name))
         .collect();
+
     let refuse_all = |error: ErrorCode, message: Option<&str>| {
         let refuse = |state: &DeleteTopicState| DeletableTopicResult {
             name: state.name.clone(),
@@ -38,15 +39,18 @@ pub(crate) fn delete_topics(
             error_code: error.code(),
             error_message: message.map(str::to_owned),
         };
+
         let responses = wanted.iter().map(refuse).collect();
         Decision::unchanged(DeleteTopicsResponse {
             responses,
             ..Default::default()
         })
     };
+
     if !context.config.delete_topic_enable {
         return refuse_all(ErrorCode::TopicDeletionDisabled, None);
     }
+
     let asked_for = RequestCounts::new(&wanted);
     let mut records: Vec<MetadataRecord> = Vec::new();
     let mut responses = Vec::with_capacity(wanted.len());
@@ -56,6 +60,7 @@ pub(crate) fn delete_topics(
         if is_named && !answered.insert((state.name.as_deref(), state.topic_id)) {
             continue;
         }
+
         match find(context, &asked_for, state) {
             Ok(Some((name, id))) => {
                 let partitions = context
@@ -82,9 +87,11 @@ pub(crate) fn delete_topics(
             }),
         }
     }
+
     if records.len() > RECORDS_MAX {
         return refuse_all(ErrorCode::PolicyViolation, Some(TOO_MANY_RECORDS));
     }
+
     let deleted = || {
         responses
             .iter()
@@ -95,6 +102,7 @@ pub(crate) fn delete_topics(
         deleted().map(|topic| TopicId(topic.topic_id)),
         now_ms,
     ));
+
     for topic in deleted() {
         records.extend(crate::mirrors::deletion_record(
             context.image,
@@ -102,6 +110,7 @@ pub(crate) fn delete_topics(
         ));
         tracing::info!(topic = topic.name, topic_id = %topic.topic_id, "deleting a topic");
     }
+
     Decision {
         records,
         response: DeleteTopicsResponse {
@@ -134,6 +143,7 @@ impl<'a> RequestCounts<'a> {
                 _ => {}
             }
         }
+
         asked_for
     }
 
@@ -155,6 +165,7 @@ fn find(
 ) -> Result<Option<(String, TopicId)>, (Uuid, ApiError)> {
     let refuse = |id: Uuid, code: ErrorCode, message: &str| Err((id, ApiError::new(code, message)));
     let invalid = |message: &str| refuse(state.topic_id, ErrorCode::InvalidRequest, message);
+
     match (&state.name, state.topic_id) {
         (Some(_), id) if !id.is_zero() => {
             invalid("You may not specify both topic name and topic id.")

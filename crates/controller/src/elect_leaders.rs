@@ -31,6 +31,7 @@ pub(crate) fn elect_leaders(
     if request.topic_partitions.as_ref().is_some_and(Vec::is_empty) {
         return Decision::unchanged(ElectLeadersResponse::default());
     }
+
     let election = match request.election_type {
         PREFERRED => Election::Preferred,
         UNCLEAN => Election::Unclean,
@@ -42,20 +43,24 @@ pub(crate) fn elect_leaders(
             return refuse_all(request, &error);
         }
     };
+
     let mut records = Vec::new();
     let mut awaited = None;
     let mut elect = |topic: &TopicImage, index, partition: &PartitionImage| {
         let mut change = PartitionChange::new(context, topic, partition)
             .elect(election)
             .requested();
+
         if election == Election::Unclean && partition.leader.is_none() {
             match logs.rank(context, sessions, ((topic.id, index), &change), now) {
                 Ok(ranking) => change = change.by_logs(ranking),
                 Err(broker) => awaited = Some(broker),
             }
         }
+
         elect_leader(change, election, topic, index).map(|change| records.push(change.into()))
     };
+
     let replica_election_results = match &request.topic_partitions {
         None => context
             .image
@@ -88,18 +93,21 @@ pub(crate) fn elect_leaders(
             })
             .collect(),
     };
+
     if let Some(broker) = awaited {
         let message = format!(
             "The election still waits for the log of broker {broker}, which may be starting."
         );
         return refuse_all(request, &ApiError::new(ErrorCode::RequestTimedOut, message));
     }
+
     if records.len() > RECORDS_MAX {
         return refuse_all(
             request,
             &ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS),
         );
     }
+
     let records: Vec<MetadataRecord> = records;
     Decision {
         records,
@@ -176,6 +184,7 @@ fn elect_leader(
         let message = "Leader election not needed for topic partition.";
         return Err(ApiError::new(ErrorCode::ElectionNotNeeded, message));
     }
+
     change.record(topic.id, index).ok_or_else(|| {
         if is_preferred {
             ApiError::new(

@@ -55,6 +55,7 @@ impl Footprint {
             .all()
             .map(|it| copies_bytes(image, &it.name))
             .sum();
+
         Self {
             metadata_bytes: topics + copies,
             replicas: image.partition_counts().replicas.clone(),
@@ -93,6 +94,7 @@ impl Footprint {
                 let Some(partition) = topic.partition(PartitionIndex(change.partition_id)) else {
                     return;
                 };
+
                 self.remove_replicas(&partition.replicas);
                 self.add_replicas(replicas.iter().copied().map(BrokerId));
             }
@@ -110,6 +112,7 @@ impl Footprint {
                 let Some(topic) = before.topic_by_id(TopicId(removal.topic_id)) else {
                     return;
                 };
+
                 self.metadata_bytes = self
                     .metadata_bytes
                     .saturating_sub(metadata_bytes(before, topic));
@@ -127,6 +130,7 @@ impl Footprint {
             .topics
             .iter()
             .filter(|it| before.mirrors().topic(TopicId(it.topic_id)).is_none());
+
         let copies = |is_removed| -> usize {
             record
                 .copies
@@ -135,6 +139,7 @@ impl Footprint {
                 .map(|it| copy_bytes(&it.key))
                 .sum()
         };
+
         let deleted = record
             .mirrors
             .iter()
@@ -170,6 +175,7 @@ fn metadata_bytes(image: &Image, topic: &TopicImage) -> usize {
         .map(String::as_str)
         .map(setting_bytes)
         .sum();
+
     let mirrored = image
         .mirrors()
         .topic(topic.id)

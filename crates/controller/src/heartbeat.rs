@@ -61,19 +61,23 @@ pub(crate) fn broker_heartbeat(
             });
         }
     };
+
     let standing = BrokerControlState::of(broker);
     let is_caught_up = request.current_metadata_offset >= broker.registered_at;
     sessions.touch(id, broker.epoch, request.current_metadata_offset, now);
+
     let next = next_standing(context, sessions, committed, broker, request, is_caught_up);
     let records = if next == standing {
         Vec::new()
     } else {
         change_standing(context, broker, next)
     };
+
     if next == BrokerControlState::ShutdownNow {
         // The broker is shutting down, so its next process does not have to wait for the session to expire.
         sessions.end(id);
     }
+
     Decision {
         records,
         response: BrokerHeartbeatResponse {
@@ -118,6 +122,7 @@ fn next_standing(
             if !is_committed || leads_any(context, broker.id) {
                 return standing;
             }
+
             // A broker that has followed the metadata up to this offset knows that this one no
             // longer leads any partition.
             let handed_over_at = sessions.shutdown_offset(broker.id, committed.metadata_offset());
@@ -146,6 +151,7 @@ fn change_standing(
         broker_epoch: epoch.0,
         ..Default::default()
     };
+
     match next {
         BrokerControlState::Fenced | BrokerControlState::ShutdownNow => {
             if !broker.fenced {
@@ -155,6 +161,7 @@ fn change_standing(
         }
         BrokerControlState::Unfenced => {
             tracing::info!(broker = %id, broker_epoch = %epoch, "unfencing a broker: it has caught up");
+
             let mut records = vec![
                 BrokerRegistrationChangeRecord {
                     fenced: -1,
@@ -162,11 +169,13 @@ fn change_standing(
                 }
                 .into(),
             ];
+
             records.extend(broker_returns(context, id));
             records
         }
         BrokerControlState::ControlledShutdown => {
             tracing::info!(broker = %id, broker_epoch = %epoch, "moving leaderships: the broker wants to shut down");
+
             let mut records = vec![
                 BrokerRegistrationChangeRecord {
                     in_controlled_shutdown: 1,
@@ -174,6 +183,7 @@ fn change_standing(
                 }
                 .into(),
             ];
+
             records.extend(broker_leaves(context, id));
             records
         }
@@ -197,6 +207,7 @@ pub(crate) fn directories_change(
         broker_epoch: epoch.0,
         ..Default::default()
     };
+
     let mut records = Vec::new();
     let is_offline = |directory: &DirectoryId| request.offline_log_dirs.contains(&directory.0);
     let (offline, online): (Vec<DirectoryId>, Vec<DirectoryId>) =
@@ -204,9 +215,11 @@ pub(crate) fn directories_change(
     for directory in &offline {
         records.extend(directory_fails(context, id, *directory));
     }
+
     // An empty list would mean "unchanged". A broker without any directory left shuts down on its own.
     if !offline.is_empty() && !online.is_empty() {
         tracing::warn!(broker = %id, ?offline, "log directories of a broker have failed");
+
         let log_dirs: Vec<Uuid> = online.iter().map(|directory| directory.0).collect();
         records.push(
             BrokerRegistrationChangeRecord {
@@ -216,6 +229,7 @@ pub(crate) fn directories_change(
             .into(),
         );
     }
+
     if let Some(cordoned) = &request.cordoned_log_dirs
         && context.can_cordon_directories()
     {
@@ -238,5 +252,6 @@ pub(crate) fn directories_change(
             );
         }
     }
+
     records
 }

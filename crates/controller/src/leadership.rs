@@ -38,6 +38,7 @@ fn complete_replicas<'a>(
         .get(&broker)
         .copied()
         .unwrap_or(0);
+
     let is_complete = move |it: &PartitionImage| {
         it.isr.contains(&broker) || it.eligible_leader_replicas.contains(&broker)
     };
@@ -62,6 +63,7 @@ pub(crate) fn broker_returns_damaged(
     if !context.keeps_eligible_replicas() {
         return broker_leaves(context, broker);
     }
+
     let changes = complete_replicas(context, broker).filter_map(|(topic, index, partition)| {
         let election = allowed_election(context, topic);
         PartitionChange::new(context, topic, partition)
@@ -69,6 +71,7 @@ pub(crate) fn broker_returns_damaged(
             .without_damaged(broker)
             .record(topic.id, index)
     });
+
     changes.map(MetadataRecord::from).collect()
 }
 
@@ -96,6 +99,7 @@ fn leave_where(
             .without(broker);
         change.record(topic.id, index)
     });
+
     changes.map(MetadataRecord::from).collect()
 }
 
@@ -111,6 +115,7 @@ pub(crate) fn broker_returns(context: &Context<'_>, broker: BrokerId) -> Vec<Met
                 .with_returning(broker)
                 .record(topic.id, index)
         });
+
     changes.map(MetadataRecord::from).collect()
 }
 
@@ -125,6 +130,7 @@ pub(crate) fn unclean_elections(context: &Context<'_>) -> Vec<MetadataRecord> {
             .elect(Election::Unclean)
             .record(topic.id, index)
     });
+
     changes
         .take(UNCLEAN_ELECTIONS_MAX)
         .map(MetadataRecord::from)
@@ -157,9 +163,11 @@ pub(crate) fn elections_by_logs(
             {
                 return None;
             }
+
             let ranking = logs.rank(context, sessions, (key, &change), now).ok()?;
             change.by_logs(ranking).record(id, index)
         });
+
     changes
         .take(RECORDS_MAX)
         .map(MetadataRecord::from)

@@ -38,6 +38,7 @@ impl<'a> MutationQuota<'a> {
                 (quota, client.knows_quota_errors)
             }
         };
+
         Self {
             ledger,
             quota,
@@ -55,6 +56,7 @@ impl<'a> MutationQuota<'a> {
         let Some(quota) = &self.quota else {
             return Ok(());
         };
+
         if !self.may_refuse {
             self.delay = self.ledger.charge(quota, partitions as f64, self.now);
         } else if let Err(delay) = self.ledger.admit(quota, 0.0, self.now) {
@@ -66,6 +68,7 @@ impl<'a> MutationQuota<'a> {
         } else {
             self.ledger.count(quota, partitions as f64, self.now);
         }
+
         Ok(())
     }
 

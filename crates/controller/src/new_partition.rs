@@ -84,13 +84,16 @@ pub(crate) fn check_replicas(
     replication_factor: Option<usize>,
 ) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
+
     if replicas.is_empty() {
         return refuse(
             "The manual partition assignment includes an empty replica list.".to_owned(),
         );
     }
+
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
+
     let mut previous = None;
     for id in sorted {
         let unusable = match image.broker(id) {
@@ -99,18 +102,22 @@ pub(crate) fn check_replicas(
                 .is_cordoned()
                 .then_some("all its log directories are cordoned"),
         };
+
         if let Some(reason) = unusable {
             return refuse(format!(
                 "The manual partition assignment includes broker {id}, but {reason}."
             ));
         }
+
         if previous == Some(id) {
             return refuse(format!(
                 "The manual partition assignment includes the broker {id} more than once."
             ));
         }
+
         previous = Some(id);
     }
+
     match replication_factor {
         Some(expected) if expected != replicas.len() => refuse(format!(
             "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with \

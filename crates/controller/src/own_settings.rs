@@ -48,6 +48,7 @@ pub fn check_own_setting(
     if !features::has_dohle_state(image) {
         return Err(OwnSettingError::Level(property.name));
     }
+
     property
         .parse(value)
         .map(drop)

@@ -66,6 +66,7 @@ impl PartitionBudget {
         });
         let own = own_budget_mib(context.config)
             .map(|mib| (Node::Controller(context.config.node_id.0), mib));
+
         Headroom {
             image: context.image,
             budgets_mib: brokers.chain(own).collect(),
@@ -102,10 +103,12 @@ impl Headroom<'_> {
         if self.budgets_mib.is_empty() {
             return Ok(());
         }
+
         let mut after = self.footprint.clone();
         for record in records {
             after.follow(self.image, record);
         }
+
         let needed_bytes = |node: Node| match node {
             Node::Broker(id) => after.broker_bytes(id),
             Node::Controller(_) => after.metadata_bytes(),
@@ -118,7 +121,9 @@ impl Headroom<'_> {
         else {
             return Ok(());
         };
+
         let message = self.explanation(node, mib);
+
         if self
             .warned_at
             .is_none_or(|at| self.now >= at + WARNING_INTERVAL)
@@ -130,6 +135,7 @@ impl Headroom<'_> {
                 "refusing new partitions"
             );
         }
+
         Err(ApiError::new(ErrorCode::PolicyViolation, message))
     }
 
@@ -152,6 +158,7 @@ impl Headroom<'_> {
             ),
             Node::Controller(id) => (format!("controller {id}"), ""),
         };
+
         format!(
             "The new partitions do not fit into the {mib} MiB that the memory limit of {name} (memory.limit.bytes) leaves for \
              topics and partitions. Create fewer partitions, delete topics, or raise that limit.{remedy}"

@@ -188,6 +188,7 @@ impl<'a> PartitionChange<'a> {
     ) -> Option<PartitionChangeRecord> {
         self.complete_reassignment();
         self.update_eligible();
+
         let before = self.partition;
         let unchanged = PartitionChangeRecord {
             partition_id: index.0,
@@ -195,6 +196,7 @@ impl<'a> PartitionChange<'a> {
             ..Default::default()
         };
         let mut record = unchanged.clone();
+
         let elected = self.elected();
         let leader = match elected {
             ElectionResult::Clean(leader) | ElectionResult::Unclean(leader) => Some(leader),
@@ -203,6 +205,7 @@ impl<'a> PartitionChange<'a> {
         if leader != before.leader {
             record.leader = leader_code(leader);
         }
+
         match elected {
             ElectionResult::Clean(leader) if self.target_isr.is_empty() => {
                 self.target_isr = vec![leader];
@@ -215,11 +218,13 @@ impl<'a> PartitionChange<'a> {
             }
             ElectionResult::Clean(_) | ElectionResult::Nobody => {}
         }
+
         // Without the feature, eligible replicas only remain from before a downgrade. They are needed while the ISR is
         // empty, because no others are known to have every committed record.
         if self.min_isr.is_none() && !self.remaining_isr().is_empty() {
             self.target_eligible.clear();
         }
+
         // If a replica is removed, the leader epoch must change, so that this replica does not continue as one.
         if record.leader == LEADER_UNCHANGED
             && !before
@@ -229,18 +234,23 @@ impl<'a> PartitionChange<'a> {
         {
             record.leader = leader_code(before.leader);
         }
+
         let changed = |new: &[BrokerId], old: &[BrokerId]| (new != old).then(|| ids(new));
         record.isr = changed(self.remaining_isr(), &before.isr);
+
         if self.recovery_state != before.leader_recovery_state {
             record.leader_recovery_state = self.recovery_state.code();
         }
+
         record.eligible_leader_replicas =
             changed(&self.target_eligible, &before.eligible_leader_replicas);
         record.last_known_elr = changed(&self.last_leader(leader), &before.last_known_elr);
+
         let directories = self.directories();
         if directories != before.directories {
             record.directories = Some(directories.iter().map(|directory| directory.0).collect());
         }
+
         record.replicas = changed(&self.target.replicas, &before.replicas);
         record.adding_replicas = changed(&self.target.adding, &before.adding_replicas);
         record.removing_replicas = changed(&self.target.removing, &before.removing_replicas);
@@ -279,12 +289,14 @@ impl<'a> PartitionChange<'a> {
             self.target_eligible.clear();
             return;
         }
+
         let before = self
             .partition
             .isr
             .iter()
             .chain(&self.partition.eligible_leader_replicas);
         let candidates: BTreeSet<BrokerId> = before.copied().collect();
+
         // Kafka also keeps replicas that have just been removed. If one were added again, it could be elected without
         // any records.
         let stays = |id: &BrokerId| {
@@ -309,31 +321,40 @@ impl<'a> PartitionChange<'a> {
     /// none of several by itself.
     fn last_leader(&self, leader: Option<BrokerId>) -> Vec<BrokerId> {
         let before = self.partition;
+
         if leader.is_some() {
             return Vec::new();
         }
+
         let is_lost = self.has_no_complete_replica();
         let mut last = before.last_known_elr.clone();
+
         if self.context.image.awaits_first_election(before) {
             last.retain(|id| self.emptied != Some(*id));
             return last;
         }
+
         if self.min_isr.is_some() && last.is_empty() {
             // The leader may have been lost before an upgrade, which Kafka ignores. The last replica with all records
             // replaces it then; otherwise the partition would stay offline.
             last.extend(before.leader.or(self.damaged.filter(|_| is_lost)));
         }
+
         let Some(emptied) = self.emptied.filter(|id| last.contains(id)) else {
             return last;
         };
+
         if is_lost && last.len() == 1 {
             last.clone_from(&self.target.replicas);
         }
+
         last.retain(|id| *id != emptied);
+
         // An empty leader would make the others delete their records.
         if !last.is_empty() {
             last.push(emptied);
         }
+
         last
     }
 
@@ -343,6 +364,7 @@ impl<'a> PartitionChange<'a> {
             false => self.target_isr.contains(id),
         };
         let can_lead = |id: &BrokerId| has_all_records(id) && self.may_lead(*id);
+
         let replicas = &self.target.replicas;
         let preferred = replicas
             .first()
@@ -355,12 +377,14 @@ impl<'a> PartitionChange<'a> {
         {
             return ElectionResult::Clean(leader);
         }
+
         let unclean = match &self.ranking {
             _ if !self.allows_unclean_election() => None,
             Some(ranking) => ranking.iter().copied().find(|id| self.may_lead(*id)),
             None if self.has_logs_to_compare() => None,
             None => self.unclean_candidates().find(|id| self.may_lead(*id)),
         };
+
         unclean.map_or(ElectionResult::Nobody, ElectionResult::Unclean)
     }
 
@@ -378,6 +402,7 @@ impl<'a> PartitionChange<'a> {
             |id: &&BrokerId| self.target.replicas.contains(id) && image.broker(**id).is_some();
         let mut awaited = last.iter().filter(exists).peekable();
         let is_first = image.awaits_first_election(self.partition);
+
         // Of several logs, one that is not reported may be the best.
         let is_ready = |id: &BrokerId| {
             self.may_lead(*id) && (last.len() == 1 || image.broker(*id).is_some_and(reports_logs))
@@ -421,6 +446,7 @@ impl<'a> PartitionChange<'a> {
             &[]
         };
         let others = replicas.iter().filter(move |id| !last.contains(id));
+
         last.iter()
             .filter(move |id| replicas.contains(id))
             .chain(others)
@@ -444,9 +470,11 @@ impl<'a> PartitionChange<'a> {
             adding,
             removing,
         } = &self.target;
+
         if adding.is_empty() && removing.is_empty() {
             return;
         }
+
         let without_removed = |brokers: &[BrokerId]| -> Vec<BrokerId> {
             brokers
                 .iter()
@@ -454,6 +482,7 @@ impl<'a> PartitionChange<'a> {
                 .filter(|id| !removing.contains(id))
                 .collect()
         };
+
         let isr = without_removed(&self.target_isr);
         let kept = without_removed(replicas);
         let in_sync = |brokers: &[BrokerId]| brokers.iter().all(|id| isr.contains(id));
@@ -462,6 +491,7 @@ impl<'a> PartitionChange<'a> {
         {
             return;
         }
+
         self.target_isr = isr;
         self.target = Assignment {
             replicas: kept,

@@ -30,6 +30,7 @@ pub(crate) fn alter_partition_reassignments(
     if request.topics.is_empty() {
         return Decision::unchanged(AlterPartitionReassignmentsResponse::default());
     }
+
     let mut records: Vec<MetadataRecord> = Vec::new();
     let mut responses = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
@@ -57,6 +58,7 @@ pub(crate) fn alter_partition_reassignments(
                         Ok(())
                     }
                 });
+
             let (error_code, error_message) = ApiError::parts(outcome.err());
             partitions.push(ReassignablePartitionResponse {
                 partition_index: index.0,
@@ -64,11 +66,13 @@ pub(crate) fn alter_partition_reassignments(
                 error_message,
             });
         }
+
         responses.push(ReassignableTopicResponse {
             name: topic.name.clone(),
             partitions,
         });
     }
+
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let response = AlterPartitionReassignmentsResponse {
         allow_replication_factor_change,
@@ -76,6 +80,7 @@ pub(crate) fn alter_partition_reassignments(
         responses,
         ..Default::default()
     };
+
     Decision { records, response }
 }
 
@@ -91,6 +96,7 @@ fn find<'a>(
             quoted_topic(name)
         ))
     })?;
+
     let partition = topic
         .partition(index)
         .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
@@ -110,6 +116,7 @@ pub(crate) fn reassign(
     allows_other_factor: bool,
 ) -> Result<Option<PartitionChangeRecord>, ApiError> {
     check_replicas(context.image, &target, None)?;
+
     let factor = replication_factor(partition);
     if !allows_other_factor && factor != target.len() {
         return Err(ApiError::new(
@@ -120,10 +127,12 @@ pub(crate) fn reassign(
             ),
         ));
     }
+
     let current: BTreeSet<BrokerId> = partition.replicas.iter().copied().collect();
     let wanted: BTreeSet<BrokerId> = target.iter().copied().collect();
     let removing: Vec<BrokerId> = current.difference(&wanted).copied().collect();
     let adding: Vec<BrokerId> = wanted.difference(&current).copied().collect();
+
     // Replicas that an earlier reassignment is still adding. Apache Kafka also keeps those that this request removes
     // again, and waits for them for ever.
     let earlier = || {
@@ -134,13 +143,16 @@ pub(crate) fn reassign(
             .filter(|id| wanted.contains(id))
             .collect()
     };
+
     let mut replicas = target;
     replicas.extend(&removing);
+
     let assignment = Assignment {
         replicas,
         adding: if adding.is_empty() { earlier() } else { adding },
         removing,
     };
+
     Ok(PartitionChange::new(context, topic, partition)
         .assign(assignment)
         .record(topic.id, index))
@@ -168,6 +180,7 @@ fn cancel(
             ErrorCode::NoReassignmentInProgress,
         ));
     }
+
     let without_added = |brokers: &[BrokerId]| -> Vec<BrokerId> {
         brokers
             .iter()
@@ -175,13 +188,16 @@ fn cancel(
             .filter(|id| !partition.adding_replicas.contains(id))
             .collect()
     };
+
     let replicas = without_added(&partition.replicas);
     let mut isr = without_added(&partition.isr);
     let refuse = |message: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, message);
+
     if isr.is_empty() {
         let first = replicas.first();
         let message = "Invalid replica assignment: addingReplicas contains all replicas.";
         isr.push(*first.ok_or_else(|| refuse(message.to_owned()))?);
+
         if !context.allows_unclean_election(&topic.name) {
             return Err(refuse(format!(
                 "Unable to revert partition assignment for {}:{index} because it would require an unclean leader \
@@ -190,11 +206,13 @@ fn cancel(
             )));
         }
     }
+
     let assignment = Assignment {
         replicas,
         adding: Vec::new(),
         removing: Vec::new(),
     };
+
     let change =
         PartitionChange::new(context, topic, partition).elect(allowed_election(context, topic));
     Ok(change

@@ -23,6 +23,7 @@ pub(crate) fn allocate_producer_ids(
             ..Default::default()
         })
     };
+
     if let Err(error) = check_epoch(
         context.image,
         BrokerId(request.broker_id),
@@ -30,16 +31,19 @@ pub(crate) fn allocate_producer_ids(
     ) {
         return refuse(error);
     }
+
     let first = context.image.next_producer_id();
     let Some(next_producer_id) = first.checked_add(i64::from(BLOCK_SIZE)) else {
         tracing::error!("all producer ids have been allocated");
         return refuse(ErrorCode::UnknownServerError);
     };
+
     let record = ProducerIdsRecord {
         broker_id: request.broker_id,
         broker_epoch: request.broker_epoch,
         next_producer_id,
     };
+
     Decision {
         records: vec![record.into()],
         response: AllocateProducerIdsResponse {
@@ -61,6 +65,7 @@ pub(crate) fn jump_record(context: &Context<'_>) -> Option<MetadataRecord> {
             .randomness
             .below(least.cast_unsigned())
             .cast_signed();
+
     Some(
         ProducerIdsRecord {
             broker_id: -1,

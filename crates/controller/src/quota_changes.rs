@@ -44,11 +44,13 @@ pub(crate) fn alter_quotas(
             outcome.and_then(|records| readable.clone().map(|()| records)),
         );
     }
+
     if decided.values().flatten().map(Vec::len).sum::<usize>() > RECORDS_MAX {
         decided
             .values_mut()
             .for_each(|it| *it = Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS)));
     }
+
     let mut records = Vec::new();
     let entries = decided.into_iter().map(|(entity, outcome)| {
         let (error_code, error_message) =
@@ -59,19 +61,23 @@ pub(crate) fn alter_quotas(
                 entity_type,
                 entity_name,
             });
+
         EntryData {
             error_code,
             error_message,
             entity: entity.collect(),
         }
     });
+
     let response = AlterClientQuotasResponse {
         entries: entries.collect(),
         ..Default::default()
     };
+
     if request.validate_only {
         records.clear();
     }
+
     readable_records::announce(context, &records);
     Decision { records, response }
 }
@@ -85,6 +91,7 @@ fn duplicate(entity: &QuotaEntity) -> ApiError {
         .iter()
         .map(|(entity_type, name)| format!("{entity_type}={}", name.as_deref().unwrap_or("null")));
     let parts = parts.collect::<Vec<_>>().join(", ");
+
     invalid(format!(
         "Ignoring duplicate entity ClientQuotaEntity(entries={{{parts}}})"
     ))
@@ -94,16 +101,19 @@ pub(crate) fn check_entity(entity: &QuotaEntity, requester: &Requester) -> Resul
     if entity.is_empty() {
         return Err(invalid("Invalid empty client quota entity"));
     }
+
     for (entity_type, name) in entity {
         if ![USER, CLIENT_ID, IP].contains(&entity_type.as_str()) {
             return Err(invalid(format!(
                 "Unhandled client quota entity type: {entity_type}"
             )));
         }
+
         if name.as_deref() == Some("") {
             return Err(invalid(format!("Empty {entity_type} not supported")));
         }
     }
+
     match entity.iter().find(|(entity_type, _)| entity_type == IP) {
         // The missing space is Kafka's.
         Some(_) if entity.len() > 1 => Err(invalid(
@@ -147,6 +157,7 @@ pub(crate) fn changes(
             );
         }
     }
+
     Ok(records)
 }
 
@@ -154,24 +165,29 @@ fn check_limit(entity: &QuotaEntity, key: &str, limit: f64) -> Result<f64, ApiEr
     let kind = QuotaKind::from_key(key)
         .filter(|kind| (*kind == QuotaKind::Connection) == (entity[0].0 == IP));
     let kind = kind.ok_or_else(|| invalid(format!("Invalid configuration key {key}")))?;
+
     if !limit.is_finite() {
         return Err(invalid(format!("Quota {key} must be a finite number")));
     }
     if limit <= 0.0 {
         return Err(invalid(format!("Quota {key} must be greater than 0")));
     }
+
     let (limit_max, java_type) = match kind {
         QuotaKind::Request | QuotaKind::ControllerMutation => return Ok(limit),
         QuotaKind::Produce | QuotaKind::Fetch => (i64::MAX as f64, "a LONG"),
         QuotaKind::Connection => (i32::MAX.into(), "an INT"),
     };
+
     if limit > limit_max {
         return Err(invalid(format!(
             "Proposed value for {key} is too large for {java_type}."
         )));
     }
+
     if limit.fract() > FRACTION_MAX {
         return Err(invalid(format!("{key} cannot be a fractional value.")));
     }
+
     Ok(limit)
 }

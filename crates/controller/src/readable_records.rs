@@ -47,11 +47,13 @@ pub(crate) fn check_setting(
 ) -> Result<(), ApiError> {
     check_own_setting(context.image, scope, name, value)
         .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+
     let (feature, level) = match name {
         _ if name.starts_with(DEAD_LETTER_SETTINGS) => (SHARE_VERSION, 2),
         _ if is_unknown_to_kafka_4_3(name) => (METADATA_VERSION, KAFKA_4_3_LEVEL + 1),
         _ => return Ok(()),
     };
+
     // No node runs without support for the level of its cluster.
     if context.image.feature_level(feature) >= Some(level) {
         return Ok(());
@@ -59,6 +61,7 @@ pub(crate) fn check_setting(
     let Some(node) = earlier_node(context, feature, level) else {
         return Ok(());
     };
+
     Err(ApiError::new(
         ErrorCode::InvalidConfig,
         format!("{name} cannot be set yet: {node} {REMEDY}"),
@@ -73,6 +76,7 @@ fn earlier_node(context: &Context<'_>, feature: &str, level: i16) -> Option<Stri
     };
     let image = context.image;
     let broker = image.brokers().find(|broker| lacks_level(&broker.features));
+
     let is_earlier = |voter: &&i32| match image.controller(**voter) {
         Some(controller) => lacks_level(&controller.features),
         None => suits_first_release(image),
@@ -84,6 +88,7 @@ fn earlier_node(context: &Context<'_>, feature: &str, level: i16) -> Option<Stri
             .find(is_earlier)
             .map(|voter| format!("controller {voter}"))
     };
+
     broker
         .map(|broker| format!("broker {}", broker.id))
         .or_else(controller)
@@ -126,6 +131,7 @@ mod tests {
             randomness: &SeededRandomness::new(1),
             voters: &[3],
         };
+
         ApiError::parts(check(&context).err()).1
     }
 
@@ -136,6 +142,7 @@ mod tests {
                 .unwrap()
                 .contains("controller 3 runs an earlier release")
         );
+
         let groups = MetadataRecord::from(FeatureLevelRecord {
             name: GROUP_VERSION.to_owned(),
             feature_level: 1,
@@ -147,6 +154,7 @@ mod tests {
         };
         assert_eq!(refusal(std::slice::from_ref(&groups)), None);
         assert_eq!(refusal(&[user.into()]), None);
+
         let without_the_feature = RegisterControllerRecord {
             controller_id: 3,
             ..Default::default()

@@ -70,8 +70,10 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
         changed_at_ms,
         now_ms,
     } = options;
+
     let since_origin = |time_ms: i64| time_ms.saturating_sub(TIME_ORIGIN_MS).clamp(0, TIME_MAX_MS);
     let time_ms = since_origin(now_ms);
+
     // After an earlier rebuild, the numbers are ahead of the time. Only the age then tells two later ones apart.
     let age_ms = (time_ms - since_origin(changed_at_ms)).max(0);
     let jump = |known: i64, margin: i64, least: i64| Some(known.checked_add(margin)?.max(least));
@@ -85,6 +87,7 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
         time_ms / 1000,
     );
     let epoch = epoch.map(|least| next_range_start(least, node_id));
+
     let epoch = epoch
         .and_then(|epoch| i32::try_from(epoch).ok())
         .filter(|epoch| *epoch < i32::MAX - EPOCH_MARGIN);
@@ -93,6 +96,7 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
         OFFSET_MARGIN + age_ms,
         time_ms,
     );
+
     let producer_id_margin = (OFFSET_MARGIN + age_ms) * PRODUCER_IDS_PER_ENTRY;
     let next_producer_id = jump(
         stale.next_producer_id(),
@@ -115,7 +119,9 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
             _ => {}
         }
     }
+
     records.extend(mirrors::pause_all(stale, now_ms));
+
     // Lost controllers would keep feature levels from rising. The others register again.
     records.extend(stale.controllers().map(|it| {
         UnregisterControllerRecord {
@@ -123,6 +129,7 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
         }
         .into()
     }));
+
     // Only a registration raises the next broker epoch.
     let broker_id = (0..i32::MAX)
         .find(|id| stale.broker(BrokerId(*id)).is_none())
@@ -157,6 +164,7 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
         }
         .to_record(),
     ]);
+
     Ok(Image::from_records(offset, &records)?)
 }
 

@@ -88,10 +88,12 @@ fn try_register(
             ),
         ));
     }
+
     let id = BrokerId(request.broker_id);
     let existing = context.image.broker(id);
     let same_incarnation =
         existing.filter(|broker| broker.incarnation_id == request.incarnation_id);
+
     // After a failure of all nodes, this controller only assumes the sessions of brokers that it has never heard from.
     if let Some(existing) = existing
         && same_incarnation.is_none()
@@ -105,18 +107,22 @@ fn try_register(
              self-resolve once the heartbeat manager expires the broker's session.",
         ));
     }
+
     if request.is_migrating_zk_broker {
         return Err(ApiError::new(
             ErrorCode::BrokerIdNotRegistered,
             "Controller does not support registering ZK brokers.",
         ));
     }
+
     check_directories(context.image, request)?;
     check_features(context.image, request)?;
     tiering::check_registration(context.image, request)?;
+
     let endpoints = endpoints(request)?;
 
     let mut records = Vec::new();
+
     let mut record = RegisterBrokerRecord {
         broker_id: id.0,
         is_migrating_zk_broker: false,
@@ -138,6 +144,7 @@ fn try_register(
         log_dirs: request.log_dirs.clone(),
         cordoned_log_dirs: None,
     };
+
     if let Some(amended) = same_incarnation {
         record.broker_epoch = amended.epoch.0;
         record.fenced = amended.fenced;
@@ -158,6 +165,7 @@ fn try_register(
         records.extend(leave(context, id));
         sessions.end(id);
     }
+
     let epoch = record.broker_epoch;
     records.extend(broker_registration_records(context.image, record));
     Ok((records, epoch))
@@ -165,9 +173,11 @@ fn try_register(
 
 fn check_directories(image: &Image, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidRegistration, message));
+
     if request.broker_id < 0 {
         return refuse(format!("Invalid broker ID {}", request.broker_id));
     }
+
     let directories: Vec<DirectoryId> = request.log_dirs.iter().copied().map(DirectoryId).collect();
     if directories.is_empty() {
         return refuse("No directories specified in request".to_owned());
@@ -175,9 +185,11 @@ fn check_directories(image: &Image, request: &BrokerRegistrationRequest) -> Resu
     if directories.iter().any(|directory| directory.is_reserved()) {
         return refuse("Reserved directory ID in request".to_owned());
     }
+
     if directories.iter().collect::<BTreeSet<_>>().len() != directories.len() {
         return refuse("Duplicate directory ID in request".to_owned());
     }
+
     for broker in image
         .brokers()
         .filter(|broker| broker.id.0 != request.broker_id)
@@ -192,6 +204,7 @@ fn check_directories(image: &Image, request: &BrokerRegistrationRequest) -> Resu
             ));
         }
     }
+
     Ok(())
 }
 
@@ -208,6 +221,7 @@ fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Result<
             (feature.name.as_str(), range)
         })
         .collect();
+
     if !supported.contains_key(features::METADATA_VERSION) {
         return Err(ApiError::new(
             ErrorCode::InvalidRegistration,
@@ -217,6 +231,7 @@ fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Result<
             ),
         ));
     }
+
     let off = FeatureRange { min: 0, max: 0 };
     for (name, level) in image.features() {
         let range = supported.get(name).copied().unwrap_or(off);
@@ -224,6 +239,7 @@ fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Result<
             return Err(unsupported(name, level, range));
         }
     }
+
     // Features that are not finalized are at level 0, which a broker may no longer support.
     for (name, range) in supported
         .iter()
@@ -233,6 +249,7 @@ fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Result<
             return Err(unsupported(name, 0, *range));
         }
     }
+
     Ok(())
 }
 
@@ -260,6 +277,7 @@ fn endpoints(request: &BrokerRegistrationRequest) -> Result<Vec<BrokerEndpoint>,
                 ),
             ));
         }
+
         endpoints.retain(|earlier| earlier.name != listener.name);
         endpoints.push(BrokerEndpoint {
             name: listener.name.clone(),
@@ -268,6 +286,7 @@ fn endpoints(request: &BrokerRegistrationRequest) -> Result<Vec<BrokerEndpoint>,
             security_protocol: listener.security_protocol,
         });
     }
+
     Ok(endpoints)
 }
 
@@ -277,6 +296,7 @@ pub(crate) fn fence(context: &Context<'_>, broker: BrokerId) -> Vec<MetadataReco
     let Some(registered) = context.image.broker(broker).filter(|broker| !broker.fenced) else {
         return Vec::new();
     };
+
     let mut records = broker_leaves(context, broker);
     let change = BrokerRegistrationChangeRecord {
         broker_id: broker.0,
@@ -284,6 +304,7 @@ pub(crate) fn fence(context: &Context<'_>, broker: BrokerId) -> Vec<MetadataReco
         fenced: 1,
         ..Default::default()
     };
+
     records.push(change.into());
     records
 }
@@ -298,7 +319,9 @@ pub(crate) fn fence_expired(
     let Some((broker, epoch)) = sessions.expired(now) else {
         return Decision::unchanged(false);
     };
+
     sessions.end(broker);
+
     // The session may belong to an earlier registration.
     let is_current = check_epoch(context.image, broker, epoch.0).is_ok();
     let records = if is_current {
@@ -306,9 +329,11 @@ pub(crate) fn fence_expired(
     } else {
         Vec::new()
     };
+
     if !records.is_empty() {
         tracing::info!(%broker, broker_epoch = %epoch, "fencing a broker: its session has expired");
     }
+
     Decision {
         records,
         response: true,
@@ -329,6 +354,7 @@ pub(crate) fn unregister_broker(
             ..Default::default()
         });
     };
+
     let mut records = broker_leaves(context, broker);
     records.push(
         UnregisterBrokerRecord {
@@ -337,6 +363,7 @@ pub(crate) fn unregister_broker(
         }
         .into(),
     );
+
     sessions.end(broker);
     Decision {
         records,

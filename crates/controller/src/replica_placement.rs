@@ -70,6 +70,7 @@ pub fn place(
             brokers: candidates.len(),
         });
     }
+
     let live = candidates
         .iter()
         .filter(|candidate| !candidate.fenced)
@@ -77,6 +78,7 @@ pub fn place(
     if live == 0 {
         return Err(PlacementError::AllFenced);
     }
+
     let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
     for candidate in candidates {
         let rack = racks.entry(candidate.rack.as_deref()).or_default();
@@ -88,12 +90,14 @@ pub fn place(
         .brokers
         .push(candidate.id);
     }
+
     let mut stripes = Stripes {
         racks: racks.into_values().collect(),
         first: 0,
         placed: 0,
         live,
     };
+
     stripes.begin_anywhere(randomness);
     Ok((0..partitions)
         .map(|_| stripes.next(replication_factor, randomness))
@@ -168,6 +172,7 @@ impl Stripes {
             self.rings()
                 .for_each(|ring| shuffle(&mut ring.brokers, randomness));
         }
+
         let count = self.racks.len();
         let order: Vec<usize> = (0..count).map(|step| (self.first + step) % count).collect();
         let leading = |stripes: &mut Self| {
@@ -176,8 +181,10 @@ impl Stripes {
                 .copied()
                 .find_map(|rack| Some((rack, stripes.racks[rack].live.take()?)))
         };
+
         let (leading_rack, leader) = leading(self).expect("there is a live broker");
         let mut replicas = vec![leader];
+
         // The leader's rack has already contributed to the first round.
         let mut passed_over = Some(leading_rack);
         for rack in order.iter().copied().cycle() {
@@ -188,9 +195,11 @@ impl Stripes {
                 passed_over = None;
                 continue;
             }
+
             let rack = &mut self.racks[rack];
             replicas.extend(rack.live.take().or_else(|| rack.fenced.take()));
         }
+
         self.rings().for_each(Ring::pass_on);
         self.placed += 1;
         self.first = (self.first + 1) % count;

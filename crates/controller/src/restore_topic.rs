@@ -50,6 +50,7 @@ fn try_restore(
     else {
         return refuse("Only a rebuilt quorum restores topics.".to_owned());
     };
+
     // With its former id, the topic keeps the committed offsets of its consumers.
     let former = TopicId(request.stray_topic_id);
     let id = if context.image.topic_by_id(former).is_some() {
@@ -57,18 +58,21 @@ fn try_restore(
     } else {
         former
     };
+
     if let Some(restored) = context.image.topic_by_id(id) {
         return refuse(format!(
             "These partitions have been restored as the topic {}.",
             restored.name
         ));
     }
+
     if request.partitions.is_empty() || id.0.is_zero() || request.name == CLUSTER_METADATA {
         return refuse("The request names no partitions that can be restored.".to_owned());
     }
     if request.partitions.len() > RECORDS_MAX {
         return Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
     }
+
     let configs = request.configs.iter();
     let configs = configs.map(|it| CreatableTopicConfig {
         name: it.name.clone(),
@@ -81,8 +85,10 @@ fn try_restore(
         assignments: assignments(context, request),
         configs: configs.collect(),
     };
+
     let mut topic = NewTopic::decide(context, &topic)?;
     topic.admit(quota, headroom)?;
+
     for record in &mut topic.records {
         match record {
             MetadataRecord::Topic(topic) => topic.topic_id = id.0,
@@ -93,10 +99,12 @@ fn try_restore(
             _ => {}
         }
     }
+
     topic
         .records
         .extend(narrow_grants(context, &[&request.name], None)?);
     tracing::warn!(topic = request.name, topic_id = %id, "restoring a topic from stray partitions");
+
     Ok(topic.records)
 }
 
@@ -118,6 +126,7 @@ fn assignments(
         .iter()
         .map(|it| it.broker_ids.len())
         .fold(default, usize::max);
+
     let assignments = request.partitions.iter().zip(0..).enumerate().map(
         |(turn, (partition, partition_index))| {
             let others = usable
@@ -126,6 +135,7 @@ fn assignments(
                 .skip(turn % usable.len().max(1))
                 .take(usable.len())
                 .map(|id| id.0);
+
             let others = others.filter(|id| !partition.broker_ids.contains(id));
             let broker_ids = partition
                 .broker_ids
@@ -134,11 +144,13 @@ fn assignments(
                 .chain(others)
                 .take(factor)
                 .collect();
+
             CreatableReplicaAssignment {
                 partition_index,
                 broker_ids,
             }
         },
     );
+
     assignments.collect()
 }

@@ -74,6 +74,7 @@ impl SafeStops {
             .waiting
             .remove(&id)
             .filter(|node| node.process == process);
+
         let new = WaitingNode {
             process,
             since: now,
@@ -81,6 +82,7 @@ impl SafeStops {
             offset: committed_offset,
             partitions: Vec::new(),
         };
+
         let mut node = known.map_or(new, |known| WaitingNode {
             asked: now,
             ..known
@@ -90,6 +92,7 @@ impl SafeStops {
             .broker(BrokerId(id))
             .filter(|broker| broker.epoch.0 == request.broker_epoch);
         let mut obstacles = Vec::new();
+
         if let Some(broker) = broker.filter(|broker| broker.is_active()) {
             let since = node.since;
             let rule = InSyncRule {
@@ -98,12 +101,15 @@ impl SafeStops {
                 default_min: request.min_insync_replicas,
                 is_alive: &|other| sessions.has_heard(other, since),
             };
+
             obstacles = rule.obstacles(&mut node.partitions);
         }
+
         let registration = image
             .controller(id)
             .filter(|it| it.incarnation_id == request.controller_incarnation_id);
         let unmarked = registration.filter(|_| image.admitted_stop(id).is_none());
+
         // Fewer than three voters could never do without one.
         let is_needed = context.voters.len() >= 3 && context.voters.contains(&id);
         if is_needed && unmarked.is_some() {
@@ -114,6 +120,7 @@ impl SafeStops {
         {
             obstacles.push(format!("controller {id} has not registered yet"));
         }
+
         // A controller with a new disk replaces its vote in two steps, between which three voters are two.
         if context.voters.len() == 2
             && context.voters.contains(&id)
@@ -128,6 +135,7 @@ impl SafeStops {
                     format!("controller {} has yet to join the voters", contact.id)
                 }));
         }
+
         if !obstacles.is_empty() {
             self.waiting.insert(id, node);
             return Decision::unchanged(AdmitStopResponse {
@@ -145,15 +153,18 @@ impl SafeStops {
             .map(|it| admitted_stop_record(image, it, stopping))
             .into_iter()
             .collect();
+
         if let Some(broker) = broker.filter(|broker| !broker.in_controlled_shutdown) {
             records.extend(shutdown_records(context, broker));
         }
+
         if !records.is_empty() {
             tracing::info!(
                 node = id,
                 "admitting the stop of a node: the cluster can do without it"
             );
         }
+
         Decision {
             records,
             response: AdmitStopResponse {
@@ -180,6 +191,7 @@ impl SafeStops {
     ) -> Option<String> {
         let absence = |voter: i32| {
             let hands_over = |broker: &BrokerImage| broker.in_controlled_shutdown && !broker.fenced;
+
             // If the broker has stopped too, an active one belongs to a later process, whose controller may be of a
             // release that does not register. The broker of a split node has the same id, but says nothing
             // about its controller.
@@ -197,6 +209,7 @@ impl SafeStops {
             {
                 return Some("is stopping or has not returned");
             }
+
             match self.voters.iter().find(|contact| contact.id == voter) {
                 None => Some("does not answer"),
                 Some(contact) if contact.offset < node.offset => Some("is catching up"),
@@ -206,12 +219,14 @@ impl SafeStops {
                 Some(_) => None,
             }
         };
+
         let others = context.voters.iter().copied().filter(|voter| *voter != id);
         let absent: Vec<String> = others
             .filter_map(|voter| Some(format!("controller {voter} {}", absence(voter)?)))
             .collect();
         let voters = context.voters.len();
         let majority = context.voters.len() / 2 + 1;
+
         (voters - 1 - absent.len() < majority).then(|| {
             format!(
                 "the quorum needs {majority} of its {voters} voters, and {}",
@@ -253,6 +268,7 @@ impl InSyncRule<'_> {
                 self.obstacle(topic, *index, topic.partition(*index)?)?,
             ))
         });
+
         let mut current: Vec<_> = earlier.collect();
         if current.is_empty() {
             let all = self
@@ -261,13 +277,17 @@ impl InSyncRule<'_> {
                 .filter_map(|(topic, index, partition)| {
                     Some(((topic.id, index), self.obstacle(topic, index, partition)?))
                 });
+
             current = all.take(NAMED_MAX + 1).collect();
         }
+
         let (partitions, mut texts): (Vec<_>, Vec<_>) = current.into_iter().unzip();
         *found = partitions;
+
         if let Some(last) = texts.get_mut(NAMED_MAX) {
             "further partitions".clone_into(last);
         }
+
         texts
     }
 
@@ -280,6 +300,7 @@ impl InSyncRule<'_> {
         if !partition.isr.contains(&self.broker) {
             return None;
         }
+
         let own = self
             .image
             .topic_override(&topic.name, MIN_INSYNC_REPLICAS)
@@ -287,14 +308,17 @@ impl InSyncRule<'_> {
         let min = usize::try_from(own.unwrap_or(self.default_min))
             .unwrap_or(1)
             .max(1);
+
         // A reassignment gives a partition more replicas only for a while.
         let passing = partition
             .adding_replicas
             .len()
             .min(partition.removing_replicas.len());
+
         // A partition that could never keep its minimum still loses only one replica at a time, so that it keeps a
         // leader.
         let needed = min.min((partition.replicas.len() - passing).saturating_sub(1));
+
         let others = || {
             partition
                 .replicas
@@ -302,6 +326,7 @@ impl InSyncRule<'_> {
                 .copied()
                 .filter(|id| *id != self.broker)
         };
+
         let absence = |id: BrokerId| match partition.isr.contains(&id) && self.image.is_active(id) {
             true => (!(self.is_alive)(id)).then_some("has yet to send a heartbeat"),
             false => Some("is out of sync"),
@@ -309,6 +334,7 @@ impl InSyncRule<'_> {
         if others().filter(|id| absence(*id).is_none()).count() >= needed {
             return None;
         }
+
         let absent: Vec<String> = others()
             .filter_map(|id| Some(format!("broker {id} {}", absence(id)?)))
             .collect();
@@ -328,6 +354,7 @@ fn shutdown_records(context: &Context<'_>, broker: &BrokerImage) -> Vec<Metadata
         in_controlled_shutdown: 1,
         ..Default::default()
     };
+
     std::iter::once(change.into())
         .chain(broker_leaves(context, broker.id))
         .collect()

@@ -38,6 +38,7 @@ impl Sessions {
         for broker in image.brokers().filter(|broker| !broker.fenced) {
             sessions.touch(broker.id, broker.epoch, -1, now);
         }
+
         sessions
     }
 
@@ -63,6 +64,7 @@ impl Sessions {
             metadata_offset,
             shutdown_offset: None,
         };
+
         let session = self.brokers.entry(broker).or_insert(new);
         if session.epoch == epoch {
             session.contact = now;

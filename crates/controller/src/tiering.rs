@@ -41,17 +41,20 @@ pub(crate) fn check_topic(
         if !image.brokers().any(has_bucket) {
             return Err(invalid(NO_REMOTE_STORAGE.to_owned()));
         }
+
         if topic.is_internal() {
             return Err(invalid(format!(
                 "The internal topic {topic} cannot use remote storage, because coordinators load it from their disks."
             )));
         }
+
         if let Some(obstacle) = unready_broker(image).or_else(|| unready_controller(context)) {
             return Err(invalid(format!(
                 "remote.storage.enable cannot be turned on yet: {obstacle}"
             )));
         }
     }
+
     validate_tiering(defaults, &image.topic_overrides(topic), overrides)
         .map_err(|error| invalid(error.to_string()))
 }
@@ -74,6 +77,7 @@ fn unready_broker(image: &Image) -> Option<String> {
     } else {
         "Upgrade it, and start it"
     };
+
     Some(format!(
         "broker {} has no bucket. {action} with remote.log.storage.system.enable=true and the rsm.config.* settings, \
          or unregister it if it is gone.",
@@ -89,6 +93,7 @@ fn unready_controller(context: &Context<'_>) -> Option<String> {
             .controllers()
             .filter(|it| !is_left_by_kafka(context, it))
     };
+
     if let Some(returning) = registered().find(|it| it.features.contains_key(WAY_BACK.0)) {
         return Some(format!(
             "controller {} can still return to Apache Kafka, which cannot read Dohle's remote segments. Run `dohle \
@@ -96,9 +101,11 @@ fn unready_controller(context: &Context<'_>) -> Option<String> {
             returning.id
         ));
     }
+
     if let Some(earlier) = registered().find(|it| !knows_tiering(&it.features)) {
         return Some(format!("controller {} {REMEDY}", earlier.id));
     }
+
     let is_unknown =
         |id: &&i32| **id != context.config.node_id.0 && context.image.controller(**id).is_none();
     let voter = context.voters.iter().find(is_unknown)?;
@@ -122,9 +129,11 @@ pub(crate) fn check_registration(
     {
         return Ok(());
     }
+
     let Some(topic) = image.topics().find(|topic| is_tiered(image, &topic.name)) else {
         return Ok(());
     };
+
     let message = format!(
         "The broker's release cannot serve tiered topics, such as {}. Upgrade it.",
         topic.name
@@ -145,9 +154,11 @@ pub(crate) fn deletion_records(
     if topics.is_empty() {
         return Vec::new();
     }
+
     if !image.brokers().any(has_bucket) {
         topics.retain(|topic| is_tiered(image, &topic.name));
     }
+
     image.remote_deletion_records(&topics, now_ms)
 }
 
@@ -161,9 +172,11 @@ pub(crate) fn renew_bucket_token(
             error_code: error.code(),
         })
     };
+
     if !has_bucket_guards(image) {
         return refuse(ErrorCode::UnsupportedVersion);
     }
+
     let tokens = BucketTokens {
         current: token_in(request.new_token),
         previous: token_in(request.stored_token),
@@ -171,9 +184,11 @@ pub(crate) fn renew_bucket_token(
     if tokens.current.is_none() {
         return refuse(ErrorCode::InvalidRequest);
     }
+
     if image.bucket_tokens().current != token_in(request.current_token) {
         return refuse(ErrorCode::InvalidUpdateVersion);
     }
+
     Decision {
         records: vec![tokens.to_record()],
         response: RenewBucketTokenResponse::default(),

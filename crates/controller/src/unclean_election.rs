@@ -86,6 +86,7 @@ impl ReplicaLogs {
     pub(crate) fn add(&mut self, request: &ReportLogsRequest, now: Duration) {
         self.waits
             .retain(|_, wait| now < wait.last_attempt + FORGOTTEN_AFTER);
+
         let logs = request.partitions.iter().map(|it| {
             let log = match it.log_end_offset {
                 ..0 => ReplicaLog::Offline,
@@ -95,11 +96,13 @@ impl ReplicaLogs {
                     end_offset,
                 },
             };
+
             (
                 (TopicId(it.topic_id), PartitionIndex(it.partition_index)),
                 (LeaderEpoch(it.current_leader_epoch), log),
             )
         });
+
         let report = Report {
             broker_epoch: BrokerEpoch(request.broker_epoch),
             logs: logs.collect(),
@@ -132,10 +135,12 @@ impl ReplicaLogs {
             .iter()
             .find(|(_, log)| log.is_none())
             .map(|(id, _)| *id);
+
         let mut ranked: Vec<_> = logs
             .into_iter()
             .map(|(id, log)| (id, log.unwrap_or(ReplicaLog::Unknown)))
             .collect();
+
         // The last leader had the most, so only its own report can show that another log is better.
         let last = ranked
             .iter()
@@ -145,10 +150,12 @@ impl ReplicaLogs {
         {
             return Ok(Vec::new());
         }
+
         let presumed_best = last
             .filter(|(_, log)| *log == ReplicaLog::Unknown)
             .map(|(id, _)| id);
         ranked.retain(|(_, log)| *log != ReplicaLog::Offline);
+
         ranked.sort_by_key(|(id, log)| {
             (
                 presumed_best != Some(*id),
@@ -156,6 +163,7 @@ impl ReplicaLogs {
                 !change.may_lead(*id),
             )
         });
+
         let unready = ranked
             .first()
             .map(|(id, _)| *id)
@@ -179,6 +187,7 @@ impl ReplicaLogs {
             .get(&broker.id)
             .copied()
             .unwrap_or(self.activated);
+
         let interval = Duration::from_millis(
             context
                 .config
@@ -186,6 +195,7 @@ impl ReplicaLogs {
                 .unsigned_abs()
                 .into(),
         );
+
         let may_be_starting = reports_logs(broker) && now < known_since + interval;
         !broker.in_controlled_shutdown
             && (!broker.fenced
@@ -203,10 +213,12 @@ impl ReplicaLogs {
         if !reports_logs(broker) {
             return Some(ReplicaLog::Unknown);
         }
+
         let report = self
             .reports
             .get(&broker.id)
             .filter(|report| report.broker_epoch == broker.epoch)?;
+
         report
             .logs
             .get(&key)
@@ -237,6 +249,7 @@ impl ReplicaLogs {
                 last_attempt: now,
             },
         );
+
         now - since < duration(context.config, "unclean.election.wait.ms").unwrap_or_default()
     }
 }

@@ -55,12 +55,14 @@ pub(crate) fn update_features(
         .map(|update| (update.feature.as_str(), update))
         .collect();
     let mut records = Vec::new();
+
     if updates
         .get(ELIGIBLE_LEADER_REPLICAS)
         .is_some_and(|update| update.max_version_level > 0)
     {
         records.extend(common_min_isr(context.image, file));
     }
+
     let metadata_version = match updates.get(METADATA_VERSION) {
         Some(update) => update.max_version_level,
         None => context.image.feature_level(METADATA_VERSION).unwrap_or(0),
@@ -72,18 +74,22 @@ pub(crate) fn update_features(
         });
         let checked = checked.and_then(|record| {
             check_voters_are_registered(context, update, current)?;
+
             if let (KRAFT_VERSION, Some(_)) = (update.feature.as_str(), &record) {
                 check_voters_are_identified(quorum)?;
             }
+
             let depends = features::check_dependency(
                 &update.feature,
                 update.max_version_level,
                 metadata_version,
             );
+
             depends
                 .map(|()| record)
                 .map_err(|error| ApiError::new(ErrorCode::InvalidUpdateVersion, error.to_string()))
         });
+
         match checked {
             Ok(record) => {
                 records.extend(record.map(Into::into));
@@ -99,6 +105,7 @@ pub(crate) fn update_features(
                     reason,
                     "rejected a feature update"
                 );
+
                 return Decision::unchanged(UpdateFeaturesResponse {
                     error_code: error.code.code(),
                     error_message: Some(format!(
@@ -109,6 +116,7 @@ pub(crate) fn update_features(
             }
         }
     }
+
     if request.validate_only {
         records.clear();
     } else {
@@ -125,6 +133,7 @@ pub(crate) fn update_features(
             }
         }
     }
+
     let results = request
         .feature_updates
         .iter()
@@ -134,6 +143,7 @@ pub(crate) fn update_features(
             // Kafka returns this text for successful updates.
             error_message: Some("NONE".to_owned()),
         });
+
     let response = UpdateFeaturesResponse {
         error_message: None,
         results: results.collect(),
@@ -168,11 +178,13 @@ fn check_voters_are_registered(
     if level <= current.max(level_of_first_release(feature)) {
         return Ok(());
     }
+
     let is_unregistered =
         |id: &&i32| **id != context.config.node_id.0 && context.image.controller(**id).is_none();
     let Some(voter) = context.voters.iter().find(is_unregistered) else {
         return Ok(());
     };
+
     let message = format!(
         "Invalid update version {level} for feature {feature}. controller {voter} has not registered, and may not support this feature"
     );
@@ -190,6 +202,7 @@ fn check_way_back(
     if level <= current || !features::is_supported(feature, level) {
         return Ok(());
     }
+
     let holds_back = |voter: &&ControllerImage| {
         voter.features.contains_key(WAY_BACK.0)
             && voter
@@ -197,6 +210,7 @@ fn check_way_back(
                 .get(feature)
                 .is_none_or(|range| range.max < level)
     };
+
     let Some(voter) = context
         .voters
         .iter()
@@ -205,6 +219,7 @@ fn check_way_back(
     else {
         return Ok(());
     };
+
     let message = format!(
         "Invalid update version {level} for feature {feature}. Controller {} can still return to an Apache Kafka without this level. \
          Run `dohle storage adopt --finalize` on each controller to end the way back.",
@@ -224,6 +239,7 @@ pub(crate) fn is_left_by_kafka(context: &Context<'_>, controller: &ControllerIma
             .controller(*id)
             .is_some_and(|it| it.features.contains_key(READABLE_RECORDS.0))
     };
+
     is_kafkas && !context.voters.contains(&controller.id) && context.voters.iter().any(is_dohles)
 }
 
@@ -234,6 +250,7 @@ fn check_voters_are_identified(quorum: QuorumKind) -> Result<(), ApiError> {
     else {
         return Ok(());
     };
+
     let message = format!(
         "Invalid upgrade of {KRAFT_VERSION} to 1 because voter {voter} has not told its directory id. All voters must be running."
     );
@@ -248,6 +265,7 @@ fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, Fea
         .iter()
         .find(|(name, _)| *name == feature)
         .map_or(OFF, |(_, range)| *range);
+
     // Earlier releases can be part of a dynamic quorum, but do not list its feature.
     let unlisted = if feature == KRAFT_VERSION {
         FeatureRange {
@@ -257,6 +275,7 @@ fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, Fea
     } else {
         OFF
     };
+
     let range_in = |supported: &BTreeMap<String, FeatureRange>| {
         supported.get(feature).copied().unwrap_or(unlisted)
     };
@@ -264,6 +283,7 @@ fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, Fea
         .image
         .brokers()
         .map(|broker| (format!("Broker {}", broker.id), range_in(&broker.features)));
+
     let others = context
         .image
         .controllers()
@@ -274,6 +294,7 @@ fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, Fea
             range_in(&other.features),
         )
     });
+
     [(format!("Local controller {local}"), own)]
         .into_iter()
         .chain(brokers)
@@ -291,18 +312,21 @@ pub(crate) fn check_update(
     const UPGRADE: i8 = 1;
     const SAFE_DOWNGRADE: i8 = 2;
     const UNSAFE_DOWNGRADE: i8 = 3;
+
     let feature = update.feature.as_str();
     let level = update.max_version_level;
     let refuse = |message: String| {
         let message = format!("Invalid update version {level} for feature {feature}. {message}");
         Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
     };
+
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&update.upgrade_type) {
         return refuse("The controller does not support the given upgrade type.".to_owned());
     }
     if level < 0 {
         return refuse("A feature version cannot be less than 0.".to_owned());
     }
+
     if let Some((node, range)) = nodes.iter().find(|(_, range)| !range.contains(level)) {
         return refuse(match (range.min, range.max) {
             (_, 0) => format!("{node} does not support this feature."),
@@ -310,6 +334,7 @@ pub(crate) fn check_update(
             (min, max) => format!("{node} only supports versions {min}-{max}"),
         });
     }
+
     let is_upgrade = update.upgrade_type == UPGRADE;
     if level < current && is_upgrade {
         return refuse(
@@ -318,15 +343,18 @@ pub(crate) fn check_update(
                 .to_owned(),
         );
     }
+
     if level > current && !is_upgrade {
         return refuse("Can't downgrade to a newer version.".to_owned());
     }
+
     if feature == METADATA_VERSION && level < current {
         let reason = if update.upgrade_type == SAFE_DOWNGRADE {
             "Refusing to perform the requested downgrade because it might delete metadata information."
         } else {
             "Unsafe metadata downgrade is not supported in this version."
         };
+
         if metadata_versions::may_lose_records(current, level) {
             let message = format!(
                 "Unsupported metadata.version downgrade from {current} to {level}. {reason}"
@@ -334,6 +362,7 @@ pub(crate) fn check_update(
             return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
         }
     }
+
     if [KRAFT_VERSION, DOHLE_VERSION].contains(&feature) && level < current {
         return refuse("Can't downgrade the version of this feature.".to_owned());
     }
@@ -343,6 +372,7 @@ pub(crate) fn check_update(
     if features::SUPPORTED.iter().all(|(name, _)| *name != feature) {
         return refuse(format!("Feature {feature} not found."));
     }
+
     Ok(Some(FeatureLevelRecord {
         name: feature.to_owned(),
         feature_level: level,

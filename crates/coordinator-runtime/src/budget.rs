@@ -84,6 +84,7 @@ impl Allowance {
         let Some(budget) = self.budget_bytes.filter(|_| bytes > 0) else {
             return true;
         };
+
         let ceiling = match growth {
             Growth::New => budget,
             Growth::Joining => self.base_bytes + budget / 4,
@@ -93,6 +94,7 @@ impl Allowance {
         if fits {
             self.take(bytes);
         }
+
         fits
     }
 
@@ -153,8 +155,10 @@ impl CoordinatorBudget {
         if warned_at.is_some_and(|at| now < at + WARNING_PAUSE) {
             return;
         }
+
         *warned_at = Some(now);
         drop(warned_at);
+
         tracing::warn!(
             topic,
             used_bytes = self.used_bytes(),
@@ -183,11 +187,13 @@ impl Meter {
         budget
             .used_bytes
             .fetch_add(measured_bytes, Ordering::Relaxed);
+
         // Only by the size of this shard, so that a load does not renew the reserves that the others have used up.
         budget
             .base_bytes
             .fetch_add(measured_bytes, Ordering::Release);
         budget.lower_base();
+
         Self {
             budget,
             loaded_bytes: measured_bytes,
@@ -210,6 +216,7 @@ impl Meter {
         if allowance.has_refused {
             self.budget.warn(topic, now);
         }
+
         if allowance.taken_bytes > 0 {
             self.grow(allowance.taken_bytes);
             self.note_change(now);
@@ -304,10 +311,13 @@ mod tests {
         let budget = Arc::new(CoordinatorBudget::new(1000));
         let own = Meter::new(Arc::clone(&budget), 800);
         assert_eq!(room(&own), [200, 450, 700]);
+
         let mut taken_over = Meter::new(budget, 1200);
         assert_eq!(room(&own), [0, 250, 500]);
+
         taken_over.set_measured(1600);
         assert_eq!(room(&own), [0, 0, 100]);
+
         taken_over.set_measured(400);
         assert_eq!(room(&own), [0, 250, 500]);
         drop(taken_over);
@@ -319,6 +329,7 @@ mod tests {
         let budget = Arc::new(CoordinatorBudget::new(1000));
         let mut grown = Meter::new(Arc::clone(&budget), 0);
         grown.set_measured(1500);
+
         for loaded_bytes in [0, 500, 500] {
             assert_eq!(room(&Meter::new(Arc::clone(&budget), loaded_bytes)), [0; 3]);
             assert_eq!(room(&grown), [0; 3]);

@@ -46,6 +46,7 @@ impl EncodedRecords {
             *self = Self::default();
             return;
         }
+
         self.keys.clear();
         self.values.clear();
         self.ends.clear();
@@ -71,6 +72,7 @@ impl EncodedRecords {
             .map_or_else(End::default, |previous| self.ends[previous]);
         let end = self.ends[index];
         let value = &self.values.as_slice()[start.value..end.value];
+
         EncodedRecord {
             key: &self.keys.as_slice()[start.key..end.key],
             value: (!end.is_tombstone).then_some(value),
@@ -108,6 +110,7 @@ mod tests {
                     has_value
                 });
             }
+
             let read: Vec<_> = records
                 .iter()
                 .map(|record| (record.key, record.value))
@@ -115,6 +118,7 @@ mod tests {
             let expected: [(&[u8], Option<&[u8]>); 3] =
                 [(b"a", Some(b"one")), (b"bc", None), (b"", Some(b""))];
             assert_eq!(read, expected);
+
             records.clear();
         }
     }

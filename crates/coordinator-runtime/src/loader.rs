@@ -37,6 +37,7 @@ pub(crate) async fn load<C: Coordinator>(
             // Compaction may have emptied the last segments of the log.
             break;
         }
+
         let before = position;
         // The read may end within a batch. The next one starts with it.
         while let Some(header) =
@@ -56,6 +57,7 @@ pub(crate) async fn load<C: Coordinator>(
                 if record.offset < position {
                     continue;
                 }
+
                 if header.is_control() {
                     // An end marker: the version, then 0 for abort or 1 for commit.
                     if let Some([_, _, 0, kind @ (0 | 1), ..]) = record.key.as_deref() {
@@ -63,6 +65,7 @@ pub(crate) async fn load<C: Coordinator>(
                     }
                     continue;
                 }
+
                 let Some(key) = &record.key else { continue };
                 let record_position = RecordPosition {
                     offset: record.offset,
@@ -87,13 +90,17 @@ pub(crate) async fn load<C: Coordinator>(
                     }
                 }
             }
+
             position = position.max(header.last_offset() + 1);
         }
+
         if position == before {
             return Err(LoadError::NoProgress(position));
         }
+
         tokio::task::yield_now().await;
     }
+
     Ok(position.max(bounds.log_end_offset))
 }
 
@@ -163,6 +170,7 @@ mod tests {
             size_bytes += batch.len();
             logs.append_now(0, &batch);
         }
+
         for buffer_bytes in 0..=size_bytes {
             let mut coordinator = Replayed::default();
             // Nothing in it waits but for the scheduler.
@@ -172,6 +180,7 @@ mod tests {
                 .next()
                 .expect("it ends");
             drop(loading);
+
             assert_eq!(
                 end.expect("the log is complete"),
                 15,

@@ -140,15 +140,18 @@ impl MemoryLogs {
         bytes[..BatchHeader::PREFIX_BYTES]
             .copy_from_slice(&header.patched_prefix(log.end_offset, 0));
         log.batches.push(bytes.freeze());
+
         let range = AppendedRange {
             base_offset: log.end_offset,
             last_offset: log.end_offset + i64::from(header.last_offset_delta),
             is_repeated: false,
         };
         log.end_offset = range.last_offset + 1;
+
         if commits_at_once {
             log.high_watermark = log.end_offset;
         }
+
         range
     }
 }
@@ -164,12 +167,14 @@ impl PartitionLogs for MemoryLogs {
             let mut open = self.open.subscribe();
             // The sender is a field of `self`, so the channel cannot be closed.
             let _ = open.wait_for(|open| *open).await;
+
             {
                 let mut state = self.state();
                 if !state.append_failures.is_empty() {
                     return Err(state.append_failures.remove(0));
                 }
             }
+
             Ok(self.append_now(led.partition, &batch))
         }
         .boxed()
@@ -186,6 +191,7 @@ impl PartitionLogs for MemoryLogs {
             let _ = advanced
                 .wait_for(|_| self.high_watermark(led) >= Some(end_offset))
                 .await;
+
             Ok(())
         }
         .boxed()
@@ -206,6 +212,7 @@ impl PartitionLogs for MemoryLogs {
             .logs
             .get(&led.partition)
             .map_or(0, |log| log.end_offset);
+
         Ok(LogBounds {
             log_start_offset: self.start_offset(led.partition),
             log_end_offset,
@@ -219,6 +226,7 @@ impl PartitionLogs for MemoryLogs {
             offset <= log.high_watermark,
             "only committed records may be deleted"
         );
+
         log.start_offset = log.start_offset.max(offset);
     }
 
@@ -242,6 +250,7 @@ impl PartitionLogs for MemoryLogs {
                 bytes.extend_from_slice(&batch[..batch.len().min(end - bytes.len())]);
             }
         }
+
         async move { Ok(bytes.freeze()) }.boxed()
     }
 }

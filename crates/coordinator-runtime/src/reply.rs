@@ -122,6 +122,7 @@ impl<T: Send + 'static> ReplyQueue for Vec<(Responder<T>, T)> {
 impl ImmediateReplies {
     pub(crate) fn push<T: Send + 'static>(&mut self, responder: Responder<T>, reply: T) {
         self.count += 1;
+
         let mut queues = self
             .queues
             .iter_mut()
@@ -170,6 +171,7 @@ mod tests {
             replies.push(third, "text");
             replies.push(second, 2);
             replies.send(outcome);
+
             assert_eq!(
                 [one, two].map(|reply| reply.now_or_never()),
                 [1, 2].map(|n| Some(outcome.map(|()| n)))

@@ -117,10 +117,12 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         if !shards.open {
             return;
         }
+
         if let Some(shard) = shards.led.get_mut(&partition) {
             if shard.leader_epoch >= leader_epoch {
                 return;
             }
+
             let is_same_leadership = shared
                 .logs
                 .led_since(partition)
@@ -130,6 +132,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
                 return;
             }
         }
+
         let predecessor = match shards.led.remove(&partition) {
             Some(former) => Some(former.task),
             None => shards.stopping.remove(&partition),
@@ -137,6 +140,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         let status = ShardStatus::loading();
         let (mailbox, inbox) = mpsc::channel(shared.config.mailbox_capacity);
         let (stop, stopped) = oneshot::channel();
+
         let led = LedPartition {
             partition,
             leader_epoch,
@@ -152,6 +156,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             inputs_per_turn_max: shared.config.mailbox_capacity,
             budget: shared.config.budget.clone(),
         };
+
         let task = shared.environment.data_runtime.spawn(rescuable(run(
             Arc::clone(&shared.new_coordinator),
             options,
@@ -160,6 +165,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             stopped,
             predecessor,
         )));
+
         shards.led.insert(
             partition,
             ShardHandle {
@@ -182,6 +188,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             .shards
             .write()
             .unwrap_or_else(PoisonError::into_inner);
+
         let stale =
             |shard: &ShardHandle<C>| leader_epoch.is_none_or(|epoch| shard.leader_epoch <= epoch);
         if shards.led.get(&partition).is_some_and(stale)
@@ -201,12 +208,14 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
                 .write()
                 .unwrap_or_else(PoisonError::into_inner);
             shards.open = false;
+
             let led = std::mem::take(&mut shards.led)
                 .into_values()
                 .map(|shard| shard.task);
             led.chain(std::mem::take(&mut shards.stopping).into_values())
                 .collect()
         };
+
         for task in tasks {
             // A shard that panicked has stopped as well.
             let _ = task.await;
@@ -280,11 +289,13 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         if !shards.open {
             return Err(CoordinatorError::ShuttingDown);
         }
+
         let shard = shards
             .led
             .get(&partition)
             .ok_or(CoordinatorError::NotCoordinator)?;
         shard.status.check()?;
+
         match shard.mailbox.try_send(event) {
             Ok(()) => Ok(reply),
             Err(TrySendError::Closed(_)) => Err(CoordinatorError::NotCoordinator),

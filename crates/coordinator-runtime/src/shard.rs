@@ -126,11 +126,13 @@ struct Turn<C: Coordinator> {
 impl<C: Coordinator> Turn<C> {
     fn new(codec: Compression, transaction: Option<TransactionalProducer>) -> Self {
         let mut batch = BatchBuilder::new(codec);
+
         if let Some(producer) = transaction {
             batch = batch
                 .producer(producer.producer_id, producer.producer_epoch, BASE_SEQUENCE)
                 .transactional();
         }
+
         Self {
             batch,
             records: Vec::new(),
@@ -195,6 +197,7 @@ pub(crate) async fn run<C: Coordinator>(
         // is ignored.
         let _ = predecessor.await;
     }
+
     let options = Arc::new(options);
     let topic = &options.topic;
     let led = options.led;
@@ -205,33 +208,40 @@ pub(crate) async fn run<C: Coordinator>(
             _ = &mut stop => return,
             loaded = Shard::load(&new_coordinator, &options) => loaded,
         };
+
         match loaded {
             Ok(mut shard) => {
                 shard.decide(Input::Loaded).await;
                 shard.finish_turn().await;
                 status.set(ShardStatus::ACTIVE);
+
                 let ended = shard.serve(&*options.logs, &mut mailbox, &mut stop).await;
                 tracing::debug!(%topic, partition = led.partition, "unloaded coordinator partition");
+
                 match ended {
                     StopReason::Stopped => return,
                     StopReason::Outdated => status.set(ShardStatus::LOADING),
                 }
+
                 backoff.reset();
             }
             Err(error) => {
                 status.set(ShardStatus::FAILED);
                 tracing::error!(%topic, partition = led.partition, %error, "failed to load coordinator partition");
+
                 let still_leads = options.logs.high_watermark(led).is_some();
                 if !still_leads || !matches!(error, LoadError::Log(_)) {
                     return;
                 }
             }
         }
+
         tokio::select! {
             biased;
             _ = &mut stop => return,
             () = tokio::time::sleep(backoff.next_pause()) => {}
         }
+
         status.set(ShardStatus::LOADING);
     }
 }
@@ -250,9 +260,11 @@ impl<C: Coordinator> Shard<C> {
             options.load_buffer_bytes,
         )
         .await?;
+
         let topic = &options.topic;
         let partition = options.led.partition;
         tracing::debug!(%topic, partition, end_offset, elapsed = ?started.elapsed(), "loaded coordinator partition");
+
         Ok(Self {
             meter: options
                 .budget
@@ -287,12 +299,14 @@ impl<C: Coordinator> Shard<C> {
         let mut flush: Option<BoxFuture<'_, Result<i64, LogAccessError>>> = None;
         let sleep = tokio::time::sleep_until(Instant::now());
         tokio::pin!(sleep);
+
         while !self.is_outdated {
             match (self.committing.front(), &watermark) {
                 (Some(front), None) => watermark = Some(logs.committed(led, front.end_offset)),
                 (None, Some(_)) => watermark = None,
                 _ => {}
             }
+
             match (self.flushing.front().map(|front| front.end_offset), &flush) {
                 (Some(end), None) => {
                     flush = Some(logs.flushed(led, end).map_ok(move |()| end).boxed())
@@ -300,12 +314,14 @@ impl<C: Coordinator> Shard<C> {
                 (None, Some(_)) => flush = None,
                 _ => {}
             }
+
             let next_time = self.next_time();
             if let Some(at) = next_time
                 && sleep.deadline() != at
             {
                 sleep.as_mut().reset(at);
             }
+
             let wake = tokio::select! {
                 biased;
                 _ = &mut *stop => Wakeup::Stop,
@@ -318,10 +334,12 @@ impl<C: Coordinator> Shard<C> {
                 () = &mut sleep, if next_time.is_some() => Wakeup::Time,
                 count = mailbox.recv_many(&mut inbox, limit) => Wakeup::Events(count),
             };
+
             match wake {
                 Wakeup::Stop | Wakeup::Events(0) => return StopReason::Stopped,
                 Wakeup::Events(_) => {
                     self.decide_requests(&mut inbox).await;
+
                     if !self.turn.records.is_empty() {
                         // An append costs more than another pass of the scheduler, so requests that are about to arrive
                         // can still join it.
@@ -332,9 +350,11 @@ impl<C: Coordinator> Shard<C> {
                 Wakeup::Time => {
                     // An append may have taken long. A member whose heartbeat arrived in the meantime is alive.
                     self.decide_waiting(mailbox, &mut inbox).await;
+
                     let now = Instant::now();
                     self.decide_timers(now).await;
                     self.fail_overdue(now);
+
                     if self
                         .meter
                         .as_ref()
@@ -359,8 +379,10 @@ impl<C: Coordinator> Shard<C> {
                     }
                 }
             }
+
             self.finish_turn().await;
         }
+
         StopReason::Outdated
     }
 
@@ -387,6 +409,7 @@ impl<C: Coordinator> Shard<C> {
             .chain(self.flushing.front())
             .map(|front| front.deadline)
             .min();
+
         [
             self.timers.next(),
             deadline,
@@ -422,6 +445,7 @@ impl<C: Coordinator> Shard<C> {
             } else {
                 Some(now_ms)
             };
+
             match wall_ms {
                 Some(wall_ms) => self.decide_at(Input::Timer(timer), wall_ms).await,
                 None => self
@@ -444,6 +468,7 @@ impl<C: Coordinator> Shard<C> {
                 }
             }
         }
+
         self.send_immediate();
     }
 
@@ -452,6 +477,7 @@ impl<C: Coordinator> Shard<C> {
         if self.effects.immediate_replies.is_empty() {
             return;
         }
+
         let leads = self.options.logs.high_watermark(self.options.led).is_some();
         self.effects.immediate_replies.send(if leads {
             Ok(())
@@ -476,9 +502,11 @@ impl<C: Coordinator> Shard<C> {
             Ok(_) => {
                 self.coordinator
                     .end_transaction(producer_id, ended.marker.is_commit);
+
                 if let Some(meter) = &mut self.meter {
                     meter.note_change(Instant::now());
                 }
+
                 self.wait_for_commit(vec![DeferredEvent::Reply(DeferredReply::new(
                     responder,
                     (),
@@ -497,14 +525,17 @@ impl<C: Coordinator> Shard<C> {
         if self.is_outdated {
             return Err(LogAccessError::NotLeader);
         }
+
         let range = self
             .options
             .logs
             .append(self.options.led, batch, check)
             .await?;
+
         if range.is_repeated {
             return Ok(range);
         }
+
         let expected = std::mem::replace(&mut self.end_offset, range.last_offset + 1);
         if range.base_offset != expected {
             // Whatever has written to the log, a state without its records must not serve anybody.
@@ -515,6 +546,7 @@ impl<C: Coordinator> Shard<C> {
             self.is_outdated = true;
             return Err(LogAccessError::NotLeader);
         }
+
         Ok(range)
     }
 
@@ -530,15 +562,19 @@ impl<C: Coordinator> Shard<C> {
             // If the append fails, the state is settled as well.
             let _ = self.append_turn().await;
         }
+
         let now = Now {
             instant: Instant::now(),
             wall_ms,
         };
         let is_request = matches!(input, Input::Request(_));
+
         if let Some(meter) = &self.meter {
             self.effects.memory = meter.allowance();
         }
+
         self.coordinator.decide(input, now, &mut self.effects);
+
         if let Some(meter) = &mut self.meter {
             meter.book(self.effects.memory, &self.options.topic, now.instant);
             // Reads and plain heartbeats have neither records nor timers.
@@ -546,9 +582,11 @@ impl<C: Coordinator> Shard<C> {
                 meter.note_change(now.instant);
             }
         }
+
         for change in self.effects.timers.drain(..) {
             self.timers.change(change);
         }
+
         self.deferred
             .extend(self.effects.replies.drain(..).map(DeferredEvent::Reply));
         self.deferred.extend(
@@ -557,12 +595,14 @@ impl<C: Coordinator> Shard<C> {
                 .drain(..)
                 .map(DeferredEvent::Completion),
         );
+
         self.deferred.extend(
             self.effects
                 .redundant_before
                 .take()
                 .map(DeferredEvent::Deletion),
         );
+
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
         let needs_flush = std::mem::take(&mut self.effects.needs_flush);
@@ -572,6 +612,7 @@ impl<C: Coordinator> Shard<C> {
             .transaction
             .take()
             .filter(|_| !records.is_empty());
+
         // A batch has only one producer.
         let has_own_batch =
             std::mem::take(&mut self.effects.is_applied_first) || transaction.is_some();
@@ -580,20 +621,24 @@ impl<C: Coordinator> Shard<C> {
             let _ = self.append_turn().await;
             self.turn = Turn::new(self.options.logs.codec(), transaction);
         }
+
         let added = self
             .add_records(&mut records, may_be_split, now.wall_ms)
             .await;
         records.clear();
         self.effects.records = records;
         self.encoded.clear();
+
         if let Err(error) = added {
             if transaction.is_some() {
                 self.turn = Turn::new(self.options.logs.codec(), None);
             }
+
             let deferred = std::mem::take(&mut self.deferred);
             self.fail(deferred, error);
             return;
         }
+
         let waiting = if awaits_flush {
             &mut self.turn.waiting_for_flush
         } else {
@@ -601,10 +646,12 @@ impl<C: Coordinator> Shard<C> {
         };
         waiting.append(&mut self.deferred);
         self.turn.needs_flush |= needs_flush;
+
         if alone || has_own_batch {
             // A failure is reported to the waiting callers.
             let _ = self.append_turn().await;
         }
+
         self.measure_if_vague();
     }
 
@@ -618,10 +665,12 @@ impl<C: Coordinator> Shard<C> {
         if records.is_empty() {
             return Ok(());
         }
+
         for record in records.iter() {
             self.encoded
                 .push(|key, value| C::encode(record, key, value));
         }
+
         let of_topic = self
             .options
             .logs
@@ -633,6 +682,7 @@ impl<C: Coordinator> Shard<C> {
         } else {
             sizes.sum()
         };
+
         // Many small records are much smaller than their estimates, so the batch is measured before it is refused.
         // Whether a compressed one fits shows when it is appended.
         let may_be_too_large = BatchHeader::SIZE_BYTES + largest > size_max
@@ -643,6 +693,7 @@ impl<C: Coordinator> Shard<C> {
             tracing::warn!(%topic, partition, size_max, "refused coordinator records that exceed max.message.bytes");
             return Err(CoordinatorError::RecordsTooLarge);
         }
+
         if let Some(meter) = &mut self.meter {
             let sized = records.iter().zip(self.encoded.iter());
             meter.grow(
@@ -651,10 +702,12 @@ impl<C: Coordinator> Shard<C> {
                     .sum(),
             );
         }
+
         if !may_be_split && self.turn.batch.size_bytes() + largest > size_max {
             // If this append fails, the callers waiting for it receive the error. The new records are not part of it.
             let _ = self.append_turn().await;
         }
+
         for (index, record) in records.drain(..).enumerate() {
             if may_be_split
                 && self.turn.batch.size_bytes() + self.encoded.get(index).size_bytes_max()
@@ -663,12 +716,14 @@ impl<C: Coordinator> Shard<C> {
                 // If any part is missing, the request fails as a whole and the caller has to retry.
                 self.append_turn().await?;
             }
+
             let encoded = self.encoded.get(index);
             self.turn
                 .batch
                 .record(timestamp_ms, Some(encoded.key), encoded.value, &[]);
             self.turn.records.push(record);
         }
+
         Ok(())
     }
 
@@ -676,10 +731,12 @@ impl<C: Coordinator> Shard<C> {
     /// append fails, the waiting callers receive the error.
     async fn append_turn(&mut self) -> Result<(), CoordinatorError> {
         self.send_immediate();
+
         let has_waiting = !self.turn.waiting.is_empty() || !self.turn.waiting_for_flush.is_empty();
         if self.turn.records.is_empty() && !has_waiting && self.turn.transaction.is_none() {
             return Ok(());
         }
+
         let next = Turn::new(self.options.logs.codec(), None);
         let turn = std::mem::replace(&mut self.turn, next);
         if !turn.records.is_empty() {
@@ -688,9 +745,11 @@ impl<C: Coordinator> Shard<C> {
                 .transaction
                 .map_or(TransactionCheck::Nothing, |producer| producer.check);
             let transactional_producer_id = turn.transaction.map(|producer| producer.producer_id);
+
             if turn.needs_flush {
                 self.options.logs.flush_next_append(self.options.led);
             }
+
             match self.append(batch, check).await {
                 Ok(range) => {
                     for (record, offset) in turn.records.into_iter().zip(range.base_offset..) {
@@ -712,10 +771,12 @@ impl<C: Coordinator> Shard<C> {
                 }
             }
         }
+
         if !turn.waiting_for_flush.is_empty() {
             self.flushing
                 .push_back(self.uncommitted(turn.waiting_for_flush));
         }
+
         self.wait_for_commit(turn.waiting);
         Ok(())
     }
@@ -734,10 +795,12 @@ impl<C: Coordinator> Shard<C> {
         if waiting.is_empty() {
             return;
         }
+
         match self.committing.back_mut() {
             Some(back) if back.end_offset == self.end_offset => back.waiting.extend(waiting),
             _ => self.committing.push_back(self.uncommitted(waiting)),
         }
+
         self.release();
     }
 
@@ -747,10 +810,12 @@ impl<C: Coordinator> Shard<C> {
             // A failure is reported to the waiting callers.
             let _ = self.append_turn().await;
             self.release();
+
             if self.completed.is_empty() || self.is_outdated {
                 self.measure_if_vague();
                 return;
             }
+
             while let Some((completion, result)) = self.completed.pop_front() {
                 self.decide(Input::Completed(completion, result)).await;
             }
@@ -765,6 +830,7 @@ impl<C: Coordinator> Shard<C> {
         let Some(high_watermark) = self.options.logs.high_watermark(self.options.led) else {
             return;
         };
+
         while let Some(front) = self
             .committing
             .pop_front_if(|front| front.end_offset <= high_watermark)

@@ -79,6 +79,7 @@ impl Coordinator for Counter {
             0 => {}
             kind => return Err(ReplayError::UnknownType(kind)),
         }
+
         let amount = Reader::new(value.unwrap_or(&Bytes::new())).int64()?;
         self.apply(amount, position);
         Ok(())
@@ -185,6 +186,7 @@ impl PartitionLogs for LedLogs {
                 })
             });
         }
+
         self.logs.append(led, batch, transaction)
     }
 
@@ -219,6 +221,7 @@ impl PartitionLogs for LedLogs {
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                 left.checked_sub(1)
             });
+
         match fails {
             Ok(_) => Box::pin(async {
                 Err(LogAccessError::Storage(
@@ -250,6 +253,7 @@ impl Fixture {
             load_buffer_bytes: 256,
             budget,
         };
+
         let environment = world(1, SimulatedDisk::new(1));
         let led = Arc::new(LedLogs {
             logs: Arc::clone(&logs),
@@ -304,11 +308,13 @@ async fn state_survives_a_change_of_leadership() {
     for amount in 1..=100 {
         fixture.ask(Request::Add(amount)).await.unwrap();
     }
+
     fixture.runtime.resigned(0, Some(1));
     assert_eq!(
         fixture.ask(Request::Get).await,
         Err(CoordinatorError::NotCoordinator)
     );
+
     fixture.elect(2).await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(5050)));
 }
@@ -325,6 +331,7 @@ async fn request_sent_during_the_next_scheduler_pass_joins_the_batch() {
             .request(0, |responder| (Request::Add(2), responder))
             .await
     });
+
     assert_eq!(first.await.unwrap(), Ok(Reply::Total(1)));
     assert_eq!(second.await.unwrap(), Ok(Reply::Total(2)));
     assert_eq!(fixture.logs.batches(0).len(), 1);
@@ -334,19 +341,23 @@ async fn request_sent_during_the_next_scheduler_pass_joins_the_batch() {
 async fn requests_arriving_during_an_append_share_the_next_batch() {
     let fixture = Fixture::started().await;
     fixture.logs.set_open(false);
+
     let first = fixture.spawn(Request::Add(1));
     settle().await;
+
     let others: Vec<_> = (0..20).map(|_| fixture.spawn(Request::Add(1))).collect();
     settle().await;
     fixture.logs.set_open(true);
     first.await.unwrap().unwrap();
     join_all(others).await;
+
     let counts: Vec<i32> = fixture
         .logs
         .batches(0)
         .iter()
         .map(|batch| BatchHeader::decode(batch).unwrap().record_count)
         .collect();
+
     assert_eq!(counts, [1, 20]);
 }
 
@@ -354,11 +365,14 @@ async fn requests_arriving_during_an_append_share_the_next_batch() {
 async fn reads_wait_for_the_high_watermark() {
     let fixture = Fixture::started().await;
     fixture.logs.set_commits_at_once(false);
+
     let add = fixture.spawn(Request::Add(7));
     settle().await;
+
     let get = fixture.spawn(Request::Get);
     settle().await;
     assert!(!add.is_finished() && !get.is_finished());
+
     fixture.logs.commit_all();
     assert_eq!(get.await.unwrap(), Ok(Reply::Total(7)));
     assert_eq!(add.await.unwrap(), Ok(Reply::Total(7)));
@@ -372,12 +386,14 @@ async fn reads_wait_for_the_high_watermark() {
 async fn replies_that_do_not_depend_on_the_log_are_sent_before_it_is_written() {
     let fixture = Fixture::started().await;
     fixture.logs.set_open(false);
+
     let add = fixture.spawn(Request::Add(7));
     assert_eq!(
         fixture.ask(Request::Greet).await,
         Ok(Reply::Total(0)),
         "decided together with the record"
     );
+
     fixture.logs.set_commits_at_once(false);
     fixture.logs.set_open(true);
     settle().await;
@@ -391,14 +407,17 @@ async fn requests_that_arrive_during_a_long_append_are_decided_before_timers() {
     let parked = fixture.spawn(Request::Park(Duration::from_secs(10)));
     settle().await;
     fixture.logs.set_open(false);
+
     let add = fixture.spawn(Request::Add(1));
     tokio::time::sleep(Duration::from_secs(5)).await;
+
     let postponed = fixture.spawn(Request::Postpone(Duration::from_secs(30)));
     tokio::time::sleep(Duration::from_secs(10)).await;
     fixture.logs.set_open(true);
     add.await.unwrap().unwrap();
     postponed.await.unwrap().unwrap();
     settle().await;
+
     assert!(
         !parked.is_finished(),
         "its timer was set again before it was looked at"
@@ -412,14 +431,17 @@ async fn timers_that_were_due_before_a_request_arrived_are_decided_before_it() {
     let parked = fixture.spawn(Request::Park(Duration::from_secs(10)));
     settle().await;
     fixture.logs.set_open(false);
+
     let add = fixture.spawn(Request::Add(1));
     tokio::time::sleep(Duration::from_secs(11)).await;
+
     let postponed = fixture.spawn(Request::Postpone(Duration::from_secs(30)));
     settle().await;
     fixture.logs.set_open(true);
     add.await.unwrap().unwrap();
     postponed.await.unwrap().unwrap();
     settle().await;
+
     assert!(
         parked.is_finished(),
         "the request came too late to set its timer again"
@@ -430,14 +452,17 @@ async fn timers_that_were_due_before_a_request_arrived_are_decided_before_it() {
 async fn requests_fail_at_the_commit_timeout_but_their_records_stay() {
     let fixture = Fixture::started().await;
     fixture.logs.set_commits_at_once(false);
+
     let started = tokio::time::Instant::now();
     assert_eq!(
         fixture.ask(Request::Add(7)).await,
         Err(CoordinatorError::NotAvailable)
     );
     assert_eq!(started.elapsed().as_secs(), 5);
+
     fixture.logs.commit_all();
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(7)));
+
     let failed = vec![Err(CoordinatorError::NotAvailable)];
     assert_eq!(
         fixture.ask(Request::Completions).await,
@@ -460,6 +485,7 @@ async fn failed_append_leaves_state_unchanged() {
         assert_eq!(fixture.ask(Request::Add(7)).await, Err(expected));
         assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(0)));
     }
+
     fixture.ask(Request::Add(1)).await.unwrap();
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(1)));
 }
@@ -468,14 +494,18 @@ async fn failed_append_leaves_state_unchanged() {
 async fn decision_on_settled_state_sees_all_earlier_records() {
     let fixture = Fixture::started().await;
     fixture.logs.set_open(false);
+
     let first = fixture.spawn(Request::Add(1));
     settle().await;
+
     let add = fixture.spawn(Request::Add(2));
     settle().await;
+
     let double = fixture.spawn(Request::Double);
     settle().await;
     fixture.logs.set_open(true);
     assert_eq!(double.await.unwrap(), Ok(Reply::Total(6)));
+
     first.await.unwrap().unwrap();
     add.await.unwrap().unwrap();
 }
@@ -488,7 +518,9 @@ async fn records_of_a_decision_share_a_batch_unless_splitting_is_allowed() {
         Err(CoordinatorError::RecordsTooLarge)
     );
     assert!(fixture.logs.batches(0).is_empty());
+
     fixture.ask(Request::AddMany(1000, true)).await.unwrap();
+
     let batches = fixture.logs.batches(0);
     assert!(batches.len() > 1 && batches.iter().all(|batch| batch.len() <= 4096));
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(1000)));
@@ -509,6 +541,7 @@ async fn split_decision_fails_if_any_part_fails() {
         Ok(Reply::Total(0)),
         "nothing is written after the failed part"
     );
+
     fixture.ask(Request::AddMany(1000, true)).await.unwrap();
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(1000)));
 }
@@ -527,6 +560,7 @@ async fn parked_requests_are_answered_by_timers_or_fail_when_leadership_is_lost(
 async fn stale_elections_and_resignations_are_ignored() {
     let fixture = Fixture::started().await;
     fixture.elect(5).await;
+
     let parked = fixture.spawn(Request::Park(Duration::from_secs(10)));
     settle().await;
     fixture.runtime.elected(0, 5);
@@ -539,6 +573,7 @@ async fn stale_elections_and_resignations_are_ignored() {
 async fn state_is_kept_while_no_other_broker_leads() {
     let fixture = Fixture::started().await;
     *fixture.led.led_since.lock().unwrap() = Some(0);
+
     let parked = fixture.spawn(Request::Park(Duration::from_secs(10)));
     settle().await;
     fixture.runtime.elected(0, 3);
@@ -546,8 +581,10 @@ async fn state_is_kept_while_no_other_broker_leads() {
         fixture.runtime.is_active(0),
         "a replica was replaced, for example"
     );
+
     fixture.runtime.resigned(0, Some(2));
     assert_eq!(parked.await.unwrap(), Ok(Reply::Total(-1)));
+
     let parked = fixture.spawn(Request::Park(Duration::from_secs(10)));
     settle().await;
     *fixture.led.led_since.lock().unwrap() = Some(5);
@@ -563,6 +600,7 @@ async fn state_is_kept_while_no_other_broker_leads() {
 async fn state_is_loaded_again_if_others_have_written_to_the_log() {
     let fixture = Fixture::started().await;
     fixture.ask(Request::Add(1)).await.unwrap();
+
     let mut batch = BatchBuilder::default();
     batch.record(0, Some(&[0, 0]), Some(&5_i64.to_be_bytes()), &[]);
     fixture.logs.append_now(0, &batch.build());
@@ -570,6 +608,7 @@ async fn state_is_loaded_again_if_others_have_written_to_the_log() {
         fixture.ask(Request::Add(10)).await,
         Err(CoordinatorError::NotCoordinator)
     );
+
     fixture.until_active().await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(16)));
 }
@@ -580,6 +619,7 @@ async fn a_log_that_cannot_be_read_is_loaded_again_later() {
     let mut batch = BatchBuilder::default();
     batch.record(0, Some(&[0, 0]), Some(&5_i64.to_be_bytes()), &[]);
     logs.append_now(0, &batch.build());
+
     let fixture = Fixture::over(logs);
     fixture.led.failing_reads.store(2, Ordering::Relaxed);
     fixture.runtime.elected(0, 0);
@@ -588,6 +628,7 @@ async fn a_log_that_cannot_be_read_is_loaded_again_later() {
         fixture.ask(Request::Get).await,
         Err(CoordinatorError::NotCoordinator)
     );
+
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(5)));
 }
@@ -595,6 +636,7 @@ async fn a_log_that_cannot_be_read_is_loaded_again_later() {
 #[tokio::test(start_paused = true)]
 async fn batch_may_be_as_large_as_the_topic_permits() {
     let fixture = Fixture::started().await;
+
     // A record of a counter takes 17 or 18 bytes, the header 61, and the limit is 4096.
     let fits = (1..1000).rev().find(|count| {
         let mut batch = BatchBuilder::default();
@@ -602,6 +644,7 @@ async fn batch_may_be_as_large_as_the_topic_permits() {
         batch.size_bytes() <= 4096
     });
     let fits = fits.unwrap();
+
     fixture.ask(Request::Add(0)).await.unwrap();
     assert_eq!(
         fixture.ask(Request::AddMany(fits + 1, false)).await,
@@ -618,6 +661,7 @@ async fn batch_may_be_as_large_as_the_topic_permits() {
 async fn new_epoch_loads_records_of_other_leaders() {
     let fixture = Fixture::started().await;
     fixture.ask(Request::Add(1)).await.unwrap();
+
     let mut batch = BatchBuilder::default();
     batch.record(0, Some(&[0, 0]), Some(&5_i64.to_be_bytes()), &[]);
     fixture.logs.append_now(0, &batch.build());
@@ -626,6 +670,7 @@ async fn new_epoch_loads_records_of_other_leaders() {
         fixture.ask(Request::Get).await,
         Err(CoordinatorError::LoadInProgress)
     );
+
     fixture.until_active().await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(6)));
 }
@@ -634,15 +679,18 @@ async fn new_epoch_loads_records_of_other_leaders() {
 async fn new_shard_waits_for_append_of_its_predecessor() {
     let fixture = Fixture::started().await;
     fixture.logs.set_open(false);
+
     let add = fixture.spawn(Request::Add(7));
     settle().await;
     fixture.runtime.resigned(0, Some(1));
     fixture.runtime.elected(0, 2);
     settle().await;
     assert!(!fixture.runtime.is_active(0));
+
     fixture.logs.set_open(true);
     fixture.until_active().await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(7)));
+
     add.await.unwrap().unwrap();
 }
 
@@ -655,6 +703,7 @@ async fn only_committed_transactions_are_loaded() {
             .transactional();
         batch.record(0, Some(&[0, 0]), Some(&i64::to_be_bytes(amount)), &[]);
         logs.append_now(0, &batch.build());
+
         let mut marker = BatchBuilder::default()
             .producer(producer_id, 0, -1)
             .transactional()
@@ -662,6 +711,7 @@ async fn only_committed_transactions_are_loaded() {
         marker.record(0, Some(&[0, 0, 0, u8::from(commits)]), Some(&[0; 6]), &[]);
         logs.append_now(0, &marker.build());
     }
+
     let fixture = Fixture::over(logs);
     fixture.elect(0).await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(10)));
@@ -671,18 +721,22 @@ async fn only_committed_transactions_are_loaded() {
 async fn records_of_a_transaction_take_effect_at_its_marker() {
     let fixture = Fixture::started().await;
     fixture.logs.set_open(false);
+
     let adds = [
         Request::Add(1),
         Request::AddInTransaction(10),
         Request::AddInTransaction(20),
         Request::Add(2),
     ];
+
     let adds = adds.map(|add| fixture.spawn(add));
     settle().await;
     fixture.logs.set_open(true);
+
     for add in adds {
         add.await.unwrap().unwrap();
     }
+
     let producers = fixture
         .logs
         .batches(0)
@@ -694,6 +748,7 @@ async fn records_of_a_transaction_take_effect_at_its_marker() {
         "a batch has only one producer"
     );
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(3)));
+
     let marker = TransactionMarker {
         is_commit: true,
         coordinator_epoch: 0,
@@ -702,19 +757,23 @@ async fn records_of_a_transaction_take_effect_at_its_marker() {
         producer: PRODUCER,
         marker,
     };
+
     fixture
         .logs
         .fail_next_append(LogAccessError::Refused(ErrorCode::InvalidProducerEpoch));
+
     let refused = Err(CoordinatorError::Refused(ErrorCode::InvalidProducerEpoch));
     assert_eq!(fixture.runtime.end_transaction(0, ended).await, refused);
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(3)));
     assert_eq!(fixture.runtime.end_transaction(0, ended).await, Ok(()));
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(33)));
+
     // A marker that is sent again changes nothing, and the state stays in use.
     fixture.led.has_next_batch.store(true, Ordering::Relaxed);
     assert_eq!(fixture.runtime.end_transaction(0, ended).await, Ok(()));
     assert_eq!(fixture.ask(Request::Add(0)).await, Ok(Reply::Total(0)));
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(33)));
+
     fixture.elect(1).await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(33)));
 }
@@ -729,9 +788,11 @@ async fn loading_skips_unknown_records_but_fails_on_malformed_ones() {
     };
     append(&[0, 9], b"whatever");
     append(&[0, 0], &3_i64.to_be_bytes());
+
     let fixture = Fixture::over(Arc::clone(&logs));
     fixture.elect(0).await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(3)));
+
     append(&[0, 0], b"short");
     fixture.runtime.elected(0, 1);
     settle().await;
@@ -752,6 +813,7 @@ async fn all_requests_are_refused_after_shutdown() {
         fixture.ask(Request::Get).await,
         Err(CoordinatorError::ShuttingDown)
     );
+
     fixture.runtime.elected(0, 9);
     assert!(fixture.runtime.partitions().is_empty());
 }
@@ -775,6 +837,7 @@ async fn requests_of_one_turn_cannot_exceed_the_budget_together() {
             .count(),
         5
     );
+
     // The measurement has replaced the estimates.
     assert_eq!(budget.used_bytes(), 500);
 }
@@ -784,6 +847,7 @@ async fn idle_shard_frees_what_was_deleted_for_the_others() {
     let (budget, [first, second]) = sharing_a_budget().await;
     while first.ask(Request::Grow(100)).await == Ok(Reply::Total(100)) {}
     assert_eq!(second.ask(Request::Grow(100)).await, Ok(Reply::Total(0)));
+
     first.ask(Request::Add(-300)).await.unwrap();
     tokio::time::advance(Duration::from_millis(1001)).await;
     settle().await;
@@ -801,6 +865,7 @@ async fn shard_counts_while_it_is_loaded_even_beyond_the_budget() {
         (fixture.ask(Request::Get).await, budget.used_bytes()),
         (Ok(Reply::Total(5000)), 5000)
     );
+
     fixture.runtime.shutdown().await;
     assert_eq!(budget.used_bytes(), 0);
 }

@@ -50,6 +50,7 @@ fn validator(keys: &[u8]) -> Validator {
         .create_directories(Path::new(FOLDER))
         .and_then(|()| disk.replace_file(Path::new(KEYS_FILE), keys));
     saved.expect("the disk has no faults");
+
     let property = |name: &str| match name {
         "sasl.server.callback.handler.class" => Some(
             "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler"
@@ -59,6 +60,7 @@ fn validator(keys: &[u8]) -> Validator {
         "sasl.oauthbearer.expected.audience" => Some("kafka".to_owned()),
         _ => None,
     };
+
     let module = parse_module("OAuthBearerLoginModule required;").expect("the module is valid");
     Validator::start(
         &Settings {
@@ -79,6 +81,7 @@ fn verdicts(data: &[u8]) -> [bool; 2] {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
+
     runtime.expect("a single-threaded runtime").block_on(async {
         let is_accepted = async |owner| {
             let token = format!(
@@ -86,12 +89,14 @@ fn verdicts(data: &[u8]) -> [bool; 2] {
                 BASE64.encode(key(owner).sign(signed.as_bytes()))
             );
             let message = String::from_utf8_lossy(message).replace(TOKEN, &token);
+
             // A validator that has read its keys would pause before it reads them again.
             let verdict = validator(keys).validate(message.as_bytes()).await;
             verdict
                 .inspect(|bearer| assert!(!bearer.user.is_empty() && !bearer.lifetime.is_zero()))
                 .is_ok()
         };
+
         [is_accepted(ISSUER).await, is_accepted(STRANGER).await]
     })
 }
@@ -114,6 +119,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         r#"{{"keys":[{{"kty":"OKP","crv":"Ed25519","kid":"1","x":"{own}"}},{{"kty":"RSA","use":"sig","n":"{number}","e":"AQAB"}},
         {{"kty":"EC","crv":"P-256","alg":"ES256","x":"{number}","y":"AQ"}}]}}"#
     );
+
     let claims = r#"{"sub":"alice","iat":1,"nbf":1.5,"exp":1e11,"aud":["kafka"],"scope":"a b"}"#;
     let message = format!("n,a=alice,\u{1}auth=Bearer {TOKEN}\u{1}a=b\u{1}\u{1}");
     let headers = [
@@ -122,6 +128,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         r#"{"alg":"ES256"}"#,
         r#"{"alg":"none"}"#,
     ];
+
     headers
         .map(|header| [header, claims, &message, &keys].join("\n").into_bytes())
         .into()

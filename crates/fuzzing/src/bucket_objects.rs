@@ -14,9 +14,11 @@ pub fn run(data: &[u8]) {
         assert!(manifest.restorable_end() <= manifest.summary().offsets.end);
         assert_eq!(Manifest::decode(&manifest.encode()), Some(manifest));
     }
+
     if let Some(index) = SegmentIndex::decode(&seal(SegmentIndex::KIND, data)) {
         assert_eq!(SegmentIndex::decode(&index.encode()), Some(index));
     }
+
     if let Some(tails) = Tail::decode_all(&seal(Tail::KIND, data)) {
         assert_eq!(Tail::decode_all(&Tail::encode_all(&tails)), Some(tails));
     }
@@ -39,6 +41,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         newest_ms: 9,
         stored_bytes: 99,
     };
+
     let chunks = vec![ChunkEntry {
         offsets: offsets.clone(),
         data_end: offsets.end,
@@ -46,11 +49,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
         size_bytes: 99,
         checksum: 1,
     }];
+
     let index = SegmentIndex {
         chunks,
         aborted: Vec::new(),
         last_stable_offset: offsets.end,
     };
+
     let tail = Tail {
         partition: (TopicId(Uuid([7; 16])), PartitionIndex(3)),
         leader_epoch: LeaderEpoch(1),
@@ -61,6 +66,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         size_bytes: 7,
         batches: "batches".into(),
     };
+
     let set_aside = vec![(segment.clone(), epochs.clone())];
     let manifest = Manifest {
         offsets,
@@ -69,11 +75,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
         set_aside,
         ..Manifest::default()
     };
+
     let objects = [
         (Manifest::KIND, manifest.encode()),
         (SegmentIndex::KIND, index.encode()),
         (Tail::KIND, Tail::encode_all(&[tail])),
     ];
+
     objects
         .iter()
         .map(|(kind, bytes)| unseal(*kind, bytes).expect("just sealed").to_vec())

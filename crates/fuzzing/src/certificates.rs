@@ -37,6 +37,7 @@ fn named(name: &str, is_ca: IsCa) -> Result<CertificateParams, rcgen::Error> {
         ExtendedKeyUsagePurpose::ServerAuth,
     ];
     params.is_ca = is_ca;
+
     Ok(params)
 }
 
@@ -58,6 +59,7 @@ fn parties() -> Result<Parties, rcgen::Error> {
         client_auth: ClientAuth::Required,
         ..TlsOptions::default()
     };
+
     // A client may have the certificate of a CA, too.
     let issue = |is_ca| {
         Ok(named("client", is_ca)?
@@ -65,10 +67,12 @@ fn parties() -> Result<Parties, rcgen::Error> {
             .der()
             .to_vec())
     };
+
     let issued = [IsCa::ExplicitNoCa, is_ca]
         .into_iter()
         .map(issue)
         .collect::<Result<_, rcgen::Error>>()?;
+
     Ok(Parties {
         server,
         client_key: client_key.serialize_pem(),
@@ -88,6 +92,7 @@ fn is_accepted(certificate: &[u8]) -> bool {
         certificates,
         key: Some(client_key.clone()),
     });
+
     try_handshake(
         &TlsOptions {
             keys,

@@ -13,7 +13,9 @@ pub fn run(data: &[u8]) {
     let Ok(honest) = label(data, "User:a", SIZE_BYTES_MAX) else {
         return;
     };
+
     assert!(honest.len() <= SIZE_BYTES_MAX);
+
     let forged =
         label(data, "User:admin", usize::MAX).expect("the value of a label does not matter");
     let again = |metrics: &[u8]| {

@@ -97,11 +97,13 @@ impl ByteStream for ScriptedStream {
         let total = parts.iter().map(|part| part.len()).sum();
         let mut left = self.piece(total);
         let written = left;
+
         for part in parts {
             let count = left.min(part.len());
             self.seen.lock().sent.extend_from_slice(&part[..count]);
             left -= count;
         }
+
         Poll::Ready(Ok(written))
     }
 }
@@ -132,6 +134,7 @@ impl Service for Echo {
 
     async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
         self.0.lock().frames.push(Bytes::copy_from_slice(&frame));
+
         match frame.first().map(|first| first % 4) {
             None => Outcome::Close {
                 reason: CloseReason::Malformed("empty".to_owned()),
@@ -169,8 +172,10 @@ fn expected(mut bytes: &[u8]) -> (Vec<Bytes>, Vec<u8>) {
         if size > FRAME_BYTES_MAX || size > rest.len() {
             break;
         }
+
         let frame = &rest[..size];
         frames.push(Bytes::copy_from_slice(frame));
+
         match frame.first() {
             None => break,
             Some(first) if first % 4 == 0 => {}
@@ -179,8 +184,10 @@ fn expected(mut bytes: &[u8]) -> (Vec<Bytes>, Vec<u8>) {
                 answers.extend_from_slice(frame);
             }
         }
+
         bytes = &rest[size..];
     }
+
     (frames, answers)
 }
 
@@ -189,6 +196,7 @@ pub fn run(data: &[u8]) {
     let Some((pieces, bytes)) = data.split_first_chunk::<PIECES_BYTES>() else {
         return;
     };
+
     let seen = Arc::<Mutex<Seen>>::default();
     let (ended, mut until_ended) = mpsc::channel(1);
     let stream = ScriptedStream {
@@ -198,6 +206,7 @@ pub fn run(data: &[u8]) {
         seen: Arc::clone(&seen),
         _ended: ended,
     };
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()
@@ -217,12 +226,15 @@ pub fn run(data: &[u8]) {
             limits,
             &Handle::current(),
         );
+
         assert_eq!(until_ended.recv().await, None, "the connection did not end");
         drop(server);
     });
+
     let seen = seen.lock();
     let (frames, answers) = expected(bytes);
     assert_eq!(seen.frames, frames, "frames");
+
     // Pending responses are not sent once the peer has closed its side of the connection.
     assert!(answers.starts_with(&seen.sent), "answers");
 }
@@ -243,12 +255,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
         frames.push(first);
         frames.extend(std::iter::repeat_n(0x11, size - 1));
     }
+
     let pieces: [[u8; PIECES_BYTES]; 4] = [
         [0; PIECES_BYTES],
         [1; PIECES_BYTES],
         [3, 0, 7, 200],
         [4, 4, 0, 1],
     ];
+
     pieces
         .iter()
         .map(|pieces| [pieces, &frames[..]].concat())

@@ -38,6 +38,7 @@ fn cluster() -> FixedCluster {
         id,
         partition_count,
     };
+
     FixedCluster(vec![
         topic(TOPIC, TopicId(Uuid([1; 16])), 1),
         topic("__consumer_offsets", TopicId(Uuid([2; 16])), 1),
@@ -50,6 +51,7 @@ pub(crate) fn coordinator(logs: &Arc<MemoryLogs>) -> GroupCoordinator {
         batch_bytes_max: BATCH_BYTES_MAX,
         ..GroupCoordinatorConfig::default()
     };
+
     GroupCoordinator::new(
         config,
         Arc::clone(logs) as _,
@@ -88,6 +90,7 @@ async fn join(groups: &GroupCoordinator, member_id: &str, metadata: &Bytes) -> J
         protocols,
         ..JoinGroupRequest::default()
     };
+
     groups.join_group(&info(9), request).await
 }
 
@@ -105,6 +108,7 @@ fn reads_topic(metadata: &Bytes) -> bool {
     let subscription = reader
         .int16()
         .and_then(|_| ConsumerProtocolSubscription::decode(&mut reader, 0));
+
     // If the metadata is not a valid subscription, the group may consume any topic.
     subscription.is_ok_and(|subscription| subscription.topics.iter().any(|topic| topic == TOPIC))
         || !reads_as_subscription(metadata)
@@ -134,6 +138,7 @@ async fn convert(groups: &GroupCoordinator, pattern: &[u8]) {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
+
         let joined = groups
             .clone()
             .consumer_group_heartbeat(info(1), request, async {})
@@ -153,20 +158,25 @@ async fn play(metadata: Bytes) {
     let logs = Arc::new(MemoryLogs::default());
     let groups = coordinator(&logs);
     elect(&groups, 1).await;
+
     let asked = join(&groups, "", &metadata).await;
     assert_eq!(asked.error_code, ErrorCode::MemberIdRequired.code());
+
     let joined = join(&groups, &asked.member_id, &metadata).await;
     assert_eq!(
         joined.error_code, 0,
         "a group with a single member must complete the join"
     );
+
     let [member] = &joined.members[..] else {
         panic!("the leader must receive the list of members: {joined:?}")
     };
+
     assert_eq!(
         member.metadata, metadata,
         "the leader must receive the metadata unchanged"
     );
+
     let assignments = vec![SyncGroupRequestAssignment {
         member_id: joined.member_id.clone(),
         assignment: metadata.clone(),
@@ -178,15 +188,19 @@ async fn play(metadata: Bytes) {
         assignments,
         ..SyncGroupRequest::default()
     };
+
     let synced = groups.sync_group(&info(4), sync).await;
     let described = describe(&groups).await;
+
     if synced.error_code == 0 {
         assert_eq!(synced.assignment, metadata);
+
         let member = &described.groups[0].members[0];
         assert_eq!(
             (&member.member_metadata, &member.member_assignment),
             (&metadata, &metadata)
         );
+
         let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
         let topics = vec![OffsetDeleteRequestTopic {
             name: TOPIC.to_owned(),
@@ -200,10 +214,12 @@ async fn play(metadata: Bytes) {
         let refused =
             deleted.topics[0].partitions[0].error_code == ErrorCode::GroupSubscribedToTopic.code();
         assert_eq!(refused, reads_topic(&metadata));
+
         // The next coordinator must load the same state.
         let next = coordinator(&logs);
         elect(&next, 2).await;
         assert_eq!(describe(&next).await, described);
+
         convert(&next, &metadata).await;
         next.shutdown().await;
     } else {
@@ -213,6 +229,7 @@ async fn play(metadata: Bytes) {
             synced.error_code
         );
     }
+
     groups.shutdown().await;
 }
 
@@ -234,12 +251,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
         rack_id: Some("rack".to_owned()),
         ..ConsumerProtocolSubscription::default()
     };
+
     let seed = |version: i16| {
         let mut writer = Writer::new();
         writer.int16(version);
         subscription.encode(&mut writer, version);
         writer.as_slice().to_vec()
     };
+
     (0..=3)
         .map(seed)
         .chain([vec![0; 10], br"\Qto\E[[:alpha:]\d-]{1,3}|\x{41}".to_vec()])

@@ -38,10 +38,12 @@ fn follow(mut data: &[u8]) -> Arc<Image> {
     while let Some(([kind, high, low], rest)) = data.split_first_chunk() {
         let part;
         (part, data) = rest.split_at(rest.len().min(u16::from_be_bytes([*high, *low]).into()));
+
         let body = if kind % 2 == RESPONSE {
             Bytes::copy_from_slice(part)
         } else {
             end_offset = end_offset.max(image.metadata_offset() + 1);
+
             let records = Some(batch(end_offset, None, part));
             end_offset = end_offset.saturating_add(1);
             fetched(fetch_response::PartitionData {
@@ -50,11 +52,13 @@ fn follow(mut data: &[u8]) -> Arc<Image> {
                 ..Default::default()
             })
         };
+
         let version = if observer.question().api_key == ApiKey::Fetch {
             FETCH_VERSION
         } else {
             FETCH_SNAPSHOT_VERSION
         };
+
         match observer.on_response(&ControllerResponse {
             body,
             version,
@@ -67,12 +71,14 @@ fn follow(mut data: &[u8]) -> Arc<Image> {
                         && change.to.metadata_offset() > image.metadata_offset()
                 );
                 assert_eq!(end.offset, change.to.metadata_offset());
+
                 image = change.to;
             }
             Ok(_) => {}
             Err(_) => break,
         }
     }
+
     Image::from_records(0, &image.to_records()).expect("a snapshot of the metadata can be read");
     image
 }
@@ -88,6 +94,7 @@ fn fetched(partition: fetch_response::PartitionData) -> Bytes {
         partitions: vec![partition],
         ..Default::default()
     };
+
     encode(
         &FetchResponse {
             responses: vec![topic],
@@ -105,10 +112,12 @@ fn batch(offset: i64, key: Option<&[u8]>, value: &[u8]) -> Bytes {
         BatchBuilder::default()
     };
     batch.record(0, key, Some(value), &[]);
+
     let batch = batch.build();
     let prefix = BatchHeader::decode(&batch)
         .expect("it was just built")
         .patched_prefix(offset, 1);
+
     [&prefix[..], &batch[BatchHeader::PREFIX_BYTES..]]
         .concat()
         .into()
@@ -147,6 +156,7 @@ fn snapshot_with(record: &MetadataRecord) -> Vec<u8> {
         unaligned_records: bytes.into(),
         ..Default::default()
     };
+
     let topic = fetch_snapshot_response::TopicSnapshot {
         partitions: vec![partition],
         ..Default::default()
@@ -168,6 +178,7 @@ fn snapshot_with(record: &MetadataRecord) -> Vec<u8> {
             ..Default::default()
         }),
     ];
+
     responses
         .iter()
         .flat_map(|response| part(RESPONSE, response))
@@ -187,6 +198,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         current_leader,
         ..Default::default()
     });
+
     let level = FeatureLevelRecord {
         name: features::METADATA_VERSION.to_owned(),
         feature_level: 21,
@@ -194,6 +206,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     .into();
     let topic_id = Uuid([3; 16]);
     let name = "t".to_owned();
+
     let partition = PartitionRecord {
         partition_id: 0,
         topic_id,
@@ -201,6 +214,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         last_known_elr: Some(vec![1]),
         ..Default::default()
     };
+
     let records: [MetadataRecord; 9] = [
         RegisterBrokerRecord {
             broker_id: 1,
@@ -233,6 +247,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         }
         .into(),
     ];
+
     let log: Vec<u8> = records
         .iter()
         .flat_map(|record| part(RECORD, &frame(record)))
@@ -245,5 +260,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
             .all(|seed| follow(seed).partitions().count() == 1),
         "the seeds are read to their end"
     );
+
     seeds.into()
 }

@@ -26,20 +26,24 @@ pub fn run(data: &[u8]) {
     let Some((flags, mut rest)) = data.split_first() else {
         return;
     };
+
     let disk = SimulatedDisk::new(1);
     let directory = Path::new("/logs/fuzzed-0");
     disk.create_directories(directory)
         .expect("a simulated disk can create directories");
+
     for name in NAMES {
         let Some((size, behind)) = rest.split_first_chunk::<2>() else {
             break;
         };
+
         let (content, next) =
             behind.split_at(usize::from(u16::from_be_bytes(*size)).min(behind.len()));
         disk.replace_file(&directory.join(name), content)
             .expect("a simulated disk has free space");
         rest = next;
     }
+
     let clean_shutdown = flags & 1 != 0;
     let Ok(mut log) = PartitionLog::open(OpenOptions {
         disk: Arc::clone(&disk) as Arc<dyn Disk>,
@@ -67,6 +71,7 @@ pub fn run(data: &[u8]) {
     }) else {
         return;
     };
+
     let reader = log.reader();
     let mut offset = reader.log_start_offset();
     let end = reader.log_end_offset();
@@ -74,20 +79,26 @@ pub fn run(data: &[u8]) {
         let Ok(slice) = reader.read(offset, 1, end, true, Waiting::ForDisk) else {
             break;
         };
+
         let mut batch = vec![0; slice.size_bytes];
         assert_eq!(
             slice.file.read_at(&mut batch, slice.position).ok(),
             Some(batch.len())
         );
+
         if batch.is_empty() {
             break;
         }
+
         let header = BatchHeader::decode(&batch).expect("reads return only complete batches");
         assert!(header.last_offset() >= offset.0);
+
         // After a clean shutdown, opening does not check the CRCs.
         assert!(clean_shutdown || crc_is_right(&batch));
+
         offset = Offset(header.last_offset() + 1);
     }
+
     let _ = reader.offset_for_timestamp(5, end);
     let _ = reader.max_timestamp(end);
     let _ = log.roll(0);
@@ -104,6 +115,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         batch[..8].copy_from_slice(&base_offset.to_be_bytes());
         log.extend_from_slice(&batch);
     }
+
     let mut files = vec![0];
     let index = [0, 0, 0, 1, 0, 0, 0, 0];
     let checkpoint = b"0\n1\n0 0\n";
@@ -112,6 +124,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         files.extend_from_slice(&size.to_be_bytes());
         files.extend_from_slice(content);
     }
+
     let mut clean = files.clone();
     clean[0] = 1;
     vec![files, clean, vec![0; 13]]

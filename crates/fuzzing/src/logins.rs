@@ -48,9 +48,11 @@ pub fn run(data: &[u8]) {
     let Some((kind, rest)) = data.split_first() else {
         return;
     };
+
     let mut messages = rest.splitn(2, |byte| *byte == BETWEEN);
     let first = messages.next().unwrap_or_default();
     let second = messages.next().unwrap_or_default();
+
     match kind % 4 {
         0 => receive_as_server(first, second),
         1 => receive_as_client(first, second),
@@ -68,6 +70,7 @@ fn receive_as_server(first: &[u8], second: &[u8]) {
     let Some((user, _)) = server(first).and_then(|(server, _)| server.finish(second).ok()) else {
         return;
     };
+
     let [recorded_first, proof] = &EXCHANGE[0];
     assert_eq!((user.as_str(), second), (USER, proof.as_slice()));
     assert!(!is_token && first.ends_with(&recorded_first[b"n,,".len()..]));
@@ -107,6 +110,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let file = format!("// note\nKafkaServer {{ {module}\n b.C optional; }};");
     let [to_server, to_client] = EXCHANGE.each_ref().map(|messages| messages.join(&BETWEEN));
     let rules = r"kafka/host@REALM|RULE:[1:$1@$0](.*@OTHER)s/@.*//,RULE:[2:$1-$2](k.*)s/(a)\w/$1/g/U,DEFAULT";
+
     [
         (0, to_server),
         (1, to_client),

@@ -17,8 +17,10 @@ pub fn run(data: &[u8]) {
     let Some((&[version, end], body)) = data.split_first_chunk() else {
         return;
     };
+
     let body = Bytes::copy_from_slice(body);
     accept(&body, end.into());
+
     if let Ok(response) = FetchResponse::decode(&mut Reader::new(&body), version.into()) {
         let partitions = response
             .responses
@@ -28,6 +30,7 @@ pub fn run(data: &[u8]) {
             .flat_map(|partition| &partition.records)
             .for_each(|records| accept(records, end.into()));
     }
+
     if let Ok(response) = MetadataResponse::decode(&mut Reader::new(&body), version.into()) {
         for (host, _) in broker_addresses(&response).unwrap_or_default().values() {
             assert!(!host.is_empty() && !host.contains(char::is_control));
@@ -42,6 +45,7 @@ fn accept(records: &[u8], mut end: i64) {
         Offset(i64::MAX),
         LeaderEpoch(BASE_EPOCH),
     );
+
     let (mut accepted, rest) = records.split_at(size_bytes);
     // Later batches may be left to the next fetch, but the first one is taken or has an obstacle.
     let is_incomplete = matches!(BatchHeader::decode_complete(rest), Ok(None));
@@ -49,11 +53,13 @@ fn accept(records: &[u8], mut end: i64) {
         size_bytes > 0 || obstacle.is_some() || is_incomplete,
         "the mirror would stand still without a reason"
     );
+
     let mut base_min = 0;
     while !accepted.is_empty() {
         let header = BatchHeader::decode(accepted).expect("accepted batches are whole");
         assert!(header.base_offset >= base_min && header.last_offset() >= end);
         assert!(header.partition_leader_epoch < BASE_EPOCH);
+
         end = header.last_offset() + 1;
         base_min = end;
         accepted = &accepted[header.size_bytes()..];
@@ -63,6 +69,7 @@ fn accept(records: &[u8], mut end: i64) {
 fn batch(offset: i64, epoch: i32) -> Vec<u8> {
     let mut builder = BatchBuilder::default();
     builder.record(1, None, Some(b"value"), &[]);
+
     let bytes = builder.build();
     let header = BatchHeader::decode(&bytes).expect("a built batch is valid");
     [
@@ -88,6 +95,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         port: 9092,
         rack: None,
     }];
+
     let metadata = MetadataResponse {
         brokers,
         ..Default::default()
@@ -97,6 +105,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     for last in [batch(10, 2), batch(10, BASE_EPOCH), old_message] {
         let records = [batch(5, 1), batch(9, 2), last].concat();
         seeds.push([&[0, 5], &records[..]].concat());
+
         let partitions = vec![PartitionData {
             records: Some(records.into()),
             ..Default::default()
@@ -111,5 +120,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
         };
         seeds.extend([input(&response, 11), input(&response, 18)]);
     }
+
     seeds
 }

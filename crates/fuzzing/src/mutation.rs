@@ -53,10 +53,12 @@ impl Mutator {
         let Some(input) = (!inputs.is_empty()).then(|| &inputs[self.below(inputs.len())]) else {
             return Vec::new();
         };
+
         let mut bytes = input.clone();
         for _ in 0..=self.below(CHANGES_MAX) {
             self.change(&mut bytes, &inputs[self.below(inputs.len())]);
         }
+
         bytes.truncate(SIZE_BYTES_MAX);
         bytes
     }
@@ -65,6 +67,7 @@ impl Mutator {
         let at = self.below(bytes.len() + 1);
         let rest = bytes.len() - at;
         let count = self.below(rest.min(64) + 1);
+
         match self.below(9) {
             0 if rest > 0 => bytes[at] ^= 1 << self.below(8),
             1 if rest > 0 => bytes[at] = self.byte(),
@@ -112,6 +115,7 @@ mod tests {
         };
         assert_eq!(run(1), run(1));
         assert_ne!(run(1), run(2));
+
         let mut seen = run(1);
         seen.sort();
         seen.dedup();

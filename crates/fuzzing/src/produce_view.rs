@@ -16,6 +16,7 @@ pub fn run(data: &[u8]) {
     let Some((version, body)) = data.split_first() else {
         return;
     };
+
     let version = 3 + i16::from(version % 11);
     let body = Bytes::copy_from_slice(body);
     let view = ProduceView::decode(&body, version);
@@ -27,22 +28,27 @@ pub fn run(data: &[u8]) {
             "the view rejects a valid message: {:?}",
             view.as_ref().err()
         );
+
         return;
     };
+
     assert_eq!(
         (view.acks, view.timeout_ms, &view.transactional_id),
         (message.acks, message.timeout_ms, &message.transactional_id)
     );
     assert_eq!(view.topics.len(), message.topic_data.len());
+
     let mut partitions = view.partitions.iter();
     for (seen, topic) in view.topics.iter().zip(&message.topic_data) {
         assert_eq!(
             (seen.id, seen.partition_count),
             (topic.topic_id, topic.partition_data.len())
         );
+
         if std::str::from_utf8(topic.name.as_bytes()).is_ok() && !topic.name.contains('\u{fffd}') {
             assert_eq!(seen.name(), topic.name);
         }
+
         // The order matters: otherwise `zip` would consume one extra partition of the view.
         for (partition, seen) in topic.partition_data.iter().zip(partitions.by_ref()) {
             assert_eq!(
@@ -70,6 +76,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         }],
         ..ProduceRequest::default()
     };
+
     let seed = |number: u8| {
         let mut writer = Writer::new();
         request.encode(&mut writer, 3 + i16::from(number));

@@ -38,11 +38,13 @@ pub fn run(data: &[u8]) {
     {
         bytes = with_create_time(&bytes, header.max_timestamp);
     }
+
     let built = records(&bytes);
     let _ = find_by_timestamp(&bytes, 0, 0);
     let Ok(validated) = validate(bytes.clone(), &rules(None), 0) else {
         return;
     };
+
     let built = built.expect("the records of a valid batch can be decoded");
     assert_eq!(
         built.len(),
@@ -54,6 +56,7 @@ pub fn run(data: &[u8]) {
             .iter()
             .all(|record| record.timestamp <= validated.header.max_timestamp)
     );
+
     for code in 0..5 {
         let codec = Compression::from_code(code).expect("there are five codecs");
         if let Ok(rebuilt) = recompress(&bytes, codec, None, LIMIT) {
@@ -79,6 +82,7 @@ pub(crate) fn batch(codec: Compression) -> Bytes {
             &header,
         );
     }
+
     builder.build()
 }
 

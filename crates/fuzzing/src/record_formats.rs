@@ -22,12 +22,15 @@ pub(crate) fn check(
             !decoded.is_json || json::is_valid(&decoded.text),
             "{decoded:?}"
         );
+
         decoded
     });
+
     assert!(
         format.is_none_or(|format| format == long.format) || long.problem.is_some(),
         "{long:?}"
     );
+
     // A decoder that stops early does not find the errors in the remaining bytes.
     if long.format == short.format && long.problem == short.problem {
         assert!(long.text.starts_with(&short.text), "{long:?} {short:?}");
@@ -37,6 +40,7 @@ pub(crate) fn check(
             "{long:?} {short:?}"
         );
     }
+
     long
 }
 
@@ -47,9 +51,11 @@ fn check_json(text: &str) {
             .collect::<String>(),
         text
     );
+
     let pretty = json::pretty(text);
     let selected = json::select(text, &["a", "1"]);
     assert!(json::compare_numbers(text, text).is_none_or(std::cmp::Ordering::is_eq));
+
     if json::is_valid(text) {
         let is_content = |(token, _): &(json::Token, &str)| *token != json::Token::Space;
         assert!(
@@ -70,6 +76,7 @@ pub fn run(data: &[u8]) {
     else {
         return;
     };
+
     let key = Bytes::copy_from_slice(key);
     let value = Bytes::copy_from_slice(value);
     let payload = Payload {
@@ -79,6 +86,7 @@ pub fn run(data: &[u8]) {
         value: Some(&value),
         headers: &[],
     };
+
     for format in Format::ALL {
         let decoded = check(payload, Some(format), SchemaLookup::NoRegistry);
         // NaN has many encodings, and a UUID two.
@@ -93,6 +101,7 @@ pub fn run(data: &[u8]) {
             );
         }
     }
+
     for topic in [
         "topic",
         "__consumer_offsets",
@@ -111,6 +120,7 @@ pub fn run(data: &[u8]) {
             );
         }
     }
+
     check_json(&String::from_utf8_lossy(&value));
 }
 
@@ -127,6 +137,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         },
         0,
     );
+
     let records: [(&[u8], &[u8]); 7] = [
         (
             b"text",
@@ -148,6 +159,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         ),
         (&share_key, &share_value),
     ];
+
     records
         .map(|(key, value)| [&[key.len() as u8][..], key, value].concat())
         .into()

@@ -47,11 +47,14 @@ fn check_model(
             Err(error) => panic!("{error} in the printed text {printed}"),
         }
     }
+
     std::hint::black_box(schema.lookup_text());
+
     // A comparison may reach its limit, and a stored schema may contradict itself, as with two fields of one name.
     let faults = schema
         .incompatibilities(&schema, &mut Effort::default())
         .unwrap_or_default();
+
     if strictness == Strictness::New {
         // As in Java, an Avro field whose alias names another field cannot read its own record.
         let is_ambiguous = faults
@@ -68,6 +71,7 @@ fn decoded(data: &[u8]) -> Option<Decoded> {
     let reference = parts.next()?;
     let header = parts.next()?;
     let value = parts.next()?;
+
     let text = |bytes: &[u8]| match kind {
         PROTOBUF_DESCRIPTOR => STANDARD.encode(bytes),
         _ => String::from_utf8_lossy(bytes).into_owned(),
@@ -77,6 +81,7 @@ fn decoded(data: &[u8]) -> Option<Decoded> {
         PROTOBUF_SOURCE | PROTOBUF_DESCRIPTOR => SchemaType::Protobuf,
         _ => SchemaType::Json,
     };
+
     let schema = text(schema);
     let reference = text(reference);
     let references = Vec::from_iter((!reference.is_empty()).then_some(Reference {
@@ -86,11 +91,13 @@ fn decoded(data: &[u8]) -> Option<Decoded> {
     for strictness in [Strictness::New, Strictness::Stored] {
         check_model(schema_type, &schema, &references, strictness);
     }
+
     let schema = Schema::parse(schema_type, &schema, &references).ok()?;
     let headers = [(
         "__value_schema_id".to_owned(),
         (!header.is_empty()).then(|| Bytes::copy_from_slice(header)),
     )];
+
     let value = Bytes::copy_from_slice(value);
     let payload = Payload {
         part: Part::Value,
@@ -99,6 +106,7 @@ fn decoded(data: &[u8]) -> Option<Decoded> {
         value: Some(&value),
         headers: &headers,
     };
+
     Some(check(
         payload,
         Some(Format::SchemaRegistry),
@@ -116,6 +124,7 @@ pub fn run(data: &[u8]) {
 pub fn seeds() -> Vec<Vec<u8>> {
     let recording = include_str!("../../record-formats/tests/confluent-kafka.json");
     let recording: Value = serde_json::from_str(recording).expect("the recording is JSON");
+
     let registry = &recording["registry"];
     let text = |json: &Value| json.as_str().unwrap_or_default().to_owned();
     let mut seeds = Vec::new();
@@ -136,6 +145,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             value: Some(&value),
             headers: &headers,
         };
+
         let id = payload
             .schema_id(None)
             .expect("the record names its schema");
@@ -146,6 +156,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         let subject = text(&entry["references"][0]["subject"]).replace('/', "%2F");
         let entries = [entry, &registry[format!("/subjects/{subject}/versions/1")]];
         let sources = entries.map(|entry| text(&entry["schema"]).into_bytes());
+
         let mut add = |kind: u8, [schema, reference]: [Vec<u8>; 2]| {
             seeds.push(
                 [
@@ -155,11 +166,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 .concat(),
             );
         };
+
         match entry["schemaType"].as_str() {
             None => add(AVRO, sources),
             Some("JSON") => add(JSON, sources),
             Some(_) => {
                 add(PROTOBUF_SOURCE, sources);
+
                 let descriptor = |entry: &Value| {
                     STANDARD
                         .decode(text(&entry["descriptor"]))
@@ -169,6 +182,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             }
         }
     }
+
     seeds
 }
 

@@ -8,12 +8,15 @@ fn check<M: Message + PartialEq + std::fmt::Debug>(reader: &mut Reader<'_>, vers
     let Ok(message) = M::decode(reader, version) else {
         return;
     };
+
     let mut writer = Writer::new();
     message.encode(&mut writer, version);
+
     let bytes = writer.into_bytes();
     let mut reader = Reader::new(&bytes);
     let again = M::decode(&mut reader, version).expect("an encoded request can be decoded");
     assert!(reader.finish().is_ok());
+
     let mut writer = Writer::new();
     again.encode(&mut writer, version);
     assert_eq!(writer.into_bytes(), bytes);
@@ -30,6 +33,7 @@ fn default_frame<M: Message + Default>(key: ApiKey, version: i16) -> Vec<u8> {
         client_id,
     }
     .encode(&mut writer);
+
     M::default().encode(&mut writer, version);
     writer.as_slice().to_vec()
 }

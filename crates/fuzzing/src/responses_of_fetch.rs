@@ -34,14 +34,17 @@ pub fn run(data: &[u8]) {
     let Some((version, body)) = data.split_first() else {
         return;
     };
+
     let version = VERSION_MIN + i16::from(version % VERSIONS);
     let body = Bytes::copy_from_slice(body);
     let Ok(request) = FetchRequest::decode(&mut Reader::new(&body), version) else {
         return;
     };
+
     let encoder = FetchEncoder::new(version);
     let mut writer = Writer::new();
     encoder.begin(&mut writer, 0, request.session_id, request.topics.len());
+
     for topic in &request.topics {
         encoder.topic(
             &mut writer,
@@ -49,6 +52,7 @@ pub fn run(data: &[u8]) {
             topic.topic_id,
             topic.partitions.len(),
         );
+
         for asked in &topic.partitions {
             let head = head_for(asked);
             let records = asked.partition.to_be_bytes();
@@ -56,8 +60,10 @@ pub fn run(data: &[u8]) {
             writer.raw(&records);
             encoder.partition_tail(&mut writer, &head);
         }
+
         encoder.topic_end(&mut writer);
     }
+
     encoder.end(&mut writer, &[]);
 
     let bytes = writer.into_bytes();
@@ -66,12 +72,14 @@ pub fn run(data: &[u8]) {
         FetchResponse::decode(&mut reader, version).expect("an encoded response can be decoded");
     reader.finish().expect("there are no trailing bytes");
     assert_eq!(response.responses.len(), request.topics.len());
+
     for (answered, topic) in response.responses.iter().zip(&request.topics) {
         assert_eq!(
             (&answered.topic, answered.topic_id),
             (&topic.topic, topic.topic_id)
         );
         assert_eq!(answered.partitions.len(), topic.partitions.len());
+
         for (partition, asked) in answered.partitions.iter().zip(&topic.partitions) {
             let head = head_for(asked);
             assert_eq!(
@@ -87,6 +95,7 @@ pub fn run(data: &[u8]) {
                 (head.partition_index, head.error_code, head.high_watermark)
             );
             assert_eq!(partition.last_stable_offset, head.last_stable_offset);
+
             let aborted = partition.aborted_transactions.as_ref();
             let aborted = aborted.map(|list| {
                 list.iter()
@@ -94,15 +103,18 @@ pub fn run(data: &[u8]) {
                     .collect()
             });
             assert_eq!(aborted, head.aborted_transactions);
+
             if version >= LOG_START_OFFSET_FROM {
                 assert_eq!(partition.log_start_offset, head.log_start_offset);
             }
+
             if version >= DIVERGING_EPOCH_FROM {
                 let diverging = &partition.diverging_epoch;
                 assert_eq!(
                     (diverging.epoch, diverging.end_offset),
                     head.diverging_epoch.unwrap_or((-1, -1))
                 );
+
                 let leader = &partition.current_leader;
                 assert_eq!(
                     (leader.leader_id, leader.leader_epoch),
@@ -124,6 +136,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         partition_max_bytes: 1_048_576,
         ..FetchPartition::default()
     };
+
     let topic = FetchTopic {
         topic: "orders".to_owned(),
         partitions: vec![partition(0), partition(1)],

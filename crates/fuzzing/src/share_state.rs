@@ -54,6 +54,7 @@ fn elected(logs: &Arc<MemoryLogs>) -> ShareCoordinator {
         Arc::new(OneTopic),
         environment,
     );
+
     coordinator.elected(0, 1);
     coordinator
 }
@@ -93,10 +94,12 @@ async fn play(data: Bytes) {
         batch.record(0, Some(&key), value.as_deref(), &[]);
         logs.append_now(0, &batch.build());
     }
+
     let coordinator = elected(&logs);
     match read(&coordinator).await {
         Ok(state) => {
             check_batches(&state);
+
             let first_offset = state.start_offset.saturating_add(1);
             let last_offset = first_offset.saturating_add(20);
             let update = StateUpdate {
@@ -112,16 +115,20 @@ async fn play(data: Bytes) {
                     delivery_count: 2,
                 }],
             };
+
             coordinator
                 .write(key(), update)
                 .await
                 .expect("nothing fences the highest epochs");
+
             let written = read(&coordinator)
                 .await
                 .expect("the state was just written");
             check_batches(&written);
+
             let next = elected(&logs);
             assert_eq!(read(&next).await, Ok(written));
+
             next.shutdown().await;
         }
         // The share partition has no state, or a record is malformed.
@@ -133,6 +140,7 @@ async fn play(data: Bytes) {
             "{error}"
         ),
     }
+
     coordinator.shutdown().await;
 }
 
@@ -156,6 +164,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     };
     let [snapshot_key, update_key] = [ShareSnapshotKey::TYPE, ShareUpdateKey::TYPE]
         .map(|kind| encode_versioned(kind, &fields, 0));
+
     let state_batches =
         [(5, 9, 0), (10, 30, 2)].map(|(first_offset, last_offset, delivery_state)| {
             share_snapshot_value::StateBatch {
@@ -165,11 +174,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 delivery_count: 1,
             }
         });
+
     let snapshot = ShareSnapshotValue {
         start_offset: 5,
         state_batches: state_batches.into(),
         ..Default::default()
     };
+
     let state_batches =
         [(7, 12, 3), (25, i64::MAX, 4)].map(|(first_offset, last_offset, delivery_state)| {
             share_update_value::StateBatch {
@@ -179,6 +190,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 delivery_count: 2,
             }
         });
+
     let update = ShareUpdateValue {
         start_offset: 6,
         state_batches: state_batches.into(),
@@ -187,6 +199,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let snapshot = (&snapshot_key, Some(encode_versioned(0, &snapshot, 0)));
     let update = (&update_key, Some(encode_versioned(0, &update, 0)));
     let tombstone = (&snapshot_key, None);
+
     let seed = |records: &[&(&Bytes, Option<Bytes>)]| {
         let mut writer = Writer::new();
         for (key, value) in records {
@@ -196,8 +209,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 None => writer.null_bytes(true),
             }
         }
+
         writer.as_slice().to_vec()
     };
+
     vec![
         seed(&[&snapshot, &update, &update]),
         seed(&[&update]),

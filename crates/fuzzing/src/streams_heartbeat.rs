@@ -19,6 +19,7 @@ async fn play(request: StreamsGroupHeartbeatRequest) {
     let logs = Arc::new(MemoryLogs::default());
     let groups = coordinator(&logs);
     elect(&groups, 1).await;
+
     let join = StreamsGroupHeartbeatRequest {
         group_id: GROUP.to_owned(),
         member_epoch: 0,
@@ -36,6 +37,7 @@ async fn play(request: StreamsGroupHeartbeatRequest) {
         };
         groups.streams_group_heartbeat(info(VERSION), next).await;
     }
+
     let described = groups
         .streams_group_describe(vec![GROUP.to_owned()], false)
         .await
@@ -45,8 +47,10 @@ async fn play(request: StreamsGroupHeartbeatRequest) {
         described.error_code == 0,
         "{joined:?}"
     );
+
     let next = coordinator(&logs);
     elect(&next, 2).await;
+
     let loaded = next
         .streams_group_describe(vec![GROUP.to_owned()], false)
         .await
@@ -59,6 +63,7 @@ async fn play(request: StreamsGroupHeartbeatRequest) {
             described.members.len()
         )
     );
+
     next.shutdown().await;
     groups.shutdown().await;
 }
@@ -70,6 +75,7 @@ pub fn run(data: &[u8]) {
     else {
         return;
     };
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
@@ -87,6 +93,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             ..TopicInfo::default()
         }]
     };
+
     let reading = Subtopology {
         subtopology_id: "0".to_owned(),
         source_topics: vec![TOPIC.to_owned()],
@@ -96,6 +103,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         repartition_sink_topics: vec!["r".to_owned()],
         ..reading.clone()
     };
+
     let joining = Subtopology {
         subtopology_id: "1".to_owned(),
         repartition_source_topics: internal("r"),
@@ -107,6 +115,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         }],
         ..reading.clone()
     };
+
     let seed = |subtopologies| {
         let request = StreamsGroupHeartbeatRequest {
             member_id: "m".to_owned(),
@@ -121,9 +130,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
             warmup_tasks: Some(Vec::new()),
             ..StreamsGroupHeartbeatRequest::default()
         };
+
         let mut writer = Writer::new();
         request.encode(&mut writer, VERSION);
         writer.as_slice().to_vec()
     };
+
     vec![seed(vec![reading]), seed(vec![writing, joining])]
 }

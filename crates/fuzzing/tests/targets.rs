@@ -47,9 +47,11 @@ fn found(target: &Target) -> Vec<Vec<u8>> {
     // Tests run in the folder of their package.
     let root = Path::new("../..");
     let mut folders = vec![root.join("fuzz/corpus").join(target.name)];
+
     if target.name == "record_batches" {
         folders.push(root.join("crates/protocol/tests/batches"));
     }
+
     let mut inputs = Vec::new();
     for entry in folders
         .iter()
@@ -61,6 +63,7 @@ fn found(target: &Target) -> Vec<Vec<u8>> {
             std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())),
         );
     }
+
     inputs.sort();
     inputs
 }
@@ -68,9 +71,11 @@ fn found(target: &Target) -> Vec<Vec<u8>> {
 fn play(target: &Target) {
     let mut inputs = (target.seeds)();
     assert!(!inputs.is_empty(), "{} has no seeds", target.name);
+
     for (number, seed) in inputs.iter().enumerate() {
         give(target, &format!("seed input {number}"), seed);
     }
+
     for (number, seed) in inputs.iter().enumerate() {
         for length in (0..seed.len())
             .step_by(seed.len().div_ceil(CUTS_MAX).max(1) * inputs.len().div_ceil(50))
@@ -82,10 +87,12 @@ fn play(target: &Target) {
             );
         }
     }
+
     let found = found(target);
     for (number, input) in found.iter().enumerate() {
         give(target, &format!("found input {number}"), input);
     }
+
     inputs.extend(found);
     let seed = number("DOHLE_FUZZ_SEED", SEED);
     let mutator = Mutator::new(seed);

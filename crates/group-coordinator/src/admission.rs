@@ -63,6 +63,7 @@ impl Admission<'_> {
         let mut lacks = |need: Need| {
             need.is_some_and(|(growth, bytes)| !effects.memory.try_take(growth, bytes))
         };
+
         match request {
             GroupRequest::Join(join, responder) if lacks(self.join(&join)) => {
                 effects.reply_at_once(
@@ -114,18 +115,21 @@ impl Admission<'_> {
                     heartbeat.task_offsets = None;
                     heartbeat.task_end_offsets = None;
                 }
+
                 return Some(GroupRequest::Streams(StreamsRequest::Heartbeat(
                     heartbeat, responder,
                 )));
             }
             admitted => return Some(admitted),
         }
+
         None
     }
 
     /// The need of a member that its group does not have yet.
     fn new_member(&self, group_id: &str, details_bytes: usize) -> (Growth, usize) {
         let bytes = MEMBER_BYTES + details_bytes;
+
         match self.groups.get(group_id) {
             None => (
                 Growth::New,
@@ -199,6 +203,7 @@ impl Admission<'_> {
                     .get(holder.map_or(join.member_id.as_str(), |id| &**id));
                 let known =
                     member.map(|member| member.protocols.iter().map(|it| (&it.name, &it.metadata)));
+
                 (
                     known.map(|known| protocols_bytes(join, known)),
                     group.pending_joins.contains(join.member_id.as_str()),
@@ -213,6 +218,7 @@ impl Admission<'_> {
                         .iter()
                         .flat_map(|it| &it.supported_protocols)
                 });
+
                 (
                     known.map(|known| {
                         protocols_bytes(join, known.map(|it| (&it.name, &it.metadata)))
@@ -222,9 +228,11 @@ impl Admission<'_> {
             }
             _ => (None, false),
         };
+
         if let Some(known_bytes) = known_bytes {
             return Some((Growth::Running, sent_bytes.saturating_sub(known_bytes)));
         }
+
         // The id of a member repeats the name of its client or instance.
         let names_bytes =
             2 * (text_bytes(&join.client_id) + optional_texts_bytes([&join.instance_id]));
@@ -242,11 +250,13 @@ impl Admission<'_> {
         if group.state != GroupState::CompletingRebalance || !group.is_leader(&sync.member_id) {
             return None;
         }
+
         let known_bytes: usize = group
             .members
             .values()
             .map(|member| block_bytes(member.assignment.len()))
             .sum();
+
         let bytes: usize = sync
             .assignments
             .iter()
@@ -263,6 +273,7 @@ impl Admission<'_> {
         {
             return None;
         }
+
         let group = self.group::<ConsumerGroup>(&request.group_id);
         let instance_id = request.instance_id.as_deref();
         let member = group.and_then(|group| {
@@ -270,6 +281,7 @@ impl Admission<'_> {
                 .members
                 .get(holder_id(group, &request.member_id, instance_id))
         });
+
         let names = request
             .subscribed_topic_names
             .as_deref()
@@ -281,6 +293,7 @@ impl Admission<'_> {
                 &request.subscribed_topic_regex,
             ])
             + texts_bytes(names);
+
         let is_new = |pattern: &str| {
             !pattern.is_empty() && group.is_none_or(|group| group.regexes.of(pattern) == 0)
         };
@@ -293,6 +306,7 @@ impl Admission<'_> {
         } else {
             0
         };
+
         let partitions = self.further_partitions(group, names.iter().map(String::as_str));
         let known_bytes = member.map(|member| consumer::group::details_bytes(member));
         let shared_bytes = matches_bytes + partitions * PARTITION_BYTES;
@@ -312,12 +326,14 @@ impl Admission<'_> {
         {
             return None;
         }
+
         let names_bytes =
             text_bytes(&heartbeat.client_id) + optional_texts_bytes([&request.rack_id]);
         let topics = request
             .subscribed_topic_names
             .as_deref()
             .unwrap_or_default();
+
         self.share_member(
             &request.group_id,
             &request.member_id,
@@ -340,6 +356,7 @@ impl Admission<'_> {
             .and_then(|it| it.members.get(member_id))
             .map(|it| share::group::details_bytes(it));
         let partitions = self.further_partitions(group, topics.iter().map(String::as_str));
+
         self.modern_member(
             group_id,
             joins,
@@ -353,6 +370,7 @@ impl Admission<'_> {
         let Some(group) = self.group::<ShareGroup>(group_id) else {
             return group_bytes(group_id) + offsets.len() * PARTITION_BYTES;
         };
+
         offsets
             .iter()
             .filter(|start| !group.state_partitions.is_initialized(start.partition))
@@ -365,6 +383,7 @@ impl Admission<'_> {
         if request.member_epoch < JOIN_EPOCH {
             return None;
         }
+
         let group = self.group::<StreamsGroup>(&request.group_id);
         let instance_id = request.instance_id.as_deref();
         let member = group.and_then(|group| {
@@ -372,6 +391,7 @@ impl Admission<'_> {
                 .members
                 .get(holder_id(group, &request.member_id, instance_id))
         });
+
         let tags = request.client_tags.iter().flatten();
         let details_bytes = text_bytes(&heartbeat.client_id)
             + optional_texts_bytes([&request.instance_id, &request.rack_id, &request.process_id])
@@ -382,7 +402,9 @@ impl Admission<'_> {
             + tags
                 .map(|tag| streams::group::tag_bytes(&tag.key, &tag.value))
                 .sum::<usize>();
+
         let mut shared_bytes = 0;
+
         if let Some(topology) = &heartbeat.topology
             && group.is_none_or(|group| group.topology.is_none())
         {
@@ -393,6 +415,7 @@ impl Admission<'_> {
             shared_bytes +=
                 topology.memory_bytes() + topology.configured_bytes() + tasks * TASK_BYTES;
         }
+
         let known_bytes = member.map(|member| streams::group::details_bytes(member));
         let joins = request.member_epoch == JOIN_EPOCH;
         self.modern_member(
@@ -426,6 +449,7 @@ fn protocols_bytes<'a>(
     let mut topics = 0;
     for (name, metadata) in protocols {
         bytes += protocol_bytes(name, metadata);
+
         if join.protocol_type == CONSUMER_PROTOCOL_TYPE {
             // The number of topics follows the version, and each name takes at least two bytes.
             let mut reader = Reader::new(metadata);
@@ -436,6 +460,7 @@ fn protocols_bytes<'a>(
             topics = topics.max(usize::try_from(count).unwrap_or(0).min(metadata.len() / 2));
         }
     }
+
     bytes + topics * SUBSCRIBED_TOPIC_BYTES
 }
 

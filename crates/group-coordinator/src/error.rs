@@ -36,6 +36,7 @@ impl GroupError {
             ErrorCode::UnsupportedVersion => "The version of API is not supported.",
             _ => return self,
         };
+
         Self::new(
             self.code,
             self.message.unwrap_or_else(|| default.to_owned()),

@@ -114,6 +114,7 @@ impl Group {
             Self::Share(group) => group.memory_bytes(),
             Self::Streams(group) => group.memory_bytes(),
         };
+
         group_bytes(self.id()) + self.rebalances().memory_bytes() + own_bytes
     }
 

@@ -117,6 +117,7 @@ impl Groups {
                 .latest()
                 .is_some_and(|(_, at_ms)| at_ms >= time_ms)
         };
+
         self.iter()
             .filter(is_recent)
             .map(|group| (Arc::clone(group.id()), group.rebalances().clone()))
@@ -131,18 +132,21 @@ impl Groups {
                     .iter()
                     .any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
         };
+
         // Kafka's filter spells one state differently from its responses.
         let has_state = |state: &str| {
             names(states, state) || (state == "NotReady" && names(states, "not_ready"))
         };
         let is_listed =
             |group: &&Group| names(types, group.group_type()) && has_state(&group.state());
+
         let listed = |group: &Group| ListedGroup {
             group_id: group.id().as_ref().to_owned(),
             protocol_type: group.protocol_type().to_owned(),
             group_state: group.state(),
             group_type: group.group_type().to_owned(),
         };
+
         self.iter().filter(is_listed).map(listed).collect()
     }
 }

@@ -76,16 +76,19 @@ impl OffsetManager {
         for pending in self.pending.iter() {
             let group_id = &*pending.group_id;
             let topic = pending.topic.as_str();
+
             let offsets = self.committed.of_group(group_id);
             if offsets.is_none() && groups.insert(group_id) {
                 bytes += first_of_group_bytes(group_id);
             }
+
             if offsets.is_none_or(|offsets| offsets.topic(topic).is_none())
                 && topics.insert((group_id, topic))
             {
                 bytes += first_of_topic_bytes(topic);
             }
         }
+
         bytes
     }
 
@@ -102,13 +105,16 @@ impl OffsetManager {
             partition,
             committed,
         } = record;
+
         let Some(mut committed) = committed else {
             self.committed.remove(&group_id, &topic, partition);
             self.pending.remove(&group_id, &topic, partition);
             return;
         };
+
         committed.record_offset = position.offset;
         groups.ensure_exists(&group_id);
+
         match position.transactional_producer_id {
             Some(producer_id) => {
                 self.pending
@@ -127,6 +133,7 @@ impl OffsetManager {
     ) {
         for pending in self.pending.end(producer_id) {
             groups.ensure_exists(&pending.group_id);
+
             // A regular commit may have overtaken the transaction; the later record wins.
             let current = self
                 .committed

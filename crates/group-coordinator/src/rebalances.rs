@@ -63,6 +63,7 @@ impl Cause {
             client_id: shortened(client_id),
             client_host: shortened(client_host),
         };
+
         Self {
             member: Some(Box::new(member)),
             ..self
@@ -102,12 +103,14 @@ impl Cause {
         let mut reasons: Vec<_> = changes.iter().map(|(reason, _)| *reason).collect();
         reasons.sort_unstable();
         reasons.dedup();
+
         let topics = |reason| {
             changes
                 .iter()
                 .filter(move |change| change.0 == reason)
                 .map(|change| change.1)
         };
+
         reasons
             .into_iter()
             .map(|reason| Self::new(reason).with_topics(topics(reason)))
@@ -118,6 +121,7 @@ impl Cause {
     pub(crate) fn warn_of_slow_poll(&self, group_id: &str) {
         /// All groups share the log.
         static LINES: LogRateLimiter = LogRateLimiter::new();
+
         let is_slow = self.reason.is_slow_poll(self.client_reason.as_deref());
         if let Some(MemberIdentity {
             client_id,
@@ -168,6 +172,7 @@ impl Cause {
                     + optional_texts_bytes([instance_id])
             },
         );
+
         block_bytes(size_of::<Self>())
             + member_bytes
             + optional_texts_bytes([&self.client_reason])
@@ -198,6 +203,7 @@ impl Rebalance {
                 RebalanceReason::Joined | RebalanceReason::Left
             )
         };
+
         if self.causes.len() == CAUSES_MAX {
             self.omitted_cause_count = self.omitted_cause_count.saturating_add(1);
             match self.causes.iter().rposition(is_routine) {
@@ -205,6 +211,7 @@ impl Rebalance {
                 _ => return,
             }
         }
+
         self.causes.push(cause);
     }
 }
@@ -245,12 +252,15 @@ impl RebalanceHistory {
             causes: Vec::new(),
             omitted_cause_count: 0,
         };
+
         causes.into_iter().for_each(|cause| rebalance.add(cause));
         rebalance.causes.shrink_to_fit();
+
         let rebalances = Arc::make_mut(self.0.get_or_insert_default());
         if rebalances.len() == REBALANCES_MAX {
             rebalances.remove(0);
         }
+
         rebalances.push(Arc::new(rebalance));
     }
 
@@ -311,6 +321,7 @@ impl RebalanceHistory {
             omitted_cause_count: it.omitted_cause_count,
             causes: it.causes.iter().map(Cause::describe).collect(),
         });
+
         described.collect()
     }
 }
@@ -325,6 +336,7 @@ mod tests {
         for epoch in 1..=100 {
             history.start(epoch, epoch.into(), [Cause::new(RebalanceReason::Joined)]);
         }
+
         let epochs = |since_ms| {
             history
                 .describe(since_ms)
@@ -332,6 +344,7 @@ mod tests {
                 .map(|it| it.epoch)
                 .collect::<Vec<_>>()
         };
+
         assert_eq!(epochs(0), (69..=100).rev().collect::<Vec<_>>());
         assert_eq!(epochs(99), [100, 99]);
     }
@@ -341,6 +354,7 @@ mod tests {
         let mut history = RebalanceHistory::EMPTY;
         history.start(1, 0, vec![Cause::new(RebalanceReason::Joined); 20]);
         history.add(Cause::new(RebalanceReason::MissedJoin));
+
         let rebalance = history.describe(0).remove(0);
         assert_eq!(
             (rebalance.causes.len(), rebalance.omitted_cause_count),
@@ -360,6 +374,7 @@ mod tests {
             .with_client_reason(Some(&long))
             .with_topics([&long; 100])
             .describe();
+
         let cut = "ü".repeat(127);
         assert_eq!(
             (&cause.client_id, cause.client_reason.as_ref()),

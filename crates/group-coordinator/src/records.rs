@@ -65,9 +65,11 @@ fn encode_classic_group(
 ) -> bool {
     key.int16(GroupMetadataKey::TYPE);
     key.string(group_id, false);
+
     let Some(metadata) = metadata else {
         return false;
     };
+
     value.int16(GROUP_METADATA_VERSION);
     metadata.encode(value, GROUP_METADATA_VERSION);
     true
@@ -96,9 +98,11 @@ impl GroupRecord {
                 key.string(group_id, false);
                 key.string(topic, false);
                 key.int32(*partition);
+
                 let Some(committed) = committed else {
                     return false;
                 };
+
                 let version = if committed.expire_timestamp_ms.is_some() {
                     OFFSET_COMMIT_WITH_EXPIRY_VERSION
                 } else {
@@ -106,6 +110,7 @@ impl GroupRecord {
                 };
                 value.int16(version);
                 committed.to_value().encode(value, version);
+
                 true
             }
             Self::Group {
@@ -140,6 +145,7 @@ impl GroupRecord {
                     >(value)?)),
                     None => None,
                 };
+
                 Ok(Self::Offset(OffsetRecord {
                     group_id: key.group.into(),
                     topic: key.topic.into(),
@@ -152,6 +158,7 @@ impl GroupRecord {
                 let value = value
                     .map(decode_versioned::<GroupMetadataValue>)
                     .transpose()?;
+
                 Ok(Self::Group {
                     group_id: key.group.into(),
                     value,
@@ -219,6 +226,7 @@ mod tests {
             topic_id: Uuid([7; 16]),
             ..CommittedOffset::default()
         }));
+
         let (key, value) = encoded(&record);
         let value = value.unwrap();
         assert_eq!(&key[..], [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 3]);
@@ -250,6 +258,7 @@ mod tests {
         let (key, value) = encoded(&offset_record(None));
         assert_eq!(value, None);
         assert_eq!(decoded(&key, None), offset_record(None));
+
         let unknown = Bytes::from_static(&[0, 99, 0, 1, b'g']);
         assert_eq!(
             GroupRecord::decode(&unknown, None).err(),

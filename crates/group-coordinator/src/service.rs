@@ -92,6 +92,7 @@ impl GroupCoordinator {
             load_buffer_bytes: config.load_buffer_bytes,
             budget: config.budget.clone(),
         };
+
         let randomness = Arc::clone(&environment.randomness);
         let tasks = environment.data_runtime.clone();
         let shard_config = Arc::clone(&config);
@@ -100,6 +101,7 @@ impl GroupCoordinator {
             GroupShard::new(Arc::clone(&shard_config), Arc::clone(&shard_cluster))
         };
         let runtime = CoordinatorRuntime::new(runtime_config, logs, environment, new_shard);
+
         Self(Arc::new(Shared {
             config,
             runtime,
@@ -145,6 +147,7 @@ impl GroupCoordinator {
                 }
             }
         };
+
         partition_for(group_id, count)
     }
 

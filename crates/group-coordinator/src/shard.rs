@@ -86,6 +86,7 @@ impl Coordinator for GroupShard {
         value: Option<&Bytes>,
     ) -> Result<(), ReplayError> {
         self.state.stale_records.note(key, value);
+
         match GroupRecord::decode(key, value)? {
             GroupRecord::Group {
                 group_id,
@@ -97,6 +98,7 @@ impl Coordinator for GroupShard {
             }
             record => self.apply(record, position),
         }
+
         Ok(())
     }
 
@@ -131,6 +133,7 @@ impl Coordinator for GroupShard {
             now,
             effects,
         };
+
         match input {
             Input::Loaded => self.state.loaded(context),
             Input::Request(request) => {
@@ -149,6 +152,7 @@ impl Coordinator for GroupShard {
         let ShardState {
             groups, offsets, ..
         } = &mut self.state;
+
         match record {
             GroupRecord::Offset(record) => offsets.apply(groups, record, position),
             // A classic group has already changed when its record was decided. The record is only for the log.
@@ -185,6 +189,7 @@ impl Coordinator for GroupShard {
             streams_groups,
             ..
         } = &self.state;
+
         groups.iter().map(Group::memory_bytes).sum::<usize>()
             + offsets.memory_bytes()
             + consumer_groups.memory_bytes()
@@ -212,12 +217,14 @@ impl ShardState {
         if !context.effects.memory.is_limited() {
             return Some(request);
         }
+
         let Self {
             groups,
             offsets,
             streams_groups,
             ..
         } = self;
+
         Admission {
             groups,
             offsets,
@@ -241,6 +248,7 @@ impl ShardState {
                 .extend(repair.into_iter().map(GroupRecord::Raw));
             context.effects.allow_split();
         }
+
         for id in self
             .groups
             .iter()
@@ -256,6 +264,7 @@ impl ShardState {
                 {
                     tracing::info!(group_id = %id, "removing a share group whose id has committed offsets");
                     context.effects.records.extend(group.tombstones());
+
                     // Kafka would serve no offsets that the tombstones leave without a group.
                     let value = Some(ClassicGroup::created_value(context.now.wall_ms));
                     context.effects.append(GroupRecord::Group {
@@ -278,6 +287,7 @@ impl ShardState {
                     .restart_all_sessions(context.effects),
             }
         }
+
         self.offsets
             .follow_truncations(context, &context.cluster.truncations());
         schedule_expiry(context);
@@ -292,6 +302,7 @@ impl ShardState {
             streams_groups,
             ..
         } = self;
+
         match request {
             // In a consumer group, generations and assignments come from the log, so these replies wait for it.
             GroupRequest::Join(join, responder)
@@ -328,6 +339,7 @@ impl ShardState {
                 } else {
                     classic::heartbeat::heartbeat(groups, context, &request)
                 };
+
                 context.reply_to_member(responder, code.code(), code);
             }
             GroupRequest::Leave {
@@ -344,6 +356,7 @@ impl ShardState {
                 } else {
                     classic::leave::leave(groups, context, &group_id, members)
                 };
+
                 context.effects.reply(responder, result);
             }
             GroupRequest::Describe {
@@ -475,6 +488,7 @@ impl ShardState {
             streams_groups,
             ..
         } = self;
+
         match timer {
             GroupTimer::Session {
                 group_id,
@@ -533,6 +547,7 @@ impl ShardState {
             streams_groups,
             ..
         } = self;
+
         match completion {
             GroupCompletion::Assigned {
                 group_id,

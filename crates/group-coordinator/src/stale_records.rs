@@ -80,12 +80,14 @@ impl StaleRecords {
         let Some(kind) = record_types_of(key) else {
             return;
         };
+
         // All keys start with the group's id.
         let Ok(GroupMetadataKey { group }) =
             GroupMetadataKey::decode(&mut Reader::new(&key.slice(2..)), 0)
         else {
             return;
         };
+
         let records = self.0.entry(group.clone()).or_default();
         // The tombstone of a classic group ends a group of any kind.
         if (value.is_some() || *kind == CLASSIC) && records.kind() != Some(kind) {
@@ -93,7 +95,9 @@ impl StaleRecords {
                 .stale
                 .extend(std::mem::take(&mut records.current).into_keys());
         }
+
         records.stale.remove(key);
+
         // Copies, because the originals are parts of a large buffer.
         match value {
             Some(value) => records
@@ -101,6 +105,7 @@ impl StaleRecords {
                 .insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)),
             None => records.current.remove(key),
         };
+
         if records.current.is_empty() && records.stale.is_empty() {
             self.0.remove(&group);
         }
@@ -119,6 +124,7 @@ impl StaleRecords {
                         .iter()
                         .map(|(key, value)| (key.clone(), Some(value.clone()))),
                 );
+
                 (group_id.as_str(), repair)
             })
     }
@@ -128,6 +134,7 @@ impl StaleRecords {
 /// whatever it is.
 fn tombstones(group_id: &str, mut keys: BTreeSet<Bytes>) -> Vec<RawRecord> {
     keys.insert(key_of(GroupMetadataKey::TYPE, group_id));
+
     let mut records = Vec::new();
     for kind in GROUP_TYPES {
         if keys.iter().any(|key| record_types_of(key) == Some(kind)) {
@@ -137,6 +144,7 @@ fn tombstones(group_id: &str, mut keys: BTreeSet<Bytes>) -> Vec<RawRecord> {
                     .map(|record_type| key_of(*record_type, group_id)),
             );
         }
+
         for record_type in kind.types {
             let of_type = keys
                 .iter()
@@ -144,5 +152,6 @@ fn tombstones(group_id: &str, mut keys: BTreeSet<Bytes>) -> Vec<RawRecord> {
             records.extend(of_type.map(|key| (key.clone(), None)));
         }
     }
+
     records
 }

@@ -61,20 +61,24 @@ fn uncommitted(
     if group.member_count() == 0 || matches!(group, Group::Share(_)) {
         return Vec::new();
     }
+
     let mut committed = BTreeMap::<&str, usize>::new();
     for (topic, ..) in offsets {
         *committed.entry(topic.as_str()).or_default() += 1;
     }
+
     let missing = |name: &str| {
         let topic = cluster.topic(name)?;
         let count = usize::try_from(topic.partition_count)
             .ok()?
             .checked_sub(committed.get(name).copied().unwrap_or(0))?;
+
         (count > 0).then_some(UncommittedPartitions {
             topic: topic.name,
             count,
         })
     };
+
     BTreeSet::from_iter(group.subscribed_topics())
         .into_iter()
         .filter_map(missing)
@@ -94,6 +98,7 @@ pub(crate) fn summarize(
                     .into_iter()
                     .map(|(partition, committed)| (topic.clone(), partition, committed.offset))
             });
+
     // A client may commit a negative offset, which stands for none.
     let offsets: Vec<_> = offsets.filter(|(.., offset)| *offset >= 0).collect();
     GroupSummary {
@@ -132,6 +137,7 @@ pub(crate) fn summarize_readers(
         if !is_subscribed && !has_offsets && !group.has_share_state() {
             return None;
         }
+
         let mut summary = summarize(group, offsets, cluster);
         summary
             .offsets
@@ -139,9 +145,11 @@ pub(crate) fn summarize_readers(
         summary
             .uncommitted
             .retain(|it| topics.contains(it.topic.as_str()));
+
         summary.share_partitions.retain(|(id, _)| ids.contains(id));
         (is_subscribed || !summary.offsets.is_empty() || !summary.share_partitions.is_empty())
             .then_some(summary)
     };
+
     groups.iter().filter_map(reader).collect()
 }

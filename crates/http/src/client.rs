@@ -89,6 +89,7 @@ impl HttpClient {
             network,
             offload,
         };
+
         Self {
             pool: Mutex::new(Pool::new(&connector)),
             connector,
@@ -122,6 +123,7 @@ impl HttpClient {
     ) -> Result<Response<Bytes>, HttpError> {
         let pool = self.pool();
         let may_be_kept = pool.has_answered.load(Ordering::Relaxed);
+
         match self.exchange_with(&pool, request.clone(), limits).await {
             Err(HttpError::NoResponse(_)) if pool.has_answered.load(Ordering::Relaxed) => {}
             // Load balancers send this status when they close an idle connection.
@@ -130,6 +132,7 @@ impl HttpClient {
             }
             result => return result,
         }
+
         self.exchange_with(&self.pool(), request, limits).await
     }
 
@@ -155,6 +158,7 @@ impl HttpClient {
             .uri()
             .authority()
             .filter(|_| request.uri().scheme_str() == Some(scheme));
+
         // The pool would leave out a default port that the URL spells out.
         let host = HeaderValue::from_str(authority.ok_or(HttpError::OtherScheme(scheme))?.as_str());
         request
@@ -178,11 +182,14 @@ impl HttpClient {
                 HttpError::NoResponse(error)
             }
         })?;
+
         pool.has_answered.store(true, Ordering::Relaxed);
+
         // A server that is being replaced may go on answering with errors while its name leads to the successor.
         if !response.status().is_server_error() {
             mem::forget(guard);
         }
+
         Ok(response)
     }
 
@@ -197,6 +204,7 @@ impl HttpClient {
             connection.wait_for_connection_metadata().await;
             sleep(limits.time).await;
         };
+
         let response = async {
             let (head, body) = self
                 .send_with(pool, request.map(Full::new))
@@ -205,8 +213,10 @@ impl HttpClient {
             let guard = FailureGuard(pool);
             let body = read_to_end(body, limits.size_bytes).await?;
             mem::forget(guard);
+
             Ok(Response::from_parts(head, body))
         };
+
         tokio::select! {
             biased;
             response = response => response,
@@ -221,6 +231,7 @@ impl Pool {
         builder
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIME_MAX);
+
         Arc::new(Self {
             client: builder.build(connector.clone()),
             created: Instant::now(),
@@ -240,7 +251,9 @@ async fn read_to_end(mut body: Incoming, size_bytes_max: usize) -> Result<Bytes,
         if data.len() > size_bytes_max - bytes.len() {
             return Err(HttpError::TooLong(size_bytes_max));
         }
+
         bytes.extend_from_slice(&data);
     }
+
     Ok(bytes.freeze())
 }

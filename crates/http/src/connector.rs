@@ -50,6 +50,7 @@ impl HttpConnector {
             .iter()
             .try_for_each(|proxy| proxy.check_supported(url))
             .map_err(io::Error::other)?;
+
         let proxy = proxy.as_ref().filter(|proxy| proxy.serves(url));
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
         let address = proxy.map_or((host, port(url)), |proxy| (proxy.host.as_str(), proxy.port));
@@ -65,6 +66,7 @@ impl HttpConnector {
                 io::Error::other(format!("cannot reach the proxy {host}:{port}: {error}"))
             }
         })?);
+
         // Encrypted requests go through a tunnel instead.
         stream.is_proxied = proxy.is_some() && tls.is_none();
         Ok(stream)
@@ -78,10 +80,12 @@ impl HttpConnector {
         mut stream: Box<dyn ByteStream>,
     ) -> io::Result<Box<dyn ByteStream>> {
         let host = url.host().unwrap_or_default();
+
         if let Some(tls) = self.settings.tls.clone() {
             if proxy.is_some() {
                 stream = tunnel(stream, &format!("{host}:{}", port(url))).await?;
             }
+
             let tls = match tls {
                 Tls::Stores(options) => self.offload.run(move || ClientTls::new(&options)).await,
                 Tls::Fixed(tls) => Ok(tls),
@@ -91,6 +95,7 @@ impl HttpConnector {
                 .map_err(io::Error::other)?;
             poll_fn(|context| stream.poll_established(context)).await?;
         }
+
         Ok(stream)
     }
 }
@@ -115,8 +120,10 @@ async fn tunnel(stream: Box<dyn ByteStream>, target: &str) -> io::Result<Box<dyn
                 response.status()
             )));
         }
+
         hyper::upgrade::on(response).await.map_err(io::Error::other)
     };
+
     match tokio::join!(connecting, connection.with_upgrades())
         .0?
         .downcast::<HttpStream>()

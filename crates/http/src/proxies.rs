@@ -34,6 +34,7 @@ impl Proxy {
                 .map(|value| value.trim_matches(['"', '\'']))
         };
         let text = |name: &str| value(name).filter(|value| !value.is_empty());
+
         let (scheme, default_port) = if url.scheme_str() == Some("https") {
             ("https.", 443)
         } else {
@@ -42,6 +43,7 @@ impl Proxy {
         let named = [scheme, ""]
             .into_iter()
             .find_map(|prefix| Some((prefix, text(&format!("{prefix}proxyHost"))?)));
+
         let exceptions = match value("http.nonProxyHosts") {
             Some("") => String::new(),
             hosts => format!(
@@ -49,10 +51,12 @@ impl Proxy {
                 hosts.unwrap_or_default().to_ascii_lowercase()
             ),
         };
+
         let Some((prefix, host)) = named else {
             let Some(host) = text("socksProxyHost") else {
                 return Ok(None);
             };
+
             // It is kept, because a redirection may lead to a host that is no exception.
             let proxy = Self {
                 host: host.to_owned(),
@@ -60,9 +64,11 @@ impl Proxy {
                 exceptions,
                 is_socks: true,
             };
+
             proxy.check_supported(url)?;
             return Ok(Some(proxy));
         };
+
         let port = match text(&format!("{prefix}proxyPort")) {
             Some(port) => port.parse().map_err(|_| SettingsError::InvalidProxyPort {
                 property: format!("{prefix}proxyPort"),
@@ -70,6 +76,7 @@ impl Proxy {
             })?,
             None => default_port,
         };
+
         Ok(Some(Self {
             host: host.trim_matches(['[', ']']).to_owned(),
             port,

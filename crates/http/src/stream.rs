@@ -54,10 +54,12 @@ impl Read for HttpStream {
         let Self { inner, buffer, .. } = self.get_mut();
         let limit = cursor.remaining().min(READ_BYTES_MAX);
         buffer.reserve(limit);
+
         let read = inner
             .poll_read(context, buffer, limit)
             .map_ok(|_| cursor.put_slice(buffer));
         buffer.clear();
+
         read
     }
 }
@@ -81,12 +83,14 @@ impl Write for HttpStream {
             self.blocked = None;
             return written;
         }
+
         ready!(
             self.blocked
                 .get_or_insert_with(|| Box::pin(sleep(BLOCKED_TIME_MAX)))
                 .as_mut()
                 .poll(context)
         );
+
         self.inner.abandon();
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }

@@ -79,6 +79,7 @@ impl Servers {
             open_count: watch::Sender::new(0),
             requests: Mutex::default(),
         });
+
         for address in [(FIRST, 80), (FIRST, 443), (SECOND, 80)].map(SocketAddr::from) {
             let (servers, mut acceptor) = (
                 Arc::clone(&servers),
@@ -87,12 +88,14 @@ impl Servers {
                     .listen(&address.to_string(), address)
                     .unwrap(),
             );
+
             tokio::spawn(async move {
                 while let Ok(stream) = poll_fn(|context| acceptor.poll_accept(context)).await {
                     tokio::spawn(Arc::clone(&servers).serve(stream, address));
                 }
             });
         }
+
         servers
     }
 
@@ -100,12 +103,15 @@ impl Servers {
     async fn serve(self: Arc<Self>, mut stream: Box<dyn ByteStream>, address: SocketAddr) {
         self.accepted_count.fetch_add(1, Ordering::Relaxed);
         self.open_count.send_modify(|count| *count += 1);
+
         if address.port() == 443 {
             stream = self.tls.lock().as_ref().unwrap().accept(stream);
         }
+
         let answer = async |request: Request<Incoming>| {
             let path = request.uri().path().to_owned();
             self.requests.lock().push(path.clone());
+
             let text = |text: String| Either::Left(Full::new(Bytes::from(text)));
             let response = match path.as_str() {
                 "/echo" => Response::builder().body(Either::Right(request.into_body())),
@@ -116,8 +122,10 @@ impl Servers {
                 "/hang" => pending().await,
                 _ => Response::builder().body(text(address.ip().to_string())),
             };
+
             Ok(response.unwrap())
         };
+
         // The tests break many connections.
         let _ = http1::Builder::new()
             .serve_connection(HttpStream::new(stream), service_fn(answer))
@@ -137,6 +145,7 @@ impl Servers {
             CONNECT_TIMEOUT,
             JavaOptions(""),
         );
+
         HttpClient::new(
             settings.unwrap(),
             Arc::clone(self) as _,
@@ -158,6 +167,7 @@ impl Servers {
             })
             .unwrap(),
         );
+
         certified.cert.pem()
     }
 
@@ -184,6 +194,7 @@ async fn post(client: &HttpClient, url: &str, body: Bytes) -> Result<Bytes, Http
 /// The body of the response, or the error.
 async fn ask(client: &HttpClient, url: &str) -> String {
     let response = post(client, url, Bytes::new()).await;
+
     // The pool gets the connection back in another task.
     tokio::task::yield_now().await;
     response.map_or_else(
@@ -225,6 +236,7 @@ async fn connections_close_when_they_are_idle_or_the_client_is_gone() {
     let servers = Servers::start();
     let client = servers.client();
     fill_pool(&client).await;
+
     // The pool looks for idle connections once in this time.
     timeout(
         IDLE_TIME_MAX * 2 + Duration::from_secs(1),
@@ -232,6 +244,7 @@ async fn connections_close_when_they_are_idle_or_the_client_is_gone() {
     )
     .await
     .unwrap();
+
     fill_pool(&client).await;
     drop(client);
     timeout(Duration::from_secs(1), servers.all_closed())
@@ -251,6 +264,7 @@ async fn a_kept_connection_that_the_server_has_closed_costs_no_request() {
             .set_delay(FIRST, CLIENT, Duration::from_millis(100));
         servers.network.close_all(FIRST);
         advance(pause).await;
+
         let accepted_count = servers.accepted_count();
         assert_eq!(
             post(&client, "http://service/echo", "body".into())
@@ -270,6 +284,7 @@ async fn a_request_is_repeated_only_after_a_kept_connection_and_only_once() {
         ask(&client, "http://service/break").await,
         "connection closed before message completed"
     );
+
     ask(&client, "http://service/fine").await;
     assert_eq!(
         ask(&client, "http://service/break").await,
@@ -288,6 +303,7 @@ async fn a_timeout_of_a_kept_connection_repeats_the_request_on_a_new_one() {
     for _ in 0..2 {
         ask(&client, "http://service/idle").await;
     }
+
     assert_eq!(
         (servers.requests.lock().len(), servers.accepted_count()),
         (3, 2)
@@ -302,6 +318,7 @@ async fn kept_connections_that_have_gone_silent_cost_one_request_together() {
         fill_pool(&client).await;
         servers.network.cut(FIRST, CLIENT);
         *servers.address.lock() = Some(SECOND);
+
         if gives_up_itself {
             let request = Request::get("http://service").body(String::new()).unwrap();
             timeout(Duration::from_secs(1), client.send(request))
@@ -312,6 +329,7 @@ async fn kept_connections_that_have_gone_silent_cost_one_request_together() {
             assert_eq!(ask(&client, "http://service").await, "timed out");
             assert_eq!(started.elapsed().as_secs(), LIMITS.time.as_secs());
         }
+
         assert_eq!(ask(&client, "http://service").await, "127.0.0.3");
     }
 }
@@ -330,6 +348,7 @@ async fn a_name_is_looked_up_again_after_a_failure() {
         *servers.address.lock() = address;
         assert_eq!(ask(&client, "http://service").await, expected);
     }
+
     assert_eq!(ask(&client, "http://service/busy").await, "");
     assert_eq!(ask(&client, "http://service").await, "127.0.0.3");
 }
@@ -344,6 +363,7 @@ async fn a_busy_client_follows_a_name_within_a_minute() {
         *servers.address.lock() = Some(SECOND);
         advance(Duration::from_secs(1)).await;
     }
+
     assert_eq!(
         (
             ask(&client, "http://service").await.as_str(),
@@ -361,7 +381,9 @@ async fn each_new_connection_reads_the_trust_store() {
     let client = servers.client_for("https://service", store.path().to_str().unwrap());
     std::fs::write(&store, servers.renew_certificate()).unwrap();
     assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
+
     let renewed = servers.renew_certificate();
+
     assert_eq!(
         (
             ask(&client, "https://service").await.as_str(),
@@ -369,12 +391,15 @@ async fn each_new_connection_reads_the_trust_store() {
         ),
         ("127.0.0.2", 1)
     );
+
     advance(REUSE_TIME_MAX).await;
+
     let refusal = ask(&client, "https://service").await;
     assert_eq!(
         refusal,
         "invalid peer certificate: no certificate of the trust store has signed it"
     );
+
     std::fs::write(&store, renewed).unwrap();
     assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
 }
@@ -397,9 +422,11 @@ async fn a_client_of_the_own_server_trusts_what_the_key_store_had_at_the_start()
                 std::fs::write(folder.path().join(name), text).unwrap();
             }
         };
+
         renew_store();
         let text = |name: &str| (name == KEY_STORE).then(|| store.display().to_string());
         *servers.tls.lock() = server_tls(&text).unwrap();
+
         let settings =
             ClientSettings::of_own_server(own_client_tls(&text).unwrap(), CONNECT_TIMEOUT);
         let client = HttpClient::new(
@@ -409,6 +436,7 @@ async fn a_client_of_the_own_server_trusts_what_the_key_store_had_at_the_start()
         );
         renew_store();
         assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
+
         servers.renew_certificate();
         advance(REUSE_TIME_MAX).await;
         assert!(
@@ -425,6 +453,7 @@ async fn bodies_stream_both_ways() {
     let servers = Servers::start();
     let store = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&store, servers.renew_certificate()).unwrap();
+
     for url in ["http://service/echo", "https://service/echo"] {
         let client = servers.client_for(url, store.path().to_str().unwrap());
         let (pieces, mut receiver) = mpsc::channel(1);
@@ -436,12 +465,14 @@ async fn bodies_stream_both_ways() {
             .await
             .unwrap()
             .into_body();
+
         // Each piece comes back before the next one exists, and is larger than the buffers of the network.
         for number in 0..8 {
             let piece: Bytes = (0..400_000_u32)
                 .map(|at| (at % 251) as u8 ^ number)
                 .collect();
             pieces.send(piece.clone()).await.unwrap();
+
             let mut echo = Vec::new();
             while echo.len() < piece.len() {
                 echo.extend(
@@ -454,11 +485,14 @@ async fn bodies_stream_both_ways() {
                         .unwrap(),
                 );
             }
+
             assert!(echo == piece, "{url}: piece {number}");
+
             // The transfer outlasts its pool.
             advance(REUSE_TIME_MAX / 4).await;
             assert_eq!(post(&client, url, "other".into()).await.unwrap(), "other");
         }
+
         drop(pieces);
         assert!(response.frame().await.is_none());
     }
@@ -467,6 +501,7 @@ async fn bodies_stream_both_ways() {
 #[tokio::test(start_paused = true)]
 async fn a_body_that_nobody_reads_holds_up_its_source() {
     static PIECE: [u8; 64 << 10] = [7; _];
+
     let servers = Servers::start();
     let taken_count = Arc::new(AtomicUsize::new(0));
     let client = servers.client();
@@ -483,6 +518,7 @@ async fn a_body_that_nobody_reads_holds_up_its_source() {
         )
         .await
         .unwrap();
+
     timeout(Duration::from_secs(10), servers.all_closed())
         .await
         .unwrap_err();
@@ -497,16 +533,19 @@ async fn an_upload_that_has_timed_out_gives_its_memory_back() {
         bytes: Vec<u8>,
         _sender: oneshot::Sender<()>,
     }
+
     impl AsRef<[u8]> for Upload {
         fn as_ref(&self) -> &[u8] {
             &self.bytes
         }
     }
+
     let servers = Servers::start();
     let (sender, dropped) = oneshot::channel();
     let client = servers.client();
     fill_pool(&client).await;
     servers.network.cut(CLIENT, FIRST);
+
     let upload = Bytes::from_owner(Upload {
         bytes: vec![0; 1 << 20],
         _sender: sender,
@@ -515,6 +554,7 @@ async fn an_upload_that_has_timed_out_gives_its_memory_back() {
         post(&client, "http://service", upload).await,
         Err(HttpError::TimedOut)
     ));
+
     timeout(BLOCKED_TIME_MAX, dropped)
         .await
         .unwrap()
@@ -540,10 +580,12 @@ async fn the_connection_and_the_response_each_have_their_own_time() {
         Err(HttpError::Connect(_))
     ));
     assert_eq!(started.elapsed().as_secs(), CONNECT_TIMEOUT.as_secs());
+
     servers.network.heal();
     servers
         .network
         .set_delay(CLIENT, FIRST, Duration::from_secs(2));
+
     let started = Instant::now();
     assert!(matches!(
         post(&client, "http://service/hang", Bytes::new()).await,

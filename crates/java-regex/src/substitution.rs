@@ -89,6 +89,7 @@ impl Substitution {
                 return Err(SubstitutionError::UnknownGroup(name.clone()));
             }
         }
+
         Ok(Self { pattern, parts })
     }
 
@@ -104,11 +105,13 @@ impl Substitution {
             && let Some(captures) = self.pattern.captures_from_pos(name, from).ok()?
         {
             count -= 1;
+
             let found = captures.get(0)?;
             result.push_str(&name[copied..found.start()]);
             self.parts
                 .iter()
                 .for_each(|part| part.append(&captures, &mut result));
+
             copied = found.end();
             from = match name[copied..].chars().next() {
                 Some(next) if found.start() == copied => copied + next.len_utf8(),
@@ -116,6 +119,7 @@ impl Substitution {
                 _ => copied,
             };
         }
+
         result.push_str(&name[copied..]);
         Some(result)
     }
@@ -167,6 +171,7 @@ fn parts(
                     parts.push(Part::Text('$'));
                     continue;
                 }
+
                 characters.next();
                 let mut group = first;
                 // Further digits belong to the number as long as there is such a group.
@@ -176,10 +181,12 @@ fn parts(
                     group = group * 10 + digit;
                     characters.next();
                 }
+
                 parts.push(Part::Group(group));
             }
             _ => parts.push(Part::Text(character)),
         }
     }
+
     Ok(parts)
 }

@@ -82,10 +82,12 @@ pub(crate) fn translate(pattern: &str) -> Result<String, PatternError> {
         flags: Flags::default(),
         outer_flags: Vec::new(),
     };
+
     let mut text = String::new();
     while let Some(character) = translation.next_significant() {
         text += &translation.element(character)?;
     }
+
     Ok(text)
 }
 
@@ -95,6 +97,7 @@ fn without_quotations(pattern: &str) -> String {
     let mut rest = pattern;
     while let Some((before, after)) = rest.split_once('\\') {
         text += before;
+
         if let Some(after) = after.strip_prefix('Q') {
             let quoted;
             (quoted, rest) = after.split_once(r"\E").unwrap_or((after, ""));
@@ -105,6 +108,7 @@ fn without_quotations(pattern: &str) -> String {
             text.extend(["\\", escaped]);
         }
     }
+
     text + rest
 }
 
@@ -160,6 +164,7 @@ impl<'a> Translation<'a> {
                 .take_while(|it| it.is_digit(radix))
                 .count(),
         );
+
         digits
     }
 
@@ -220,6 +225,7 @@ impl<'a> Translation<'a> {
     /// A range within a class, with the other case of its ASCII letters if case is ignored.
     fn range(&self, first: char, last: char) -> String {
         let mut text = format!("{}-{}", literal(first), literal(last));
+
         if self.flags.case_insensitive {
             for letter in ('A'..='Z')
                 .chain('a'..='z')
@@ -228,24 +234,29 @@ impl<'a> Translation<'a> {
                 text.extend([letter.to_ascii_lowercase(), letter.to_ascii_uppercase()]);
             }
         }
+
         text
     }
 
     /// Translates what follows an opening parenthesis.
     fn group(&mut self) -> Result<String, PatternError> {
         self.outer_flags.push(self.flags);
+
         if !self.skips("?") {
             return Ok("(".to_owned());
         }
+
         if let Some(kind) = ["=", "!", ">", "<=", "<!"]
             .into_iter()
             .find(|kind| self.skips(kind))
         {
             return Ok(format!("(?{kind}"));
         }
+
         if self.skips("<") {
             return Ok(format!("(?<{}>", self.until('>')?));
         }
+
         let mut is_set = true;
         loop {
             match self.next().ok_or(PatternError::Missing(')'))? {
@@ -278,6 +289,7 @@ impl<'a> Translation<'a> {
                 '\\' => self.escaped()?,
                 character => Escaped::Character(character),
             };
+
             // A hyphen makes a range only between two characters.
             let is_range = self
                 .rest
@@ -287,6 +299,7 @@ impl<'a> Translation<'a> {
                 Escaped::Class(class) => class,
                 Escaped::Character(first) if is_range => {
                     self.skips("-");
+
                     let last = match self.next_significant().ok_or(PatternError::Missing(']'))? {
                         '\\' => self.escaped()?,
                         last => Escaped::Character(last),
@@ -294,6 +307,7 @@ impl<'a> Translation<'a> {
                     let Escaped::Character(last) = last else {
                         return Err(PatternError::RangeEndsWithClass);
                     };
+
                     self.range(first, last)
                 }
                 Escaped::Character(character) => self.range(character, character),
@@ -310,6 +324,7 @@ impl<'a> Translation<'a> {
                 text
             }
         };
+
         Ok(Some(if self.skips("k<") {
             let name = self.until('>')?;
             reference(self, format!(r"\k<{name}>"))
@@ -339,6 +354,7 @@ impl<'a> Translation<'a> {
                 if kind.is_ascii_uppercase() { "^" } else { "" }
             )))
         };
+
         let code = match kind {
             'd' | 'D' | 'w' | 'W' | 's' | 'S' if self.flags.unicode_classes => {
                 return Ok(Escaped::Class(format!(r"\{kind}")));
@@ -370,6 +386,7 @@ impl<'a> Translation<'a> {
             _ if kind.is_ascii_alphanumeric() => return Err(PatternError::UnsupportedEscape(kind)),
             _ => Some(kind.into()),
         };
+
         code.and_then(char::from_u32)
             .map(Escaped::Character)
             .ok_or(PatternError::MalformedEscape(kind))
@@ -383,6 +400,7 @@ impl<'a> Translation<'a> {
             self.next().into_iter().collect()
         };
         let is_posix = POSIX_CLASSES.contains(&name.as_str());
+
         Ok(match name.as_str() {
             _ if is_posix && self.flags.unicode_classes || name.starts_with("In") => {
                 return Err(PatternError::UnsupportedProperty(name));

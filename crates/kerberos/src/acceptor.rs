@@ -69,6 +69,7 @@ impl Acceptor {
         let Some((keytab, principal)) = options.keytab.zip(options.principal) else {
             return Err(KerberosError::NoKeytab);
         };
+
         let library = java_options::library()?;
         let keytab = Keytab::new(
             library,
@@ -76,12 +77,14 @@ impl Acceptor {
             Some(principal.as_str()).filter(|principal| *principal != "*"),
         )?;
         keytab.keys()?;
+
         let service = Arc::new(Service {
             keytab,
             has_warned: AtomicBool::new(false),
         });
         let rules = (settings.property)(RULES).unwrap_or_else(|| "DEFAULT".to_owned());
         let rules = PrincipalRules::parse(&rules, library.default_realm().as_deref())?;
+
         Ok(Self {
             service,
             rules,
@@ -109,6 +112,7 @@ impl Acceptor {
                     principal,
                     has_offered: false,
                 };
+
                 // A client that has asked for the proof acknowledges it with an empty token.
                 if proof.is_empty() {
                     accepted.offer()
@@ -127,6 +131,7 @@ impl Acceptor {
                     [layers, _, _, _, ..] if layers & !NO_SECURITY_LAYER[0] == 0 => {}
                     _ => return Err(AcceptError::Invalid(TokenError::SecurityLayer(principal))),
                 }
+
                 self.rules
                     .short_name(&principal)
                     .map(Step::Complete)
@@ -149,9 +154,11 @@ impl Service {
             Ok(Err(error)) => return Err(error.into()),
             Err(fault) => TokenError::Keytab(fault),
         };
+
         if !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(reason = reason.to_string(), "cannot check Kerberos logins");
         }
+
         Err(AcceptError::Transient(reason))
     }
 }

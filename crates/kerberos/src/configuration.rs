@@ -34,6 +34,7 @@ pub(crate) fn check(
             _ => is_found = true,
         }
     }
+
     match failure {
         Some((path, error)) if named.is_some() && !is_found => {
             Err(KerberosError::UnreadableConfiguration {
@@ -68,6 +69,7 @@ mod tests {
             "folder" => Err(io::ErrorKind::IsADirectory.into()),
             _ => Err(io::ErrorKind::NotFound.into()),
         };
+
         check(named, "KRB5_CONFIG", read)
             .err()
             .map(|error| error.to_string())
@@ -80,6 +82,7 @@ mod tests {
                 .unwrap()
                 .starts_with("cannot read missing, which KRB5_CONFIG names")
         );
+
         for named in [None, Some("missing:clean"), Some("folder")] {
             assert_eq!(refusal(named), None, "{named:?}");
         }

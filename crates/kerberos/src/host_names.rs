@@ -47,6 +47,7 @@ pub(crate) trait Resolver {
                 names.push(name);
             }
         }
+
         if names.is_empty() {
             vec![host.to_owned()]
         } else {
@@ -103,6 +104,7 @@ mod tests {
                 "kafka" => &["10.0.0.1", "10.0.0.2", "10.0.0.1"],
                 _ => &[],
             };
+
             addresses
                 .iter()
                 .map(|address| address.parse().unwrap())
@@ -138,6 +140,7 @@ mod tests {
                 Some("b1.east.example.test")
             );
         }
+
         for host in ["b", "kafka", "b1.east.example.test", "unknown"] {
             assert_eq!(Zone.completed_name(host), None, "{host}");
         }

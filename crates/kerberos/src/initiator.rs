@@ -51,9 +51,11 @@ impl Initiator {
             keytab,
             ticket_cache,
         } = settings.module_options()?;
+
         if ticket_cache.is_none() && (keytab.is_none() || principal.is_none()) {
             return Err(KerberosError::NoCredentials);
         }
+
         let service = settings.service_name()?;
         let renewal = Mutex::new(Renewal::new(settings)?);
         let library = java_options::library()?;
@@ -61,6 +63,7 @@ impl Initiator {
             .zip(principal.as_deref())
             .map(|(it, principal)| Keytab::new(library, &it, Some(principal)));
         let keytab = keytab.transpose()?;
+
         // The ticket cache may do for now, and the keytab may be usable by the time its ticket expires.
         if let Some(Err(error)) = keytab.as_ref().map(Keytab::keys)
             && ticket_cache
@@ -69,6 +72,7 @@ impl Initiator {
         {
             return Err(error);
         }
+
         let has_worked = AtomicBool::new(false);
         Ok(Self {
             library,
@@ -94,20 +98,24 @@ impl Initiator {
         let initiator = Arc::clone(self);
         let host = host.to_owned();
         let own_environment = environment.clone();
+
         // While the KDC is silent, callers give up faster than the queue moves.
         let caller = Arc::new(());
         let waiting = Arc::downgrade(&caller);
         let work = move || {
             let exchange = (waiting.strong_count() > 0)
                 .then(|| initiator.first_token(&host, &own_environment));
+
             // A caller that has given up knows only that its connection has taken too long.
             if let Some(Err(error)) = &exchange
                 && waiting.strong_count() == 0
             {
                 tracing::warn!(%error, "a login has waited for the KDC in vain");
             }
+
             exchange
         };
+
         let exchange = self.pool(environment).run(work).await;
         drop(caller);
         exchange.expect("the caller has been waiting")
@@ -142,19 +150,23 @@ impl Initiator {
                 host: host.to_owned(),
                 error,
             };
+
             if is_unknown {
                 InitiateError::Fatal(reason)
             } else {
                 failure(reason)
             }
         })?;
+
         self.has_worked.store(true, Ordering::Relaxed);
+
         let login = Login {
             context,
             tickets,
             service,
             awaited: ExpectedToken::Proof,
         };
+
         Ok(Exchange::of_security_context(token, Box::new(login)))
     }
 
@@ -182,12 +194,14 @@ impl Initiator {
                 result => result,
             }
         };
+
         let given = SystemResolver.given_name(host);
         let completed = || {
             (!self.library.keeps_host_names())
                 .then(|| SystemResolver.completed_name(&given))
                 .flatten()
         };
+
         if has_domain(host) {
             // Such a name is nearly always complete, and a lookup would make each login wait for reverse DNS.
             return named(&given).or_else(|error| {
@@ -197,6 +211,7 @@ impl Initiator {
                 }
             });
         }
+
         named(completed().as_ref().unwrap_or(&given)).or_else(|error| match is_unknown(&error) {
             // The library also follows aliases, and adds the domains of the resolver.
             true => at(Name::service(self.library, &self.service, host)?).map_err(|_| error),
@@ -217,6 +232,7 @@ impl Initiator {
             Some(Err(error)) if self.keytab.is_none() => return Err(error),
             _ => {}
         }
+
         let decision = self.renewal.lock().on_login(environment.clock.now_ms());
         match decision {
             Decision::Use(tickets) => Ok(tickets),
@@ -228,10 +244,12 @@ impl Initiator {
                         tracing::warn!(%error, "cannot renew a Kerberos ticket; logins use the old one until it expires");
                     }
                 }));
+
                 Ok(tickets)
             }
             Decision::Fetch => {
                 let mut rejections = REJECTIONS.lock();
+
                 // Another login may have asked the KDC in the meantime.
                 let decision = self.renewal.lock().on_login(environment.clock.now_ms());
                 match decision {
@@ -255,12 +273,14 @@ impl Initiator {
             .as_ref()
             .zip(self.principal.as_ref())
             .expect("an initiator without a ticket cache has a keytab");
+
         let requested_at = environment.clock.now_ms();
         let fetched = keytab.with_keys(|keys| {
             rejections.guard(keys.fingerprint, requested_at, || {
                 Credential::from_keys(self.library, keys, principal)
             })
         });
+
         match fetched.flatten() {
             Ok((tickets, lifetime)) => {
                 tracing::debug!(
@@ -268,13 +288,16 @@ impl Initiator {
                     lifetime_s = lifetime.as_secs(),
                     "got a ticket-granting ticket"
                 );
+
                 let tickets = Arc::new(tickets);
                 let mut random = [0];
                 environment.randomness.fill(&mut random);
+
                 let random = f64::from(random[0]) / f64::from(u8::MAX);
                 self.renewal
                     .lock()
                     .on_ticket(Arc::clone(&tickets), requested_at, lifetime, random);
+
                 Ok(tickets)
             }
             Err(error) => {
@@ -286,6 +309,7 @@ impl Initiator {
                 self.renewal
                     .lock()
                     .on_failure(error.clone(), environment.clock.now_ms());
+
                 Err(error)
             }
         }
@@ -314,6 +338,7 @@ fn cached(
             .map_err(|_| error)
         }),
     };
+
     tickets.map_err(TicketError::Cache)
 }
 
@@ -338,6 +363,7 @@ impl SecurityContext for Login {
         let unproven = |error: GssError| {
             format!("the node has not proven that it is the Kerberos service: {error}")
         };
+
         match self.awaited {
             ExpectedToken::Proof => {
                 self.context
@@ -351,6 +377,7 @@ impl SecurityContext for Login {
                 if !matches!(offer[..], [layers, _, _, _] if layers & NO_SECURITY_LAYER[0] != 0) {
                     return Err("the node insists on a security layer of SASL".into());
                 }
+
                 self.awaited = ExpectedToken::Success;
                 Ok(Some(self.context.wrap(&NO_SECURITY_LAYER)?))
             }

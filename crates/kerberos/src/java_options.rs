@@ -46,21 +46,25 @@ fn apply(options: JavaOptions<'_>) -> Option<Applied> {
     let mut paths = Vec::new();
     let mut copies = Vec::new();
     let mut translated = Vec::new();
+
     let mut copy = |text: &str| {
         let (file, path) = in_memory(text)?;
         copies.push(file);
         Some(path)
     };
+
     if let Some((realm, hosts)) =
         property(options, REALM_PROPERTY).zip(property(options, KDC_PROPERTY))
     {
         paths.push(copy(&translation::of_properties(realm, hosts))?);
     }
+
     for path in named.as_deref().unwrap_or(DEFAULT_FILE).split(':') {
         let text = translate(Path::new(path), &RealFiles);
         translated.extend(text.as_ref().map(|_| path.to_owned()));
         paths.push(text.map_or_else(|| Some(path.to_owned()), |text| copy(&text))?);
     }
+
     let is_unchanged = copies.is_empty() && named == variable;
     (is_unchanged || set_variable(FILE_VARIABLE, paths.join(":").as_ref())).then_some(Applied {
         named,
@@ -78,6 +82,7 @@ fn in_memory(text: &str) -> Option<(File, String)> {
     let mut file =
         File::from(rustix::fs::memfd_create("krb5.conf", rustix::fs::MemfdFlags::CLOEXEC).ok()?);
     file.write_all(text.as_bytes()).ok()?;
+
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     Some((file, path))
 }
@@ -113,11 +118,13 @@ impl Files for RealFiles {
 pub(crate) fn library() -> Result<&'static Library, KerberosError> {
     static NOTICE: Once = Once::new();
     static WARNING: Once = Once::new();
+
     let options = kafka_opts();
     let options = JavaOptions(&options);
     if property(options, REALM_PROPERTY).is_some() != property(options, KDC_PROPERTY).is_some() {
         return Err(KerberosError::RealmWithoutKdc);
     }
+
     let named = if let Some(Applied {
         named, translated, ..
     }) = APPLIED.get()
@@ -130,12 +137,14 @@ pub(crate) fn library() -> Result<&'static Library, KerberosError> {
                 );
             }
         });
+
         named.clone()
     } else {
         let variable = std::env::var(FILE_VARIABLE).ok();
         check_unapplied(options, variable.as_deref(), &RealFiles)?;
         variable
     };
+
     let origin = if property(options, FILE_PROPERTY).is_some() {
         "KAFKA_OPTS"
     } else {
@@ -143,6 +152,7 @@ pub(crate) fn library() -> Result<&'static Library, KerberosError> {
     };
     #[expect(clippy::disallowed_methods, reason = "the library reads the real disk")]
     configuration::check(named.as_deref(), origin, |path| std::fs::read(path))?;
+
     let library = Library::get().map_err(KerberosError::NoLibrary)?;
     let path = named.unwrap_or_else(|| DEFAULT_FILE.to_owned());
     WARNING.call_once(|| {
@@ -155,6 +165,7 @@ pub(crate) fn library() -> Result<&'static Library, KerberosError> {
             }
         }
     });
+
     library
         .read_configuration()
         .map_err(|error| KerberosError::MalformedConfiguration { path, error })?;
@@ -186,6 +197,7 @@ fn check_unapplied(
     if property(options, REALM_PROPERTY).is_some() {
         return Err(KerberosError::RealmNotApplied);
     }
+
     let named = property(options, FILE_PROPERTY).or(variable);
     match named
         .unwrap_or(DEFAULT_FILE)

@@ -37,6 +37,7 @@ impl Keytab {
                 })
             }
         };
+
         Ok(Self {
             library,
             path,
@@ -68,6 +69,7 @@ pub(crate) fn without_type(name: &str) -> &str {
         name.split_at_checked(prefix.len())
             .filter(|it| it.0.eq_ignore_ascii_case(prefix))
     };
+
     ["FILE:", "ANY:FILE:", "SRVTAB:"]
         .into_iter()
         .find_map(rest)
@@ -94,6 +96,7 @@ fn select(principal: Option<&str>, names: &[String]) -> Result<Vec<bool>, GssErr
         Some(principal) => name.to_lowercase() == principal.to_lowercase(),
         None => true,
     };
+
     match principal {
         _ if names.is_empty() => Err(GssError::new("it has no keys")),
         Some(principal) if !names.iter().any(is_own) => {
@@ -102,6 +105,7 @@ fn select(principal: Option<&str>, names: &[String]) -> Result<Vec<bool>, GssErr
                 .take(NAMES_MAX)
                 .cloned()
                 .collect();
+
             Err(GssError::new(&format!(
                 "No key table entry found for {principal}, but for {}",
                 others.join(", ")
@@ -127,6 +131,7 @@ mod tests {
             [true, true, false, false]
         );
         assert_eq!(select(None, &names).unwrap(), [true; 4]);
+
         let missing = select(Some("kafka/b2@R"), &names).unwrap_err().to_string();
         assert_eq!(
             missing,

@@ -228,6 +228,7 @@ impl Library {
         if major & ERROR_BITS == 0 {
             return Ok(major);
         }
+
         let general = (major != FAILURE).then(|| self.describe(major, MAJOR_STATUS));
         let detail = (minor != 0)
             .then(|| self.describe(minor, MINOR_STATUS))
@@ -238,6 +239,7 @@ impl Library {
         } else {
             texts.join(": ")
         };
+
         Err(GssError {
             code: minor.cast_signed(),
             message,
@@ -275,6 +277,7 @@ impl Library {
         if buffer.value.is_null() {
             return Vec::new();
         }
+
         // SAFETY: The library has allocated this many bytes, and nothing refers to them after the copy.
         unsafe {
             let bytes = std::slice::from_raw_parts(buffer.value, buffer.length).to_vec();
@@ -299,6 +302,7 @@ impl Library {
         let name = c"dns_canonicalize_hostname".as_ptr();
         let mut profile = null_mut();
         let mut value = 1;
+
         // SAFETY: After a success, `profile` is ours. A value that is no boolean leaves `value` as it is.
         self.with_krb5(|context| unsafe {
             ((self.krb5_get_profile)(context, &raw mut profile) == 0).then(|| {
@@ -306,6 +310,7 @@ impl Library {
                 (self.profile_release)(profile);
             })
         });
+
         value == 0
     }
 
@@ -327,6 +332,7 @@ impl Library {
     pub(crate) fn realm_of_host(&self, host: &str) -> Option<String> {
         let host = CString::new(host).ok()?;
         let mut realms = null_mut();
+
         // SAFETY: After a success, `realms` is a list of C strings of ours, which ends with a null pointer.
         self.with_krb5(|context| unsafe {
             ((self.krb5_get_host_realm)(context, host.as_ptr(), &raw mut realms) == 0).then(
@@ -343,12 +349,14 @@ impl Library {
     /// The name of the system's keytab. Blocks.
     pub(crate) fn default_keytab(&self) -> Option<String> {
         const SIZE: u16 = 4096;
+
         let mut name = [0_u8; SIZE as usize];
         // SAFETY: The library writes at most `SIZE` bytes.
         self.with_krb5(|context| unsafe {
             ((self.krb5_kt_default_name)(context, name.as_mut_ptr().cast(), SIZE.into()) == 0)
                 .then_some(())
         })?;
+
         Some(
             CStr::from_bytes_until_nul(&name)
                 .ok()?
@@ -374,6 +382,7 @@ impl<'a> Krb5<'a> {
         if code == 0 {
             return Ok(());
         }
+
         // SAFETY: Both calls allow a null context, and the message is always a C string of ours.
         unsafe {
             let text = (self.0.krb5_get_error_message)(self.1, code);
@@ -389,6 +398,7 @@ impl<'a> Krb5<'a> {
             (library.krb5_kt_close)(*context, keytab);
         };
         let mut keytab = null_mut();
+
         // SAFETY: All pointers are valid for the call.
         self.check(unsafe { (self.0.krb5_kt_resolve)(self.1, name.as_ptr(), &raw mut keytab) })?;
         Ok(Owned(self, keytab, close))
@@ -401,6 +411,7 @@ impl<'a> Krb5<'a> {
         };
         let text = c_string(text)?;
         let mut principal = null_mut();
+
         // SAFETY: All pointers are valid for the call.
         self.check(unsafe { (self.0.krb5_parse_name)(self.1, text.as_ptr(), &raw mut principal) })?;
         Ok(Owned(self, principal, free))
@@ -428,6 +439,7 @@ impl<'a> Krb5<'a> {
         let mut entries = Entries(self, Vec::new());
         let mut cursor = null_mut();
         let mut code = 0;
+
         // SAFETY: A cursor that was started is ended once. Only filled entries are kept.
         unsafe {
             self.check((library.krb5_kt_start_seq_get)(
@@ -435,6 +447,7 @@ impl<'a> Krb5<'a> {
                 keytab.1,
                 &raw mut cursor,
             ))?;
+
             while code == 0 {
                 let mut entry = KeytabEntry::EMPTY;
                 code = (library.krb5_kt_next_entry)(
@@ -443,13 +456,17 @@ impl<'a> Krb5<'a> {
                     &raw mut entry,
                     &raw mut cursor,
                 );
+
                 entries.1.extend((code == 0).then_some(entry));
             }
+
             (library.krb5_kt_end_seq_get)(*context, keytab.1, &raw mut cursor);
         }
+
         if code != END_OF_KEYTAB {
             self.check(code)?;
         }
+
         Ok(entries)
     }
 }
@@ -504,11 +521,13 @@ impl Library {
         let krb5 = Krb5::new(self)?;
         let entries = krb5.entries(keytab)?;
         let owner = principal.map(|text| krb5.principal(text)).transpose()?;
+
         // SAFETY: Each entry has a principal.
         let names = entries
             .1
             .iter()
             .map(|entry| unsafe { krb5.text_of(entry.principal) });
+
         // SAFETY: It is a principal.
         let wanted = owner
             .as_ref()
@@ -518,16 +537,19 @@ impl Library {
         let name = memory_name()?;
         let copy = krb5.keytab(&name)?;
         let mut contents = BTreeSet::new();
+
         let selected: Vec<_> = entries
             .1
             .iter()
             .zip(selected)
             .filter_map(|(entry, is)| is.then_some(entry))
             .collect();
+
         let versions: Vec<_> = selected
             .iter()
             .map(|entry| (entry.version, entry.timestamp))
             .collect();
+
         // The library puts each entry in front of the others. So the last one of a version wins, as in Java.
         for entry in selected {
             let principal = owner.as_ref().map_or(entry.principal, |owner| owner.1);
@@ -538,6 +560,7 @@ impl Library {
                 key: Key { ..entry.key },
                 ..*entry
             };
+
             // SAFETY: All pointers are valid for the call. A key has as many bytes as its length says, and the library
             // refuses an empty one in a keytab.
             unsafe {
@@ -548,6 +571,7 @@ impl Library {
                 ));
             }
         }
+
         let mut hasher = DefaultHasher::new();
         contents.hash(&mut hasher);
         Ok(work(&Keys {
@@ -605,6 +629,7 @@ impl Name {
         let text = c_string(text)?;
         let mut name = Self(library, null_mut());
         let text = Buffer::of(text.as_bytes());
+
         // SAFETY: All pointers are valid for the call.
         library.call(|minor| unsafe {
             (library.gss_import_name)(minor, &raw const text, kind, &raw mut name.1)
@@ -689,22 +714,26 @@ impl Credential {
                 value: value.as_ptr(),
             })
             .collect();
+
         let store = Store {
             count: entries.len() as u32,
             elements: entries.as_ptr(),
         };
+
         // The library refuses a store without entries.
         let store = if entries.is_empty() {
             null()
         } else {
             &raw const store
         };
+
         // Otherwise a listener would also speak SPNEGO, and whatever else the system has.
         let mechanism = KERBEROS;
         let mechanisms = OidSet {
             count: 1,
             elements: &raw const mechanism,
         };
+
         let name = name.map_or(null_mut(), |name| name.1);
         let mut credential = Self {
             library,
@@ -712,6 +741,7 @@ impl Credential {
             own_cache,
         };
         let mut seconds = 0;
+
         // SAFETY: All pointers are valid for the call.
         library.call(|minor| unsafe {
             let mechanisms = &raw const mechanisms;
@@ -728,6 +758,7 @@ impl Credential {
                 &raw mut seconds,
             )
         })?;
+
         Ok((credential, Duration::from_secs(seconds.into())))
     }
 }
@@ -737,8 +768,10 @@ impl Drop for Credential {
         let library = self.library;
         // SAFETY: The handle is ours or null.
         unsafe { (library.gss_release_cred)(&mut 0, &raw mut self.handle) };
+
         let Some(name) = &self.own_cache else { return };
         let mut cache = null_mut();
+
         // SAFETY: Destroying a cache also releases its handle.
         library.with_krb5(|context| unsafe {
             ((library.krb5_cc_resolve)(context, name.as_ptr(), &raw mut cache) == 0)
@@ -768,6 +801,7 @@ impl Context {
         let none = null_mut();
         let mut context = Self(library, null_mut());
         let mut client = Name(library, null_mut());
+
         // SAFETY: All pointers are valid for the call.
         let (major, proof) = library.call_for_bytes(|minor, proof| unsafe {
             let context = &raw mut context.1;
@@ -787,11 +821,13 @@ impl Context {
                 none,
             )
         })?;
+
         if major & CONTINUE_NEEDED != 0 {
             return Err(GssError::new(
                 "the token does not complete a security context",
             ));
         }
+
         Ok((context, client.text()?, proof))
     }
 
@@ -830,6 +866,7 @@ impl Context {
         let library = self.0;
         let context = &raw mut self.1;
         let none = null_mut();
+
         // SAFETY: `input` is null or valid for the call, like all other pointers.
         library.call_for_bytes(|minor, output| unsafe {
             let tickets = tickets.handle;
@@ -875,6 +912,7 @@ impl Context {
                 null_mut(),
             )
         })?;
+
         Ok(message)
     }
 }
@@ -903,10 +941,13 @@ pub(crate) fn name_of_address(address: IpAddr) -> Option<String> {
             _: c_int,
         ) -> c_int;
     }
+
     /// `NI_MAXHOST`
     const SIZE: u32 = 1025;
+
     let address = SocketAddrAny::from(SocketAddr::new(address, 0));
     let mut name = [0_u8; SIZE as usize];
+
     // SAFETY: The address has this length, and the call writes at most `SIZE` bytes.
     let code = unsafe {
         getnameinfo(
@@ -919,6 +960,7 @@ pub(crate) fn name_of_address(address: IpAddr) -> Option<String> {
             0,
         )
     };
+
     let name = CStr::from_bytes_until_nul(&name)
         .ok()
         .filter(|_| code == 0)?;

@@ -53,6 +53,7 @@ impl PrincipalRules {
                 parsed.extend(default_realm.map(|realm| Rule::Default(realm.to_owned())));
                 continue;
             }
+
             let invalid = |reason| KerberosError::InvalidRule {
                 rule: rule.to_owned(),
                 reason,
@@ -61,9 +62,11 @@ impl PrincipalRules {
                 CustomRule::parse(rule).map_err(invalid)?,
             )));
         }
+
         if parsed.is_empty() {
             return Err(KerberosError::NoRules(rules.to_owned()));
         }
+
         Ok(Self(parsed))
     }
 
@@ -92,6 +95,7 @@ impl PrincipalRules {
                 None => {}
             }
         }
+
         Err(refused(MappingFailure::NoRule))
     }
 }
@@ -113,6 +117,7 @@ impl CustomRule {
             .ok_or(RuleError::Syntax)?;
         let (components, format) = selector.split_once(':').ok_or(RuleError::Syntax)?;
         let components = components.parse().map_err(|_| RuleError::Syntax)?;
+
         let (filter, rest) = match rest.strip_prefix('(') {
             Some(rest) => {
                 let (filter, rest) = rest.split_once(')').ok_or(RuleError::UnclosedFilter)?;
@@ -123,12 +128,14 @@ impl CustomRule {
             }
             None => (None, rest),
         };
+
         let (substitution, rest) = match rest.strip_prefix("s/") {
             Some(rest) => {
                 let [pattern, replacement, rest] = rest.splitn(3, '/').collect::<Vec<_>>()[..]
                 else {
                     return Err(RuleError::Syntax);
                 };
+
                 let substitution =
                     Substitution::new(pattern, replacement, UnknownGroups::AreErrors);
                 let (count, rest) = rest
@@ -138,12 +145,14 @@ impl CustomRule {
             }
             None => (None, rest),
         };
+
         let change_case = match rest.strip_prefix('/').unwrap_or(rest) {
             "" => str::to_owned,
             "L" => str::to_lowercase,
             "U" => str::to_uppercase,
             _ => return Err(RuleError::TrailingText(rest.to_owned())),
         };
+
         Ok(Self {
             components,
             format: parse_format(format, components)?,
@@ -158,6 +167,7 @@ impl CustomRule {
         if parameters.len() - 1 != self.components {
             return Ok(None);
         }
+
         let parts = self.format.iter().map(|part| match part {
             Part::Text(text) => text.as_str(),
             Part::Parameter(index) => parameters[*index],
@@ -170,11 +180,13 @@ impl CustomRule {
         {
             return Ok(None);
         }
+
         if let Some((substitution, count)) = &self.substitution {
             name = substitution
                 .apply(&name, *count)
                 .ok_or(MappingFailure::SlowPattern)?;
         }
+
         Ok(Some((self.change_case)(&name)))
     }
 }
@@ -191,6 +203,7 @@ fn parse_format(format: &str, components: usize) -> Result<Vec<Part>, RuleError>
         })?;
         parts.extend([Part::Parameter(index), Part::Text(text.to_owned())]);
     }
+
     Ok(parts)
 }
 
@@ -278,6 +291,7 @@ mod tests {
                 name(rules, "a@HOME")
             );
         }
+
         assert!(
             PrincipalRules::parse("DEFAULT", None)
                 .unwrap_err()

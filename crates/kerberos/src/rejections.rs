@@ -40,6 +40,7 @@ impl Rejections {
         login: impl FnOnce() -> Result<T, GssError>,
     ) -> Result<T, GssError> {
         let mut backoff = BACKOFF;
+
         if let Some(last) = self.0.get(&fingerprint) {
             let elapsed = Duration::from_millis(u64::try_from(now - last.at).unwrap_or(0));
             if elapsed < last.backoff.current_pause() {
@@ -47,6 +48,7 @@ impl Rejections {
             }
             backoff = last.backoff;
         }
+
         match login() {
             Err(GssError { code, message }) if WRONG_KEY.contains(&code) => {
                 let minutes = backoff.next_pause().as_secs() / 60;
@@ -63,6 +65,7 @@ impl Rejections {
                         backoff,
                     },
                 );
+
                 Err(error)
             }
             result => result.inspect(|_| drop(self.0.remove(&fingerprint))),
@@ -82,6 +85,7 @@ mod tests {
         let mut is_asked = false;
         let result = rejections.guard(fingerprint, now, || {
             is_asked = true;
+
             if code == 0 {
                 Ok(())
             } else {
@@ -91,7 +95,9 @@ mod tests {
                 })
             }
         });
+
         assert_eq!(result.is_ok(), is_asked && code == 0);
+
         is_asked
     }
 

@@ -74,6 +74,7 @@ impl<T: Clone> Renewal<T> {
                 {
                     return Decision::Use(ticket.value.clone());
                 }
+
                 ticket.requested_at = now;
                 Decision::UseAndRenew(ticket.value.clone())
             }
@@ -102,6 +103,7 @@ impl<T: Clone> Renewal<T> {
             due_at,
             expires_at: after(lifetime),
         });
+
         self.failure = None;
     }
 
@@ -133,7 +135,9 @@ mod tests {
             ticket: None,
             failure: None,
         };
+
         assert_eq!(renewal.on_login(0), Decision::Fetch);
+
         renewal.on_ticket('a', 0, Duration::from_mins(100), 0.5);
         renewal
     }
@@ -147,16 +151,19 @@ mod tests {
         });
         assert_eq!(renewal.on_login(75 * MINUTE - 1), Decision::Use('a'));
         assert_eq!(renewal.on_login(75 * MINUTE), Decision::UseAndRenew('a'));
+
         renewal.on_failure(error.clone(), 75 * MINUTE);
         assert_eq!(renewal.on_login(75 * MINUTE + 1), Decision::Use('a'));
         assert_eq!(renewal.on_login(76 * MINUTE), Decision::UseAndRenew('a'));
         assert_eq!(renewal.on_login(100 * MINUTE - MARGIN_MS), Decision::Fetch);
+
         renewal.on_failure(error.clone(), 100 * MINUTE);
         assert_eq!(renewal.on_login(100 * MINUTE + 1), Decision::Fail(error));
         assert_eq!(
             renewal.on_login(100 * MINUTE + FAILURE_BACKOFF_MS),
             Decision::Fetch
         );
+
         renewal.on_ticket('b', 101 * MINUTE, Duration::from_mins(100), 0.0);
         assert_eq!(renewal.on_login(102 * MINUTE), Decision::Use('b'));
     }

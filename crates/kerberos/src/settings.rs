@@ -50,6 +50,7 @@ impl Settings<'_> {
         if self.module.kind() != LOGIN_MODULE {
             return Err(KerberosError::OtherLoginModule(self.module.class.clone()));
         }
+
         Ok(ModuleOptions {
             principal: java_options::principal().or(self.option("principal")?.map(str::to_owned)),
             keytab: self.location("useKeyTab", "keyTab")?,
@@ -85,6 +86,7 @@ impl Settings<'_> {
         let Some(text) = self.text(name) else {
             return Ok(default);
         };
+
         text.parse()
             .ok()
             .filter(|number| range.contains(number))
@@ -120,6 +122,7 @@ impl Settings<'_> {
         {
             return Ok(None);
         }
+
         let path = self.option(name)?.map(without_type);
         Ok(Some(path.map_or(Location::Default, |path| {
             Location::Named(path.to_owned())
@@ -138,6 +141,7 @@ mod tests {
             "com.sun.security.auth.module.Krb5LoginModule required {options};"
         ))
         .unwrap();
+
         read(&Settings {
             property: &|_| value.map(str::to_owned),
             module: &module,
@@ -159,6 +163,7 @@ mod tests {
                 ticket_cache: None
             }
         );
+
         let found = options("useTicketCache=true useKeyTab=false keyTab=\"/k\"").unwrap();
         assert_eq!(
             found,

@@ -45,6 +45,7 @@ pub(crate) fn of_properties(realm: &str, hosts: &str) -> String {
         };
         text += part;
     }
+
     text + "\n}\n"
 }
 
@@ -68,6 +69,7 @@ impl Translation {
             let line = whole.trim();
             let is_indented = whole.starts_with(char::is_whitespace);
             let has_section = section.is_some();
+
             let directive = ["include ", "includedir "]
                 .into_iter()
                 .find(|it| line.starts_with(it));
@@ -78,6 +80,7 @@ impl Translation {
                 (Some(directive), _) if !line.contains('=') || !has_section => {
                     self.differs |= is_indented;
                     self.include(line, directive, files, depth);
+
                     // The included text has sections of its own.
                     section
                         .iter()
@@ -98,6 +101,7 @@ impl Translation {
                 _ => {}
             }
         }
+
         Some(())
     }
 
@@ -115,9 +119,11 @@ impl Translation {
                     .collect()
             }),
         };
+
         let Some(paths) = paths else {
             return self.add(line);
         };
+
         for path in paths {
             // Java skips the folders in a folder.
             if self.add_file(&path, files, depth + 1).is_none() && files.names(&path).is_none() {
@@ -136,20 +142,24 @@ impl Translation {
             self.add('{');
             return self.add_setting(rest, is_before_brace);
         }
+
         let Some((key, value)) = line
             .split_once('=')
             .map(|(key, value)| (key.trim(), value.trim()))
         else {
             return self.add(line);
         };
+
         self.ignored
             .extend(JAVA_ONLY.into_iter().find(|name| *name == key));
+
         let unquoted = |quote| {
             value
                 .strip_prefix(quote)?
                 .strip_suffix(quote)
                 .map(str::trim)
         };
+
         let hosts = unquoted('"')
             .or(unquoted('\''))
             .unwrap_or(value)
@@ -165,7 +175,9 @@ impl Translation {
             Some(value) => Vec::from_iter(Some(value).filter(|value| !value.is_empty())),
             None => return self.add(line),
         };
+
         self.differs = true;
+
         for value in values {
             self.add(format_args!("{key} = {value}"));
         }
@@ -210,6 +222,7 @@ mod tests {
             ("d/c.conf~", "[c]"),
             ("ok", "[ok]"),
         ];
+
         translate(Path::new("main"), &files.as_slice()).map(|text| text.trim().replace('\n', "|"))
     }
 
@@ -264,6 +277,7 @@ mod tests {
                 "[libdefaults]\n; max_retries = 2\ndefault_realm = kdc_timeout",
             ),
         ];
+
         let ignored = |name| Vec::from_iter(ignored_settings(Path::new(name), &files.as_slice()));
         assert_eq!(ignored("main"), ["kdc_timeout", "max_retries"]);
         assert!(ignored("plain").is_empty());

@@ -79,9 +79,11 @@ impl PartitionLog {
         now_ms: i64,
     ) -> Vec<AppendResult> {
         let mut results: Vec<Option<AppendResult>> = vec![None; batches.len()];
+
         if self.unflushed_records == 0 {
             self.unflushed_since_ms = now_ms;
         }
+
         let mut write = GatheredWrite::new(self);
         for (index, batch) in batches.iter().enumerate() {
             if let Some(error) = &write.failure {
@@ -89,11 +91,13 @@ impl PartitionLog {
                 results[index] = Some(Err(AppendError::Storage(Arc::clone(error))));
                 continue;
             }
+
             let marker = batch
                 .header
                 .is_control()
                 .then(|| TransactionMarker::decode(&batch.bytes))
                 .flatten();
+
             if let Some(known) = self.check_producer(batch, marker, now_ms) {
                 if known.is_ok() {
                     write.duplicates.push(index);
@@ -101,6 +105,7 @@ impl PartitionLog {
                 results[index] = Some(known);
                 continue;
             }
+
             if let Err(error) = self.make_room(
                 &mut write,
                 batches,
@@ -113,6 +118,7 @@ impl PartitionLog {
                 write.failure = Some(error);
                 continue;
             }
+
             let header = BatchHeader {
                 base_offset: write.next_offset.0,
                 ..batch.header
@@ -123,13 +129,16 @@ impl PartitionLog {
                     .undo
                     .push((ProducerId(header.producer_id), update.before));
                 write.aborted.extend(update.aborted);
+
                 if header.is_transactional() {
                     self.verifications.end(&header);
                 }
+
                 if header.is_control() && update.before.is_none() {
                     self.limit_marked_producer(ProducerId(header.producer_id));
                 }
             }
+
             write.next_offset = Offset(header.last_offset() + 1);
             write.gathered.size_bytes += batch.bytes.len();
             write.gathered.batch_count += 1;
@@ -139,6 +148,7 @@ impl PartitionLog {
                 .get_or_insert(header.max_timestamp);
             write.pending.push((index, header));
         }
+
         self.finish_write(&mut write, batches, &mut results, leader_epoch);
         self.count_producers();
         results
@@ -158,6 +168,7 @@ impl PartitionLog {
         if !header.has_producer_id() {
             return None;
         }
+
         let log_start_offset = self.reader.log_start_offset();
         let known_at = |base_offset, last_offset, log_append_time_ms| {
             Some(Ok(LogAppendInfo {
@@ -168,6 +179,7 @@ impl PartitionLog {
                 duplicate: true,
             }))
         };
+
         if let Some(marker) = marker {
             let has_new_epoch = batch.transaction == TransactionCheck::HasNewEpoch;
             return match self.producers.check_marker(header, marker, has_new_epoch) {
@@ -180,6 +192,7 @@ impl PartitionLog {
                 Err(error) => Some(Err(error.into())),
             };
         }
+
         if let Some(known) = self.producers.duplicate_of(header)
             && self.is_retry(batch, known.first_offset())
         {
@@ -187,6 +200,7 @@ impl PartitionLog {
             // As in Kafka, the timestamp is returned regardless of who set it.
             return known_at(known.first_offset(), known.last_offset, known.timestamp);
         }
+
         let checked = self
             .admit_producer(header, now_ms)
             .and_then(|()| self.verifications.check(batch, &self.producers))
@@ -197,6 +211,7 @@ impl PartitionLog {
                     self.producers.check(header)
                 }
             });
+
         let error = checked.err()?;
         if matches!(error, ProducerStateError::OutOfOrder { .. }) {
             match self.search_duplicate(header) {
@@ -212,6 +227,7 @@ impl PartitionLog {
                 Err(error) => return Some(Err(AppendError::Storage(Arc::new(error)))),
             }
         }
+
         Some(Err(error.into()))
     }
 
@@ -240,6 +256,7 @@ impl PartitionLog {
                     .next_offset
                     .plus(i64::from(batch.header.last_offset_delta)),
             };
+
             let Some(reason) =
                 write
                     .segment
@@ -247,11 +264,15 @@ impl PartitionLog {
             else {
                 return Ok(());
             };
+
             self.finish_write(write, batches, results, leader_epoch);
+
             if let Some(error) = &write.failure {
                 return Err(Arc::clone(error));
             }
+
             *write = GatheredWrite::new(self);
+
             if reason != RollReason::IndexMayBeFull {
                 self.roll(now_ms).map_err(Arc::new)?;
                 *write = GatheredWrite::new(self);
@@ -270,7 +291,9 @@ impl PartitionLog {
         let Some((_, first)) = write.pending.first() else {
             return;
         };
+
         let start = write.segment.size_bytes();
+
         if self
             .reader
             .latest_epoch()
@@ -278,6 +301,7 @@ impl PartitionLog {
         {
             self.assign_leader_epoch(leader_epoch, Offset(first.base_offset));
         }
+
         let written = write.segment.file_for_appends().and_then(|file| {
             let end = start + write.gathered.size_bytes as u64;
             write
@@ -285,12 +309,14 @@ impl PartitionLog {
                 .reserve_ahead(&*file, end, segment_bytes(&self.config));
             write_batches(&*file, start, &write.pending, batches, leader_epoch)
         });
+
         if let Err(error) = written {
             let error = Arc::new(error);
             self.undo_write(write, results, start, &error);
             write.failure = Some(error);
             return;
         }
+
         let log_start_offset = self.reader.log_start_offset();
         let mut end = start;
         let mut positions = Vec::with_capacity(write.pending.len());
@@ -298,6 +324,7 @@ impl PartitionLog {
             let position = BatchPosition::new(&header, end);
             end += position.size_bytes() as u64;
             self.unflushed_records += i64::from(header.record_count);
+
             results[index] = Some(Ok(LogAppendInfo {
                 base_offset: position.base_offset,
                 last_offset: position.last_offset,
@@ -305,18 +332,22 @@ impl PartitionLog {
                 log_start_offset,
                 duplicate: false,
             }));
+
             positions.push(position);
         }
+
         write
             .segment
             .append(&positions, self.index_interval_bytes());
         self.publish_transactions(&write.segment, &std::mem::take(&mut write.aborted));
+
         if let Err(error) = write.segment.write_index()
             && Fault::of(&error) != Fault::Shortage
         {
             // This only affects speed: the index file is completed later or rebuilt.
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot write index entries");
         }
+
         write.segment.publish(end);
         self.reader
             .log_end_offset
@@ -335,9 +366,11 @@ impl PartitionLog {
         if Fault::of(error) != Fault::Shortage {
             tracing::error!(topic_partition = %self.topic_partition, %error, "cannot append to the log");
         }
+
         for (producer_id, before) in write.undo.drain(..).rev() {
             self.producers.set(producer_id, before);
         }
+
         if let Err(error) = write
             .segment
             .file_for_appends()
@@ -347,6 +380,7 @@ impl PartitionLog {
             // Data left beyond the end is overwritten by the next append, or truncated by recovery.
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot truncate a failed append");
         }
+
         // Duplicates of batches in this write are not in the log either.
         let end = self.reader.log_end_offset();
         for index in write.duplicates.drain(..) {
@@ -354,6 +388,7 @@ impl PartitionLog {
                 results[index] = Some(Err(AppendError::Storage(Arc::clone(error))));
             }
         }
+
         for (index, _) in write.pending.drain(..) {
             results[index] = Some(Err(AppendError::Storage(Arc::clone(error))));
         }
@@ -374,6 +409,7 @@ fn write_batches(
         let rest = &batches[*index].bytes[BatchHeader::PREFIX_BYTES..];
         return file.write_vectored_at(&[IoSlice::new(&prefix), IoSlice::new(rest)], start);
     }
+
     let prefixes: Vec<[u8; BatchHeader::PREFIX_BYTES]> = pending
         .iter()
         .map(|(_, header)| header.patched_prefix(header.base_offset, leader_epoch.0))
@@ -385,5 +421,6 @@ fn write_batches(
             &batches[*index].bytes[BatchHeader::PREFIX_BYTES..],
         ));
     }
+
     file.write_vectored_at(&parts, start)
 }

@@ -22,15 +22,18 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path, consequence: &str) -> io::Resul
         tracing::warn!(path = %path.display(), consequence, "a checkpoint file is empty: Apache Kafka had nothing to write yet, or the power was cut");
         return Ok(Vec::new());
     }
+
     let text = String::from_utf8(bytes).map_err(|_| malformed(path, "not a text file"))?;
     // Without this check, a truncated file could be read as one with a smaller number.
     if !text.ends_with('\n') {
         return Err(malformed(path, "the last line is truncated"));
     }
+
     let mut lines = text.lines();
     if lines.next() != Some(VERSION) {
         return Err(malformed(path, "does not start with version 0"));
     }
+
     let count: usize = lines
         .next()
         .and_then(|line| line.parse().ok())
@@ -39,6 +42,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path, consequence: &str) -> io::Resul
     if entries.len() != count {
         return Err(malformed(path, "the number of entries is wrong"));
     }
+
     Ok(entries)
 }
 
@@ -97,6 +101,7 @@ mod tests {
     fn entries_are_read_back_and_truncation_is_detected() {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/")).unwrap();
+
         let path = Path::new("/checkpoint");
         let read = |disk: &SimulatedDisk, path| read(disk, path, "");
         assert_eq!(
@@ -104,17 +109,21 @@ mod tests {
             Vec::<String>::new(),
             "missing file"
         );
+
         disk.replace_file(path, b"").unwrap();
         assert_eq!(
             read(&disk, path).unwrap(),
             Vec::<String>::new(),
             "empty file"
         );
+
         let entries = ["orders 0 17".to_owned(), "orders 1 4".to_owned()];
         let bytes = encode(&entries);
         assert_eq!(bytes, b"0\n2\norders 0 17\norders 1 4\n");
+
         disk.replace_file(path, &bytes).unwrap();
         assert_eq!(read(&disk, path).unwrap(), entries);
+
         for length in 1..bytes.len() {
             disk.replace_file(path, &bytes[..length]).unwrap();
             assert_eq!(
@@ -123,6 +132,7 @@ mod tests {
                 "{length} bytes"
             );
         }
+
         for bad in [
             &b"1\n0\n"[..],
             b"0\n1\n",

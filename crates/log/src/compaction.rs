@@ -91,12 +91,14 @@ impl PartitionLog {
         else {
             return Ok(None);
         };
+
         let size = |segments: &[Arc<Segment>]| {
             segments
                 .iter()
                 .map(|segment| segment.size_bytes())
                 .sum::<u64>()
         };
+
         let dirty_ratio = size(&segments[first_dirty..]) as f64 / size(&segments).max(1) as f64;
         let is_due = self.overdue_ms(&segments[first_dirty..], now_ms)? > 0
             || dirty_ratio > self.config.min_cleanable_dirty_ratio;
@@ -106,6 +108,7 @@ impl PartitionLog {
     /// Returns by how many milliseconds the oldest of these records exceeds `max.compaction.lag.ms`.
     fn overdue_ms(&self, segments: &[Arc<Segment>], now_ms: i64) -> io::Result<i64> {
         let mut overdue_ms = 0;
+
         if self.config.max_compaction_lag_ms < i64::MAX {
             for segment in segments {
                 let first = segment.first_timestamp()?;
@@ -115,6 +118,7 @@ impl PartitionLog {
                 }
             }
         }
+
         Ok(overdue_ms)
     }
 
@@ -138,11 +142,13 @@ impl PartitionLog {
         if !self.config.cleanup_policy.compact || !self.reader.damaged_segments().is_empty() {
             return Ok(None);
         }
+
         let cleaned_end = self.reader.cleaned_end();
         let bound = self
             .reader
             .last_stable_offset(high_watermark)
             .min(self.recovery_point());
+
         let all = self.reader.segments.load();
         let mut segments = Vec::new();
         for segment in &all[..all.len() - 1] {
@@ -153,8 +159,10 @@ impl PartitionLog {
             if segment.next_offset() > bound || is_young {
                 break;
             }
+
             segments.push(Arc::clone(segment));
         }
+
         let first_dirty = segments.partition_point(|segment| segment.next_offset() <= cleaned_end);
         Ok((first_dirty < segments.len()).then_some(CleanableSegments {
             segments,
@@ -177,6 +185,7 @@ impl PartitionLog {
         else {
             return Ok(None);
         };
+
         // Compaction removes markers. Only a durable snapshot after them then tells which transactions have ended.
         let snapshot = self.folder.file(self.active().base_offset(), "snapshot");
         if !segments.iter().all(|segment| segment.is_durable())
@@ -184,6 +193,7 @@ impl PartitionLog {
         {
             return Ok(None);
         }
+
         let start = segments[first_dirty]
             .base_offset()
             .max(self.reader.cleaned_end());
@@ -230,10 +240,12 @@ impl PartitionLog {
                     .zip(old)
                     .all(|(found, old)| Arc::ptr_eq(found, old))
         });
+
         let Some(range) = range else {
             self.discard_compacted(compacted);
             return Ok(None);
         };
+
         let new = &compacted.segment;
         if new.next_offset() != compacted.offsets().end {
             return Err(io::Error::new(
@@ -241,14 +253,17 @@ impl PartitionLog {
                 "a compacted segment ends before its originals",
             ));
         }
+
         self.forget_synced_segments()?;
         new.rename(FileRole::Swap)?;
+
         // From here on, the next start completes the replacement.
         self.folder.sync()?;
         let mut removed = RemovedFiles::default();
         for segment in old {
             removed.0.extend(segment.rename(FileRole::Deleted)?);
         }
+
         // The snapshot at the start of the new segment is that of the first old one.
         for segment in &old[1..] {
             removed.0.extend(
@@ -256,12 +271,15 @@ impl PartitionLog {
                     .set_aside(&self.folder.file(segment.base_offset(), "snapshot"))?,
             );
         }
+
         new.rename(FileRole::Current)?;
         self.names_changed = true;
+
         let mut after = Vec::clone(&before);
         after.splice(range, [Arc::clone(new)]);
         self.reader.segments.store(Arc::new(after));
         self.note_synced_segments();
+
         Ok(Some(removed))
     }
 
@@ -390,6 +408,7 @@ impl Compaction {
             offsets: KeyOffsets::new(self.start, bound, memory),
             end: self.start,
         };
+
         let mut transactions = CompactedTransactions::default();
         for segment in self
             .segments
@@ -397,11 +416,13 @@ impl Compaction {
             .filter(|segment| segment.next_offset() > self.start)
         {
             transactions.enter(&self.reader, segment)?;
+
             let mut walk = segment.walk()?;
             while let Some(header) = walk.header()? {
                 if !goes_on(header.size_bytes()) {
                     return Err(CompactionError::Stopped);
                 }
+
                 if header.last_offset() < self.start.0
                     || header.is_control()
                     || transactions.has_aborted(&header)
@@ -410,6 +431,7 @@ impl Compaction {
                     walk.advance(&header);
                     continue;
                 }
+
                 let damaged = |reason: &str| damaged(segment, header.base_offset, reason);
                 let records = usize::try_from(header.record_count)
                     .map_err(|_| damaged("no number of records"))?;
@@ -421,6 +443,7 @@ impl Compaction {
                     let error = CompactionError::TooManyKeys(Offset(header.base_offset));
                     return if is_stuck { Err(error) } else { Ok(keys) };
                 }
+
                 PlainBatch::new(checked_batch(segment, &mut walk, &header)?)
                     .and_then(|batch| {
                         batch.for_each(|record| {
@@ -431,9 +454,11 @@ impl Compaction {
                         })
                     })
                     .map_err(|error| damaged(&error.to_string()))?;
+
                 keys.end = Offset(header.last_offset() + 1);
                 walk.advance(&header);
             }
+
             if walk.position() < segment.size_bytes() {
                 return Err(damaged(
                     segment,
@@ -441,8 +466,10 @@ impl Compaction {
                     "no batch found where one is expected",
                 ));
             }
+
             keys.end = segment.next_offset();
         }
+
         Ok(keys)
     }
 
@@ -461,6 +488,7 @@ impl Compaction {
                 index_bytes: segment.index_bytes(),
             })
             .collect();
+
         group(
             &sizes,
             segment_bytes(&self.config),
@@ -482,10 +510,12 @@ impl Compaction {
     ) -> Result<CompactedSegment, CompactionError> {
         let replaced = self.segments[group].to_vec();
         let base_offset = replaced[0].base_offset();
+
         let written = self.write_segment(&replaced, keys, transactions, goes_on);
         if written.is_err() {
             remove_cleaned(&self.folder, base_offset);
         }
+
         Ok(CompactedSegment {
             segment: Arc::new(written?),
             replaced,
@@ -506,23 +536,28 @@ impl Compaction {
             replaced[0].base_offset(),
             self.now_ms,
         )?;
+
         // The last batch, if no record of it remains.
         let mut emptied = None;
         let mut counted_bytes = 0;
         for segment in replaced {
             transactions.enter(&self.reader, segment)?;
+
             let mut walk = segment.walk()?;
             while let Some(header) = walk.header()? {
                 let written_bytes = writer.size_bytes() - counted_bytes;
                 counted_bytes += written_bytes;
+
                 if !goes_on(
                     header.size_bytes() + usize::try_from(written_bytes).unwrap_or(usize::MAX),
                 ) {
                     return Err(CompactionError::Stopped);
                 }
+
                 let batch = checked_batch(segment, &mut walk, &header)?;
                 let damaged =
                     |error: BatchError| damaged(segment, header.base_offset, &error.to_string());
+
                 let retained = if header.is_producer_reset() {
                     // A new follower would otherwise remember the producers before it.
                     Ok(RetainedRecords::All)
@@ -535,14 +570,17 @@ impl Compaction {
                     {
                         writer.add_aborted(aborted);
                     }
+
                     self.retain_marker(&header, batch, ended.has_batches)
                 } else if transactions.note_batch(&header) {
                     Ok(RetainedRecords::None)
                 } else {
                     self.retain(&header, batch, keys)
                 };
+
                 let retained = retained.map_err(damaged)?;
                 emptied = None;
+
                 match retained {
                     RetainedRecords::All => writer.push(&header, batch)?,
                     RetainedRecords::Some(rebuilt) => {
@@ -554,8 +592,10 @@ impl Compaction {
                     }
                     RetainedRecords::None => emptied = Some(header),
                 }
+
                 walk.advance(&header);
             }
+
             if walk.position() < segment.size_bytes() {
                 return Err(damaged(
                     segment,
@@ -564,9 +604,11 @@ impl Compaction {
                 ));
             }
         }
+
         if let Some(header) = emptied {
             writer.push_without_records(&header)?;
         }
+
         let segment = writer.finish()?;
         segment.set_next_offset(replaced[replaced.len() - 1].next_offset());
         Ok(segment)
@@ -613,6 +655,7 @@ impl Compaction {
         if header.record_count == 0 {
             return Ok(RetainedRecords::None);
         }
+
         match header.delete_horizon_ms() {
             None if !has_batches => {
                 PlainBatch::new(batch)?.with_delete_horizon(self.delete_horizon_ms())
@@ -632,6 +675,7 @@ impl Compaction {
             // Not read yet, as its keys did not fit.
             return Ok(RetainedRecords::All);
         }
+
         let tombstones_expire = self.has_expired(header);
         PlainBatch::new(batch)?.retain(self.delete_horizon_ms(), |record| {
             record.key.is_some_and(|key| {
@@ -689,6 +733,7 @@ fn group(
         log_bytes: 0,
         index_bytes: 0,
     };
+
     for (at, segment) in segments.iter().enumerate() {
         let joined = SegmentSize {
             offsets: total.offsets.start..segment.offsets.end,
@@ -709,6 +754,7 @@ fn group(
             }
         }
     }
+
     groups
 }
 
@@ -729,6 +775,7 @@ mod tests {
             segment(20, 30, 1, 8),
             segment(30, 40, 99, 8),
         ];
+
         assert_eq!(group(&small, 100, 80), [0..2, 2..4]);
         assert_eq!(group(&small, 1000, 24), [0..3, 3..4]);
         assert_eq!(
@@ -736,6 +783,7 @@ mod tests {
             [0..1, 1..2, 2..3, 3..4],
             "a segment may exceed a lowered limit"
         );
+
         let far = [
             segment(0, 10, 5, 8),
             segment(i64::from(i32::MAX), i64::from(i32::MAX) + 1, 5, 8),

@@ -84,12 +84,14 @@ impl KnownDamage {
     pub(crate) fn read(folder: &Folder) -> io::Result<Self> {
         let lines = checkpoint::read_checked(&*folder.disk, &folder.path.join(FILE_NAME))?
             .unwrap_or_default();
+
         let parse = |line: &String| {
             let mut words = line.split(' ');
             let name = words.next()?;
             let kind = DamageKind::ALL
                 .into_iter()
                 .find(|kind| kind.name() == name)?;
+
             let start = Offset(words.next()?.parse().ok()?);
             let end = Offset(words.next()?.parse().ok()?);
             (start < end).then_some(Damage {
@@ -98,16 +100,19 @@ impl KnownDamage {
                 undecided_from: start,
             })
         };
+
         Ok(Self(lines.iter().filter_map(parse).collect()))
     }
 
     /// Replaces the file durably, or removes it if there is no damage.
     pub(crate) fn write(&self, folder: &Folder) -> io::Result<()> {
         let path = folder.path.join(FILE_NAME);
+
         if self.0.is_empty() {
             folder.remove_if_there(&path)?;
             return folder.sync();
         }
+
         let line = |damage: &Damage| {
             format!(
                 "{} {} {}",
@@ -116,6 +121,7 @@ impl KnownDamage {
                 damage.offsets.end
             )
         };
+
         folder.disk.replace_file(
             &path,
             &checkpoint::encode_checked(self.0.iter().map(line).collect()),
@@ -159,9 +165,11 @@ impl KnownDamage {
     pub(crate) fn add_unreadable(&mut self, offsets: Range<Offset>) {
         let mut new = Self::default();
         new.insert(DamageKind::Unreadable, offsets);
+
         for hole in self.holes() {
             new.remove_holes(&hole.offsets);
         }
+
         for damage in new.0 {
             self.insert(damage.kind, damage.offsets);
         }
@@ -196,11 +204,13 @@ impl KnownDamage {
         if !self.has_hole_in(offsets) {
             return;
         }
+
         for damage in std::mem::take(&mut self.0) {
             if !damage.kind.is_hole() {
                 self.0.push(damage);
                 continue;
             }
+
             let before = damage.offsets.start..damage.offsets.end.min(offsets.start);
             let behind = damage.offsets.start.max(offsets.end)..damage.offsets.end;
             for rest in [before, behind].into_iter().filter(|rest| !rest.is_empty()) {
@@ -210,6 +220,7 @@ impl KnownDamage {
                 });
             }
         }
+
         self.0.sort_by_key(|damage| damage.offsets.start);
     }
 
@@ -233,6 +244,7 @@ impl LogReader {
         let Some(known) = self.damage.load_full() else {
             return Vec::new();
         };
+
         let readable = self.log_start_offset()..Offset(i64::MAX);
         let clip = |damage: &Damage| {
             Some(Damage {
@@ -240,6 +252,7 @@ impl LogReader {
                 ..damage.clone()
             })
         };
+
         known.0.iter().filter_map(clip).collect()
     }
 
@@ -275,10 +288,12 @@ impl PartitionLog {
         let before = self.reader.known_damage();
         let mut damage = before.clone();
         change(&mut damage);
+
         if damage != before {
             self.reader.set_damage(damage);
             self.is_damage_saved = false;
         }
+
         match self.save_damage() {
             Err(error) if Fault::of(&error) == Fault::Shortage => Ok(()),
             saved => saved,
@@ -361,6 +376,7 @@ mod tests {
         damage.remove_holes(&range(16, 22));
         damage.add_lost_end(range(30, 40));
         damage.remove_holes(&range(24, 50));
+
         let expected = [
             ("unreadable", 5, 10),
             ("unreadable", 10, 12),
@@ -369,6 +385,7 @@ mod tests {
             ("unreadable", 22, 24),
             ("lost-end", 30, 40),
         ];
+
         assert_eq!(entries(&damage), expected);
         assert_eq!(
             damage.first_unreadable_in(&range(12, 15)),

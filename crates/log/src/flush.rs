@@ -48,10 +48,12 @@ impl FlushWork {
             file.sync().map_err(lost)?;
             on_synced();
         }
+
         if let Some(folder) = self.folder {
             folder.sync()?;
             on_synced();
         }
+
         Ok(self.flushed)
     }
 }
@@ -82,5 +84,6 @@ pub(crate) fn files_of_sealed(
             Err(error) => return Err(error),
         }
     }
+
     Ok(files)
 }

@@ -88,6 +88,7 @@ impl Folder {
             .iter()
             .filter_map(|entry| base_offset_of(&entry.name, suffix))
             .collect();
+
         offsets.sort_unstable();
         Ok(offsets)
     }
@@ -120,6 +121,7 @@ impl Folder {
     pub(crate) fn set_aside(&self, path: &Path) -> io::Result<Option<PathBuf>> {
         let mut name = OsString::from(path.as_os_str());
         name.push(DELETED_SUFFIX);
+
         match self.disk.rename(path, Path::new(&name)) {
             Ok(()) => Ok(Some(name.into())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -171,6 +173,7 @@ mod tests {
             base_offset_of("09223372036854775807.index", "index"),
             Some(Offset(i64::MAX))
         );
+
         for strange in [
             "42.log",
             "0000000000000000004x.log",
@@ -187,16 +190,20 @@ mod tests {
     fn set_aside_renames_all_existing_files_of_a_segment() {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/p")).unwrap();
+
         let folder = Folder {
             disk: disk.clone(),
             path: "/p".into(),
             open_files: OpenFiles::of(&*disk),
         };
+
         for suffix in ["log", "index", "snapshot"] {
             disk.replace_file(&folder.file(Offset(7), suffix), b"x")
                 .unwrap();
         }
+
         assert_eq!(folder.offsets_of("log").unwrap(), [Offset(7)]);
+
         let renamed = folder.set_segment_aside(Offset(7)).unwrap();
         assert_eq!(renamed.len(), 3);
         assert!(
@@ -206,6 +213,7 @@ mod tests {
         );
         assert_eq!(folder.offsets_of("log").unwrap(), []);
         assert!(folder.set_segment_aside(Offset(7)).unwrap().is_empty());
+
         folder.remove_segment(Offset(7)).unwrap();
     }
 }

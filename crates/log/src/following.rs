@@ -73,16 +73,20 @@ impl PartitionLog {
     ) -> Result<(), FollowError> {
         let records = &*sequence_repair::repair_fetched(&self.topic_partition, records);
         self.verifications.forget();
+
         if self.unflushed_records == 0 {
             self.unflushed_since_ms = now_ms;
         }
+
         let mut region = Region::default();
         let mut next_offset = self.reader.log_end_offset();
         for header in batch_headers(records) {
             let batch = &records[region.end..region.end + header.size_bytes()];
+
             if header.partition_leader_epoch > followed.0 {
                 break;
             }
+
             let found = Offset(header.base_offset);
             let checked = if !crc_is_right(batch) || header.last_offset_delta < 0 {
                 Err(FollowError::Corrupt(found))
@@ -91,16 +95,19 @@ impl PartitionLog {
             } else {
                 Ok(())
             };
+
             if let Err(error) = checked {
                 self.write_region(records, &mut region)?;
                 return Err(error);
             }
+
             self.make_room_for(&header, records, &mut region, now_ms)?;
             region.end += header.size_bytes();
             region.first_timestamp.get_or_insert(header.max_timestamp);
             next_offset = Offset(header.last_offset() + 1);
             region.headers.push(header);
         }
+
         self.write_region(records, &mut region)?;
         Ok(())
     }
@@ -120,6 +127,7 @@ impl PartitionLog {
                 expected: end,
             });
         }
+
         self.restart_at(found, now_ms)?;
         Ok(())
     }
@@ -137,6 +145,7 @@ impl PartitionLog {
             max_timestamp: header.max_timestamp,
             last_offset: Offset(header.last_offset()),
         };
+
         loop {
             let active = self.active();
             let limits = self.roll_limits(&active);
@@ -144,16 +153,20 @@ impl PartitionLog {
             else {
                 return Ok(());
             };
+
             self.write_region(records, region)?;
+
             if reason == RollReason::IndexMayBeFull {
                 continue;
             }
+
             // The new segment continues the old one without a gap, if its index can reach the batch from there.
             let end = self.reader.log_end_offset();
             if header.last_offset() - end.0 <= RELATIVE_MAX {
                 // An empty segment takes the batch, even if `segment.index.bytes` has no room for a single entry.
                 return self.roll(now_ms);
             }
+
             return self.roll_to(Offset(header.base_offset), now_ms);
         }
     }
@@ -161,11 +174,14 @@ impl PartitionLog {
     fn write_region(&mut self, records: &Bytes, region: &mut Region) -> io::Result<()> {
         let headers = std::mem::take(&mut region.headers);
         region.first_timestamp = None;
+
         let bytes = &records[std::mem::replace(&mut region.start, region.end)..region.end];
         let Some(last) = headers.last() else {
             return Ok(());
         };
+
         let end_offset = Offset(last.last_offset() + 1);
+
         for header in &headers {
             let epoch = LeaderEpoch(header.partition_leader_epoch);
             if epoch.0 >= 0
@@ -177,6 +193,7 @@ impl PartitionLog {
                 self.assign_leader_epoch(epoch, Offset(header.base_offset));
             }
         }
+
         let segment = self.active();
         let start = segment.size_bytes();
         let written = segment.file_for_appends().and_then(|file| {
@@ -185,13 +202,16 @@ impl PartitionLog {
                 start + bytes.len() as u64,
                 segment_bytes(&self.config),
             );
+
             file.write_vectored_at(&[IoSlice::new(bytes)], start)
         });
+
         if let Err(error) = written {
             // A shortage is reported for the whole directory, not for every append.
             if Fault::of(&error) != Fault::Shortage {
                 tracing::error!(topic_partition = %self.topic_partition, %error, "could not append to the log");
             }
+
             // If this fails too, the next append overwrites the remains, or recovery truncates them.
             drop(
                 segment
@@ -200,6 +220,7 @@ impl PartitionLog {
             );
             return Err(error);
         }
+
         let mut end = start;
         let mut positions = Vec::with_capacity(headers.len());
         let mut rest = bytes;
@@ -208,8 +229,10 @@ impl PartitionLog {
             let position = BatchPosition::new(header, end);
             end += position.size_bytes() as u64;
             self.unflushed_records += i64::from(header.record_count);
+
             let (batch, behind) = rest.split_at(position.size_bytes());
             rest = behind;
+
             if header.has_producer_id() {
                 let marker = header
                     .is_control()
@@ -219,21 +242,26 @@ impl PartitionLog {
             } else if header.is_producer_reset() {
                 *self.producers = ProducerStates::default();
             }
+
             positions.push(position);
         }
+
         self.count_producers();
         segment.append(&positions, self.index_interval_bytes());
         self.publish_transactions(&segment, &aborted);
+
         if let Err(error) = segment.write_index()
             && Fault::of(&error) != Fault::Shortage
         {
             // This affects only speed: the index file is completed or rebuilt later.
             tracing::warn!(topic_partition = %self.topic_partition, %error, "could not write index entries");
         }
+
         segment.publish(end);
         self.reader
             .log_end_offset
             .store(end_offset.0, Ordering::Release);
+
         Ok(())
     }
 
@@ -244,12 +272,14 @@ impl PartitionLog {
     /// The disk's error. The log must then be reopened.
     pub fn restart_at(&mut self, offset: Offset, now_ms: i64) -> io::Result<()> {
         self.remove_content()?;
+
         let fresh = self.create_segment(offset, now_ms)?;
         self.folder.sync()?;
         self.forget_content(offset);
         *self.producers = ProducerStates::default();
         self.count_producers();
         self.publish_transactions(&self.active(), &[]);
+
         self.reader
             .remote
             .has_start_file
@@ -258,6 +288,7 @@ impl PartitionLog {
             .remote
             .is_unconfirmed
             .store(true, Ordering::Release);
+
         // Readers that see the new bounds must not find the old segments.
         self.reader.segments.store(Arc::new(vec![Arc::new(fresh)]));
         self.reader
@@ -266,6 +297,7 @@ impl PartitionLog {
         self.reader
             .log_end_offset
             .store(offset.0, Ordering::Release);
+
         Ok(())
     }
 
@@ -280,6 +312,7 @@ impl PartitionLog {
         keeper: &mut TruncationKeeper,
     ) -> io::Result<()> {
         self.forget_synced_segments()?;
+
         let segments = self.reader.segments.load_full();
         // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
         keeper.keep(
@@ -295,26 +328,32 @@ impl PartitionLog {
     /// Deletes the files of all records, epochs and producers.
     pub(crate) fn remove_content(&mut self) -> io::Result<()> {
         self.forget_synced_segments()?;
+
         let segments = Arc::clone(&self.reader.segments.load());
         // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
         for segment in segments.iter().rev() {
             self.folder.remove_segment(segment.base_offset())?;
         }
+
         for snapshot in self.folder.offsets_of("snapshot")? {
             self.folder
                 .remove_if_there(&self.folder.file(snapshot, "snapshot"))?;
         }
+
         self.reader.change_epochs(LeaderEpochs::clear)?;
         self.change_damage(|damage| damage.remove_holes(&(Offset(0)..Offset(i64::MAX))))?;
+
         if self.reader.was_tiered() {
             *self.reader.remote.newest.lock() = None;
             self.folder
                 .remove_if_there(&self.folder.path.join(NEWEST_FILE))?;
+
             // A segment that outlived this file would become the start of the log.
             self.folder.sync()?;
             self.folder
                 .remove_if_there(&self.folder.path.join(START_FILE))?;
         }
+
         Ok(())
     }
 

@@ -83,6 +83,7 @@ pub fn find_doubtful_batch(records: &[u8], fetch_offset: Offset) -> Option<Doubt
                 ..previous
             });
         }
+
         let last_offset = Offset(header.last_offset());
         let is_behind_gap = header.base_offset > expected_offset.0;
         doubtful = is_behind_gap.then_some(DoubtfulBatch {
@@ -91,9 +92,11 @@ pub fn find_doubtful_batch(records: &[u8], fetch_offset: Offset) -> Option<Doubt
             last_offset,
             is_contradicted: false,
         });
+
         position += header.size_bytes();
         expected_offset = Offset(last_offset.0.saturating_add(1));
     }
+
     doubtful
 }
 

@@ -54,9 +54,11 @@ impl LeaderEpochs {
                 .ok_or_else(|| {
                     checkpoint::malformed(&epochs.path, "epochs and offsets are not ascending")
                 })?;
+
             before = entry;
             epochs.entries.push((LeaderEpoch(entry.0), Offset(entry.1)));
         }
+
         epochs.state = FileState::Synced;
         Ok(epochs)
     }
@@ -121,7 +123,9 @@ impl LeaderEpochs {
         if self.state == FileState::Stale {
             self.write()?;
         }
+
         let unsynced = self.state == FileState::Written;
+
         // Only flushes call this, one at a time. If a flush fails, the log directory goes offline.
         self.state = FileState::Synced;
         Ok(unsynced.then(|| self.path.clone()))
@@ -152,10 +156,12 @@ impl LeaderEpochs {
             .iter()
             .map(|(epoch, start)| format!("{epoch} {start}"))
             .collect();
+
         let temporary = self.path.with_extension("tmp");
         let file = self.disk.open(&temporary, OpenMode::CreateOrOpen)?;
         file.set_size(0)?;
         file.write_vectored_at(&[IoSlice::new(&checkpoint::encode(&lines))], 0)?;
+
         self.disk.rename(&temporary, &self.path)
     }
 
@@ -192,12 +198,14 @@ impl LeaderEpochs {
         if self.latest()? == requested {
             return Some((requested, log_end));
         }
+
         // If the epoch is above the latest, the caller has newer information than this log.
         let next = self
             .entries
             .iter()
             .position(|(epoch, _)| *epoch > requested)?;
         let (_, end) = self.entries[next];
+
         // Epochs below the first known epoch end before it starts.
         let epoch = next
             .checked_sub(1)
@@ -209,6 +217,7 @@ impl LeaderEpochs {
     pub(crate) fn truncate_to(&mut self, end: Offset) -> io::Result<()> {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start < end);
+
         if self.entries.len() == before {
             Ok(())
         } else {
@@ -224,6 +233,7 @@ impl LeaderEpochs {
         if in_force == 0 && self.entries[0].1 == start {
             return Ok(());
         }
+
         self.entries.drain(..in_force);
         self.entries[0].1 = start;
         self.write()
@@ -238,10 +248,12 @@ mod tests {
     fn epochs(entries: &[(i32, i64)]) -> LeaderEpochs {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/p")).unwrap();
+
         let mut epochs = LeaderEpochs::open(disk, Path::new("/p")).unwrap();
         for (epoch, start) in entries {
             epochs.assign(LeaderEpoch(*epoch), Offset(*start)).unwrap();
         }
+
         epochs
     }
 
@@ -265,6 +277,7 @@ mod tests {
         let mut first = epochs(&[(1, 0), (3, 10), (5, 20)]);
         first.truncate_to(Offset(15)).unwrap();
         first.trim_to(Offset(4)).unwrap();
+
         let again = LeaderEpochs::open(Arc::clone(&first.disk), Path::new("/p")).unwrap();
         assert_eq!(
             again.entries,

@@ -55,6 +55,7 @@ impl ReadOptions {
     /// The number of bytes to return from `batch` on, if the readable ones end at the position `limit`.
     pub(crate) fn size_from(self, batch: &BatchPosition, limit: u64) -> usize {
         let available = usize::try_from(limit.saturating_sub(batch.position)).unwrap_or(usize::MAX);
+
         if batch.size_bytes() <= self.max_bytes {
             available.min(self.max_bytes)
         } else if self.at_least_one_batch {
@@ -72,13 +73,16 @@ impl ReadOptions {
             waiting,
             ..
         } = self;
+
         segment.check_unlocked(waiting)?;
+
         // The order matters: batches appended in between are beyond `size`, and not wrongly below the bound.
         let size = segment.size_bytes();
         let all_below_bound = segment.next_offset() <= upper_bound;
         let Some(batch) = segment.find(offset, waiting)? else {
             return Ok(None);
         };
+
         let limit = if all_below_bound {
             size
         } else {
@@ -86,6 +90,7 @@ impl ReadOptions {
                 .find(upper_bound, waiting)?
                 .map_or(size, |bound| bound.position.min(size))
         };
+
         let size_bytes = self.size_from(&batch, limit);
         let more_follows = segment.next_offset() < upper_bound;
         let is_recent = !more_follows && size.saturating_sub(batch.position) <= RECENT_BYTES;
@@ -164,6 +169,7 @@ fn find_aborted<'a>(
             break;
         }
     }
+
     Ok(found)
 }
 
@@ -345,6 +351,7 @@ impl LogReader {
             skips_aborted: false,
             waiting,
         };
+
         Self::unless_deleted(|| Ok(self.try_read(wanted)?.slice))
     }
 
@@ -370,6 +377,7 @@ impl LogReader {
             skips_aborted: true,
             waiting,
         };
+
         Self::unless_deleted(|| {
             let LocatedRange {
                 slice,
@@ -377,6 +385,7 @@ impl LogReader {
                 place,
                 offset,
             } = self.try_read(wanted)?;
+
             let segments = match place {
                 Place::Segment(at) => &segments[at..],
                 Place::Remote { end } => {
@@ -386,11 +395,13 @@ impl LogReader {
                     ));
                 }
             };
+
             if let [_, .., active] = segments {
                 active
                     .check_unlocked(waiting)
                     .map_err(ReadError::of(active))?;
             }
+
             if slice.size_bytes == 0
                 || !segments
                     .iter()
@@ -398,6 +409,7 @@ impl LogReader {
             {
                 return Ok((slice, Vec::new()));
             }
+
             let end = slice.position + slice.size_bytes as u64;
             let end = segments[0]
                 .offset_behind(end, waiting)
@@ -434,6 +446,7 @@ impl LogReader {
         let Some(damage) = &*self.damage.load() else {
             return self.locate(wanted);
         };
+
         let mut located = self.locate_between_holes(wanted, damage)?;
         if let Place::Segment(at) = located.place {
             let intact_bytes =
@@ -443,6 +456,7 @@ impl LogReader {
                 .size_bytes
                 .min(usize::try_from(intact_bytes).unwrap_or(usize::MAX));
         }
+
         Ok(located)
     }
 
@@ -455,6 +469,7 @@ impl LogReader {
         if wanted.offset < self.log_start_offset() {
             return self.locate(wanted);
         }
+
         for hole in damage.holes() {
             let is_unreadable = hole.kind == DamageKind::Unreadable;
             let bound = if is_unreadable && wanted.skips_aborted {
@@ -462,25 +477,31 @@ impl LogReader {
             } else {
                 hole.offsets.start
             };
+
             if hole.offsets.end <= wanted.offset || wanted.upper_bound <= bound.max(wanted.offset) {
                 continue;
             }
+
             if wanted.offset < bound {
                 let mut before = self.locate(ReadOptions {
                     upper_bound: bound,
                     ..wanted
                 })?;
+
                 // Otherwise, only a gap lies before the hole.
                 if before.slice.size_bytes > 0 || !wanted.at_least_one_batch {
                     before.slice.more_follows = true;
                     return Ok(before);
                 }
             }
+
             if is_unreadable {
                 return Err(ReadError::Damaged(hole.offsets.clone()));
             }
+
             wanted.offset = hole.offsets.end.min(self.log_end_offset());
         }
+
         self.locate(wanted)
     }
 
@@ -489,6 +510,7 @@ impl LogReader {
         let mut offset = wanted.offset;
         let end = self.log_end_offset();
         let segments = self.segments.load();
+
         // An offset before these very segments would pass for a gap of compaction, and records would be skipped.
         let start = self.log_start_offset();
         let local_base = segments[0].base_offset();
@@ -497,6 +519,7 @@ impl LogReader {
         } else {
             start.max(local_base)
         };
+
         if offset < start || offset > end {
             return Err(ReadError::OutOfRange {
                 requested: offset,
@@ -504,6 +527,7 @@ impl LogReader {
                 log_end_offset: end,
             });
         }
+
         if offset < local_base {
             match self.remote_slice(wanted, local_base)? {
                 ControlFlow::Break((slice, end)) => {
@@ -517,6 +541,7 @@ impl LogReader {
                 ControlFlow::Continue(later) => (offset, wanted.offset) = (later, later),
             }
         }
+
         if offset < wanted.upper_bound {
             let first = segments
                 .partition_point(|segment| segment.base_offset() <= offset)
@@ -533,6 +558,7 @@ impl LogReader {
                 }
             }
         }
+
         let at = segments.len() - 1;
         let file = segments[at].file().map_err(ReadError::of(&segments[at]))?;
         let slice = LogSlice {
@@ -542,6 +568,7 @@ impl LogReader {
             more_follows: false,
             is_recent: true,
         };
+
         Ok(LocatedRange {
             slice,
             segments,
@@ -558,6 +585,7 @@ impl LogReader {
         if slice.size_bytes == 0 {
             return Ok(());
         }
+
         slice
             .file
             .load(slice.position, slice.size_bytes)
@@ -570,6 +598,7 @@ impl LogReader {
         if self.is_remote(offset) {
             return ReadError::of_chunk(error);
         }
+
         let segments = self.segments.load();
         let at = segments
             .partition_point(|segment| segment.base_offset() <= offset)
@@ -618,26 +647,31 @@ impl LogReader {
         {
             return Ok(Some(found).filter(|(offset, ..)| *offset < upper_bound));
         }
+
         for segment in segments.iter() {
             if segment.max_timestamp().0 < timestamp || segment.next_offset() <= start {
                 continue;
             }
+
             let failed = ReadError::of(segment);
             let mut from = start;
             while let Some(batch) = segment.find_timestamp(timestamp, from).map_err(&failed)? {
                 if batch.base_offset >= upper_bound {
                     return Ok(None);
                 }
+
                 let bytes = segment.read_batch(&batch).map_err(&failed)?;
                 if let Some(found) =
                     record_from_timestamp(&bytes, start, timestamp).map_err(&failed)?
                 {
                     return Ok(Some(found).filter(|(offset, ..)| *offset < upper_bound));
                 }
+
                 // All matching records in this batch are before the start of the log. Continue after it.
                 from = batch.last_offset.plus(1);
             }
         }
+
         Ok(None)
     }
 
@@ -658,6 +692,7 @@ impl LogReader {
                 .max()
                 .unwrap_or(-1);
             let start = self.log_start_offset();
+
             let local_base = segments[0].base_offset();
             if self
                 .remote_timestamp_max(local_base)
@@ -671,9 +706,11 @@ impl LogReader {
                     return Ok(Some(found));
                 }
             }
+
             if largest < 0 {
                 return Ok(None);
             }
+
             self.try_offset_for_timestamp(largest, self.first_base_offset(), upper_bound)
         })
     }
@@ -697,6 +734,7 @@ mod tests {
             path: "/p".into(),
         });
         disk.create_directories(&folder.path).unwrap();
+
         let segments = vec![Arc::new(
             Segment::create(&folder, Offset(40), 1024, None, 0).unwrap(),
         )];
@@ -712,6 +750,7 @@ mod tests {
             (reader.log_start_offset(), reader.local_log_start_offset()),
             (Offset(7), Offset(40))
         );
+
         let read = |offset| reader.read(Offset(offset), 100, Offset(40), true, Waiting::ForDisk);
         assert!(matches!(read(39), Err(ReadError::OutOfRange { .. })));
         assert_eq!(read(40).unwrap().size_bytes, 0);

@@ -95,15 +95,19 @@ impl PartitionLog {
         if fresh {
             disk.create_directories(directory).map_err(storage)?;
         }
+
         partition_metadata::check_or_write(&**disk, directory, options.topic_id)?;
+
         if fresh && let Some(parent) = directory.parent() {
             disk.sync_directory(parent).map_err(storage)?;
         }
+
         let folder = Arc::new(Folder {
             disk: Arc::clone(disk),
             path: directory.clone(),
             open_files: Arc::clone(&options.open_files),
         });
+
         let open_account = |budget| Box::new(ProducerAccount::new(budget, options.now_ms));
         let mut account = options.producer_budget.clone().map(open_account);
         let loaded = load(&folder, &options, account.as_deref_mut()).map_err(storage)?;
@@ -115,6 +119,7 @@ impl PartitionLog {
             log_end_offset,
             ..
         } = loaded;
+
         let reader = LogReader::new(
             segments,
             epochs,
@@ -122,6 +127,7 @@ impl PartitionLog {
             log_end_offset,
             options.cleaned_end,
         );
+
         let recovery_point = options.recovery_point.min(log_end_offset).0.into();
         let mut log = Self {
             folder,
@@ -150,6 +156,7 @@ impl PartitionLog {
             config: options.config,
             producer_id_expiration_ms: options.producer_id_expiration_ms,
         };
+
         let remote = &log.reader.remote;
         remote
             .has_start_file
@@ -157,26 +164,32 @@ impl PartitionLog {
         remote
             .is_half_restored
             .store(loaded.is_half_restored, Ordering::Release);
+
         remote.is_unconfirmed.store(
             !loaded.has_start_file && log_start_offset == log_end_offset,
             Ordering::Release,
         );
+
         if loaded.has_start_file {
             *remote.newest.lock() = NewestRemote::read(&log.folder)
                 .map_err(storage)?
                 .map(Box::new);
         }
+
         if let Some(current) = options.leader_epoch {
             log.list_last_epoch(current);
         }
+
         log.look_for_first_snapshot();
         log.publish_transactions(&log.active(), &[]);
         log.reader.set_damage(loaded.damage);
         log.change_damage(|_| ()).map_err(storage)?;
+
         if loaded.has_stale_segments && log.is_damage_saved && !fresh {
             log.forget_synced_segments().map_err(storage)?;
             log.note_synced_segments();
         }
+
         Ok(log)
     }
 
@@ -186,6 +199,7 @@ impl PartitionLog {
         if !aborted.is_empty() {
             segment.add_aborted(aborted);
         }
+
         let first_open = self.producers.first_open_transaction();
         self.reader.first_open_transaction.store(
             first_open.map_or(i64::MAX, |start| start.0),
@@ -224,6 +238,7 @@ impl PartitionLog {
         } else {
             self.config.segment_ms
         };
+
         let jitter_max = self.config.segment_jitter_ms.min(segment_ms);
         RollLimits {
             segment_bytes: segment_bytes(&self.config),
@@ -292,6 +307,7 @@ impl PartitionLog {
             let begins_again = has_own_epoch && header.base_sequence <= 0;
             return (is_inherited || begins_again).then_some(TransactionCheck::IsOpenAndAdded);
         }
+
         let is_admitted = self.admit_producer(header, now_ms).is_ok();
         let number = if is_admitted {
             self.verifications.begin(header, has_own_epoch, now_ms)
@@ -299,6 +315,7 @@ impl PartitionLog {
             REFUSED
         };
         self.count_producers();
+
         Some(TransactionCheck::Verified(number))
     }
 
@@ -332,8 +349,10 @@ impl PartitionLog {
         if active.base_offset() == end {
             return Ok(());
         }
+
         self.sync_before_distant_segment(end)?;
         self.names_changed = true;
+
         let sealed = active
             .seal()
             .and_then(|()| self.write_snapshot(end))
@@ -347,6 +366,7 @@ impl PartitionLog {
                     now_ms,
                 )
             });
+
         let fresh = match sealed {
             Ok(fresh) => fresh,
             Err(error) => {
@@ -354,22 +374,28 @@ impl PartitionLog {
                 if let Err(error) = self.folder.remove_segment(end) {
                     tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot remove an unused segment");
                 }
+
                 self.snapshot_offset = NO_SNAPSHOT;
+
                 if active.unseal(index_bytes(&self.config))?.is_none() {
                     let message =
                         format!("a segment cannot be read back after a failed roll: {error}");
                     return Err(io::Error::new(io::ErrorKind::InvalidData, message));
                 }
+
                 return Err(error);
             }
         };
+
         // A segment extends to the base offset of the next one, where its snapshot is.
         active.set_next_offset(end);
+
         let mut segments = Vec::clone(&self.reader.segments.load());
         segments.push(Arc::new(fresh));
         self.reader.segments.store(Arc::new(segments));
         self.reader.log_end_offset.store(end.0, Ordering::Release);
         self.rolled = true;
+
         Ok(())
     }
 
@@ -388,6 +414,7 @@ impl PartitionLog {
             unsynced.try_for_each(|segment| segment.file()?.sync().map_err(lost))?;
             self.folder.sync()?;
         }
+
         Ok(())
     }
 
@@ -396,10 +423,12 @@ impl PartitionLog {
         if self.snapshot_offset == offset {
             return Ok(());
         }
+
         self.snapshot_offset = NO_SNAPSHOT;
         producers::snapshot::write(&self.folder, offset, &self.producers)?;
         self.names_changed = true;
         self.snapshot_offset = offset;
+
         Ok(())
     }
 
@@ -444,12 +473,14 @@ impl PartitionLog {
             .filter(|segment| !segment.is_durable())
             .cloned()
             .collect();
+
         let mut epochs_replaced = false;
         let files = (|| {
             let mut files = vec![active.file()?];
             for segment in &sealed {
                 files.extend(files_of_sealed(&self.folder, segment)?);
             }
+
             let is_synced = self.reader.epochs.read().is_synced();
             if !is_synced
                 && let Some(path) = self.reader.change_epochs(LeaderEpochs::file_to_sync)?
@@ -457,9 +488,12 @@ impl PartitionLog {
                 epochs_replaced = true;
                 files.push(self.folder.disk.open(&path, OpenMode::Read)?);
             }
+
             Ok(files)
         })();
+
         self.unflushed_records = 0;
+
         let names_changed = std::mem::take(&mut self.names_changed) || epochs_replaced;
         FlushWork {
             files,
@@ -479,6 +513,7 @@ impl PartitionLog {
             self.unflushed_records = self.unflushed_records.max(1);
             return;
         }
+
         self.reader
             .recovery_point
             .fetch_max(flushed.end_offset.0, Ordering::AcqRel);
@@ -487,6 +522,7 @@ impl PartitionLog {
             .sealed
             .iter()
             .for_each(|segment| segment.set_durable());
+
         if !flushed.sealed.is_empty() {
             self.note_synced_segments();
         }
@@ -520,23 +556,29 @@ impl PartitionLog {
             && self.snapshot_offset == end
             && !self.names_changed
             && sealed.iter().all(|segment| segment.is_durable());
+
         let active = self.active();
         active.seal()?;
         self.save_damage()?;
+
         // The checkpoint leaves out a start that is not above the first segment.
         let start = self.reader.log_start_offset();
         if self.reader.was_tiered() && read_start(&self.folder)? < start {
             write_start(&self.folder, start)?;
         }
+
         // If the files of a log without records are lost, they are created again. Thousands of such logs need no syncs.
         if untouched || end == Offset(0) {
             return Ok(());
         }
+
         self.write_snapshot(end)?;
+
         let mut work = self.flush_work();
         if let Ok(files) = &mut work.files {
             files.extend(files_of_sealed(&self.folder, &active)?);
         }
+
         let flushed = work.run_reporting(on_synced)?;
         self.on_flushed(flushed);
         self.note_synced_segments();
@@ -556,6 +598,7 @@ impl PartitionLog {
                     .remove_if_there(&self.folder.file(offset, "snapshot"))?;
             }
         }
+
         Ok(())
     }
 
@@ -610,12 +653,15 @@ impl PartitionLog {
             // forever.
             return self.forget_empty_epochs();
         }
+
         self.forget_synced_segments()?;
         self.truncations = self.truncations.wrapping_add(1);
+
         // Which transactions are open is only known at the end.
         self.reader
             .first_open_transaction
             .store(0, Ordering::Release);
+
         let mut segments = Vec::clone(&self.reader.segments.load());
         // The first segment is kept, even if it becomes empty: it determines the next offset.
         let kept = segments
@@ -623,34 +669,42 @@ impl PartitionLog {
             .max(1);
         let gone = segments.split_off(kept);
         let active = Arc::clone(&segments[kept - 1]);
+
         self.reader
             .recovery_point
             .fetch_min(offset.0, Ordering::AcqRel);
+
         if !gone.is_empty() && active.unseal(index_bytes(&self.config))?.is_none() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "a segment does not match its indexes",
             ));
         }
+
         let end = active.end_before(offset)?;
         self.reader
             .recovery_point
             .fetch_min(end.0, Ordering::AcqRel);
         self.reader.cleaned_end.fetch_min(end.0, Ordering::AcqRel);
         self.reader.log_end_offset.store(end.0, Ordering::Release);
+
         let former_start = self
             .reader
             .log_start_offset
             .fetch_min(end.0, Ordering::AcqRel);
         self.reader.segments.store(Arc::new(segments));
+
         if end.0 < former_start && self.reader.was_tiered() {
             write_start(&self.folder, end)?;
         }
+
         if let Some(keeper) = keeper {
             // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
             keeper.keep(&self.folder, Some((&active, end)), gone.iter().rev())?;
         }
+
         active.truncate_to(end)?;
+
         for segment in &gone {
             // The snapshot at the new end stays: if the log was compacted up to there, its batches do not tell the
             // state.
@@ -659,6 +713,7 @@ impl PartitionLog {
                     .remove_if_there(&self.folder.file(segment.base_offset(), suffix))?;
             }
         }
+
         for snapshot in self
             .folder
             .offsets_of("snapshot")?
@@ -668,8 +723,10 @@ impl PartitionLog {
             self.folder
                 .remove_if_there(&self.folder.file(snapshot, "snapshot"))?;
         }
+
         // The removed data must not reappear next to later appends.
         active.file()?.sync()?;
+
         let epochs = self.reader.change_epochs(|epochs| {
             epochs.truncate_to(end)?;
             epochs.file_to_sync()
@@ -677,16 +734,19 @@ impl PartitionLog {
         if let Some(path) = epochs {
             self.folder.disk.open(&path, OpenMode::Read)?.sync()?;
         }
+
         self.folder.sync()?;
         self.names_changed = false;
         self.change_damage(|damage| damage.remove_holes(&(end..Offset(i64::MAX))))?;
         self.rebuild_producers(end)?;
         self.note_synced_segments();
+
         Ok(())
     }
 
     pub(crate) fn rebuild_producers(&mut self, end: Offset) -> io::Result<()> {
         self.snapshot_offset = NO_SNAPSHOT;
+
         let account = self.account.as_deref_mut();
         let restored = producers::recovery::restore(
             &self.folder,
@@ -695,10 +755,13 @@ impl PartitionLog {
             false,
             account,
         )?;
+
         *self.producers = restored.producers;
+
         if let Some(account) = &mut self.account {
             account.finish_replay(&mut self.producers);
         }
+
         self.names_changed |= restored.names_changed;
         self.publish_transactions(&self.active(), &[]);
         Ok(())
@@ -711,9 +774,11 @@ fn jitter_ms(salt: u32, partition: PartitionIndex, base_offset: Offset, max: i64
     let Some(max) = u64::try_from(max).ok().filter(|max| *max > 0) else {
         return 0;
     };
+
     let mut seed = salt.to_be_bytes().to_vec();
     seed.extend_from_slice(&partition.0.to_be_bytes());
     seed.extend_from_slice(&base_offset.0.to_be_bytes());
+
     let hash = u64::from(crc32c::crc32c(&seed)) << 32
         | u64::from(crc32c::crc32c(&[&seed[..], b"low"].concat()));
     i64::try_from(hash % max).expect("less than a 63-bit number")

@@ -32,10 +32,12 @@ impl PartitionLog {
             Vec::new()
         };
         let mut bytes = placed(&markers, self.reader.log_end_offset(), epoch);
+
         let first = self.reader.log_end_offset().0 + i64::try_from(markers.len()).ok()?;
         if !(0..=PLACEHOLDER_OFFSETS * PLACEHOLDERS_MAX).contains(&(end.0 - first)) {
             return None;
         }
+
         for base_offset in (first..end.0).step_by(PLACEHOLDER_OFFSETS as usize) {
             let offsets = i32::try_from((end.0 - base_offset).min(PLACEHOLDER_OFFSETS)).ok()?;
             bytes.extend(placed(
@@ -44,6 +46,7 @@ impl PartitionLog {
                 epoch,
             ));
         }
+
         Some(bytes.into())
     }
 }
@@ -59,6 +62,7 @@ mod tests {
     fn placeholder_leaves_no_producer_and_is_no_sign_of_compaction() {
         let batch = encode_placeholder(5, 1000);
         assert!(!crate::has_gap(&batch, Offset(0)) && !crate::shows_compaction(&batch));
+
         let mut producers = ProducerStates::default();
         producers.update(
             &BatchHeader::decode(&batch).unwrap(),

@@ -164,6 +164,7 @@ impl LogReader {
             // Its download may begin anew.
             return Offset(0);
         }
+
         self.remote
             .log
             .get()

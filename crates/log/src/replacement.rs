@@ -49,11 +49,13 @@ impl ReplacementFolder {
     /// Returns the disk's error.
     pub fn create(&self, log_start_offset: Offset) -> io::Result<PartitionLog> {
         self.remove()?;
+
         let disk = &self.parent.disk;
         let path = &self.options.directory;
         let metadata = disk.read_to_end(&self.parent.path.join(partition_metadata::FILE_NAME))?;
         disk.create_directories(path)?;
         disk.replace_file(&path.join(partition_metadata::FILE_NAME), &metadata)?;
+
         open(OpenOptions {
             log_start_offset,
             ..self.options.clone()
@@ -127,11 +129,13 @@ impl PartitionLog {
     ) -> io::Result<()> {
         let start = copy.reader.log_start_offset();
         let end = copy.reader.log_end_offset();
+
         let Folder { disk, path, .. } = &*self.folder;
         if let Err(error) = disk.rename(&old_folder.join(RESYNC_FOLDER), path) {
             disk.rename(old_folder, path)?;
             return Err(error);
         }
+
         let options = self.options_for(path.clone(), topic_id, now_ms);
         let mut new = open(OpenOptions {
             recovery_point: end,
@@ -139,16 +143,19 @@ impl PartitionLog {
             producer_budget: None,
             ..options
         })?;
+
         // A snapshot has only the last batch of each producer, while retries are recognized by the last five.
         new.producers = copy.producers;
         new.account = copy.account;
         new.truncations = self.truncations.wrapping_add(1);
+
         let opened = std::mem::replace(&mut new.reader, Arc::clone(&self.reader));
         *self = new;
         *self.reader.epochs.write() = opened.epochs.read().clone();
         self.reader.segments.store(opened.segments.load_full());
         self.reader.set_damage(opened.known_damage());
         self.reader.cleaned_end.store(0, Ordering::Release);
+
         self.reader.recovery_point.store(
             opened.recovery_point.load(Ordering::Acquire),
             Ordering::Release,
@@ -156,6 +163,7 @@ impl PartitionLog {
         self.reader
             .log_end_offset
             .store(opened.log_end_offset().0, Ordering::Release);
+
         self.reader
             .log_start_offset
             .store(opened.log_start_offset().0, Ordering::Release);
@@ -163,11 +171,13 @@ impl PartitionLog {
             .remote
             .has_start_file
             .store(false, Ordering::Release);
+
         self.reader
             .remote
             .lacks_first_snapshot
             .store(false, Ordering::Release);
         self.publish_transactions(&self.active(), &[]);
+
         Ok(())
     }
 }

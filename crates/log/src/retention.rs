@@ -78,6 +78,7 @@ impl Limits {
                 Age::Retained
             }
         };
+
         let is_from_future = segment.max_timestamp().0 > now_ms;
         if is_local && is_from_future {
             return Ok(age_at(segment.modified_ms()?));
@@ -85,6 +86,7 @@ impl Limits {
         if age_at(segment.newest_ms()?) == Age::Retained {
             return Ok(Age::Retained);
         }
+
         // That time may come from an index, which no checksum protects.
         segment.confirm_max_timestamp()?;
         Ok(age_at(segment.newest_ms()?))
@@ -127,6 +129,7 @@ impl PartitionLog {
         if count == 0 {
             return Ok(RemovedFiles::default());
         }
+
         if count == segments.len()
             && let Err(error) = self.roll(now_ms)
         {
@@ -136,6 +139,7 @@ impl PartitionLog {
                 return Err(error);
             }
         }
+
         let start = self.reader.segments.load()[count].base_offset();
         // After a crash, these records would otherwise seem to be in the bucket. Deletions must work on a full disk.
         if self.reader.was_tiered()
@@ -144,15 +148,18 @@ impl PartitionLog {
         {
             return Err(error);
         }
+
         let former_start = Offset(
             self.reader
                 .log_start_offset
                 .fetch_max(start.0, Ordering::AcqRel),
         );
+
         if let Err(error) = self.reader.change_epochs(|epochs| epochs.trim_to(start)) {
             // The next flush writes them or fails.
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot write the leader epochs");
         }
+
         self.remove_oldest(count, keeper.map(|keeper| (keeper, former_start)))
     }
 
@@ -164,6 +171,7 @@ impl PartitionLog {
         }
 
         let size_bytes = u64::try_from(config.retention_bytes).ok();
+
         match expiry {
             Expiry::BySizeAndAge { now_ms } => {
                 let age = AgeLimit {
@@ -171,6 +179,7 @@ impl PartitionLog {
                     now_ms,
                     is_local: false,
                 };
+
                 Limits {
                     size_bytes,
                     age: Some(age),
@@ -245,6 +254,7 @@ impl PartitionLog {
         }
 
         self.raise_log_start_offset(start)?;
+
         let count =
             self.reader.segments.load()[1..].partition_point(|next| next.base_offset() <= start);
         self.remove_oldest(count, Some((keeper, kept_from)))
@@ -261,6 +271,7 @@ impl PartitionLog {
         now_ms: i64,
     ) -> io::Result<Offset> {
         let segments = self.reader.segments.load_full();
+
         let limits = Limits {
             size_bytes: u64::try_from(self.config.local_retention_bytes()).ok(),
             age: Some(AgeLimit {
@@ -270,11 +281,13 @@ impl PartitionLog {
             }),
             includes_active: false,
         };
+
         let count = self.deletable(&segments, limits, high_watermark)?;
         // While uploads fail, each further roll would only add a small segment.
         if count == 1 && segments.len() == 1 {
             self.roll(now_ms)?;
         }
+
         let segments = self.reader.segments.load();
         Ok(segments[count.min(segments.len() - 1)].base_offset())
     }
@@ -289,6 +302,7 @@ impl PartitionLog {
         if count == 0 || !self.reader.was_tiered() {
             return Ok(RemovedFiles::default());
         }
+
         self.note_leaving(&self.reader.segments.load_full()[..count])?;
         self.remove_oldest(count, None)
     }
@@ -304,16 +318,19 @@ impl PartitionLog {
         self.forget_synced_segments()?;
         self.reader.segments.store(Arc::new(kept.to_vec()));
         self.names_changed = true;
+
         let mut removed = RemovedFiles::default();
         for (at, segment) in gone.iter().enumerate() {
             // Only after the older ones are gone, so that a crash leaves no gap.
             if let Some((keeper, _)) = keeper.take_if(|(_, from)| segment.next_offset() > *from) {
                 keeper.keep(&self.folder, None, gone[at..].iter())?;
             }
+
             removed
                 .0
                 .extend(self.folder.set_segment_aside(segment.base_offset())?);
         }
+
         self.change_damage(|damage| damage.forget_before(kept[0].base_offset()))?;
         self.note_synced_segments();
         Ok(removed)
@@ -337,7 +354,9 @@ impl PartitionLog {
             if !is_committed || (is_active && size_bytes == 0) {
                 break;
             }
+
             total_bytes -= size_bytes;
+
             let is_before_start =
                 (!is_active || limits.includes_active) && segment.next_offset() <= log_start_offset;
             let is_beyond_size = limits.size_bytes.is_some_and(|max| total_bytes >= max);
@@ -351,8 +370,10 @@ impl PartitionLog {
                     break;
                 }
             }
+
             count = at + 1;
         }
+
         Ok(count)
     }
 
@@ -369,10 +390,12 @@ impl PartitionLog {
                 .log_start_offset
                 .fetch_max(start.0, Ordering::AcqRel),
         );
+
         // A crash may lower the start again, and a tiered log then needs the epochs to recognize its remote records.
         if start <= before || self.reader.was_tiered() {
             return Ok(());
         }
+
         match self.reader.change_epochs(|epochs| epochs.trim_to(start)) {
             // Deletions must work on a full disk. The next flush writes the epochs or fails.
             Err(error) if Fault::of(&error) == Fault::Shortage => Ok(()),

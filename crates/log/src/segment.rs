@@ -192,9 +192,11 @@ impl Segment {
             index_size_bytes,
             now_ms,
         )?;
+
         if let Some(bytes) = reserve_bytes {
             segment.open_for_writing()?.reserve(0, bytes)?;
         }
+
         segment
             .reserved_bytes
             .store(reserve_bytes.unwrap_or(0), Ordering::Relaxed);
@@ -214,6 +216,7 @@ impl Segment {
             OpenMode::CreateOrOpen,
         )?;
         file.set_size(0)?;
+
         let index = SegmentIndex::create(folder, base_offset, index_size_bytes, role)?;
         let segment = Self::new(folder, base_offset, index, now_ms);
         segment.role.store(role.code(), Ordering::Release);
@@ -306,6 +309,7 @@ impl Segment {
                 Err(error) => return Err(error),
             }
         }
+
         self.role.store(to.code(), Ordering::Release);
         inner.index.set_role(to);
         Ok(renamed)
@@ -339,6 +343,7 @@ impl Segment {
         if let Handle::Open(file) = &self.inner.read().handle {
             return Ok(Arc::clone(file));
         }
+
         let file = self.open_for_writing()?;
         self.inner.write().handle = Handle::Open(Arc::clone(&file));
         self.folder.open_files.opened(self);
@@ -369,6 +374,7 @@ impl Segment {
         let Handle::Open(file) = &inner.handle else {
             return None;
         };
+
         let file = Arc::clone(file);
         inner.handle = Handle::OnDemand(Some(Arc::downgrade(&file)));
         Some(file)
@@ -399,17 +405,21 @@ impl Segment {
                     }
                 }
             }
+
             self.folder.disk.open(&self.path("log"), OpenMode::Read)?
         };
+
         let found = opened.size_bytes()?;
         let expected = self.size_bytes();
         if found < expected {
             let message = format!("the file has {found} bytes instead of {expected}");
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, message));
         }
+
         if let Handle::OnDemand(file) = &mut self.inner.write().handle {
             *file = Some(Arc::downgrade(&opened));
         }
+
         Ok(opened)
     }
 
@@ -436,6 +446,7 @@ impl Segment {
             }
             _ => now_ms.saturating_sub(self.created_ms),
         };
+
         if size > 0 && size + next.size_bytes as u64 > limits.segment_bytes {
             Some(RollReason::Size)
         } else if size > 0 && age > limits.segment_ms {
@@ -462,6 +473,7 @@ impl Segment {
         for batch in batches {
             // The time entry includes the batch that the offset entry points to.
             inner.note_timestamp(batch);
+
             if inner.bytes_since_index_entry > index_interval_bytes
                 && let Some(last) = self.relative(batch.last_offset)
             {
@@ -469,14 +481,18 @@ impl Segment {
                     last,
                     u32::try_from(batch.position).expect("a segment is smaller than 2 GiB"),
                 );
+
                 let (timestamp, offset) = inner.max_timestamp;
                 if let Some(relative) = self.relative(offset) {
                     inner.index.maybe_add_time(timestamp, relative);
                 }
+
                 inner.bytes_since_index_entry = 0;
             }
+
             inner.note(*batch);
         }
+
         if let Some(last) = batches.last() {
             self.next_offset
                 .store(last.last_offset.0 + 1, Ordering::Release);
@@ -489,9 +505,11 @@ impl Segment {
         if end <= reserved || end < RESERVED_FROM_BYTES {
             return;
         }
+
         let target = (end + (end / RESERVED_SHARE).min(RESERVED_BYTES_MAX))
             .min(segment_bytes)
             .max(end);
+
         // A disk without enough space for this may still have enough for the write.
         let _ = file.reserve(self.size_bytes(), target);
         self.reserved_bytes.store(target, Ordering::Relaxed);
@@ -518,13 +536,16 @@ impl Segment {
             file.set_size(self.size_bytes())?;
             inner.handle = Handle::OnDemand(Some(Arc::downgrade(&file)));
         }
+
         if let Some(transactions) = &mut inner.transactions {
             transactions.write(&*self.folder.disk, &self.path("txnindex"))?;
         }
+
         let (timestamp, offset) = inner.max_timestamp;
         if let Some(relative) = self.relative(offset) {
             inner.index.maybe_add_time(timestamp, relative);
         }
+
         inner.index.seal()?;
         inner.tail = VecDeque::new();
         Ok(())
@@ -560,6 +581,7 @@ impl Segment {
             &self.path("txnindex"),
             aborted,
         )?);
+
         Ok(())
     }
 
@@ -584,6 +606,7 @@ impl Segment {
         aborted
             .iter()
             .for_each(|transaction| transactions.add(*transaction));
+
         if let Err(error) = transactions.write(&*self.folder.disk, &self.path("txnindex"))
             && Fault::of(&error) != Fault::Shortage
         {
@@ -618,9 +641,11 @@ impl Inner {
         self.note_timestamp(&batch);
         self.first_timestamp.get_or_insert(batch.max_timestamp);
         self.bytes_since_index_entry += batch.size_bytes();
+
         if self.tail.len() == TAIL_BATCHES {
             self.tail.pop_front();
         }
+
         self.tail.push_back(batch);
     }
 }

@@ -70,6 +70,7 @@ impl Finding {
 impl Display for Finding {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}: ", self.path.display())?;
+
         match (self.position, self.offset) {
             (Some(position), Some(offset)) => {
                 write!(formatter, "byte {position}, offset {offset}: ")?
@@ -78,6 +79,7 @@ impl Display for Finding {
             (None, Some(offset)) => write!(formatter, "offset {offset}: ")?,
             (None, None) => {}
         }
+
         write!(formatter, "{}: {}", self.problem, self.consequence)
     }
 }
@@ -156,6 +158,7 @@ impl StoredLog {
             reported += bytes;
             progress.fetch_add(bytes, Ordering::Relaxed);
         });
+
         // Damaged segments are not read to their end.
         progress.fetch_add(self.size_bytes.saturating_sub(reported), Ordering::Relaxed);
         verified

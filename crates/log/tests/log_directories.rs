@@ -45,9 +45,11 @@ fn directory_is_formatted_once_and_durably() {
             LogDirectory::read_meta(&*disk, Path::new(ROOT)).unwrap(),
             meta()
         );
+
         let again = LogDirectory::format(&*disk, Path::new(ROOT), &meta());
         assert!(matches!(again, Err(LogDirectoryError::AlreadyFormatted(_))));
     }
+
     let bare = SimulatedDisk::new(1);
     bare.create_directories(Path::new(ROOT)).unwrap();
     assert!(matches!(
@@ -60,6 +62,7 @@ fn directory_is_formatted_once_and_durably() {
 fn meta_properties_of_kafka_are_read_and_missing_values_are_reported() {
     let disk = SimulatedDisk::new(1);
     disk.create_directories(Path::new(ROOT)).unwrap();
+
     let write = |text: &str| {
         disk.replace_file(&Path::new(ROOT).join("meta.properties"), text.as_bytes())
             .unwrap()
@@ -67,10 +70,12 @@ fn meta_properties_of_kafka_are_read_and_missing_values_are_reported() {
     write(
         "#\n#Wed Nov 25 18:05:12 UTC 2026\nnode.id=3\ndirectory.id=CQkJCQkJCQkJCQkJCQkJCQ\nversion=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n",
     );
+
     assert_eq!(
         LogDirectory::read_meta(&*disk, Path::new(ROOT)).unwrap(),
         meta()
     );
+
     for (text, missing) in [
         ("version=0\n", "version"),
         ("version=1\n", "cluster.id"),
@@ -100,12 +105,15 @@ fn clean_shutdown_marker_is_valid_for_one_start() {
     let disk = formatted(1);
     let directory = open(&disk).unwrap();
     assert!(!directory.was_cleanly_shut_down());
+
     directory.mark_clean_shutdown(42).unwrap();
     drop(directory);
+
     let mark = disk
         .read_to_end(&Path::new(ROOT).join(".kafka_cleanshutdown"))
         .unwrap();
     assert_eq!(mark, br#"{"version":0,"brokerEpoch":42}"#);
+
     disk.power_loss();
     let directory = open(&disk).unwrap();
     assert_eq!(
@@ -116,22 +124,27 @@ fn clean_shutdown_marker_is_valid_for_one_start() {
         (true, Some(42))
     );
     drop(directory);
+
     let directory = open(&disk).unwrap();
     assert!(
         directory.was_cleanly_shut_down(),
         "no log has been opened since"
     );
+
     directory.forget_clean_shutdown().unwrap();
     assert_eq!(
         directory.clean_broker_epoch(),
         Some(42),
         "the value is kept in memory"
     );
+
     // Even after an immediate power loss.
     disk.power_loss();
     drop(directory);
+
     let directory = open(&disk).unwrap();
     assert!(!directory.was_cleanly_shut_down());
+
     directory.forget_clean_shutdown().unwrap();
 }
 
@@ -144,6 +157,7 @@ fn checkpoints_are_stored_per_partition() {
     directory
         .write_recovery_points(&[(orders.clone(), Offset(5)), (clicks.clone(), Offset(6))])
         .unwrap();
+
     directory
         .write_log_start_offsets(&[(clicks.clone(), Offset(2))])
         .unwrap();
@@ -152,6 +166,7 @@ fn checkpoints_are_stored_per_partition() {
         .unwrap();
     drop(directory);
     disk.power_loss();
+
     let directory = open(&disk).unwrap();
     assert_eq!(
         (
@@ -174,6 +189,7 @@ fn checkpoints_are_stored_per_partition() {
         ),
         (Offset(4), Offset(0))
     );
+
     let text = disk
         .read_to_end(&Path::new(ROOT).join("recovery-point-offset-checkpoint"))
         .unwrap();
@@ -209,6 +225,7 @@ fn offsets_of_orders(disk: &Arc<SimulatedDisk>) -> [i64; 3] {
     let directory = open(disk).unwrap();
     let orders = partition("orders", 0);
     assert_eq!(directory.found_high_watermarks().len(), 1);
+
     [
         directory.recovery_point(&orders).0,
         directory.log_start_offset(&orders).0,
@@ -221,15 +238,18 @@ fn checkpoints_that_kafka_has_emptied_are_restored() {
     let disk = taken_over_from_kafka();
     write_as_kafka(&disk, &[NO_ENTRIES; 2]);
     assert_eq!(offsets_of_orders(&disk), [60; 3]);
+
     open(&disk)
         .unwrap()
         .write_recovery_points(&[(partition("orders", 0), Offset(70))])
         .unwrap();
     disk.power_loss();
+
     let for_kafka = disk
         .read_to_end(&Path::new(ROOT).join("log-start-offset-checkpoint"))
         .unwrap();
     assert_eq!(for_kafka, ORDERS_AT_60.as_bytes());
+
     write_as_kafka(&disk, &[NO_ENTRIES; 2]);
     assert_eq!(offsets_of_orders(&disk), [70, 60, 60]);
 }
@@ -240,6 +260,7 @@ fn copies_do_not_count_after_another_program_has_used_the_logs() {
     // The topic was created anew under Kafka, which then failed to start.
     write_as_kafka(&disk, &[NO_ENTRIES, NO_ENTRIES, "0\n1\norders 0 7\n"]);
     assert_eq!(offsets_of_orders(&disk), [0, 0, 7]);
+
     open(&disk)
         .unwrap()
         .write_high_watermarks(&[(partition("orders", 0), Offset(8))])
@@ -259,6 +280,7 @@ fn log_start_offset_that_damage_has_raised_is_taken_from_the_copy() {
     let disk = taken_over_from_kafka();
     write_as_kafka(&disk, &[ORDERS_AT_60, "0\n1\norders 0 70\n"]);
     assert_eq!(offsets_of_orders(&disk), [60; 3]);
+
     // A copy that is lost is no evidence.
     disk.remove_file(&Path::new(ROOT).join("log-start-offset-checkpoint.copy"))
         .unwrap();
@@ -272,9 +294,11 @@ fn end_of_a_compaction_is_taken_from_the_copy_unless_an_earlier_release_has_left
         let disk = taken_over_from_kafka();
         let orders = partition("orders", 0);
         let directory = open(&disk).unwrap();
+
         if vouches {
             directory.vouch_for_segments();
         }
+
         directory
             .write_cleaned_ends(&[(orders.clone(), Offset(20))])
             .unwrap();
@@ -300,6 +324,7 @@ fn only_damaged_high_watermarks_prevent_the_start() {
         "log-start-offset-checkpoint",
         "replication-offset-checkpoint",
     ];
+
     let orders = partition("orders", 0);
     for name in checkpoints {
         for (damage, is_fatal) in [
@@ -315,15 +340,19 @@ fn only_damaged_high_watermarks_prevent_the_start() {
             drop(directory);
             disk.replace_file(&Path::new(ROOT).join(name), damage)
                 .unwrap();
+
             let opened = open(&disk);
+
             if is_fatal {
                 let error = opened.unwrap_err().to_string();
                 assert!(
                     error.contains(name) && error.contains("delete it"),
                     "{error}"
                 );
+
                 continue;
             }
+
             let directory = opened.unwrap();
             let found = [
                 directory.recovery_point(&orders),
@@ -352,6 +381,7 @@ fn empty_meta_properties_is_rejected_with_a_remedy() {
     for damage in [&b""[..], &[0; 90]] {
         disk.replace_file(&Path::new(ROOT).join("meta.properties"), damage)
             .unwrap();
+
         let error = open(&disk).unwrap_err().to_string();
         assert!(
             error.contains("meta.properties: the file is empty. Restore it"),
@@ -368,18 +398,22 @@ fn only_folders_marked_for_deletion_are_removed() {
         "orders-0.0123-delete",
         "orders-0.0123456789abcdef0123456789abcdef-stray",
     ];
+
     let unique = "orders-0.0123456789abcdef0123456789abcdef-delete";
     for name in kept.into_iter().chain([unique]) {
         disk.create_directories(&Path::new(ROOT).join(name))
             .unwrap();
     }
+
     open(&disk).unwrap().remove_leftovers(|_| false).unwrap();
+
     for name in kept {
         assert!(
             disk.facts(&Path::new(ROOT).join(name)).unwrap().is_some(),
             "{name}"
         );
     }
+
     assert!(disk.facts(&Path::new(ROOT).join(unique)).unwrap().is_none());
 }
 
@@ -396,9 +430,11 @@ fn folders_of_deleted_partitions_are_renamed_and_later_removed() {
         disk.create_directories(&directory.partition_path(&partition))
             .unwrap();
     }
+
     disk.create_directories(&Path::new(ROOT).join("__cluster_metadata-0"))
         .unwrap();
     assert_eq!(directory.partition_count().unwrap(), 3);
+
     let unique = "0123456789abcdef0123456789abcdef";
     let set_aside = directory
         .set_aside(&partition("orders", 0), unique, "delete")
@@ -407,6 +443,7 @@ fn folders_of_deleted_partitions_are_renamed_and_later_removed() {
         set_aside,
         Path::new(ROOT).join(format!("orders-0.{unique}-delete"))
     );
+
     let stray = directory.set_aside(&long, unique, "stray").unwrap();
     assert_eq!(stray.file_name().unwrap().len(), 255);
     assert!(
@@ -418,6 +455,7 @@ fn folders_of_deleted_partitions_are_renamed_and_later_removed() {
     );
     assert_eq!(directory.partitions().unwrap(), [partition("orders-2", 0)]);
     assert!(!directory.has_partition(&partition("orders", 0)).unwrap());
+
     directory.remove_leftovers(|_| false).unwrap();
     assert!(disk.facts(&set_aside).unwrap().is_none());
     assert!(
@@ -433,13 +471,16 @@ fn stray_folder_loses_its_list_of_segments_unless_the_directory_vouches_for_it()
     let orders = partition("orders", 0);
     disk.create_directories(&directory.partition_path(&orders))
         .unwrap();
+
     let stray = directory
         .set_aside(&orders, "0123456789abcdef0123456789abcdef", "stray")
         .unwrap();
     drop(directory);
+
     let list = stray.join("segment-checkpoint");
     for mark in ["1\ndohle:segments 0 0", "0"] {
         disk.replace_file(&list, b"").unwrap();
+
         let high_watermarks = Path::new(ROOT).join("replication-offset-checkpoint");
         disk.replace_file(&high_watermarks, format!("0\n{mark}\n").as_bytes())
             .unwrap();

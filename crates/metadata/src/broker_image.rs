@@ -94,6 +94,7 @@ impl PartialEq for BrokerImage {
             cordoned_log_directories,
             registered_at: _,
         } = self;
+
         *id == other.id
             && *epoch == other.epoch
             && *incarnation_id == other.incarnation_id

@@ -53,10 +53,12 @@ impl Replay {
         if !has_bucket_guards(&self.to) {
             return Err(ReplayError::DohleVersion);
         }
+
         self.to.bucket_tokens = BucketTokens {
             current: token_in(record.token),
             previous: token_in(record.previous_token),
         };
+
         Ok(())
     }
 }

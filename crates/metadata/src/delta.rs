@@ -147,6 +147,7 @@ impl ChangedKeys {
             mirrors: image.mirrors != Mirrors::default(),
             ..Self::default()
         };
+
         for resource in image.configs.keys() {
             match resource {
                 ConfigResource::Topic(name) => drop(touched.topic_configs.insert(name.clone())),
@@ -157,6 +158,7 @@ impl ChangedKeys {
                 ConfigResource::Group(name) => drop(touched.group_configs.insert(name.clone())),
             }
         }
+
         touched
     }
 
@@ -177,6 +179,7 @@ impl ChangedKeys {
             dohle_state,
             mirrors,
         } = other;
+
         for id in topics {
             match partitions.remove(&id) {
                 Some(indexes) => indexes
@@ -185,6 +188,7 @@ impl ChangedKeys {
                 None => self.touch_topic(id),
             }
         }
+
         self.topic_configs.extend(topic_configs);
         self.brokers.extend(brokers);
         self.broker_configs.extend(broker_configs);
@@ -220,6 +224,7 @@ impl Delta {
             next.from.metadata_offset(),
             "deltas must be merged in order"
         );
+
         self.touched.union(next.touched);
         Self {
             from: self.from,

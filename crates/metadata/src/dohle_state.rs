@@ -54,6 +54,7 @@ impl DohleState {
                 .collect(),
             ..self.balance_run.changes_since(&BalanceRun::default())
         };
+
         unless_empty(record)
     }
 }
@@ -147,6 +148,7 @@ pub fn broker_registration_records(
     if !has_dohle_state(image) {
         return vec![registration.into()];
     }
+
     let broker = BrokerId(registration.broker_id);
     let named = registration
         .features
@@ -177,6 +179,7 @@ pub fn migration_records(image: &Image) -> Vec<MetadataRecord> {
         admitted_stops: stops.collect(),
         partition_budgets_mib: budgets.collect(),
     };
+
     state
         .to_record()
         .into_iter()
@@ -192,10 +195,12 @@ impl Replay {
         if !has_dohle_state(&self.to) {
             return Err(ReplayError::DohleVersion);
         }
+
         for stop in &record.admitted_stops {
             self.to
                 .controller(stop.controller_id)
                 .ok_or(impossible("AdmittedStops.ControllerId"))?;
+
             let process = if stop.with_broker {
                 StoppingProcess::Combined
             } else {
@@ -205,6 +210,7 @@ impl Replay {
                 .admitted_stops
                 .insert(stop.controller_id, process);
         }
+
         for budget in &record.partition_budgets {
             let broker = self
                 .to
@@ -215,6 +221,7 @@ impl Replay {
                 .map_err(|_| impossible("PartitionBudgets.Mebibytes"))?;
             self.dohle_state().partition_budgets_mib.insert(broker, mib);
         }
+
         self.dohle_state().balance_run.apply(record)
     }
 

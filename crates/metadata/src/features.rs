@@ -162,26 +162,31 @@ pub const fn new_cluster(metadata_version: i16) -> [(&'static str, i16); 6] {
     } else {
         0
     };
+
     let group = if metadata_version >= GROUP_VERSION_1_BY_DEFAULT_FROM {
         1
     } else {
         0
     };
+
     let share = match metadata_version {
         ..SHARE_VERSION_1_BY_DEFAULT_FROM => 0,
         SHARE_VERSION_1_BY_DEFAULT_FROM..SHARE_VERSION_2_BY_DEFAULT_FROM => 1,
         _ => 2,
     };
+
     let streams = if metadata_version >= STREAMS_VERSION_1_BY_DEFAULT_FROM {
         1
     } else {
         0
     };
+
     let transaction = if metadata_version >= TRANSACTION_VERSION_2_BY_DEFAULT_FROM {
         2
     } else {
         0
     };
+
     [
         (METADATA_VERSION, metadata_version),
         (ELIGIBLE_LEADER_REPLICAS, eligible),

@@ -99,6 +99,7 @@ impl Founding {
             }),
             _ => return None,
         };
+
         Some(Self {
             id: words[0].parse().ok()?,
             kind,
@@ -192,6 +193,7 @@ impl FoundingState {
         else {
             return false;
         };
+
         match earlier {
             Self::Named(earlier) => {
                 let is_same_cluster = rebuild.origin == earlier.origin()
@@ -279,12 +281,14 @@ mod tests {
             founding(2, FoundingKind::Late),
             rebuilt(3, 0, 1 << 40),
         ];
+
         for state in [Untold, Empty, Unnamed].into_iter().chain(named) {
             assert_eq!(
                 FoundingState::from_field(state.to_field().as_deref()),
                 state
             );
         }
+
         assert_eq!(FoundingState::from_field(Some("")), Untold);
     }
 

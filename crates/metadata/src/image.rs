@@ -221,6 +221,7 @@ impl Image {
             .get(resource)
             .into_iter()
             .flat_map(RedBlackTreeMapSync::iter);
+
         configs
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect()

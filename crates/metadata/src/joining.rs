@@ -47,6 +47,7 @@ pub fn feature_obstacles<'a>(levels: impl Iterator<Item = (&'a str, i16)>) -> Ve
                 remedy: "Upgrade Kafka to 3.9 or later, and run `kafka-features.sh upgrade --metadata 3.9`.".to_owned(),
             });
         }
+
         let highest =
             features::highest_supported(name, level).filter(|highest| *highest < level)?;
         Some(Obstacle {
@@ -58,6 +59,7 @@ pub fn feature_obstacles<'a>(levels: impl Iterator<Item = (&'a str, i16)>) -> Ve
             ),
         })
     };
+
     levels.filter_map(obstacle).collect()
 }
 
@@ -88,6 +90,7 @@ pub fn tiering_obstacle(topics: &[&str]) -> Option<Obstacle> {
     } else {
         ""
     };
+
     let named = topics[..topics.len().min(NAMED_MAX)].join(", ");
     (!topics.is_empty()).then(|| Obstacle {
         problem: format!("Dohle cannot read the remote segments of Kafka's tiered topics: {named}{more}."),
@@ -119,6 +122,7 @@ mod tests {
             ["group.version is 2, and this release of Dohle supports up to 1."]
         );
         assert_eq!(problems("new.version", 1).len(), 1);
+
         for (name, level) in [
             (METADATA_VERSION, 21),
             ("share.version", 1),

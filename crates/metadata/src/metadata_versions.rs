@@ -80,6 +80,7 @@ pub fn level_of(release: &str) -> Option<i16> {
             .take(2)
             .eq(release.split(['.', '-']).take(2)),
     };
+
     LEVELS.iter().rev().find(is_meant).map(|level| level.number)
 }
 

@@ -29,6 +29,7 @@ impl MirrorCopy {
     #[must_use]
     pub fn key(&self) -> String {
         let escape = |text: &str| text.replace('%', "%25").replace(' ', "%20");
+
         match self {
             Self::Acl(acl) => {
                 let codes = [
@@ -37,6 +38,7 @@ impl MirrorCopy {
                     acl.operation.code(),
                     acl.permission.code(),
                 ];
+
                 let texts = [&acl.name, &acl.principal, &acl.host].map(|text| escape(text));
                 format!(
                     "acl {} {}",
@@ -80,6 +82,7 @@ impl MirrorCopy {
                 while let Some(kind) = fields.next() {
                     entity.push((kind, fields.next()?.strip_prefix('=').map(str::to_owned)));
                 }
+
                 entity.sort_unstable();
                 entity.dedup_by(|a, b| a.0 == b.0);
                 Self::Quota(entity, limit)
@@ -87,6 +90,7 @@ impl MirrorCopy {
             "group" => Self::GroupConfig(fields.next()?, fields.next()?),
             _ => return None,
         };
+
         (copy.key() == key).then_some(copy)
     }
 

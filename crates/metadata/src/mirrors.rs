@@ -56,10 +56,12 @@ impl MirrorImage {
             source_cluster_id,
             configs,
         } = self.clone();
+
         let configs = configs
             .into_iter()
             .map(|(name, value)| ConfigEntry { name, value })
             .collect();
+
         MirrorEntry {
             name,
             state: state.code(),
@@ -229,6 +231,7 @@ impl Mirrors {
         let is_stopped = move |it: &MirrorTopic| {
             Some(&it.source_cluster_id) == source && !it.state.follows_source()
         };
+
         self.topics()
             .filter(move |(_, topic)| is_stopped(topic))
             .map(|(id, _)| id)
@@ -343,6 +346,7 @@ impl Mirrors {
             mirrors: vec![it.to_entry()],
             ..none()
         });
+
         let topics = self.topics().map(move |(id, it)| MirrorRecord {
             topics: vec![it.to_entry(id)],
             ..none()
@@ -351,6 +355,7 @@ impl Mirrors {
             .failures
             .iter()
             .map(|((id, index), it)| it.to_entry(*id, *index));
+
         let truncations = self
             .truncations
             .iter()
@@ -359,6 +364,7 @@ impl Mirrors {
                     .iter()
                     .map(|truncation| truncation_record(*id, *index, *truncation))
             });
+
         let copies = self.copies.iter().flat_map(|(name, keys)| {
             keys.iter().map(|key| CopyEntry {
                 mirror_name: name.clone(),
@@ -366,10 +372,12 @@ impl Mirrors {
                 is_removed: false,
             })
         });
+
         let read_only = self.read_only_topics().map(|id| ReadOnlyEntry {
             topic_id: id.0,
             is_read_only: true,
         });
+
         mirrors
             .chain(topics)
             .chain(failures.map(move |it| MirrorRecord {
@@ -395,6 +403,7 @@ impl Mirrors {
             source_cluster_id,
             configs,
         } = entry.clone();
+
         if state == 0 {
             for (id, _) in self.clone().topics_of(&name) {
                 self.topics.get_mut(&id)?.mirror_name.clear();
@@ -402,12 +411,15 @@ impl Mirrors {
             self.copies.remove_mut(&name);
             return self.by_name.remove_mut(&name).then_some(());
         }
+
         let state = MirrorState::from_code(state)?;
         let configs = configs.into_iter().map(|it| (it.name, it.value));
+
         if !self.copies.contains_key(&name) {
             self.copies
                 .insert_mut(name.clone(), RedBlackTreeSetSync::default());
         }
+
         self.by_name.insert_mut(
             name.clone(),
             MirrorImage {
@@ -417,6 +429,7 @@ impl Mirrors {
                 configs: configs.collect(),
             },
         );
+
         Some(())
     }
 
@@ -426,10 +439,12 @@ impl Mirrors {
             PartitionIndex(entry.partition_index),
         );
         self.topic(key.0)?;
+
         if entry.cause == 0 {
             self.failures.remove_mut(&key);
             return Some(());
         }
+
         let failure = MirrorFailure {
             cause: MirrorFailureCause::from_stored(entry.cause, entry.is_damaged)?,
             recovery_offset: Offset(entry.recovery_offset),
@@ -437,6 +452,7 @@ impl Mirrors {
                 .then_some(LeaderEpoch(entry.recovery_epoch)),
             message: entry.message.clone(),
         };
+
         self.failures.insert_mut(key, failure);
         Some(())
     }
@@ -447,19 +463,23 @@ impl Mirrors {
             PartitionIndex(entry.partition_index),
         );
         self.topic(key.0)?;
+
         let mut truncations = self.truncations.get(&key).cloned().unwrap_or_default();
         // The times ascend even if the clock of a controller is behind that of its predecessor.
         let at_ms = truncations.last().map_or(entry.at_ms, |last| {
             entry.at_ms.max(last.at_ms.saturating_add(1))
         });
+
         truncations.retain(|earlier| earlier.end.0 < entry.end_offset);
         truncations.push(Truncation {
             end: Offset(entry.end_offset),
             at_ms,
         });
+
         if truncations.len() > TRUNCATIONS_MAX {
             truncations[0].at_ms = truncations.remove(1).at_ms;
         }
+
         self.truncations.insert_mut(key, truncations);
         Some(())
     }
@@ -512,6 +532,7 @@ pub fn truncation_record(
         end_offset: end.0,
         at_ms,
     };
+
     MirrorRecord {
         truncations: vec![entry],
         ..Default::default()
@@ -535,6 +556,7 @@ impl Delta {
                 let added: Vec<_> = truncations.iter().filter(is_new).copied().collect();
                 (!added.is_empty()).then_some((*key, added))
             });
+
         changed.collect()
     }
 }
@@ -562,32 +584,38 @@ impl Replay {
         if !has_mirrors(&self.to) {
             return Err(ReplayError::DohleVersion);
         }
+
         let impossible = |field| ReplayError::ImpossibleField {
             record: "MirrorRecord",
             field,
         };
         self.touched.mirrors = true;
+
         for entry in &record.mirrors {
             self.to
                 .mirrors
                 .set_mirror(entry)
                 .ok_or(impossible("Mirrors"))?;
         }
+
         for entry in &record.topics {
             self.set_mirror_topic(entry).ok_or(impossible("Topics"))?;
         }
+
         for entry in &record.failures {
             self.to
                 .mirrors
                 .set_failure(entry)
                 .ok_or(impossible("Failures"))?;
         }
+
         for entry in &record.truncations {
             self.to
                 .mirrors
                 .add_truncation(entry)
                 .ok_or(impossible("Truncations"))?;
         }
+
         for CopyEntry {
             mirror_name,
             key,
@@ -600,18 +628,21 @@ impl Replay {
                 .copies
                 .get_mut(mirror_name)
                 .ok_or(impossible("Copies"))?;
+
             *keys = if *is_removed {
                 keys.remove(key)
             } else {
                 keys.insert(key.clone())
             };
         }
+
         for entry in &record.read_only_topics {
             let id = self
                 .to
                 .topic_by_id(TopicId(entry.topic_id))
                 .ok_or(impossible("ReadOnlyTopics"))?
                 .id;
+
             let ids = &mut self.to.mirrors.read_only;
             *ids = if entry.is_read_only {
                 ids.insert(id)
@@ -619,6 +650,7 @@ impl Replay {
                 ids.remove(&id)
             };
         }
+
         record
             .raised_epochs
             .iter()
@@ -629,6 +661,7 @@ impl Replay {
         let id = TopicId(entry.topic_id);
         let topic = MirrorTopic::from_entry(entry)?;
         let name = self.to.topic_by_id(id)?.name.clone();
+
         if self
             .to
             .mirrors
@@ -638,9 +671,11 @@ impl Replay {
         {
             self.touched.topic_configs.insert(name);
         }
+
         if !topic.state.follows_source() {
             self.to.mirrors.remove_failures(id);
         }
+
         self.to.mirrors.topics.insert_mut(id, topic);
         Some(())
     }
@@ -664,6 +699,7 @@ impl Replay {
             partition.partition_epoch.0 = before.partition_epoch.0.wrapping_add(1);
             partitions.insert_mut(*index, partition);
         }
+
         Ok(())
     }
 
@@ -671,6 +707,7 @@ impl Replay {
     pub(crate) fn end_mirror_topic(&mut self, id: TopicId) {
         let mirrors = &mut self.to.mirrors;
         mirrors.remove_failures(id);
+
         for (key, _) in mirrors
             .truncations
             .clone()
@@ -678,6 +715,7 @@ impl Replay {
         {
             mirrors.truncations.remove_mut(key);
         }
+
         self.touched.mirrors |= mirrors.topics.remove_mut(&id) | mirrors.read_only.remove_mut(&id);
     }
 }

@@ -38,12 +38,15 @@ impl PartitionCounts {
 
     fn change(&mut self, partition: &PartitionImage, step: impl Fn(&mut usize)) {
         step(&mut self.all);
+
         if partition.leader.is_none() {
             step(&mut self.leaderless);
         }
+
         if partition.leader.as_ref() != partition.replicas.first() {
             step(&mut self.imbalanced);
         }
+
         let step_each = |counts: &mut BrokerCounts, brokers: &[BrokerId]| {
             for broker in brokers {
                 let count = counts.entry(*broker).or_default();
@@ -53,6 +56,7 @@ impl PartitionCounts {
                 }
             }
         };
+
         step_each(&mut self.leaders, partition.leader.as_slice());
         step_each(&mut self.replicas, &partition.replicas);
         step_each(&mut self.complete_replicas, &partition.isr);

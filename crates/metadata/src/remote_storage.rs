@@ -47,6 +47,7 @@ impl BucketClaim {
         } else {
             "writable"
         };
+
         record(
             CLAIM.to_owned(),
             Some(format!("{} {access} {}", self.generation, self.folder)),
@@ -87,6 +88,7 @@ pub fn cluster_folder(cluster_id: &str) -> String {
             format!("_{byte:02x}")
         }
     };
+
     cluster_id.bytes().map(safe).collect()
 }
 
@@ -98,11 +100,13 @@ impl Image {
         if let Some(stored) = self.stored_claim() {
             return BucketClaim::parse(stored);
         }
+
         let folder = format!(
             "{}/{}",
             cluster_folder(cluster_id),
             self.founding()?.origin()
         );
+
         Some(BucketClaim {
             folder,
             generation: 0,
@@ -136,6 +140,7 @@ impl Image {
             let id = TopicId(parts.next()?.parse().ok()?);
             (parts.next()?.parse::<i64>().ok()? <= latest_ms).then_some(id)
         };
+
         self.deletions(DELETED)
             .filter_map(id_if_due)
             .filter(|id| self.topic_by_id(*id).is_none())
@@ -161,6 +166,7 @@ impl Image {
                     .count(),
             )
         });
+
         let settings = self
             .configs
             .get(&REMOTE_STORAGE_RESOURCE)
@@ -172,6 +178,7 @@ impl Image {
             let pruned: Vec<&String> = self.deletions(kind).take(expired + excess).collect();
             excess -= pruned.len() - expired;
             records.extend(pruned.into_iter().map(|name| record(name.clone(), None)));
+
             for topic in topics
                 .iter()
                 .filter(|topic| is_tiered(self, &topic.name) == (kind == DELETED_TIERED))
@@ -187,6 +194,7 @@ impl Image {
                 }
             }
         }
+
         records
     }
 

@@ -74,6 +74,7 @@ impl Replay {
     /// If the record is unsupported or contradicts the image. The node must then stop.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
         let not_served = |record, feature| Err(ReplayError::NotServed { record, feature });
+
         match record {
             MetadataRecord::RegisterBroker(record) => self.register_broker(record),
             MetadataRecord::UnregisterBroker(record) => {
@@ -149,19 +150,23 @@ impl Replay {
             record: "RegisterBrokerRecord",
             field,
         };
+
         if record.broker_id < 0 {
             return Err(impossible("BrokerId"));
         }
         if record.is_migrating_zk_broker {
             return Err(impossible("IsMigratingZkBroker"));
         }
+
         let id = BrokerId(record.broker_id);
         let epoch = record.broker_epoch;
+
         // The same incarnation may register again to update its registration, and keeps its epoch.
         let amends = |broker: &&BrokerImage| {
             broker.epoch.0 == epoch && broker.incarnation_id == record.incarnation_id
         };
         let amended = self.to.broker(id).filter(amends);
+
         // Apache Kafka's checkpoints forget the epochs of unregistered brokers. So voters that were converted from
         // different checkpoints agree only on those of the registered ones.
         let next = self
@@ -170,6 +175,7 @@ impl Replay {
             .map(|broker| broker.epoch.0.saturating_add(1))
             .max()
             .unwrap_or(0);
+
         if amended.is_none() && epoch < next {
             return Err(ReplayError::BrokerEpochUsed {
                 broker: id,
@@ -177,12 +183,14 @@ impl Replay {
                 next,
             });
         }
+
         let endpoints = record.end_points.iter().map(|endpoint| BrokerEndpoint {
             name: endpoint.name.clone(),
             host: endpoint.host.clone(),
             port: endpoint.port,
             security_protocol: endpoint.security_protocol,
         });
+
         let features = record.features.iter().map(|feature| {
             (
                 feature.name.clone(),
@@ -192,6 +200,7 @@ impl Replay {
                 },
             )
         });
+
         let image = BrokerImage {
             id,
             epoch: BrokerEpoch(epoch),
@@ -205,10 +214,12 @@ impl Replay {
             cordoned_log_directories: record.cordoned_log_dirs.as_deref().map(directories),
             registered_at: self.to.metadata_offset,
         };
+
         self.to.brokers.insert_mut(id, image);
         self.end_partition_budget(id);
         self.to.next_broker_epoch = self.to.next_broker_epoch.max(epoch.saturating_add(1));
         self.touched.brokers.insert(id);
+
         Ok(())
     }
 
@@ -222,6 +233,7 @@ impl Replay {
         {
             return Err(ReplayError::UnknownRegistration { broker: id, epoch });
         }
+
         self.touched.brokers.insert(id);
         Ok(self
             .to
@@ -240,12 +252,14 @@ impl Replay {
                 field,
             })
         };
+
         let fenced = match record.fenced {
             0 => None,
             1 => Some(true),
             -1 => Some(false),
             _ => return impossible("Fenced"),
         };
+
         let in_controlled_shutdown = match record.in_controlled_shutdown {
             0 => false,
             1 => true,
@@ -254,12 +268,15 @@ impl Replay {
         let broker = self.registered(record.broker_id, record.broker_epoch)?;
         broker.fenced = fenced.unwrap_or(broker.fenced);
         broker.in_controlled_shutdown |= in_controlled_shutdown;
+
         if !record.log_dirs.is_empty() {
             broker.log_directories = directories(&record.log_dirs);
         }
+
         if let Some(cordoned) = &record.cordoned_log_dirs {
             broker.cordoned_log_directories = Some(directories(cordoned));
         }
+
         Ok(())
     }
 
@@ -270,6 +287,7 @@ impl Replay {
             port: endpoint.port,
             security_protocol: endpoint.security_protocol,
         });
+
         let features = record.features.iter().map(|feature| {
             (
                 feature.name.clone(),
@@ -279,6 +297,7 @@ impl Replay {
                 },
             )
         });
+
         let id = record.controller_id;
         let incarnation_id = record.incarnation_id;
         let image = ControllerImage {
@@ -287,6 +306,7 @@ impl Replay {
             endpoints: endpoints.collect(),
             features: features.collect(),
         };
+
         self.to.controllers.insert_mut(id, image);
         self.end_admitted_stop(id);
         self.touched.controllers.insert(id);
@@ -299,6 +319,7 @@ impl Replay {
                 field: "ControllerId",
             });
         }
+
         self.end_admitted_stop(id);
         self.touched.controllers.insert(id);
         Ok(())
@@ -313,17 +334,20 @@ impl Replay {
                 field: "TopicId",
             });
         }
+
         if self.to.topic(&name).is_some() || self.to.topic_by_id(id).is_some() {
             return Err(ReplayError::TopicExists {
                 name: record.name.clone(),
                 id,
             });
         }
+
         let topic = TopicImage {
             id,
             name: name.clone(),
             partitions: RedBlackTreeMapSync::new_sync(),
         };
+
         if can_collide(&name) {
             let key = colliding_name(&name);
             let mut names = self
@@ -332,10 +356,12 @@ impl Replay {
                 .get(&key)
                 .cloned()
                 .unwrap_or_default();
+
             names.push(name.clone());
             names.sort_unstable();
             self.to.colliding_names.insert_mut(key, names);
         }
+
         self.to.topic_names.insert_mut(id, name.clone());
         self.to.topics.insert_mut(name, Arc::new(topic));
         self.touched.touch_topic(id);
@@ -346,6 +372,7 @@ impl Replay {
         let Some(name) = self.to.topic_names.get(&id).cloned() else {
             return Err(ReplayError::UnknownTopic(id));
         };
+
         let counts = Arc::make_mut(&mut self.to.partition_counts);
         self.to.topics[&name]
             .partitions()
@@ -353,6 +380,7 @@ impl Replay {
         self.to.topic_names.remove_mut(&id);
         self.to.topics.remove_mut(&name);
         self.end_mirror_topic(id);
+
         if can_collide(&name) {
             let key = colliding_name(&name);
             let mut names = self
@@ -361,13 +389,16 @@ impl Replay {
                 .get(&key)
                 .cloned()
                 .unwrap_or_default();
+
             names.retain(|other| *other != name);
+
             if names.is_empty() {
                 self.to.colliding_names.remove_mut(&key);
             } else {
                 self.to.colliding_names.insert_mut(key, names);
             }
         }
+
         if self
             .to
             .configs
@@ -375,6 +406,7 @@ impl Replay {
         {
             self.touched.topic_configs.insert(name);
         }
+
         self.touched.touch_topic(id);
         Ok(())
     }
@@ -392,11 +424,14 @@ impl Replay {
                 .get_mut(name)
                 .expect("every topic id maps to an existing topic"),
         );
+
         let counts = Arc::make_mut(&mut self.to.partition_counts);
         counts.add(&partition);
+
         if let Some(replaced) = topic.partition(index) {
             counts.remove(replaced);
         }
+
         topic.partitions.insert_mut(index, partition);
         self.touched.touch_partition(id, index);
     }
@@ -430,6 +465,7 @@ impl Replay {
             .get_mut(name)
             .expect("every topic id maps to an existing topic");
         self.touched.touch_topic(id);
+
         Ok(&mut Arc::make_mut(topic).partitions)
     }
 
@@ -441,9 +477,11 @@ impl Replay {
             partition,
             reason,
         };
+
         if partition.0 < 0 {
             return Err(impossible("its index is negative"));
         }
+
         let directories = if record.directories.is_empty() {
             vec![DirectoryId::MIGRATING; record.replicas.len()]
         } else {
@@ -468,10 +506,13 @@ impl Replay {
             ),
             last_known_elr: brokers(record.last_known_elr.as_deref().unwrap_or_default()),
         };
+
         check(&image).map_err(impossible)?;
+
         if self.partition(topic, partition)?.is_some() {
             return Err(impossible("it already exists"));
         }
+
         self.put_partition(topic, partition, image);
         Ok(())
     }
@@ -484,6 +525,7 @@ impl Replay {
             partition,
             reason,
         };
+
         let current = self
             .partition(topic, partition)?
             .ok_or(ReplayError::UnknownPartition { topic, partition })?;
@@ -496,24 +538,29 @@ impl Replay {
         change(&mut image.replicas, &record.replicas);
         change(&mut image.isr, &record.isr);
         change(&mut image.removing_replicas, &record.removing_replicas);
+
         change(&mut image.adding_replicas, &record.adding_replicas);
         change(
             &mut image.eligible_leader_replicas,
             &record.eligible_leader_replicas,
         );
         change(&mut image.last_known_elr, &record.last_known_elr);
+
         if let Some(new) = &record.directories {
             image.directories = directories(new);
         }
+
         if record.leader_recovery_state != RECOVERY_STATE_UNCHANGED {
             image.leader_recovery_state =
                 LeaderRecoveryState::from_code(record.leader_recovery_state)
                     .ok_or_else(|| impossible("its leader's recovery state is unknown"))?;
         }
+
         if record.leader != LEADER_UNCHANGED {
             image.leader = leader(record.leader);
             image.leader_epoch.0 = image.leader_epoch.0.wrapping_add(1);
         }
+
         image.partition_epoch.0 = image.partition_epoch.0.wrapping_add(1);
         check(&image).map_err(impossible)?;
         self.put_partition(topic, partition, image);
@@ -529,15 +576,18 @@ impl Replay {
                 ReplayError::UnknownTopicName(name.to_owned())
             })?)]
         };
+
         for topic in concerned {
             for (index, partition) in topic.partitions() {
                 let is_clear = partition.eligible_leader_replicas.is_empty()
                     && partition.last_known_elr.is_empty();
+
                 // With an empty ISR, only these replicas are known to have the records. Kafka forgets them even then,
                 // and the partition stays offline until an unclean election.
                 if is_clear || partition.isr.is_empty() {
                     continue;
                 }
+
                 let mut image = partition.clone();
                 image.eligible_leader_replicas.clear();
                 image.last_known_elr.clear();
@@ -545,6 +595,7 @@ impl Replay {
                 self.put_partition(topic.id, index, image);
             }
         }
+
         Ok(())
     }
 
@@ -555,6 +606,7 @@ impl Replay {
                     resource_type: record.resource_type,
                     name: record.resource_name.clone(),
                 })?;
+
         match &resource {
             ConfigResource::Topic(name) if self.to.topic(name).is_none() => {
                 return Err(ReplayError::UnknownTopicName(record.resource_name.clone()));
@@ -566,21 +618,25 @@ impl Replay {
             }
             ConfigResource::Group(name) => drop(self.touched.group_configs.insert(name.clone())),
         }
+
         let mut configs = self
             .to
             .configs
             .get(&resource)
             .cloned()
             .unwrap_or_else(RedBlackTreeMapSync::new_sync);
+
         match &record.value {
             Some(value) => configs.insert_mut(record.name.clone(), value.clone()),
             None => drop(configs.remove_mut(&record.name)),
         }
+
         if configs.is_empty() {
             self.to.configs.remove_mut(&resource);
         } else {
             self.to.configs.insert_mut(resource, configs);
         }
+
         Ok(())
     }
 
@@ -592,16 +648,20 @@ impl Replay {
                 level,
             });
         }
+
         if level == 0 {
             self.to.features.remove_mut(&record.name);
         } else {
             self.to.features.insert_mut(record.name.clone(), level);
         }
+
         self.touched.features.insert(record.name.clone());
+
         if record.name == features::METADATA_VERSION {
             let has_cidr_hosts = features::has_cidr_hosts(&self.to);
             self.touched.acls |= self.to.acls.enable_networks(has_cidr_hosts);
         }
+
         Ok(())
     }
 
@@ -611,6 +671,7 @@ impl Replay {
         if said <= next {
             return Err(ReplayError::ProducerIdsUsed { said, next });
         }
+
         self.to.next_producer_id = said;
         self.touched.producer_ids = true;
         Ok(())
@@ -636,17 +697,20 @@ fn leader(id: i32) -> Option<BrokerId> {
 /// Checks the invariants of a partition.
 fn check(partition: &PartitionImage) -> Result<(), &'static str> {
     let is_replica = |id: &BrokerId| partition.replicas.contains(id);
+
     if partition.replicas.is_empty() {
         return Err("it has no replicas");
     }
     if partition.directories.len() != partition.replicas.len() {
         return Err("it does not have one directory per replica");
     }
+
     if !partition.isr.iter().all(is_replica) {
         return Err("its ISR contains a broker that is not a replica");
     }
     if !partition.leader.iter().all(is_replica) {
         return Err("its leader is not one of its replicas");
     }
+
     Ok(())
 }

@@ -30,9 +30,11 @@ impl Replay {
             permission: Permission::from_code(record.permission_type)
                 .ok_or_else(|| impossible("PermissionType"))?,
         };
+
         if !self.to.acls.insert(record.id, acl) {
             return Err(impossible("Id"));
         }
+
         self.touched.acls = true;
         Ok(())
     }
@@ -47,6 +49,7 @@ impl Replay {
             field: "Id",
         })?;
         self.touched.acls = true;
+
         Ok(())
     }
 
@@ -57,6 +60,7 @@ impl Replay {
             server_key: record.server_key.to_vec(),
             iterations: record.iterations,
         };
+
         self.to
             .accounts
             .credentials
@@ -79,6 +83,7 @@ impl Replay {
                 field: "Name",
             });
         }
+
         self.touched.accounts = true;
         Ok(())
     }
@@ -90,23 +95,28 @@ impl Replay {
             .map(|part| (part.entity_type.clone(), part.entity_name.clone()))
             .collect();
         entity.sort_unstable();
+
         self.to.accounts.quota_table.set(
             &entity,
             &record.key,
             (!record.remove).then_some(record.value),
         );
+
         let quotas = &mut self.to.accounts.quotas;
         let mut limits = quotas.get(&entity).cloned().unwrap_or_default();
+
         if record.remove {
             limits.remove_mut(&record.key);
         } else {
             limits.insert_mut(record.key.clone(), record.value);
         }
+
         if limits.is_empty() {
             quotas.remove_mut(&entity);
         } else {
             quotas.insert_mut(entity, limits);
         }
+
         self.touched.accounts = true;
     }
 

@@ -41,6 +41,7 @@ impl Image {
                 .map(|(index, partition)| partition.to_record(topic.id, index).into());
             std::iter::once(MetadataRecord::from(record)).chain(partitions)
         });
+
         self.records_before_topics()
             .into_iter()
             .chain(topics)
@@ -56,12 +57,14 @@ impl Image {
                 feature_level,
             })
         }));
+
         self.broker_records(&mut records);
         records.extend(
             self.controllers()
                 .map(|controller| controller_record(controller).into()),
         );
         records.extend(self.dohle_state.to_record());
+
         records
     }
 
@@ -78,6 +81,7 @@ impl Image {
                 })
             }));
         }
+
         records.extend(self.mirrors.to_records());
         records.extend(
             self.bucket_tokens
@@ -85,6 +89,7 @@ impl Image {
                 .map(|_| self.bucket_tokens.to_record()),
         );
         self.access_records(&mut records);
+
         if self.next_producer_id > 0 {
             records.push(
                 ProducerIdsRecord {
@@ -95,6 +100,7 @@ impl Image {
                 .into(),
             );
         }
+
         records
     }
 
@@ -127,6 +133,7 @@ impl Image {
                 permission_type: acl.permission.code(),
             })
         }));
+
         records.extend(
             self.accounts
                 .credentials()
@@ -141,6 +148,7 @@ impl Image {
                     })
                 }),
         );
+
         for (entity, limits) in self.accounts.quotas() {
             let part = |(entity_type, entity_name): &(String, Option<String>)| EntityData {
                 entity_type: entity_type.clone(),
@@ -156,6 +164,7 @@ impl Image {
                 })
             }));
         }
+
         records.extend(
             self.accounts
                 .tokens()
@@ -167,6 +176,7 @@ impl Image {
         let mut brokers: Vec<&BrokerImage> = self.brokers().collect();
         brokers.sort_by_key(|broker| broker.epoch);
         records.extend(brokers.iter().map(|broker| broker_record(broker).into()));
+
         // Epochs of unregistered brokers must not be reused. Registering and unregistering a
         // broker preserves the last epoch.
         let last = self.next_broker_epoch - 1;
@@ -182,6 +192,7 @@ impl Image {
                 }
                 .into(),
             );
+
             records.push(
                 UnregisterBrokerRecord {
                     broker_id: free,
@@ -200,11 +211,13 @@ fn broker_record(broker: &BrokerImage) -> RegisterBrokerRecord {
         port: endpoint.port,
         security_protocol: endpoint.security_protocol,
     });
+
     let features = broker.features.iter().map(|(name, range)| BrokerFeature {
         name: name.clone(),
         min_supported_version: range.min,
         max_supported_version: range.max,
     });
+
     RegisterBrokerRecord {
         broker_id: broker.id.0,
         is_migrating_zk_broker: false,
@@ -230,6 +243,7 @@ pub(crate) fn controller_record(controller: &ControllerImage) -> RegisterControl
             port: endpoint.port,
             security_protocol: endpoint.security_protocol,
         });
+
     let features = controller
         .features
         .iter()
@@ -238,6 +252,7 @@ pub(crate) fn controller_record(controller: &ControllerImage) -> RegisterControl
             min_supported_version: range.min,
             max_supported_version: range.max,
         });
+
     RegisterControllerRecord {
         controller_id: controller.id,
         incarnation_id: controller.incarnation_id,

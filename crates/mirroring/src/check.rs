@@ -67,12 +67,14 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
         error_message: Some(message.to_owned()),
         ..Default::default()
     };
+
     let CheckMirrorRequest {
         name,
         configs,
         is_reversal,
         timeout_ms,
     } = request;
+
     let count = configs.len();
     let settings = BTreeMap::from_iter(configs.into_iter().map(|it| (it.name, it.value)));
     if settings.len() < count || timeout_ms <= 0 || name.len() > dohle_model::TopicName::LENGTH_MAX
@@ -82,6 +84,7 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
             "A check needs a short name, a timeout, and each setting only once.",
         );
     }
+
     let config = match MirrorConfig::parse(&settings) {
         Ok(config) => config,
         Err(error) => return refusal(ErrorCode::InvalidConfig, &error.to_string()),
@@ -99,6 +102,7 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
         environment: here.environment.clone(),
         memory_budget: here.config.memory_budget(),
     });
+
     let report =
         Report::new(Duration::from_millis(timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX));
     let check = Check {
@@ -108,6 +112,7 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
         source,
         report,
     };
+
     let response = check.run().await.unwrap_or_default();
     CheckMirrorResponse {
         findings: check.report.into_findings(),
@@ -142,7 +147,9 @@ impl Check {
             report,
             ..
         } = self;
+
         let contact = report.step(Error, "use the source", self.contact()).await?;
+
         if !features::has_mirrors(&here.image) {
             report.add(
                 Note,
@@ -152,6 +159,7 @@ impl Check {
                 ),
             );
         }
+
         let brokers = here.image.brokers().count();
         if source
             .config()
@@ -165,6 +173,7 @@ impl Check {
                 ),
             );
         }
+
         let named = contact
             .metadata
             .topics
@@ -174,6 +183,7 @@ impl Check {
             .filter(|(name, _)| source.config().includes_topic(name))
             .collect();
         leftovers::check_topics(self, &contact.metadata, &topics);
+
         let (compared, _, group_count, ..) = tokio::join!(
             biased;
             report.step(Error, "compare the two clusters", self.compare(&contact.metadata, &topics)),
@@ -184,6 +194,7 @@ impl Check {
             report.step(Warning, "check the brokers' settings", settings::check_broker(self, &contact)),
             report.step(Warning, "look for old message formats", formats::check(source, &topics, report)),
         );
+
         let field = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
         let (reversible_topics, own_grant_count) = compared.unwrap_or_default();
         Some(CheckMirrorResponse {
@@ -207,6 +218,7 @@ impl Check {
             )
             .into());
         }
+
         let offers = |key: &&ApiKey| {
             connection
                 .versions()
@@ -214,16 +226,19 @@ impl Check {
                 .iter()
                 .any(|api| api.api_key == key.code())
         };
+
         if let Some(key) = REQUIRED_APIS.iter().find(|key| !offers(key)) {
             return Err(format!(
                 "it lacks the API {key:?}, so only a tool such as MirrorMaker 2 can copy it"
             )
             .into());
         }
+
         let metadata = self.source.metadata(None).await?;
         if metadata.cluster_id.as_ref() == Some(&self.here.cluster_id) {
             return Err("it has the id of this cluster, and a cluster cannot mirror itself".into());
         }
+
         // The fastest of several requests has waited least for the broker.
         let mut round_trip = Duration::MAX;
         for _ in 0..3 {
@@ -231,6 +246,7 @@ impl Check {
             self.source.metadata(Some(&[])).await?;
             round_trip = round_trip.min(sent_at.elapsed());
         }
+
         Ok(Contact {
             metadata,
             versions: connection.versions().clone(),
@@ -252,19 +268,23 @@ impl Check {
             report,
             ..
         } = self;
+
         let target = || SyncTarget {
             name,
             cluster_id: &here.cluster_id,
             config: &here.config,
             image: &here.image,
         };
+
         let mut others = metadata.clone();
         let mut reversible = Vec::new();
+
         if self.is_reversal {
             let mirrors = read_source_mirrors(source)
                 .await?
                 .ok_or("only a mirror of Dohle can be reversed")?;
             report::require_success(mirrors.error_code)?;
+
             let judged = reversal::judge(&target(), &mirrors.topics, topics);
             // Their names are taken here, as they have to be.
             others.topics.retain(|topic| {
@@ -273,6 +293,7 @@ impl Check {
                     .as_deref()
                     .is_none_or(|name| !judged.contains_key(name))
             });
+
             for (topic, verdict) in judged {
                 match verdict {
                     Ok(topic) => reversible.push(topic),
@@ -283,10 +304,13 @@ impl Check {
                 }
             }
         }
+
         reversal::describe_partitions(source, topics, &mut reversible).await?;
         reversal::compare_retention(self, &mut reversible).await?;
+
         let reversed = reversible.iter().map(|topic| topic.name.clone()).collect();
         let mut preview = preview_metadata(source, target(), &others, reversed).await?;
+
         let mirrors = here.image.mirrors();
         if self.is_reversal
             && mirrors
@@ -303,6 +327,7 @@ impl Check {
                     .as_deref()
                     .is_none_or(|topic| !deleted.contains(&topic))
             });
+
             let subject = "These topics were deleted here after their stop, and are copied anew";
             report.add_list(
                 Note,
@@ -311,14 +336,17 @@ impl Check {
                 "To do without them, set topics.exclude.",
             );
         }
+
         let is_new = !self.is_reversal && here.image.mirrors().get(name).is_none();
         if is_new && preview.topics.is_empty() && !topics.is_empty() {
             report.add(Error, "None of the selected topics can be mirrored.");
         }
+
         preview
             .findings
             .into_iter()
             .for_each(|finding| report.add(finding.severity, finding.message));
+
         report
             .step(
                 Warning,
@@ -326,6 +354,7 @@ impl Check {
                 logins::check(self, preview.principals),
             )
             .await;
+
         Ok((reversible, preview.own_grant_count))
     }
 }
@@ -353,16 +382,19 @@ fn product(versions: &ApiVersionsResponse) -> String {
         (ApiKey::Fetch, 12, "2.7"),
         (ApiKey::Metadata, 9, "2.4 to 2.6"),
     ];
+
     let has = |key: ApiKey, min| {
         versions
             .api_keys
             .iter()
             .any(|it| it.api_key == key.code() && it.max_version >= min)
     };
+
     let release = RELEASES
         .into_iter()
         .find(|(key, min, _)| has(*key, *min))
         .map_or("2.3", |(.., release)| release);
+
     if is_dohle(versions) {
         "Dohle".to_owned()
     } else {

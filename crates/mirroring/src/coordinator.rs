@@ -72,6 +72,7 @@ impl Coordinator {
                 Arc::clone(&it.history),
             )
         };
+
         let (known_groups, changes, history) = predecessor.map(inherit).unwrap_or_default();
         let (newest_ends, metadata_round, new_partitions) = Default::default();
         Arc::new(Self {
@@ -108,6 +109,7 @@ impl Coordinator {
         let mut backoff = Backoff::new(2 * POLL_INTERVAL, interval);
         loop {
             self.until_copying().await;
+
             let is_error =
                 |finding: &DescribedFinding| finding.severity == MirrorSeverity::Error.code();
             let pause = match self.copy_metadata_once().await {
@@ -119,6 +121,7 @@ impl Coordinator {
                 Ok(_) => backoff.next_pause(),
                 Err(_) => backoff.next_pause().min(RETRY_INTERVAL),
             };
+
             let _ = timeout(pause, self.new_partitions.notified()).await;
         }
     }
@@ -126,6 +129,7 @@ impl Coordinator {
     /// Returns what was left out.
     async fn copy_metadata_once(&self) -> Result<Vec<DescribedFinding>, SyncError> {
         let _round = self.metadata_round.lock().await;
+
         let LocalBroker {
             cluster_id,
             effective,
@@ -133,6 +137,7 @@ impl Coordinator {
             destination,
             ..
         } = &*self.local.broker;
+
         let config = effective.load_full();
         let image = image.load_full();
         let started_at = Instant::now();
@@ -142,7 +147,9 @@ impl Coordinator {
             config: &config,
             image: &image,
         };
+
         let outcome = Box::pin(sync_metadata(&self.source, &**destination, target)).await;
+
         let describe = |Finding {
                             severity,
                             topic,
@@ -154,7 +161,9 @@ impl Coordinator {
             group,
             message,
         };
+
         let mut status = self.local.status.lock();
+
         match outcome {
             Ok(report) => {
                 let findings: Vec<_> = report.findings.into_iter().map(describe).collect();
@@ -176,10 +185,12 @@ impl Coordinator {
         };
         let known = self.known_groups.lock().clone();
         let read_at_ms = self.local.broker.environment.clock.now_ms();
+
         let mut read = Box::pin(reader.read(known))
             .await
             .inspect_err(|error| self.note_source_problem(Some(error)))?;
         self.changes.lock().note(&mut read, read_at_ms);
+
         if read.gaps.is_empty() {
             *self.known_groups.lock() = read
                 .groups
@@ -187,12 +198,14 @@ impl Coordinator {
                 .map(|(id, it)| (id.clone(), it.is_share_group))
                 .collect();
         }
+
         Ok(read)
     }
 
     async fn read_ends(&self, kind: EndKind) -> Result<SourceEnds, SourceError> {
         let read = Box::pin(SourceEnds::read(&self.local, &self.source, kind)).await;
         self.note_source_problem(read.as_ref().err());
+
         let ends = read?;
         let earlier = self.newest_ends.load_full();
         if !ends.incomplete_topics().is_subset(
@@ -203,12 +216,14 @@ impl Coordinator {
         ) {
             self.new_partitions.notify_one();
         }
+
         if matches!(kind, EndKind::HighWatermark)
             && earlier.is_none_or(|it| it.started_at <= ends.started_at)
         {
             self.count_uncopied_records(&ends);
             self.newest_ends.store(Some(Arc::new(ends.clone())));
         }
+
         Ok(ends)
     }
 

@@ -109,6 +109,7 @@ impl RecordCopier {
             environment,
             fetches_bytes,
         } = options;
+
         let shared = Arc::new(Shared {
             name,
             source: ArcSwap::new(source),
@@ -125,6 +126,7 @@ impl RecordCopier {
             needs_assigning: Notify::new(),
             needs_leaders: Notify::new(),
         });
+
         let mut tasks = JoinSet::new();
         let runtime = &shared.environment.data_runtime;
         tasks.spawn_on(rescuable(assigning::run(Arc::clone(&shared))), runtime);
@@ -132,6 +134,7 @@ impl RecordCopier {
             rescuable(report_failures(Arc::clone(&shared), destination)),
             runtime,
         );
+
         Self {
             shared,
             _tasks: tasks,
@@ -168,6 +171,7 @@ impl RecordCopier {
 async fn report_failures(shared: Arc<Shared>, destination: Arc<dyn Destination>) {
     loop {
         shared.has_failures.notified().await;
+
         let failures = Vec::from_iter(std::mem::take(&mut *shared.failures.lock()).into_values());
         for some in failures.chunks(FAILURES_AT_ONCE) {
             let request = UpdateMirrorRequest {
@@ -175,6 +179,7 @@ async fn report_failures(shared: Arc<Shared>, destination: Arc<dyn Destination>)
                 failures: some.to_vec(),
                 ..Default::default()
             };
+
             if let Err(error) = destination.update(request).await {
                 tracing::warn!(mirror = shared.name, %error, "cannot report failed partitions to the controller");
             }

@@ -42,6 +42,7 @@ impl DestinationError {
     pub fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
         let code = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         let message = message.map_or_else(|| code.to_string(), str::to_owned);
+
         match code {
             ErrorCode::None => Ok(()),
             // A controller that loses its leadership may have appended the records before.

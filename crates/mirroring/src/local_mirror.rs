@@ -109,6 +109,7 @@ impl LocalMirror {
             destination,
             ..
         } = &*self.broker;
+
         match (source, &mut *self.copier.lock()) {
             (Some(source), Some(copier)) => copier.set_source(source),
             (None, copier) => *copier = None,
@@ -144,6 +145,7 @@ impl LocalMirror {
                 .topic(id)
                 .is_some_and(|topic| topic.mirror_name == self.name)
         };
+
         if delta.new_truncations().keys().any(|(id, _)| is_own(*id)) {
             self.truncated_at
                 .store(delta.to.metadata_offset(), Ordering::SeqCst);
@@ -174,18 +176,21 @@ impl LocalMirror {
     pub(crate) async fn sync(self: &Arc<Self>, request: SyncMirrorRequest) -> SyncMirrorResponse {
         let image = self.broker.image.load_full();
         let mut response = SyncMirrorResponse::default();
+
         if coordinator_epoch(&image) != Some(request.coordinator_epoch) {
             return SyncMirrorResponse {
                 error_code: ErrorCode::StaleBrokerEpoch.code(),
                 ..response
             };
         }
+
         if !request.groups.is_empty() {
             let fence = self.fence(
                 request.coordinator_epoch,
                 request.copy_number,
                 request.metadata_offset,
             );
+
             let _under_way = self.copies.read().await;
             response.refused_groups = self
                 .broker
@@ -193,18 +198,22 @@ impl LocalMirror {
                 .copy_offsets(request.groups, fence)
                 .await;
         }
+
         if let Ok(uptime) = u64::try_from(request.copied_at_uptime_ms).map(Duration::from_millis)
             && uptime <= self.broker.started_at.elapsed()
             && let Some(copier) = &*self.copier.lock()
         {
             copier.on_offsets_copied(self.broker.started_at + uptime);
         }
+
         if !request.expiring_topics.is_empty() {
             let topics = request.expiring_topics.into_iter().map(TopicId).collect();
             self.broker.destination.expire_offsets(topics).await;
         }
+
         if !request.own_offsets_topics.is_empty() {
             let topics = request.own_offsets_topics.into_iter().map(TopicId);
+
             // What a former source has committed before its reversal has not moved here.
             let since_ms = |id| {
                 image
@@ -213,6 +222,7 @@ impl LocalMirror {
                     .filter(|it| it.is_reversed)
                     .map_or(0, |it| it.changed_at_ms)
             };
+
             let topics = topics.map(|id| (id, since_ms(id))).collect();
             match self.broker.destination.own_offsets(topics).await {
                 Ok(offsets) => response.own_offsets = offsets,
@@ -224,15 +234,18 @@ impl LocalMirror {
                 }
             }
         }
+
         let is_stopping = |id| {
             image
                 .mirrors()
                 .topic(TopicId(id))
                 .is_some_and(|it| it.state == MirrorState::Stopping)
         };
+
         if request.topics.iter().copied().any(is_stopping) {
             drop(self.copies.write().await);
         }
+
         let ids: BTreeSet<_> = request.topics.into_iter().map(TopicId).collect();
         for topic in ids.into_iter().filter_map(|id| image.topic_by_id(id)) {
             response.partitions.extend(
@@ -241,6 +254,7 @@ impl LocalMirror {
                     .filter_map(|(index, _)| self.report((topic.id, index))),
             );
         }
+
         SyncMirrorResponse {
             uptime_ms: milliseconds(self.broker.started_at.elapsed()),
             ..response
@@ -252,6 +266,7 @@ impl LocalMirror {
         if newest.0 != epoch || newest.1 < number {
             *newest = (epoch, number);
         }
+
         let mirror = Arc::clone(self);
         Box::new(move |topic| {
             let image = mirror.broker.image.load();

@@ -96,6 +96,7 @@ impl MirrorManager {
             network,
             security,
         } = options;
+
         let started_at = Instant::now();
         let copy_count = AtomicI64::new(0);
         let broker = LocalBroker {
@@ -109,12 +110,14 @@ impl MirrorManager {
             started_at,
             copy_count,
         };
+
         let manager = Self {
             broker: Arc::new(broker),
             network,
             security,
             running: Mutex::new(Some(BTreeMap::new())),
         };
+
         manager.follow(None);
         Arc::new(manager)
     }
@@ -126,7 +129,9 @@ impl MirrorManager {
         let Some(running) = running.as_mut() else {
             return;
         };
+
         running.retain(|name, _| image.mirrors().get(name).is_some());
+
         for definition in image.mirrors().all() {
             let mirror = running.entry(definition.name.clone()).or_insert_with(|| {
                 let local = Arc::new(LocalMirror::new(
@@ -134,6 +139,7 @@ impl MirrorManager {
                     Arc::clone(&self.broker),
                 ));
                 let source = self.connect(&local, definition);
+
                 RunningMirror {
                     definition: definition.clone(),
                     local,
@@ -142,16 +148,20 @@ impl MirrorManager {
                     tasks: JoinSet::new(),
                 }
             });
+
             let known = &mirror.definition;
             let is_changed = mirror.definition != *definition;
+
             if (&known.configs, &known.source_cluster_id)
                 != (&definition.configs, &definition.source_cluster_id)
             {
                 mirror.source = self.connect(&mirror.local, definition);
             }
+
             if is_changed {
                 mirror.definition = definition.clone();
             }
+
             if image.mirror_coordinator() != Some(self.broker.id()) {
                 mirror.coordinator = None;
                 mirror.tasks = JoinSet::new();
@@ -164,9 +174,11 @@ impl MirrorManager {
                 }
                 mirror.coordinate();
             }
+
             if let Some(delta) = delta {
                 mirror.local.follow_truncations(delta);
             }
+
             mirror.local.wake();
         }
     }
@@ -185,13 +197,16 @@ impl MirrorManager {
                 .await
                 .is_ok()
         };
+
         let refusal = |code: ErrorCode| SyncMirrorResponse {
             error_code: code.code(),
             ..Default::default()
         };
+
         if timeout(METADATA_WAIT_MAX, waiting).await != Ok(true) {
             return refusal(ErrorCode::RequestTimedOut);
         }
+
         match self.inspect(&request.name, |mirror| Arc::clone(&mirror.local)) {
             Some(local) => local.sync(request).await,
             None => refusal(ErrorCode::ResourceNotFound),
@@ -253,6 +268,7 @@ impl MirrorManager {
                 memory_budget: self.broker.effective.load().memory_budget(),
             }))
         });
+
         local.copy_from(source.as_ref().ok().cloned());
         source.map_err(|error| {
             tracing::error!(mirror = definition.name, %error, "cannot use the settings of a mirror");
@@ -268,15 +284,18 @@ impl RunningMirror {
             tracing::info!(mirror = self.definition.name, "coordinating a mirror");
             *self.local.status.lock() = Status::new();
         }
+
         let runtime = &self.local.broker.environment.data_runtime;
         self.tasks = JoinSet::new();
         self.tasks
             .spawn_on(rescuable(stops::complete(Arc::clone(&self.local))), runtime);
+
         let earlier = self.coordinator.take();
         self.coordinator =
             self.source.clone().ok().map(|source| {
                 Coordinator::new(Arc::clone(&self.local), source, earlier.as_deref())
             });
+
         if let Some(coordinator) = &self.coordinator {
             self.tasks
                 .spawn_on(rescuable(Arc::clone(coordinator).run()), runtime);
@@ -304,6 +323,7 @@ fn resumes(
             .topic(id)
             .is_some_and(|it| it.state == MirrorState::Mirroring)
     };
+
     let begins =
         |id| is_mirroring(to, id) && !is_mirroring(from, id) && from.topic_by_id(id).is_some();
     touched.mirrors() && to.mirrors().topics_of(name).any(|(id, _)| begins(id))

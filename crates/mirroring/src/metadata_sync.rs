@@ -90,6 +90,7 @@ pub(crate) async fn sync_metadata(
                 .is_some_and(|id| topics::may_be_same(*id, topic.source_topic_id))
         });
     }
+
     round.carry_out(destination, plan).await?;
     Ok(MetadataReport {
         findings: round.findings.into_vec(),
@@ -114,6 +115,7 @@ pub(crate) async fn preview_metadata(
         own_grant_count,
         ..
     } = acls.unwrap_or_default();
+
     Ok(MetadataPreview {
         findings: round.findings.into_vec(),
         principals,
@@ -189,6 +191,7 @@ impl<'a> Round<'a> {
         let mut siblings = mirrors
             .all()
             .filter(|it| Some(&it.source_cluster_id) == source);
+
         siblings
             .any(|it| mirrors.has_copied(&it.name, &key) || mirrors.has_inherited(&it.name, &key))
     }
@@ -204,14 +207,17 @@ impl<'a> Round<'a> {
             mut active,
             mut mirrored,
         } = self.select_topics(metadata, &returning);
+
         // A reversal also makes a stopped mirror run again.
         let is_running = self.is_running() || !reversed.is_empty();
         mirrored.extend(reversed);
+
         let mut plan = Plan {
             acls: Some(AclChanges::default()),
             mirrored,
             ..Plan::default()
         };
+
         let mut answers = reading::topic_configs(source, active.keys().cloned().collect());
         while let Some(results) = answers.next().await {
             for result in results? {
@@ -222,27 +228,33 @@ impl<'a> Round<'a> {
                     .extend(self.topic_change(topic, reading::described(result)));
             }
         }
+
         for topic in active.into_values() {
             plan.topics
                 .extend(self.topic_change(topic, Err(SyncError::Omitted)));
         }
+
         if !is_running {
             return Ok(plan);
         }
+
         if self.config.acls_enable {
             let described = reading::acls(source).await;
             plan.acls = self.acl_changes(described, &plan.mirrored);
         }
+
         if self.config.quotas_enable {
             let described = reading::quotas(source).await;
             plan.copies = self.quota_changes(described);
         }
+
         let copied = self
             .copies()
             .filter_map(|copy| copy.group().map(str::to_owned))
             .collect();
         let described = reading::group_configs(source, copied).await;
         plan.copies.extend(self.group_config_changes(described));
+
         Ok(plan)
     }
 
@@ -261,6 +273,7 @@ impl<'a> Round<'a> {
             .into_iter()
             .filter(|topic| may_create || !topic.topic_id.is_zero())
             .collect();
+
         for topics in topics::batches(topics) {
             self.send(
                 destination,
@@ -271,6 +284,7 @@ impl<'a> Round<'a> {
             )
             .await?;
         }
+
         self.send_copies(destination, &plan.copies).await.map(drop)
     }
 
@@ -287,16 +301,19 @@ impl<'a> Round<'a> {
             .config
             .authorizer()
             .is_some_and(|it| it.allow_everyone_if_no_acl_found);
+
         let denials = self
             .send_copies(destination, &changes.added_denials)
             .await?;
         let has_all_denials =
             denials == Stored::Fully && !changes.omitted.contains(&Permission::Deny);
         let mut has_all_grants = false;
+
         if has_all_denials {
             let grants = self.send_copies(destination, &changes.added_grants).await?;
             has_all_grants = grants == Stored::Fully && changes.omitted.is_empty();
         }
+
         let is_protected = has_all_denials && (has_all_grants || !is_open);
         if is_protected || !is_open {
             let revocations = self
@@ -307,9 +324,11 @@ impl<'a> Round<'a> {
                     .await?;
             }
         }
+
         if is_protected {
             return Ok(Stored::Fully);
         }
+
         self.report_missing_acls(&"one that keeps clients out cannot be stored");
         Ok(Stored::Partly)
     }
@@ -329,6 +348,7 @@ impl<'a> Round<'a> {
                 stored = Stored::Partly;
             }
         }
+
         Ok(stored)
     }
 
@@ -343,11 +363,13 @@ impl<'a> Round<'a> {
                 ..request
             })
             .await?;
+
         let stored = if response.refusals.is_empty() {
             Stored::Fully
         } else {
             Stored::Partly
         };
+
         for it in response.refusals {
             let severity = MirrorSeverity::from_code(it.severity).unwrap_or(MirrorSeverity::Error);
             self.findings.insert(Finding {
@@ -357,6 +379,7 @@ impl<'a> Round<'a> {
                 message: it.message,
             });
         }
+
         Ok(stored)
     }
 }

@@ -124,6 +124,7 @@ impl SourceCluster {
         let first = self.shared(None, self.connect_to_any()).await?;
         let mut metadata = first.request(&request).await?;
         let leave = || drop(self.shared.lock().remove(&None));
+
         let listed = self
             .dialer
             .check_metadata(&metadata, first.address())
@@ -136,6 +137,7 @@ impl SourceCluster {
         let views = others
             .into_iter()
             .map(|other| timeout(SECOND_VIEW_MAX, self.view_of(other, &request)));
+
         for view in join_all(Vec::from_iter(views))
             .await
             .into_iter()
@@ -146,6 +148,7 @@ impl SourceCluster {
                 leave();
             }
         }
+
         let addresses = broker_addresses(&metadata)?;
         let mut known = self.addresses.lock();
         let has_stayed = |id| {
@@ -157,6 +160,7 @@ impl SourceCluster {
             .lock()
             .retain(|broker, _| broker.is_none_or(has_stayed));
         *known = addresses;
+
         Ok(metadata)
     }
 
@@ -172,9 +176,11 @@ impl SourceCluster {
                 .cloned()
                 .ok_or(SourceError::UnknownBroker(broker))
         };
+
         if address().is_err() {
             self.metadata(Some(&[])).await?;
         }
+
         self.dialer.open(address()?, Some(broker)).await
     }
 
@@ -242,6 +248,7 @@ impl SourceCluster {
     ) -> Result<SourceConnection, SourceError> {
         let slot = Arc::clone(self.shared.lock().entry(broker).or_default());
         let asked_at = Instant::now();
+
         let mut last = slot.lock().await;
         match &*last {
             Some((Ok(open), at)) if !open.has_ended() && at.elapsed() < SHARED_AGE_MAX => {
@@ -264,6 +271,7 @@ impl SourceCluster {
         let turn = self.second_views.fetch_add(1, Ordering::Relaxed) % others.len().max(1);
         others.rotate_left(turn);
         others.truncate(if same.is_empty() { 2 } else { 1 });
+
         others
     }
 
@@ -278,6 +286,7 @@ impl SourceCluster {
         let metadata = connection.request(request).await?;
         self.dialer
             .check_metadata(&metadata, connection.address())?;
+
         Ok(metadata)
     }
 
@@ -301,6 +310,7 @@ impl SourceCluster {
                 }
             }
         }
+
         candidates
     }
 
@@ -312,6 +322,7 @@ impl SourceCluster {
             if let Some(address) = candidates.next() {
                 attempts.push(self.dialer.open(address, None));
             }
+
             match timeout(UNTIL_NEXT_BROKER, attempts.next()).await {
                 Ok(Some(Ok(connection))) => return Ok(connection),
                 Ok(Some(Err(error @ (SourceError::Settings(_) | SourceError::Login(_))))) => {
@@ -334,6 +345,7 @@ pub(crate) fn metadata_request(topics: Option<&[TopicName]>) -> MetadataRequest 
         ..Default::default()
     };
     let topics = topics.map(|names| names.iter().map(topic).collect());
+
     MetadataRequest {
         topics,
         allow_auto_topic_creation: false,
@@ -355,11 +367,13 @@ pub fn broker_addresses(
             "its metadata has the error {code}"
         )));
     }
+
     if !(1..=BROKERS_MAX).contains(&count) {
         return Err(SourceError::Malformed(format!(
             "it names {count} brokers, and not 1 to {BROKERS_MAX}"
         )));
     }
+
     let addresses = metadata
         .brokers
         .iter()
@@ -372,6 +386,7 @@ pub fn broker_addresses(
                 broker.node_id
             ))),
         });
+
     addresses.collect()
 }
 

@@ -7,12 +7,14 @@ use std::time::Duration;
 #[must_use]
 pub fn size(bytes: impl Into<i128>) -> String {
     const UNITS: [&str; 7] = ["B", "KB", "MB", "GB", "TB", "PB", "EB"];
+
     let mut value = bytes.into() as f64;
     let mut unit = 0;
     while value.abs() >= 999.5 && unit + 1 < UNITS.len() {
         value /= 1000.0;
         unit += 1;
     }
+
     let decimals = usize::from(unit > 0 && value.abs() < 9.95);
     format!("{value:.decimals$} {}", UNITS[unit])
 }
@@ -24,6 +26,7 @@ pub fn rounded_time(time: Duration) -> String {
         0 => format!("{large} {large_unit}"),
         _ => format!("{large} {large_unit} {small} {small_unit}"),
     };
+
     match time.as_secs() {
         0..2 if time.subsec_nanos() > 0 => format!("{} ms", time.as_millis()),
         seconds @ 0..60 => format!("{seconds} s"),
@@ -59,6 +62,7 @@ pub fn printable(text: &str) -> String {
             escaped.push(character);
         }
     }
+
     escaped
 }
 
@@ -78,6 +82,7 @@ pub fn table(rows: &[Vec<String>]) -> String {
                 .unwrap_or(0)
         })
         .collect();
+
     let mut text = String::new();
     for row in rows {
         // A width in a format is limited to 16 bits, and an escaped name may be longer.
@@ -87,6 +92,7 @@ pub fn table(rows: &[Vec<String>]) -> String {
         let cells: Vec<_> = row.iter().zip(&widths).map(pad).collect();
         let _ = writeln!(text, "{}", cells.join("  ").trim_end());
     }
+
     text
 }
 
@@ -118,6 +124,7 @@ mod tests {
             3_660_000,
             604_800_000,
         ];
+
         let expected = [
             "0 s",
             "250 ms",
@@ -129,6 +136,7 @@ mod tests {
             "1 h 1 min",
             "7 d",
         ];
+
         assert_eq!(times.map(Duration::from_millis).map(rounded_time), expected);
     }
 

@@ -44,15 +44,18 @@ impl TopicName {
         if name == "." || name == ".." {
             return Err(InvalidTopicName::Dots(name.to_owned()));
         }
+
         if name.len() > Self::LENGTH_MAX {
             return Err(InvalidTopicName::TooLong(name.to_owned()));
         }
+
         if !name
             .bytes()
             .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
         {
             return Err(InvalidTopicName::Characters(name.to_owned()));
         }
+
         Ok(())
     }
 

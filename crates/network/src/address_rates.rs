@@ -32,6 +32,7 @@ impl AddressRates {
         } else {
             self.quotas.of(address)
         };
+
         quota.map_or(Ok(()), |quota| {
             self.ledger.admit(&quota, 1.0, self.origin.elapsed())
         })

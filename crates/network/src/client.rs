@@ -116,6 +116,7 @@ impl Call {
     pub fn new<Q: Request>(request: &Q, version: i16) -> Self {
         let mut writer = Writer::new();
         request.encode(&mut writer, version);
+
         Self {
             api_key: Q::KEY,
             version,
@@ -220,15 +221,18 @@ impl Client {
             credentials,
             expected_node,
         } = options;
+
         let mut client = Self::start(stream, client_id, is_node, limits, runtime);
         let has_expectation = expected_node.is_some();
         client.versions = Arc::new(versions::negotiate(&client, expected_node, deadline).await?);
         client.is_unconfirmed =
             has_expectation && !versions::checks_expected_broker(&client.versions);
         client.is_node &= !client.is_kafkas_controller();
+
         if let Some(credentials) = credentials {
             client.session = Session::begin(&client, credentials, runtime, deadline).await?;
         }
+
         client.opened = Instant::now();
         Ok(client)
     }
@@ -286,12 +290,15 @@ impl Client {
             ErrorCode::UnknownTopicOrPartition,
             ErrorCode::UnknownTopicId,
         ];
+
         let mut is_elsewhere = false;
+
         if self.is_unconfirmed {
             response.visit_errors(&mut |code| {
                 is_elsewhere |= ELSEWHERE.iter().any(|error| error.code() == code)
             });
         }
+
         is_elsewhere
     }
 
@@ -385,6 +392,7 @@ impl Client {
             client: None,
             expects_response: true,
         };
+
         self.call(call, deadline).await.map(|answer| answer.body)
     }
 
@@ -403,6 +411,7 @@ impl Client {
                 Some(session) => session.admit(self, call.api_key).await?,
                 None => None,
             };
+
             self.queue
                 .push(QueuedRequest {
                     call,
@@ -410,8 +419,10 @@ impl Client {
                     reply,
                 })
                 .await;
+
             Ok::<_, CallError>(())
         };
+
         timeout_at(deadline, queuing)
             .await
             .map_err(|_| CallError::TimedOut)??;

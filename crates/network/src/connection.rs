@@ -104,6 +104,7 @@ impl Connection {
             .waiting_frames
             .get_or_init(watch::Sender::default)
             .subscribe();
+
         async move {
             if waiting.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -137,9 +138,11 @@ impl Connection {
             ApiKey::Fetch.code(),
             ApiKey::ShareFetch.code(),
         ];
+
         let is_for_records = api_key.is_some_and(|key| FOR_RECORDS.contains(&key));
         self.follows_records
             .store(is_for_records, Ordering::Relaxed);
+
         if is_for_records {
             self.has_carried_records.store(true, Ordering::Relaxed);
         }
@@ -158,6 +161,7 @@ impl Connection {
                 None
             }
         };
+
         // What it does when it is dropped may take long, or keep another value.
         drop(kept);
         drop(replaced);
@@ -230,10 +234,12 @@ mod tests {
         let second = Arc::new(2_u16);
         connection.keep(Arc::clone(&first));
         connection.keep(Arc::clone(&second));
+
         assert_eq!(
             (Arc::strong_count(&first), Arc::strong_count(&second)),
             (2, 2)
         );
+
         connection.keep(Arc::new(3_u8));
         assert_eq!(
             (Arc::strong_count(&first), Arc::strong_count(&second)),

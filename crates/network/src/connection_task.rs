@@ -105,6 +105,7 @@ impl PendingRequest {
                 Poll::Pending => return false,
             }
         }
+
         true
     }
 
@@ -175,6 +176,7 @@ impl<S: Service> ConnectionTask<S> {
     ) -> Self {
         let mut output = Output::default();
         output.cuts_parts = held.limited.is_some();
+
         Self {
             service,
             connection,
@@ -207,6 +209,7 @@ impl<S: Service> ConnectionTask<S> {
         if let Err(reason) = poll_fn(|context| self.poll_established(context)).await {
             return reason;
         }
+
         let mut is_restricted = true;
         loop {
             if is_restricted {
@@ -214,19 +217,24 @@ impl<S: Service> ConnectionTask<S> {
                 is_restricted = receive_max.is_some();
                 self.input.restrict(receive_max);
             }
+
             self.take_turn().await;
+
             if let Err(reason) = self.flush().await {
                 return reason;
             }
+
             if self.pending.is_empty()
                 && let Some(reason) = self.ending.take()
             {
                 return reason;
             }
+
             if self.spent >= TURN_BYTES {
                 self.spent = 0;
                 tokio::task::yield_now().await;
             }
+
             if self.may_take().is_none()
                 && let Err(reason) = poll_fn(|context| self.poll_wait(context)).await
             {
@@ -243,10 +251,12 @@ impl<S: Service> ConnectionTask<S> {
                     self.connection
                         .authenticate(Session::of(Principal::new(Principal::USER, name)));
                 }
+
                 // It measured the handshake.
                 if self.idle_timer.take().is_some() {
                     self.last_active = Instant::now();
                 }
+
                 return Poll::Ready(Ok(()));
             }
             Poll::Ready(Err(error)) => {
@@ -257,13 +267,16 @@ impl<S: Service> ConnectionTask<S> {
             }
             Poll::Pending => {}
         }
+
         if self.control.poll_draining(context) {
             return Poll::Ready(Err(CloseReason::ShuttingDown));
         }
+
         let end = self.last_active + HANDSHAKE_MAX;
         let timer = self
             .idle_timer
             .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(end)));
+
         timer.as_mut().poll(context).map(|()| {
             Err(CloseReason::HandshakeFailed(format!(
                 "not complete after {} seconds",
@@ -276,6 +289,7 @@ impl<S: Service> ConnectionTask<S> {
     /// are ready to the output.
     async fn take_turn(&mut self) {
         let before = self.pending.len();
+
         if let Some(mut head) = self.may_take() {
             let mut turn = S::Turn::default();
             let mut cost = 0;
@@ -283,6 +297,7 @@ impl<S: Service> ConnectionTask<S> {
             loop {
                 let frame = self.input.take(head);
                 self.is_next_reported = false;
+
                 let request = StartedRequest {
                     head,
                     at: self.last_active,
@@ -293,6 +308,7 @@ impl<S: Service> ConnectionTask<S> {
                 cost += head.size_bytes.max(FRAME_COST_MIN_BYTES);
                 self.spent += FRAME_COST_MIN_BYTES;
                 gathers |= self.overlaps(head);
+
                 let outcome = {
                     let mut call = pin!(self.service.call(&self.connection, frame, &mut turn));
                     let pending = &mut self.pending;
@@ -306,6 +322,7 @@ impl<S: Service> ConnectionTask<S> {
                     })
                     .await
                 };
+
                 match outcome {
                     Outcome::Now(response) if self.pending.is_empty() => {
                         self.answer(response, request, &mut None)
@@ -323,12 +340,15 @@ impl<S: Service> ConnectionTask<S> {
                     Outcome::NoResponse => self.count(request, false, &mut None),
                     Outcome::Close { reason } => self.ending = Some(reason),
                 }
+
                 self.connection.request_started(head.api_key);
+
                 if cost >= self.input.turn_bytes()
                     || self.output.size_bytes() >= TURN_RESPONSE_BYTES
                 {
                     break;
                 }
+
                 match self.may_take_in_turn() {
                     // The work gathered in this turn, even by requests without a response, must finish before a
                     // request that may not overlap.
@@ -336,9 +356,11 @@ impl<S: Service> ConnectionTask<S> {
                     _ => break,
                 }
             }
+
             self.service.end_turn(turn);
             self.input.release_unused();
         }
+
         if !self.pending.is_empty() {
             poll_fn(|context| {
                 self.poll_pending(before, context);
@@ -346,6 +368,7 @@ impl<S: Service> ConnectionTask<S> {
             })
             .await;
         }
+
         if let Some(limited) = &mut self.held.limited {
             // The first one may always start, so it must not keep those of other connections from overlapping.
             let further = self.pending.len().saturating_sub(1);
@@ -354,6 +377,7 @@ impl<S: Service> ConnectionTask<S> {
                     .pending
                     .front()
                     .map_or(0, |first| first.request.head.size_bytes);
+
             let ready_bytes: usize = self
                 .pending
                 .iter()
@@ -390,6 +414,7 @@ impl<S: Service> ConnectionTask<S> {
         if self.ending.is_none() && self.control.is_draining() {
             self.ending = Some(CloseReason::ShuttingDown);
         }
+
         let is_full = self.pending.len() >= PENDING_MAX || self.pending_bytes >= PENDING_BYTES_MAX;
         if is_full
             || self.ending.is_some()
@@ -398,6 +423,7 @@ impl<S: Service> ConnectionTask<S> {
         {
             return None;
         }
+
         match self.input.head() {
             Ok(Some(head))
                 if self.held.limited.is_some()
@@ -434,6 +460,7 @@ impl<S: Service> ConnectionTask<S> {
         for pending in self.pending.iter_mut().skip(before.max(1)) {
             pending.poll(context);
         }
+
         // Read once for all responses that became ready together.
         let mut now = None;
         while self
@@ -448,6 +475,7 @@ impl<S: Service> ConnectionTask<S> {
             else {
                 unreachable!("poll returned true, so the response is ready")
             };
+
             self.pending_bytes -= request.head.size_bytes;
             self.answer(response, request, &mut now);
         }
@@ -478,14 +506,17 @@ impl<S: Service> ConnectionTask<S> {
         now: &mut Option<Instant>,
     ) {
         self.count(request, response.is_replication, now);
+
         if let Some(throttle) = response.throttle {
             self.throttle(throttle);
         }
+
         if let Some(reason) = response.close.take() {
             self.ending = Some(reason);
             self.pending.clear();
             self.pending_bytes = 0;
         }
+
         // The log of the metadata is replicated, too, but has its own place in the times of requests.
         let api_key = request.head.api_key;
         response.is_replication |= api_key == Some(ApiKey::FollowMetadata.code())
@@ -503,6 +534,7 @@ impl<S: Service> ConnectionTask<S> {
         while !self.output.is_empty() {
             self.held.unsent.set(self.output.memory_bytes());
             self.output.is_short_of_memory = self.held.unsent.shortage() != MemoryPressure::None;
+
             // Followers are few, and replication must not be slowed by the number of consumers.
             if let Some(limited) = self
                 .held
@@ -516,6 +548,7 @@ impl<S: Service> ConnectionTask<S> {
                 );
                 self.output.is_short_of_memory |= limited.sending.is_small();
             }
+
             let sent =
                 poll_fn(
                     |context| match self.output.poll_send(self.stream.as_mut(), context) {
@@ -529,29 +562,37 @@ impl<S: Service> ConnectionTask<S> {
                         Poll::Pending => {
                             self.spent = 0;
                             self.input.set_aside(0);
+
                             if self.held.limited.is_some() {
                                 poll_all(&mut self.pending, context);
                             }
+
                             // Parts of files may have been read meanwhile.
                             self.held.unsent.set(self.output.memory_bytes());
+
                             let unsent_bytes = self.output.size_bytes();
+
                             if self.poll_not_reading(context).is_ready() {
                                 return Poll::Ready(Err(CloseReason::NotReading { unsent_bytes }));
                             }
+
                             self.poll_idle(context)
                                 .map(|()| Err(CloseReason::IdleInResponse { unsent_bytes }))
                         }
                     },
                 )
                 .await?;
+
             self.last_active = Instant::now();
             self.control.sent(sent, self.last_active);
             self.spent += sent;
+
             if self.spent >= TURN_BYTES && !self.output.is_empty() {
                 self.spent = 0;
                 tokio::task::yield_now().await;
             }
         }
+
         self.held.unsent.set(0);
         self.unsent_since = None;
         Ok(())
@@ -570,6 +611,7 @@ impl<S: Service> ConnectionTask<S> {
         {
             return Poll::Pending;
         }
+
         let since = *self.unsent_since.get_or_insert_with(Instant::now);
         while self.poll_held_look(since, context).is_ready() {
             let patience = match self.held.unsent.shortage() {
@@ -579,10 +621,12 @@ impl<S: Service> ConnectionTask<S> {
                 MemoryPressure::Some => PATIENCE,
                 MemoryPressure::Severe | MemoryPressure::Extreme => Duration::ZERO,
             };
+
             if self.last_active.elapsed() >= patience {
                 return Poll::Ready(());
             }
         }
+
         Poll::Pending
     }
 
@@ -591,11 +635,13 @@ impl<S: Service> ConnectionTask<S> {
     fn poll_sluggish(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let held_bytes = self.large_unfinished_bytes();
         self.held.unfinished.set(held_bytes);
+
         let is_reserved = self.input.held_bytes() > 0
             && self
                 .input
                 .memory()
                 .is_some_and(RequestShare::may_delay_others);
+
         if held_bytes == 0 && !is_reserved
             || self.input.memory().is_some_and(RequestShare::is_waiting)
         {
@@ -603,17 +649,20 @@ impl<S: Service> ConnectionTask<S> {
             self.held_timer.take_if(|timer| timer.is_elapsed());
             return Poll::Pending;
         }
+
         let since = *self.unfinished_since.get_or_insert_with(Instant::now);
         while self.poll_held_look(since, context).is_ready() {
             let took = since.elapsed();
             let is_brisk = held_bytes as u128 * 1000 >= BRISK_BYTES * took.as_millis();
             let before = std::mem::replace(&mut self.looked_bytes, self.input.held_bytes());
+
             if self.input.memory().is_some_and(RequestShare::delays_others) {
                 self.delaying_looks += 1;
                 if self.looked_bytes < before + PROGRESS_BYTES {
                     self.input.set_aside(PROGRESS_BYTES);
                 }
             }
+
             let is_given_up = match self.held.unfinished.shortage() {
                 _ if self.delaying_looks > DELAYING_LOOKS_MAX => true,
                 _ if held_bytes == 0 => false,
@@ -622,10 +671,12 @@ impl<S: Service> ConnectionTask<S> {
                 MemoryPressure::Severe => !is_brisk,
                 MemoryPressure::Extreme => true,
             };
+
             if is_given_up {
                 return Poll::Ready(());
             }
         }
+
         Poll::Pending
     }
 
@@ -649,9 +700,11 @@ impl<S: Service> ConnectionTask<S> {
                 timer.as_mut().reset(now + HELD_LOOK);
                 return Poll::Ready(());
             }
+
             // The timer was set for an earlier response or request.
             timer.as_mut().reset(first);
         }
+
         Poll::Pending
     }
 
@@ -660,17 +713,21 @@ impl<S: Service> ConnectionTask<S> {
         if self.ending.is_none() && self.control.poll_draining(context) {
             self.ending = Some(CloseReason::ShuttingDown);
         }
+
         if self.ending.is_some() && self.pending.is_empty() {
             return Poll::Ready(Ok(()));
         }
+
         if let Some(first) = self.pending.front_mut()
             && first.poll(context)
         {
             return Poll::Ready(Ok(()));
         }
+
         if self.poll_throttle(context).is_ready() {
             return Poll::Ready(Ok(()));
         }
+
         // While a frame is waiting to start, nothing more is read: further requests queue in the peer's own buffer.
         let has_next = !matches!(self.input.head(), Ok(None));
         if (has_next || self.ending.is_some())
@@ -679,6 +736,7 @@ impl<S: Service> ConnectionTask<S> {
         {
             self.connection.frame_waits();
         }
+
         let reads = self.ending.is_none()
             && self.throttled_until.is_none()
             && !has_next
@@ -698,14 +756,17 @@ impl<S: Service> ConnectionTask<S> {
                     self.last_active = Instant::now();
                     self.control.received(received, self.last_active);
                     self.held.unfinished.set(self.large_unfinished_bytes());
+
                     if let Some(limited) = &mut self.held.limited {
                         limited.receiving.carries(received, self.stream.as_mut());
                     }
+
                     return Poll::Ready(Ok(()));
                 }
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(failed(&error))),
                 Poll::Pending => {}
             }
+
             if self.poll_sluggish(context).is_ready() {
                 return Poll::Ready(Err(CloseReason::Sluggish {
                     received_bytes: self.input.held_bytes(),
@@ -716,6 +777,7 @@ impl<S: Service> ConnectionTask<S> {
             self.unfinished_since = None;
             self.input.set_aside(0);
         }
+
         let waits_for_memory = self.input.memory().is_some_and(RequestShare::is_waiting);
         if (waits_for_memory || self.is_pending_short())
             && let Some(limited) = &mut self.held.limited
@@ -723,6 +785,7 @@ impl<S: Service> ConnectionTask<S> {
             // Further requests queue in the socket meanwhile.
             limited.receiving.carries(BULK_BYTES, self.stream.as_mut());
         }
+
         let is_only_muted = self.throttled_until.is_some() && self.pending.is_empty();
         if is_only_muted && self.input.held_bytes() == 0 {
             match self.input.poll_first_byte(self.stream.as_mut(), context) {
@@ -736,16 +799,20 @@ impl<S: Service> ConnectionTask<S> {
                 Poll::Pending => self.last_active = Instant::now(),
             }
         }
+
         if self.held.limited.is_some() && (waits_for_memory || !reads) {
             self.stream.pause_reading();
         }
+
         let is_read = reads && self.ending.is_none();
         if !is_read && !self.pending.is_empty() && self.stream.poll_reset(context).is_ready() {
             // While only a throttle is pending, this is not checked: a peer that needs no responses (acks=0) may have
             // closed the connection behind requests that are still to be read.
             return Poll::Ready(Err(CloseReason::PeerClosed));
         }
+
         self.spent = 0;
+
         // A connection that awaits a response is not idle, unless its peer has closed it and has probably gone. A muted
         // one with unread requests is idle, as in Kafka: they hide whether the client has gone.
         let is_awaited =
@@ -753,12 +820,14 @@ impl<S: Service> ConnectionTask<S> {
         if is_awaited || waits_for_memory && self.held.limited.is_some() {
             self.last_active = Instant::now();
         }
+
         let reason = match self.input.held_bytes() {
             received_bytes if received_bytes > 0 && !is_only_muted => {
                 CloseReason::IdleInRequest { received_bytes }
             }
             _ => CloseReason::Idle,
         };
+
         self.poll_idle(context).map(|()| Err(reason))
     }
 
@@ -767,17 +836,21 @@ impl<S: Service> ConnectionTask<S> {
         let Some(until) = self.throttled_until else {
             return Poll::Pending;
         };
+
         let timer = self
             .throttle_timer
             .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
         if timer.deadline() != until {
             timer.as_mut().reset(until);
         }
+
         if timer.as_mut().poll(context).is_pending() {
             return Poll::Pending;
         }
+
         self.throttled_until = None;
         self.throttle_timer = None;
+
         // A throttle may be longer than a connection may be idle.
         self.last_active = Instant::now();
         Poll::Ready(())
@@ -789,6 +862,7 @@ impl<S: Service> ConnectionTask<S> {
         let Some(idle_max) = self.idle_max else {
             return Poll::Pending;
         };
+
         let first = self.last_active + idle_max;
         let timer = self
             .idle_timer
@@ -799,8 +873,10 @@ impl<S: Service> ConnectionTask<S> {
             if deadline <= now {
                 return Poll::Ready(());
             }
+
             timer.as_mut().reset(deadline);
         }
+
         Poll::Pending
     }
 }
@@ -810,6 +886,7 @@ fn waits_from(head: FrameHead) -> Option<MemoryPressure> {
     if may_have_large_response(head) {
         return Some(MemoryPressure::Severe);
     }
+
     // The results for a long list can take several times its size. This shortage is brief, because it ends the
     // connections that cause it.
     let may_replicate = |key: ApiKey| key == ApiKey::Fetch || key.is_own();

@@ -153,12 +153,14 @@ impl Connector {
             .unwrap_or_else(|_| Err(no_name_server()))
             .map_err(ConnectError::Lookup)?;
         let mut attempts = Attempts::new(found);
+
         let look_up_later = || async {
             sleep(UNTIL_NEXT_LOOKUP).await;
             self.look_up(host, port).await
         };
         let mut lookup = Box::pin(look_up_later());
         let mut connecting = FuturesUnordered::new();
+
         let mut shaking = FuturesUnordered::new();
         let mut next_at = Instant::now();
         let mut is_late = false;
@@ -170,6 +172,7 @@ impl Connector {
                 connecting.push(async move { (address, self.network.connect(address).await) });
                 next_at = Instant::now() + UNTIL_NEXT_ADDRESS;
             }
+
             tokio::select! {
                 biased;
                 Some((address, outcome)) = shaking.next() => match outcome {
@@ -199,6 +202,7 @@ impl Connector {
                 () = sleep_until(next_at), if !is_late && !attempts.waiting.is_empty() => {}
             }
         }
+
         Err(attempts.into_error())
     }
 
@@ -213,14 +217,17 @@ impl Connector {
         if !is_name(host) {
             return false;
         }
+
         let address = client.peer_address();
         let mut avoided = self.avoided.lock();
         let addresses = avoided.entry(host.to_owned()).or_default();
         addresses.retain(|other| *other != address);
         addresses.push_back(address);
+
         if addresses.len() > AVOIDED_MAX {
             addresses.pop_front();
         }
+
         client.age() >= REFUSED_AGE_MIN
     }
 
@@ -237,6 +244,7 @@ impl Connector {
                 lookup.await?
             }
         };
+
         if let Some(avoided) = self.avoided.lock().get(host) {
             // The family stays the system's choice. It decides the source address, which ACLs and registrations depend
             // on.
@@ -248,6 +256,7 @@ impl Connector {
                 )
             });
         }
+
         if addresses.is_empty() {
             Err(io::Error::other("it has no address"))
         } else {
@@ -259,6 +268,7 @@ impl Connector {
         let Some(mut unresolved) = self.unresolved.as_ref().map(Mutex::lock) else {
             return;
         };
+
         match failure {
             Some(error) if unresolved.insert(host.to_owned()) => {
                 tracing::warn!(host, %error, "cannot look up the name of another node");
@@ -310,6 +320,7 @@ impl<E> Attempts<E> {
             self.waiting.retain(|address| found.contains(address));
             self.addresses = found;
         }
+
         for address in &self.addresses {
             if !self.waiting.contains(address) && !self.accepting.contains(address) {
                 self.waiting.push_back(*address);
@@ -328,6 +339,7 @@ impl<E> Attempts<E> {
                 .iter()
                 .any(|(failed, _)| *failed == address)
         };
+
         self.addresses
             .iter()
             .all(|address| self.errors.contains_key(address) || has_failed_handshake(*address))
@@ -335,9 +347,11 @@ impl<E> Attempts<E> {
 
     fn into_error(self) -> ConnectError<E> {
         let is_any_silent = !self.have_all_failed();
+
         if let Some((_, error)) = self.handshake_errors.into_iter().next() {
             return ConnectError::Handshake(error);
         }
+
         let is_refusal = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
         let refusing = self
             .errors
@@ -345,12 +359,14 @@ impl<E> Attempts<E> {
             .filter(|(_, error)| is_refusal(error))
             .map(|(address, _)| *address)
             .collect();
+
         // Other errors mostly say that this machine lacks IPv6, which does not explain why IPv4 has failed.
         let error = self
             .errors
             .into_values()
             .max_by_key(is_refusal)
             .filter(|it| is_refusal(it) || !is_any_silent);
+
         ConnectError::Unreachable {
             error: error.unwrap_or_else(|| io::ErrorKind::TimedOut.into()),
             refusing,

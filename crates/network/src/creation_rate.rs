@@ -35,6 +35,7 @@ mod tests {
         for _ in 0..4 {
             assert_eq!(rate.take(4, now), now);
         }
+
         assert_eq!(
             rate.take(4, now),
             now,
@@ -42,6 +43,7 @@ mod tests {
         );
         assert_eq!(rate.take(4, now), now + Duration::from_millis(250));
         assert_eq!(rate.take(4, now), now + Duration::from_millis(500));
+
         let later = now + Duration::from_secs(60);
         assert_eq!(rate.take(4, later), later);
     }

@@ -92,12 +92,14 @@ impl FrameBuffer {
         if self.filled.len() < PREFIX_BYTES + size_bytes {
             return Ok(None);
         }
+
         let frame = &self.filled[PREFIX_BYTES..PREFIX_BYTES + size_bytes];
         let number_at = |at| {
             frame
                 .get(at..at + 2)
                 .map(|bytes| i16::from_be_bytes([bytes[0], bytes[1]]))
         };
+
         Ok(Some(FrameHead {
             size_bytes,
             api_key: number_at(0),
@@ -109,6 +111,7 @@ impl FrameBuffer {
         let Some(prefix) = self.filled.first_chunk::<PREFIX_BYTES>() else {
             return Ok(None);
         };
+
         let size = i32::from_be_bytes(*prefix);
         match usize::try_from(size) {
             Ok(size_bytes) if size_bytes <= self.frame_max_bytes.min(self.restricted_max_bytes) => {
@@ -126,11 +129,15 @@ impl FrameBuffer {
     /// Takes the frame found by [`Self::head`].
     pub(crate) fn take(&mut self, head: FrameHead) -> Bytes {
         self.last_frame_bytes = PREFIX_BYTES + head.size_bytes;
+
         if self.block_bytes > BUFFER_BYTES {
             self.block_bytes = self.turn_bytes();
         }
+
         self.filled.advance(PREFIX_BYTES);
+
         let frame = self.filled.split_to(head.size_bytes).freeze();
+
         match &mut self.memory {
             Some(memory) => memory.attach(frame, head.api_key),
             None => frame,
@@ -183,6 +190,7 @@ impl FrameBuffer {
         if self.filled.is_empty() {
             ready!(stream.poll_readable(context))?;
         }
+
         let mut received = 0;
         loop {
             let Poll::Ready(room) = self.poll_room(context) else {
@@ -192,6 +200,7 @@ impl FrameBuffer {
                     Poll::Pending
                 };
             };
+
             match stream.poll_read(context, &mut self.filled, room) {
                 // The connection may last as long as its requests wait, and others need the memory meanwhile.
                 Poll::Ready(Ok(0)) if received == 0 => {
@@ -201,9 +210,11 @@ impl FrameBuffer {
                 }
                 Poll::Ready(Ok(count)) => {
                     received += count;
+
                     if count < room || received >= TURN_BYTES {
                         return Poll::Ready(Ok(received));
                     }
+
                     // A small read that is full says nothing about the peer: memory was short, or a frame was nearly
                     // complete.
                     if room >= BUFFER_BYTES - PAUSED_BYTES {
@@ -233,11 +244,14 @@ impl FrameBuffer {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         debug_assert!(self.filled.is_empty());
+
         ready!(stream.poll_readable(context))?;
+
         let mut beginning = BytesMut::with_capacity(PAUSED_BYTES);
         let count = ready!(stream.poll_read(context, &mut beginning, 1))?;
         self.filled = beginning;
         self.allocated = PAUSED_BYTES;
+
         Poll::Ready(Ok(count))
     }
 
@@ -256,12 +270,14 @@ impl FrameBuffer {
         } else {
             self.block_bytes.max(held + BUFFER_BYTES)
         };
+
         // A buffer that has to grow for a large frame would copy its first block.
         let expected = if self.last_frame_bytes > TURN_BYTES {
             FRAME_AT_ONCE_BYTES
         } else {
             0
         };
+
         if let Some(memory) = &mut self.memory
             && let ReadLimit::UpTo(size_bytes) =
                 ready!(memory.poll_room(&self.filled, first, target.max(expected), context))
@@ -271,12 +287,14 @@ impl FrameBuffer {
             }
             return Poll::Ready(size_bytes - held);
         }
+
         if self.filled.capacity() == 0 || self.allocated <= PAUSED_BYTES {
             let beginning = std::mem::replace(&mut self.filled, borrow(target.max(expected)));
             self.filled.extend_from_slice(&beginning);
         } else {
             self.filled.reserve(target - held);
         }
+
         self.allocated = self.allocated.max(self.filled.capacity());
         Poll::Ready(target - held)
     }
@@ -286,11 +304,13 @@ impl FrameBuffer {
         if !self.filled.is_empty() {
             return;
         }
+
         let buffer = std::mem::take(&mut self.filled);
         let allocated = std::mem::take(&mut self.allocated);
         if allocated > PAUSED_BYTES {
             give_back(buffer, allocated);
         }
+
         if let Some(memory) = &mut self.memory {
             memory.release();
         }
@@ -304,8 +324,10 @@ impl FrameBuffer {
         {
             return;
         }
+
         let mut beginning = BytesMut::with_capacity(PAUSED_BYTES);
         beginning.extend_from_slice(&self.filled);
+
         let mut buffer = std::mem::replace(&mut self.filled, beginning);
         buffer.clear();
         give_back(buffer, std::mem::replace(&mut self.allocated, PAUSED_BYTES));
@@ -345,6 +367,7 @@ fn borrow(capacity: usize) -> BytesMut {
         kept.size_bytes -= buffer.capacity();
         Some(buffer)
     });
+
     kept.unwrap_or_else(|| BytesMut::with_capacity(capacity))
 }
 
@@ -353,6 +376,7 @@ fn give_back(mut buffer: BytesMut, allocated: usize) {
     if !buffer.try_reclaim(allocated) {
         return;
     }
+
     KEPT.with_borrow_mut(|kept| {
         if kept.size_bytes + buffer.capacity() <= KEPT_BYTES_MAX {
             kept.size_bytes += buffer.capacity();
@@ -377,6 +401,7 @@ mod tests {
         for end in 0..7 {
             assert_eq!(buffer(&bytes[..end]).head(), Ok(None), "{end} bytes");
         }
+
         let mut buffer = buffer(bytes);
         let head = buffer.head().unwrap().unwrap();
         assert_eq!(
@@ -388,6 +413,7 @@ mod tests {
             }
         );
         assert_eq!(buffer.take(head), &b"\0\x12x"[..]);
+
         let head = buffer.head().unwrap().unwrap();
         assert_eq!(
             head,
@@ -423,6 +449,7 @@ mod tests {
                 .to_be_bytes(),
         );
         buffer.filled.resize(size_bytes, 0);
+
         let head = buffer.head().unwrap().unwrap();
         buffer.take(head);
         buffer.release_unused();
@@ -441,9 +468,11 @@ mod tests {
         let mut context = Context::from_waker(std::task::Waker::noop());
         let mut buffer = after_frame(900_000);
         assert!(buffer.poll_room(&mut context).is_ready());
+
         buffer
             .filled
             .extend_from_slice(&1_000_000_i32.to_be_bytes());
+
         let memory = buffer.filled.as_ptr();
         assert_eq!(buffer.poll_room(&mut context), Poll::Ready(1_000_000));
         assert_eq!(buffer.filled.as_ptr(), memory);
@@ -454,7 +483,9 @@ mod tests {
         let mut context = Context::from_waker(std::task::Waker::noop());
         let mut buffer = FrameBuffer::new(1, 100, None);
         assert!(buffer.poll_room(&mut context).is_ready());
+
         buffer.filled.extend_from_slice(b"\0\0\0\x01x");
+
         let head = buffer.head().unwrap().unwrap();
         let frame = buffer.take(head);
         let memory = frame.as_ptr();

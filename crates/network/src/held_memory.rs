@@ -68,11 +68,13 @@ impl HeldShare {
     /// Updates the number of bytes that this connection holds.
     pub(crate) fn set(&mut self, held_bytes: usize) {
         let total = &self.memory.held_bytes;
+
         if held_bytes > self.held_bytes {
             total.fetch_add(held_bytes - self.held_bytes, Ordering::Relaxed);
         } else if held_bytes < self.held_bytes {
             total.fetch_sub(self.held_bytes - held_bytes, Ordering::Relaxed);
         }
+
         self.held_bytes = held_bytes;
     }
 
@@ -99,10 +101,13 @@ mod tests {
         let mut second = HeldShare::new(Arc::clone(&memory));
         first.set(100);
         assert_eq!(second.shortage(), MemoryPressure::None);
+
         second.set(1);
         assert_eq!(first.shortage(), MemoryPressure::Some);
+
         second.set(101);
         assert_eq!(first.shortage(), MemoryPressure::Severe);
+
         second.set(301);
         assert_eq!(first.shortage(), MemoryPressure::Extreme);
         drop(second);

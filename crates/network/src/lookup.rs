@@ -27,12 +27,14 @@ pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.parse() {
         return Ok(vec![SocketAddr::new(address, port)]);
     }
+
     let mut result = join_or_start(host, THREADS.acquire().await.map_err(io::Error::other)?)?;
     let found = result
         .wait_for(Option::is_some)
         .await
         .map_err(io::Error::other)?
         .clone();
+
     let mut addresses = Vec::new();
     for mut address in found
         .transpose()
@@ -44,6 +46,7 @@ pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
             addresses.push(address);
         }
     }
+
     Ok(addresses)
 }
 
@@ -59,6 +62,7 @@ fn join_or_start(
     if let Some(result) = running.get(host) {
         return Ok(result.clone());
     }
+
     let name = host.to_owned();
     let (done, result) = watch::channel(None);
     std::thread::Builder::new()
@@ -72,6 +76,7 @@ fn join_or_start(
             done.send_replace(Some(found));
             drop(permit);
         })?;
+
     running.insert(host.to_owned(), result.clone());
     Ok(result)
 }

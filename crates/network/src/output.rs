@@ -116,11 +116,13 @@ impl Output {
 
     pub(crate) fn push_response(&mut self, response: Response) {
         self.is_replication = response.is_replication && (self.is_replication || self.is_empty());
+
         // Only records count beyond their own response: any client can claim to be a follower in a fetch that is
         // refused.
         if !response.rest.is_empty() {
             self.disk.serves_follower = response.is_replication;
         }
+
         self.push(response.first, response.rest);
     }
 
@@ -133,12 +135,14 @@ impl Output {
         if self.memory_bytes == self.size_bytes {
             return self.poll_write(stream, context);
         }
+
         // Regions were in memory when the response was built, but may have left it since.
         let mut disk = std::mem::take(&mut self.disk);
         let sent = disk.poll_use(context, |context| {
             self.poll_send_with_regions(stream, context)
         });
         self.disk = disk;
+
         sent
     }
 
@@ -162,17 +166,22 @@ impl Output {
                 if sent == 0 {
                     return Poll::Ready(Err(cut_off(file.as_ref())));
                 }
+
                 self.reads_regions = false;
                 *position += sent as u64;
                 *size_bytes -= sent;
+
                 if *size_bytes == 0 {
                     self.parts.pop_front();
                 }
+
                 self.size_bytes -= sent;
                 return Poll::Ready(Ok(sent));
             }
+
             self.reads_regions = true;
         }
+
         self.poll_write(stream, context)
     }
 
@@ -186,6 +195,7 @@ impl Output {
         else {
             return Ok(());
         };
+
         let read_max = if self.is_short_of_memory {
             SPARING_BYTES
         } else {
@@ -195,11 +205,13 @@ impl Output {
         *position += bytes.len() as u64;
         *size_bytes -= bytes.len();
         self.memory_bytes += bytes.len();
+
         if *size_bytes == 0 {
             self.parts[index] = ResponsePart::Bytes(bytes);
         } else {
             self.parts.insert(index, ResponsePart::Bytes(bytes));
         }
+
         Ok(())
     }
 
@@ -214,6 +226,7 @@ impl Output {
             GATHER_BYTES
         }
         .max(self.offered_bytes);
+
         let mut gathered = 0;
         let mut count = 0;
         while count < self.parts.len().min(GATHER_PARTS) {
@@ -223,20 +236,26 @@ impl Output {
                 if size_bytes >= REGION_READ_BELOW_BYTES && !joins {
                     break;
                 }
+
                 self.read_part(count)?;
             }
+
             gathered += self.parts[count].size_bytes();
             count += 1;
+
             if gathered >= target {
                 break;
             }
         }
+
         // TLS keeps an encrypted copy of what the peer does not read.
         let is_cut = self.cuts_parts && self.is_short_of_memory && gathered > target;
         if is_cut {
             gathered = target;
         }
+
         self.offered_bytes = gathered;
+
         let mut left = gathered;
         let mut slices = [IoSlice::new(&[]); GATHER_PARTS];
         for (slice, part) in slices.iter_mut().zip(self.parts.range(..count)) {
@@ -245,6 +264,7 @@ impl Output {
                 left -= slice.len();
             }
         }
+
         let following = if is_cut || count < self.parts.len() {
             WriteHint::More
         } else {
@@ -256,14 +276,17 @@ impl Output {
             slices[..count]
                 .iter()
                 .for_each(|slice| rest.put_slice(slice));
+
             stream.poll_write(context, &[IoSlice::new(&copied[..gathered])], following)
         } else {
             stream.poll_write(context, &slices[..count], following)
         };
+
         let sent = ready!(sent).map_err(SendError::Stream)?;
         if sent == 0 {
             return Poll::Ready(Err(SendError::Stream(io::ErrorKind::WriteZero.into())));
         }
+
         self.advance(sent);
         Poll::Ready(Ok(sent))
     }
@@ -272,6 +295,7 @@ impl Output {
         self.size_bytes -= sent;
         self.memory_bytes -= sent;
         self.offered_bytes -= sent;
+
         let mut left = sent;
         while left > 0 {
             let Some(ResponsePart::Bytes(bytes)) = self.parts.front_mut() else {
@@ -281,6 +305,7 @@ impl Output {
                 bytes.advance(left);
                 return;
             }
+
             left -= bytes.len();
             self.parts.pop_front();
         }
@@ -298,6 +323,7 @@ fn read_region(file: &dyn DiskFile, position: u64, size_bytes: usize) -> Result<
     if bytes.len() < lead + size_bytes {
         return Err(cut_off(file));
     }
+
     bytes.advance(lead);
     Ok(bytes)
 }
@@ -369,11 +395,13 @@ mod tests {
         responses
             .iter()
             .for_each(|response| output.push(Bytes::from(response.clone()), Vec::new()));
+
         let mut stream = Taking {
             bytes_max,
             taken: Vec::new(),
             parts: Vec::new(),
         };
+
         let mut context = Context::from_waker(std::task::Waker::noop());
         while !output.is_empty() {
             assert!(matches!(
@@ -381,8 +409,10 @@ mod tests {
                 Poll::Ready(Ok(1..))
             ));
         }
+
         assert_eq!(stream.taken, responses.concat());
         assert_eq!((output.size_bytes(), output.memory_bytes()), (0, 0));
+
         stream
     }
 
@@ -393,21 +423,25 @@ mod tests {
             ..Output::default()
         };
         (0..3).for_each(|_| output.push(Bytes::from(vec![1; GATHER_BYTES / 2]), Vec::new()));
+
         let mut stream = Taking {
             bytes_max: 1000,
             taken: Vec::new(),
             parts: Vec::new(),
         };
+
         let mut context = Context::from_waker(std::task::Waker::noop());
         let mut sizes = Vec::new();
         for _ in 0..3 {
             let Poll::Ready(Ok(sent)) = output.poll_send(&mut stream, &mut context) else {
                 panic!("not sent")
             };
+
             sizes.push(sent);
             output.is_short_of_memory = true;
             stream.bytes_max = usize::MAX;
         }
+
         assert_eq!(sizes, [1000, GATHER_BYTES - 1000, SPARING_BYTES]);
     }
 
@@ -418,6 +452,7 @@ mod tests {
             ..Response::default()
         };
         let mut output = Output::default();
+
         let responses = [
             Response::default().for_replication(),
             with_records().for_replication(),
@@ -442,6 +477,7 @@ mod tests {
             responses
                 .into_iter()
                 .for_each(|response| output.push_response(response));
+
             let serves = output.serves_follower();
             let mut stream = Taking {
                 bytes_max: usize::MAX,
@@ -456,8 +492,10 @@ mod tests {
                     )
                     .is_ready()
             );
+
             serves
         };
+
         let turns = [
             vec![follower()],
             vec![client()],
@@ -465,6 +503,7 @@ mod tests {
             vec![follower(), client()],
             vec![follower()],
         ];
+
         assert_eq!(turns.map(&mut serves), [true, false, false, false, true]);
     }
 
@@ -473,8 +512,10 @@ mod tests {
         let small: Vec<_> = (0..5_u8).map(|n| vec![n; 60]).collect();
         assert_eq!(send(&small, usize::MAX).parts, [1]);
         assert_eq!(send(&small, 70).parts, [1; 5]);
+
         let filling = vec![vec![1; COPIED_BYTES - 1], vec![2; 1]];
         assert_eq!(send(&filling, usize::MAX).parts, [1]);
+
         let large = vec![vec![1; COPIED_BYTES], vec![2; 1]];
         assert_eq!(send(&large, usize::MAX).parts, [2]);
         assert_eq!(send(&large, 1000).parts, [2, 1]);

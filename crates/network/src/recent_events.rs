@@ -20,6 +20,7 @@ pub fn shortened(text: &str) -> String {
     if text.len() <= TEXT_MAX_BYTES {
         return text.to_owned();
     }
+
     let kept = (0..=TEXT_MAX_BYTES)
         .rev()
         .find_map(|end| text.get(..end))
@@ -60,6 +61,7 @@ impl<E: Clone + Ord> RecentEvents<E> {
                 events.remove(&oldest);
             }
         }
+
         let occurrences = events.entry(event).or_insert(Occurrences {
             count: 0,
             last: now,
@@ -101,13 +103,16 @@ mod tests {
             events.add(0);
             advance(Duration::from_secs(1)).await;
         }
+
         let listed = events.list();
         assert_eq!(
             (listed.len(), listed[0].0, listed[0].1.count, listed[1].0),
             (EVENTS_MAX, 0, 1000, 746)
         );
+
         advance(AGE_MAX).await;
         events.add(0);
+
         assert_eq!(
             events.list(),
             [(

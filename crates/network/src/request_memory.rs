@@ -86,6 +86,7 @@ impl RequestMemory {
             aside: reserve(budgets.paused_requests_bytes),
             other_apis: reserve(budgets.urgent_requests_bytes),
         };
+
         Self {
             reserves: Some(reserves),
             ..Self::new(limit_bytes)
@@ -136,17 +137,21 @@ impl RequestMemory {
                     Place::First => waiters.line.push_front(connection_id),
                     Place::Last => waiters.line.push_back(connection_id),
                 }
+
                 waiters
                     .wishes
                     .insert(connection_id, (size_bytes, Some(context.waker().clone())));
                 self.has_waiters.store(true, SeqCst);
+
                 // A release may have come before the flag.
                 self.grant(&mut waiters);
             }
         }
+
         let Some(&(granted, None)) = waiters.wishes.get(&connection_id) else {
             return Poll::Pending;
         };
+
         waiters.wishes.remove(&connection_id);
         Poll::Ready(granted)
     }
@@ -159,8 +164,10 @@ impl RequestMemory {
                 }
                 waker.take().into_iter().for_each(Waker::wake);
             }
+
             line.pop_front();
         }
+
         self.has_waiters.store(false, SeqCst);
     }
 
@@ -179,6 +186,7 @@ impl RequestMemory {
             waiters.line.retain(|id| *id != connection_id);
             waiters.wishes.remove(&connection_id)
         };
+
         self.release(if let Some((granted, None)) = wish {
             granted
         } else {
@@ -280,6 +288,7 @@ impl RequestShare {
     ) -> Poll<ReadLimit> {
         // The whole frame is reserved at once, so that no connection waits for more memory while holding some.
         let block_bytes = block_bytes.max(frame_bytes);
+
         // Frames that were taken keep their buffer, so the next read needs another one.
         let own = self
             .reservation
@@ -292,6 +301,7 @@ impl RequestShare {
         } else {
             ReadLimit::Unlimited
         };
+
         let is_frame_read = held.len() >= size_of::<i32>() && frame_bytes <= held.len();
         if is_frame_read && frame_bytes > OVERDRAFT_BYTES_MAX {
             return Poll::Pending;
@@ -299,6 +309,7 @@ impl RequestShare {
         if held.len() < self.aside_bytes {
             return Poll::Ready(ReadLimit::UpTo(self.aside_bytes));
         }
+
         if reserved >= block_bytes {
             return Poll::Ready(granted);
         }
@@ -306,6 +317,7 @@ impl RequestShare {
             self.hold(block_bytes);
             return Poll::Ready(granted);
         }
+
         if is_frame_read {
             return Poll::Pending;
         }
@@ -313,6 +325,7 @@ impl RequestShare {
             ready!(self.poll_line(block_bytes, Place::Last, context));
             return Poll::Ready(ReadLimit::Unlimited);
         };
+
         let Some(&[.., high, low]) = held.first_chunk::<HEAD_BYTES>() else {
             return Poll::Ready(ReadLimit::UpTo(if frame_bytes == 0 {
                 HEAD_BYTES
@@ -320,6 +333,7 @@ impl RequestShare {
                 frame_bytes.min(HEAD_BYTES)
             }));
         };
+
         let is_urgent = i16::from_be_bytes([high, low]) != ApiKey::Produce.code()
             && frame_bytes <= OVERDRAFT_BYTES_MAX;
         if is_urgent && frame_bytes <= EXEMPT_BYTES_MAX {
@@ -346,6 +360,7 @@ impl RequestShare {
             };
             ready!(self.poll_line(frame_bytes, place, context));
         }
+
         Poll::Ready(ReadLimit::UpTo(frame_bytes))
     }
 
@@ -357,6 +372,7 @@ impl RequestShare {
     ) -> Poll<()> {
         self.reservation = None;
         self.is_waiting = true;
+
         let granted =
             ready!(
                 self.memory
@@ -364,6 +380,7 @@ impl RequestShare {
             );
         self.is_waiting = false;
         self.hold(granted);
+
         Poll::Ready(())
     }
 
@@ -378,6 +395,7 @@ impl RequestShare {
     /// Lets a frame with records keep the reservation of its buffer, if the budget is strict.
     pub(crate) fn attach(&mut self, frame: Bytes, api_key: Option<i16>) -> Bytes {
         self.aside_bytes = 0;
+
         match self.reservation.as_ref().or(self.aside.as_ref()) {
             Some(reservation)
                 if self.memory.is_strict() && api_key == Some(ApiKey::Produce.code()) =>
@@ -404,6 +422,7 @@ impl RequestShare {
         if self.memory.is_strict() && std::mem::take(&mut self.is_waiting) {
             self.memory.forget(self.connection_id);
         }
+
         let reserves = self
             .memory
             .reserves
@@ -413,6 +432,7 @@ impl RequestShare {
         else {
             return false;
         };
+
         self.reservation = None;
         self.aside = Some(aside);
         self.aside_bytes = size_bytes;
@@ -483,6 +503,7 @@ mod tests {
             [&memory.available, &aside.available, &other_apis.available]
                 .map(|available| available.load(SeqCst))
         };
+
         assert_eq!((sizes(40), sizes(1000)), ([40, 20, 10], [100, 50, 25]));
     }
 
@@ -496,6 +517,7 @@ mod tests {
         };
         let memory = Arc::new(RequestMemory::strict(budgets, None));
         let [mut a, mut b, mut c] = [0, 1, 2].map(|id| RequestShare::new(Arc::clone(&memory), id));
+
         let poll = |share: &mut RequestShare, held: &[u8], frame_bytes| {
             share.poll_room(
                 held,
@@ -504,6 +526,7 @@ mod tests {
                 &mut Context::from_waker(Waker::noop()),
             )
         };
+
         assert_eq!(
             [poll(&mut a, &[], 0), poll(&mut b, &[], 0)],
             [Poll::Ready(ReadLimit::Unlimited); 2]
@@ -518,8 +541,10 @@ mod tests {
             Poll::Ready(ReadLimit::UpTo(20_000))
         );
         assert_eq!(memory.available.load(SeqCst), -28_000);
+
         c.release();
         assert_eq!(poll(&mut c, &PRODUCE, 50_000), Poll::Pending);
+
         a.release();
         assert_eq!(
             poll(&mut c, &PRODUCE, 50_000),
@@ -532,8 +557,10 @@ mod tests {
         let [mut first, mut second, mut third] = shares(false);
         assert!(room(&mut first, &[], 99).is_ready() && room(&mut second, &[], 1000).is_ready());
         assert!(room(&mut third, &[], 1).is_pending());
+
         first.release();
         assert!(room(&mut third, &[], 1).is_pending());
+
         second.release();
         assert!(room(&mut third, &[], 1).is_ready());
     }
@@ -556,11 +583,13 @@ mod tests {
             Poll::Ready(ReadLimit::UpTo(7))
         );
         assert!(room(&mut first, &[0, 0, 0, 96, 0, 0, 0], 100).is_pending());
+
         second.set_aside(0);
         assert!(
             room(&mut third, &PRODUCE, 100).is_pending(),
             "the first one had begun earlier"
         );
+
         first.set_aside(0);
         assert!(room(&mut third, &PRODUCE, 100).is_ready());
     }
@@ -574,6 +603,7 @@ mod tests {
         };
         assert!(room(&mut first, &PRODUCE, 100).is_ready());
         assert!(small(&mut second).is_pending() && small(&mut third).is_pending());
+
         third.set_aside(0);
         assert!(small(&mut third).is_pending());
         drop(first);
@@ -589,6 +619,7 @@ mod tests {
             room(&mut first, &[], 1000),
             Poll::Ready(ReadLimit::Unlimited)
         );
+
         let records = first.attach(Bytes::from_static(b"records"), Some(0));
         first.release();
         assert_eq!(
@@ -604,10 +635,12 @@ mod tests {
                 && room(&mut third, &PRODUCE, 1000).is_pending()
         );
         drop(records);
+
         assert!(
             room(&mut first, &PRODUCE, 1000).is_pending()
                 && room(&mut third, &PRODUCE, 1000).is_pending()
         );
+
         // The second connection ends before it has collected its memory.
         drop(second);
         assert!(room(&mut first, &PRODUCE, 1000).is_pending());
@@ -617,6 +650,7 @@ mod tests {
         );
         assert!(third.delays_others());
         drop(third);
+
         assert_eq!(
             room(&mut first, &PRODUCE, 1000),
             Poll::Ready(ReadLimit::UpTo(100))

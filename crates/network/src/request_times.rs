@@ -50,6 +50,7 @@ impl fmt::Debug for RequestStatistics {
             total,
             times: _,
         } = self;
+
         f.debug_struct("RequestStatistics")
             .field("by_version", by_version)
             .field("total", total)
@@ -80,6 +81,7 @@ impl RequestStatistics {
         for (version, count) in &other.by_version {
             *self.by_version.entry(*version).or_default() += count;
         }
+
         self.total += other.total;
         self.times = self
             .times
@@ -109,6 +111,7 @@ impl Counters {
             .by_version
             .iter()
             .map(|count| count.load(Ordering::Relaxed));
+
         RequestStatistics {
             by_version: (0..).zip(counts).filter(|(_, count)| *count > 0).collect(),
             total: Duration::from_micros(self.total_us.load(Ordering::Relaxed)),
@@ -142,9 +145,11 @@ impl fmt::Debug for RequestTimes {
 /// The shard of the current thread.
 fn own_shard() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
+
     thread_local! {
         static SHARD: Cell<Option<usize>> = const { Cell::new(None) };
     }
+
     SHARD.with(|shard| match shard.get() {
         Some(index) => index,
         None => {
@@ -174,12 +179,14 @@ impl RequestTimes {
         else {
             return;
         };
+
         let shard = self.shards[own_shard()].get_or_init(|| {
             Box::new(Shard {
                 clients: array::from_fn(|_| OnceLock::new()),
                 replication: OnceLock::new(),
             })
         });
+
         let counters = if kind.is_replication {
             &shard.replication
         } else {
@@ -187,6 +194,7 @@ impl RequestTimes {
         };
         let counters = counters.get_or_init(|| Box::new(Counters::new()));
         let version = usize::try_from(version).unwrap_or(0).min(VERSION_MAX);
+
         let took_us = u64::try_from(took.as_micros())
             .unwrap_or(u64::MAX)
             .min((1 << TIME_POWER) - 1);
@@ -215,6 +223,7 @@ impl RequestTimes {
                 .add(&counters.load());
             }
         }
+
         all
     }
 }
@@ -229,10 +238,12 @@ mod tests {
             api_key: FETCH,
             is_replication: false,
         };
+
         const REPLICA: RequestKind = RequestKind {
             api_key: FETCH,
             is_replication: true,
         };
+
         let times = RequestTimes::default();
         std::thread::scope(|scope| {
             for thread in 1..=4 {
@@ -241,6 +252,7 @@ mod tests {
                     for _ in 0..100 {
                         times.record(CLIENT, 12 + thread % 2, Duration::from_millis(10));
                         times.record(REPLICA, 17, Duration::from_secs(1));
+
                         times.record(
                             RequestKind {
                                 api_key: 10_000,
@@ -253,6 +265,7 @@ mod tests {
                 });
             }
         });
+
         let loaded = times.load();
         assert_eq!(
             loaded.keys().copied().collect::<Vec<_>>(),
@@ -266,6 +279,7 @@ mod tests {
             (loaded[&CLIENT].total, loaded[&REPLICA].count()),
             (Duration::from_secs(4), 400)
         );
+
         let median = loaded[&CLIENT].times.quantile_bucket(0.5).unwrap().unwrap();
         assert!(median.range().contains(&10_000), "{median:?}");
     }
@@ -279,6 +293,7 @@ mod tests {
         };
         times.record(kind, i16::MAX, Duration::MAX);
         times.record(kind, i16::MIN, Duration::ZERO);
+
         times.record(
             RequestKind {
                 api_key: i16::MIN,
@@ -287,6 +302,7 @@ mod tests {
             0,
             Duration::ZERO,
         );
+
         assert_eq!(
             times.load()[&kind].by_version,
             BTreeMap::from([(0, 1), (31, 1)])

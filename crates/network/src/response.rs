@@ -37,6 +37,7 @@ impl Outcome {
     #[must_use]
     pub fn with_throttle(self, throttle: Duration) -> Self {
         let ready = |response| Self::Throttled(Box::pin(std::future::ready(response)), throttle);
+
         match self {
             _ if throttle.is_zero() => self,
             Self::Close { .. } => self,
@@ -273,15 +274,18 @@ impl Response {
             bytes: Bytes,
             _guard: G,
         }
+
         impl<G> AsRef<[u8]> for Guarded<G> {
             fn as_ref(&self) -> &[u8] {
                 &self.bytes
             }
         }
+
         self.first = Bytes::from_owner(Guarded {
             bytes: self.first,
             _guard: guard,
         });
+
         self
     }
 
@@ -375,6 +379,7 @@ impl ResponseBuilder {
         if let Err(reason) = write_prefix(&mut self.writer, size_bytes) {
             return Response::close(reason);
         }
+
         let mut written = self.writer.into_bytes();
         let Some(&(first_end, _)) = self.parts.first() else {
             return Response {
@@ -382,6 +387,7 @@ impl ResponseBuilder {
                 ..Response::default()
             };
         };
+
         let first = written.split_to(first_end);
         let mut taken = first_end;
         let mut rest = Vec::with_capacity(self.parts.len() * 2);
@@ -392,9 +398,11 @@ impl ResponseBuilder {
             }
             rest.push(part);
         }
+
         if !written.is_empty() {
             rest.push(ResponsePart::Bytes(written));
         }
+
         Response {
             first,
             rest,
@@ -422,6 +430,7 @@ mod tests {
         builder.bytes(Bytes::new());
         builder.bytes(Bytes::from_static(b"6"));
         builder.writer().raw(b"cd");
+
         let response = builder.finish();
         let bytes: Vec<u8> = response
             .parts()
@@ -430,6 +439,7 @@ mod tests {
                 ResponsePart::Region { .. } => unreachable!("the response has no regions"),
             })
             .collect();
+
         assert_eq!(bytes, b"\0\0\0\x0aab123456cd");
         assert_eq!(response.size_bytes(), bytes.len());
     }

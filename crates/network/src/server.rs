@@ -135,6 +135,7 @@ impl Drop for Slot {
         if std::thread::panicking() {
             self.shared.log.panicked(&self.listener, self.address);
         }
+
         let mut table = self.shared.table.lock();
         table.connections.remove(&self.id);
         count_down(&mut table.per_address, &self.address);
@@ -169,6 +170,7 @@ impl Server {
             )),
             None => limits.queued_request_bytes_max.map(RequestMemory::new),
         };
+
         let memory = memory.map(Arc::new);
         let unsent = Arc::new(HeldMemory::new(limits.unsent_response_bytes_max));
         let unfinished = Arc::new(HeldMemory::new(limits.unfinished_request_bytes_max));
@@ -178,6 +180,7 @@ impl Server {
                 Arc::new(SocketMemory::new(budgets.sockets_bytes)),
             )
         });
+
         let shared = Arc::new(Shared {
             limits: RwLock::new(limits),
             memory,
@@ -196,10 +199,12 @@ impl Server {
             refused: AtomicU64::new(0),
             expired: AtomicU64::new(0),
         });
+
         let addresses: Vec<_> = listeners
             .iter()
             .map(|listener| (listener.name.clone(), listener.acceptor.local_address()))
             .collect();
+
         // The addresses of one listener share its rate limit.
         let mut creation_rates: BTreeMap<String, Arc<Mutex<CreationRate>>> = BTreeMap::new();
         let accepting = listeners
@@ -215,9 +220,11 @@ impl Server {
                     name: listener.name.into(),
                     is_only_listener: addresses.len() == 1,
                 };
+
                 runtime.spawn(rescuable(accepting.run(listener.acceptor)))
             })
             .collect();
+
         Self {
             shared,
             listeners: addresses,
@@ -268,15 +275,18 @@ impl Server {
             // The task was aborted, so its result does not matter.
             let _ = tokio::time::timeout(ABORT_PATIENCE, accepting).await;
         }
+
         for entry in self.shared.table.lock().connections.values() {
             entry.control.drain();
         }
+
         if tokio::time::timeout(grace, self.shared.all_ended())
             .await
             .is_err()
         {
             tracing::info!("closing connections with pending requests");
             self.shared.abort_all();
+
             if tokio::time::timeout(ABORT_PATIENCE, self.shared.all_ended())
                 .await
                 .is_err()
@@ -344,6 +354,7 @@ impl Shared {
                 .and_then(|peer| peer.software.lock().as_deref().cloned());
             *counts.entry((Arc::clone(listener), software)).or_default() += 1;
         }
+
         counts
     }
 
@@ -352,6 +363,7 @@ impl Shared {
         // New connections wait for the lock, so the descriptions are made without it.
         let entries: Vec<_> = {
             let table = self.table.lock();
+
             let parts = |it: &Entry| {
                 Some((
                     Arc::clone(&it.listener),
@@ -359,8 +371,10 @@ impl Shared {
                     Arc::clone(&it.control),
                 ))
             };
+
             table.connections.values().filter_map(parts).collect()
         };
+
         entries
             .into_iter()
             .map(|(listener, peer, control)| ConnectionDescription::new(listener, &peer, &control))
@@ -372,9 +386,11 @@ impl Shared {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
+
             if condition(self) {
                 return;
             }
+
             changed.await;
         }
     }
@@ -395,6 +411,7 @@ impl Shared {
                 .filter_map(|entry| entry.abort.clone())
                 .collect()
         };
+
         for abort in aborts {
             abort.abort();
         }
@@ -409,14 +426,17 @@ impl Shared {
             if table.connections.len() <= connections_max {
                 return;
             }
+
             let others = table
                 .connections
                 .values()
                 .filter(|entry| &*entry.listener != listener);
+
             others
                 .min_by_key(|entry| entry.control.last_active())
                 .and_then(|entry| entry.abort.clone())
         };
+
         if let Some(abort) = abort {
             self.log.ended_quietest(listener, connections_max);
             abort.abort();
@@ -451,6 +471,7 @@ impl<S: Service> AcceptTask<S> {
                     let Some(stream) = self.within_quota(stream) else {
                         continue;
                     };
+
                     self.wait_for_rate().await;
                     self.take(stream).await;
                 }
@@ -480,6 +501,7 @@ impl<S: Service> AcceptTask<S> {
         } else {
             limits.connections_max
         };
+
         let of_listener = table.per_listener.get(&self.name).copied().unwrap_or(0);
         let has_room_itself = limits
             .of_listener(&self.name)
@@ -499,23 +521,28 @@ impl<S: Service> AcceptTask<S> {
             .lock()
             .as_mut()
             .map(|rates| rates.admit(address, is_protected));
+
         let Some(Err(delay)) = admission else {
             return Some(stream);
         };
+
         self.shared.refused.fetch_add(1, Ordering::Relaxed);
         self.shared.log.throttled(&self.name, address);
+
         if let Ok(place) = Arc::clone(&self.shared.throttled).try_acquire_owned() {
             self.runtime.spawn(async move {
                 tokio::time::sleep(delay).await;
                 drop((stream, place));
             });
         }
+
         None
     }
 
     async fn wait_for_rate(&self) {
         let now = Instant::now();
         let is_protected = self.is_protected();
+
         let (of_listener, of_all) = {
             let limits = self.shared.limits.read();
             (
@@ -523,9 +550,11 @@ impl<S: Service> AcceptTask<S> {
                 limits.connection_creation_rate_max,
             )
         };
+
         let of_listener = of_listener.map(|rate| self.creation_rate.lock().take(rate, now));
         let of_all = of_all.filter(|_| !is_protected);
         let of_all = of_all.map(|rate| self.shared.creation_rate.lock().take(rate, now));
+
         // `None` is less than any `Some`.
         if let Some(until) = of_listener.max(of_all)
             && until > now
@@ -541,6 +570,7 @@ impl<S: Service> AcceptTask<S> {
         let mut place = self.try_place(address, &control);
         if matches!(place, Err(AdmissionError::NoRoom)) {
             self.shared.log.waiting(&self.name);
+
             while matches!(place, Err(AdmissionError::NoRoom)) {
                 self.shared
                     .wait_until(|shared| self.has_room(&shared.table.lock()))
@@ -548,6 +578,7 @@ impl<S: Service> AcceptTask<S> {
                 place = self.try_place(address, &control);
             }
         }
+
         match place {
             Ok(slot) => self.serve(stream, slot, control),
             Err(AdmissionError::NoRoom) => unreachable!("the loop ends only when there is room"),
@@ -574,18 +605,21 @@ impl<S: Service> AcceptTask<S> {
         if table.per_address.get(&address).copied().unwrap_or(0) >= address_max {
             return Err(AdmissionError::AddressHasTooMany(address_max));
         }
+
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         *table.per_address.entry(address).or_default() += 1;
         *table
             .per_listener
             .entry(Arc::clone(&self.name))
             .or_default() += 1;
+
         let entry = Entry {
             listener: Arc::clone(&self.name),
             control: Arc::clone(control),
             peer: None,
             abort: None,
         };
+
         table.connections.insert(id, entry);
         Ok(Slot {
             shared: Arc::clone(&self.shared),
@@ -599,6 +633,7 @@ impl<S: Service> AcceptTask<S> {
         let peer_address = stream.peer_address();
         let id = slot.id;
         self.shared.accepted.fetch_add(1, Ordering::Relaxed);
+
         let (idle_max, frame_max) = {
             let limits = self.shared.limits.read();
             (limits.idle_max, limits.request_size_max_bytes)
@@ -609,16 +644,19 @@ impl<S: Service> AcceptTask<S> {
             peer_address,
             stream.local_address(),
         );
+
         connection.unsent = self
             .shared
             .limited
             .is_some()
             .then(|| Arc::clone(&self.shared.unsent));
+
         let peer = Arc::clone(connection.peer());
         let listed_peer = Arc::clone(connection.peer());
         let input = FrameBuffer::new(id, frame_max, self.shared.memory.clone());
         let span =
             tracing::debug_span!("connection", id, listener = &*self.name, peer = %peer_address);
+
         let held = HeldShares {
             unsent: HeldShare::new(Arc::clone(&self.shared.unsent)),
             unfinished: HeldShare::new(Arc::clone(&self.shared.unfinished)),
@@ -632,6 +670,7 @@ impl<S: Service> AcceptTask<S> {
                 })
             }),
         };
+
         // Boxed, because a future would store it twice: as an argument and as a local variable.
         let task = Box::new(ConnectionTask::new(
             Arc::clone(&self.service),
@@ -642,8 +681,10 @@ impl<S: Service> AcceptTask<S> {
             held,
             idle_max,
         ));
+
         let serving = async move {
             tracing::debug!("connection opened");
+
             let slot = slot;
             let reason = task.run().await;
             if let CloseReason::Idle
@@ -652,13 +693,16 @@ impl<S: Service> AcceptTask<S> {
             {
                 slot.shared.expired.fetch_add(1, Ordering::Relaxed);
             }
+
             if let Some(login) = FailedLogin::of(&slot.listener, &peer, &reason) {
                 slot.shared.failed_logins.add(login);
             }
+
             slot.shared
                 .log
                 .closed(&slot.listener, peer.address, &reason);
         };
+
         let abort = self
             .runtime
             .spawn(rescuable(serving.instrument(span)))
@@ -673,6 +717,7 @@ impl<S: Service> AcceptTask<S> {
             entry.peer = Some(listed_peer);
             drop(table);
         }
+
         if self.is_protected() {
             self.shared.end_quietest_beside(&self.name);
         }

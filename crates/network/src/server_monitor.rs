@@ -82,6 +82,7 @@ impl FailedLogin {
             }
             _ => return None,
         };
+
         let client_id = peer.client_id().to_owned();
         Some(Self {
             listener: Arc::clone(listener),

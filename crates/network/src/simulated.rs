@@ -98,6 +98,7 @@ impl SimulatedNetwork {
         if state.listeners.contains_key(name) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
+
         let backlog = Arc::new(Mutex::new(Backlog {
             address,
             waiting: VecDeque::new(),
@@ -106,6 +107,7 @@ impl SimulatedNetwork {
         state
             .listeners
             .insert(name.to_owned(), Arc::clone(&backlog));
+
         Ok(SimulatedAcceptor {
             network: Arc::clone(self),
             name: name.to_owned(),
@@ -166,10 +168,13 @@ impl SimulatedNetwork {
     ) -> io::Result<SimulatedStream> {
         /// The interval between attempts while the link is cut.
         const RETRY: Duration = Duration::from_millis(20);
+
         while self.is_cut(from, to.ip()) || self.is_cut(to.ip(), from) {
             tokio::time::sleep(RETRY).await;
         }
+
         tokio::time::sleep(self.latency() + self.round_trip(from, to.ip())).await;
+
         let listener = {
             let state = self.state.lock();
             let mut listeners = state.listeners.iter();
@@ -177,6 +182,7 @@ impl SimulatedNetwork {
                 .find(|(_, backlog)| backlog.lock().address == to)
                 .map(|(name, _)| name.clone())
         };
+
         self.connect_from(from, &listener.ok_or(io::ErrorKind::ConnectionRefused)?)
     }
 
@@ -205,12 +211,14 @@ impl SimulatedNetwork {
             .ok_or(io::ErrorKind::ConnectionRefused)?;
         let mut backlog = backlog.lock();
         state.clients = state.clients.wrapping_add(1);
+
         let client = SocketAddr::new(client, CLIENT_PORT_FIRST.wrapping_add(state.clients));
         let there = Arc::<Mutex<Pipe>>::default();
         let back = Arc::<Mutex<Pipe>>::default();
         state
             .connections
             .retain(|connection| connection.pipes.iter().any(|pipe| !pipe.lock().is_over()));
+
         let pipes = [Arc::clone(&there), Arc::clone(&back)];
         let client_ip = client.ip();
         let server_ip = backlog.address.ip();
@@ -220,6 +228,7 @@ impl SimulatedNetwork {
             server: server_ip,
             pipes,
         });
+
         let end = |incoming: &Arc<Mutex<Pipe>>, outgoing: &Arc<Mutex<Pipe>>, local, peer| {
             SimulatedStream {
                 network: Arc::clone(self),
@@ -230,13 +239,16 @@ impl SimulatedNetwork {
                 arrival: None,
             }
         };
+
         let server = backlog.address;
         backlog
             .waiting
             .push_back(end(&there, &back, server, client));
+
         if let Some(waker) = backlog.waker.take() {
             waker.wake();
         }
+
         Ok(end(&back, &there, client, server))
     }
 
@@ -430,6 +442,7 @@ impl SimulatedStream {
                     pipe.reader = Some(context.waker().clone());
                     return Poll::Pending;
                 }
+
                 if let Some((at, bytes)) = pipe.pieces.front() {
                     (Arrival::Bytes(bytes.len()), *at)
                 } else if let Some(at) = pipe.finished {
@@ -439,9 +452,11 @@ impl SimulatedStream {
                     return Poll::Pending;
                 }
             };
+
             if at <= self.network.clock.now() {
                 return Poll::Ready(Ok(what));
             }
+
             ready!(self.poll_time(at, context));
         }
     }
@@ -465,6 +480,7 @@ impl SimulatedStream {
     /// Waits until `at`, or until the connection breaks.
     fn poll_time(&mut self, at: Duration, context: &mut Context<'_>) -> Poll<()> {
         self.incoming.lock().reader = Some(context.waker().clone());
+
         let at = self.network.clock.instant(at);
         let timer = self
             .arrival
@@ -472,6 +488,7 @@ impl SimulatedStream {
         if timer.deadline() != at {
             timer.as_mut().reset(at);
         }
+
         timer.as_mut().poll(context)
     }
 
@@ -480,19 +497,25 @@ impl SimulatedStream {
         let Arrival::Bytes(available) = ready!(self.poll_arrived(context))? else {
             return Poll::Ready(Ok(Bytes::new()));
         };
+
         let count = self.network.piece(available.min(limit));
         let mut pipe = self.incoming.lock();
         let Some((_, bytes)) = pipe.pieces.front_mut() else {
             return Poll::Ready(Ok(Bytes::new()));
         };
+
         let taken = bytes.split_to(count.min(bytes.len()));
+
         if !bytes.has_remaining() {
             pipe.pieces.pop_front();
         }
+
         pipe.size_bytes -= taken.len();
+
         if let Some(waker) = pipe.writer.take() {
             waker.wake();
         }
+
         Poll::Ready(Ok(taken))
     }
 
@@ -505,26 +528,32 @@ impl SimulatedStream {
         if pipe.broken || pipe.reader_gone || pipe.finished.is_some() {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
+
         let total: usize = parts.iter().map(|part| part.len()).sum();
         if total == 0 {
             return Poll::Ready(Ok(0));
         }
+
         let room = PIPE_CAPACITY_BYTES - pipe.size_bytes;
         if room == 0 {
             pipe.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
+
         let count = self.network.piece(total.min(room));
         let mut bytes = BytesMut::with_capacity(count);
         for part in parts {
             bytes.extend_from_slice(&part[..part.len().min(count - bytes.len())]);
         }
+
         let at = pipe.arrival(self.arrival());
         pipe.pieces.push_back((at, bytes.freeze()));
         pipe.size_bytes += count;
+
         if let Some(waker) = pipe.reader.take() {
             waker.wake();
         }
+
         Poll::Ready(Ok(count))
     }
 }

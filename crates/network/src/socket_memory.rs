@@ -53,10 +53,12 @@ impl SocketMemory {
                 until_look_bytes: 0,
                 is_fixed: false,
             });
+
         if connections > self.limit_bytes / RECEIVE_INITIAL_BYTES {
             stream.fix_buffer_size(SocketBuffer::Receive, RECEIVE_MIN_BYTES);
             receiving.is_fixed = true;
         }
+
         [receiving, sending]
     }
 }
@@ -95,17 +97,22 @@ impl SocketShare {
         if count_bytes < BULK_BYTES || self.is_fixed {
             return;
         }
+
         self.until_look_bytes = self.until_look_bytes.saturating_sub(count_bytes);
+
         if self.until_look_bytes > 0 {
             return;
         }
         let Some(mut size_bytes) = stream.buffer_size(self.buffer) else {
             return;
         };
+
         self.until_look_bytes = size_bytes / 2;
+
         if size_bytes <= self.size_bytes {
             return;
         }
+
         let SocketMemory {
             limit_bytes,
             used_bytes,
@@ -113,6 +120,7 @@ impl SocketShare {
         } = &*self.memory;
         let is_new = usize::from(self.size_bytes == 0);
         let count = buffer_count.fetch_add(is_new, Relaxed) + is_new;
+
         let before = self.counted_bytes();
         let used = used_bytes.load(Relaxed);
         let part = self.size_min_bytes() + before + limit_bytes.saturating_sub(used) / (count + 1);
@@ -123,6 +131,7 @@ impl SocketShare {
             size_bytes = stream.buffer_size(self.buffer).unwrap_or(part);
             self.is_fixed = true;
         }
+
         self.size_bytes = size_bytes;
         used_bytes.fetch_add(self.counted_bytes(), Relaxed);
         used_bytes.fetch_sub(before, Relaxed);
@@ -151,6 +160,7 @@ mod tests {
     async fn buffer_below_its_part_is_left_to_the_kernel() {
         let memory = Arc::new(SocketMemory::new(1 << 30));
         memory.used_bytes.store(600 << 20, Relaxed);
+
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut stream =
@@ -164,8 +174,10 @@ mod tests {
     #[tokio::test]
     async fn buffers_keep_their_size_until_half_of_the_budget_is_used_and_never_exceed_it() {
         const LARGE_BYTES: usize = 256 * 1024;
+
         let memory = Arc::new(SocketMemory::new(4 * LARGE_BYTES));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+
         let address = listener.local_addr().unwrap();
         let mut shares = Vec::new();
         let mut sizes = Vec::new();
@@ -173,21 +185,25 @@ mod tests {
             let mut stream =
                 TcpByteStream::new(TcpStream::connect(address).await.unwrap(), address).unwrap();
             stream.fix_buffer_size(SocketBuffer::Send, LARGE_BYTES);
+
             let [_, mut share] = memory.admit(&mut stream, connections);
             assert_eq!(
                 stream.buffer_size(SocketBuffer::Receive) == Some(RECEIVE_MIN_BYTES),
                 connections > 8
             );
+
             share.carries(100, &mut stream);
             assert_eq!(
                 stream.buffer_size(SocketBuffer::Send),
                 Some(LARGE_BYTES),
                 "small responses do not count"
             );
+
             share.carries(BULK_BYTES, &mut stream);
             sizes.push(stream.buffer_size(SocketBuffer::Send).unwrap());
             shares.push(share);
         }
+
         assert_eq!(sizes[..2], [LARGE_BYTES; 2]);
         assert!(
             sizes[2] < LARGE_BYTES && sizes[29] >= 32 * 1024,
@@ -197,7 +213,9 @@ mod tests {
             sizes.iter().sum::<usize>() <= 4 * LARGE_BYTES + 30 * 32 * 1024,
             "{sizes:?}"
         );
+
         shares.clear();
+
         assert_eq!(
             (
                 memory.used_bytes.load(Relaxed),

@@ -78,13 +78,16 @@ impl TcpAcceptor {
             TcpSocket::new_v6()?
         };
         socket.set_reuseaddr(true)?;
+
         // Accepted connections inherit both. The receive buffer size must be set before the window is negotiated.
         if let Some(size) = options.receive_buffer_bytes {
             socket.set_recv_buffer_size(size)?;
         }
+
         if let Some(size) = options.send_buffer_bytes {
             socket.set_send_buffer_size(size)?;
         }
+
         socket.bind(address)?;
         let local_address = socket.local_addr()?;
         let backlog = options.backlog.unwrap_or(BACKLOG_MAX);
@@ -113,6 +116,7 @@ impl Acceptor for TcpAcceptor {
         let State::Listening(listener) = &self.state else {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         };
+
         let (stream, peer_address) = ready!(listener.poll_accept(context))?;
         Poll::Ready(
             TcpByteStream::new(stream, peer_address)
@@ -149,6 +153,7 @@ impl Connect for Tcp {
             self.receive_buffer_bytes
                 .map(|size| socket.set_recv_buffer_size(size))
                 .transpose()?;
+
             self.send_buffer_bytes
                 .map(|size| socket.set_send_buffer_size(size))
                 .transpose()?;
@@ -186,6 +191,7 @@ impl TcpByteStream {
     pub fn new(stream: TcpStream, peer_address: SocketAddr) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         sockopt::set_socket_keepalive(&stream, true)?;
+
         let local_address = canonical(stream.local_addr()?);
         Ok(Self {
             stream: Arc::new(stream),
@@ -203,6 +209,7 @@ impl TcpByteStream {
     ) -> Poll<io::Result<usize>> {
         loop {
             ready!(self.stream.poll_write_ready(context))?;
+
             let result = self.stream.try_io(Interest::WRITABLE, || {
                 loop {
                     match call(&self.stream) {
@@ -211,6 +218,7 @@ impl TcpByteStream {
                     }
                 }
             });
+
             match result {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 other => return Poll::Ready(other),
@@ -244,9 +252,11 @@ impl ByteStream for TcpByteStream {
         limit: usize,
     ) -> Poll<io::Result<usize>> {
         self.reset = None;
+
         let stream =
             Arc::get_mut(&mut self.stream).expect("the only other owner was dropped above");
         debug_assert!(limit > 0 && buffer.capacity() - buffer.len() >= limit);
+
         let mut free = buffer.limit(limit);
         // Safe to cancel: a pending read has not consumed any bytes.
         pin!(stream.read_buf(&mut free)).poll(context)
@@ -260,6 +270,7 @@ impl ByteStream for TcpByteStream {
             // stream.
             Box::pin(async move { drop(stream.ready(Interest::ERROR).await) })
         });
+
         reset.as_mut().poll(context)
     }
 
@@ -304,6 +315,7 @@ impl ByteStream for TcpByteStream {
         let Some(descriptor) = file.region_fd() else {
             return Poll::Ready(Ok(None));
         };
+
         self.poll_writing(context, |stream| {
             os::send_file(stream.as_fd(), descriptor, position, size_bytes)
         })

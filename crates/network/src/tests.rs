@@ -99,9 +99,11 @@ impl TestService {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
+
             if condition(&self.log.lock()) {
                 return;
             }
+
             changed.await;
         }
     }
@@ -113,6 +115,7 @@ impl TestService {
             .lock()
             .remove(name)
             .expect("the request is pending");
+
         // A request that was dropped is not answered.
         let _ = gate.send(());
     }
@@ -120,11 +123,13 @@ impl TestService {
     fn wait(self: &Arc<Self>, name: &str) -> impl Future<Output = Response> + Send + 'static {
         let (sender, receiver) = oneshot::channel();
         self.gates.lock().insert(name.to_owned(), sender);
+
         let mut waiting = Waiting {
             service: Arc::clone(self),
             name: name.to_owned(),
             answered: false,
         };
+
         async move {
             receiver.await.expect("gates are opened, not dropped");
             waiting.answered = true;
@@ -147,11 +152,13 @@ impl Service for Served {
                 reason: CloseReason::Malformed("too short".to_owned()),
             };
         };
+
         let words: Vec<_> = std::str::from_utf8(text).unwrap().split(' ').collect();
         let name = words[1];
         let number = |word: &str| word.parse().expect("a number");
         self.0.note(format!("start {name}"));
         turn.push(name.to_owned());
+
         match words[0] {
             "now" => Outcome::Now(reply(name)),
             "later" => Outcome::Later(Box::pin(self.0.wait(name))),
@@ -205,6 +212,7 @@ impl Service for Served {
                         }
                     }
                 }
+
                 Outcome::Now(builder.finish())
             }
             other => panic!("unknown action '{other}'"),
@@ -234,6 +242,7 @@ fn request(api_key: i16, text: &str) -> Vec<u8> {
         .to_vec();
     bytes.extend_from_slice(&api_key.to_be_bytes());
     bytes.extend_from_slice(text.as_bytes());
+
     bytes
 }
 
@@ -245,6 +254,7 @@ async fn response(stream: &mut (impl AsyncRead + Unpin)) -> Option<Vec<u8>> {
         Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return None,
         Err(error) => panic!("{error}"),
     }
+
     let mut bytes = vec![0; usize::try_from(i32::from_be_bytes(size)).unwrap()];
     stream.read_exact(&mut bytes).await.unwrap();
     Some(bytes)
@@ -291,6 +301,7 @@ impl Simulation {
             .iter()
             .map(|(name, max)| ((*name).to_owned(), of_listener(max)))
             .collect();
+
         let network = SimulatedNetwork::new(seed);
         let listeners = listeners
             .iter()
@@ -300,6 +311,7 @@ impl Simulation {
                 acceptor: Box::new(network.listen(name, address(port)).unwrap()),
             })
             .collect();
+
         let service = Served::default();
         let server = Server::start(
             listeners,
@@ -307,6 +319,7 @@ impl Simulation {
             limits,
             &Handle::current(),
         );
+
         Self {
             network,
             service: service.0,

@@ -45,6 +45,7 @@ impl Builder {
             let controller =
                 (roles != Roles::Broker).then(|| open("CONTROLLER", Purpose::Controllers));
             let listeners = broker.into_iter().chain(controller).collect();
+
             Node::new(
                 id,
                 program.clone(),
@@ -52,6 +53,7 @@ impl Builder {
                 listeners,
             )
         };
+
         let nodes = nodes.into_iter().map(node).collect();
         Self(Nodes {
             nodes,
@@ -114,6 +116,7 @@ impl Builder {
             } else {
                 node.is_broker()
             };
+
             if fits {
                 node.listeners
                     .push(Listener::new(name, protocol, purpose).on(&node.listeners[0].host));
@@ -134,6 +137,7 @@ impl Builder {
                 node.listeners
                     .push(Listener::new("NODES", "PLAINTEXT", Purpose::Brokers));
             }
+
             for listener in node
                 .listeners
                 .iter_mut()

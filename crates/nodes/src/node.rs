@@ -162,6 +162,7 @@ impl Node {
             .context("the node is not running")?
             .finish(PATIENCE)?;
         self.keep_log(&finished.errors);
+
         Ok((finished.status, finished.errors))
     }
 
@@ -171,6 +172,7 @@ impl Node {
     /// It is not running, does not exit in time, or fails.
     pub fn stop(&mut self) -> Result<()> {
         self.signal(Signal::TERM)?;
+
         let (status, log) = self.wait_for_exit()?;
         // A JVM reports a clean exit after SIGTERM as 143.
         let is_clean = status.success() || status.code() == Some(143);
@@ -180,6 +182,7 @@ impl Node {
             self.id,
             log.join("\n")
         );
+
         Ok(())
     }
 

@@ -70,12 +70,15 @@ impl Nodes {
         let Some(voters) = self.quorum.format_options(node, &self.nodes)? else {
             return Ok(());
         };
+
         self.write_settings(node)?;
+
         let mut command = node.command(node.program.storage_tool());
         command
             .args(["format", "--cluster-id", self.cluster_id, "--config"])
             .arg(node.settings_file());
         command.args(voters).args(&node.format_options);
+
         run_to_end(command).with_context(|| format!("format node {id}"))
     }
 
@@ -86,12 +89,14 @@ impl Nodes {
     /// The settings cannot be written.
     pub fn command(&self, id: i32) -> Result<Command> {
         let node = &self[id];
+
         if self.quorum == Quorum::BuiltIn {
             fs::create_dir_all(&node.folder)?;
             let mut command = node.command(node.program.server(None));
             command.args(options_without_file(node));
             return Ok(command);
         }
+
         self.write_settings(node)?;
         Ok(node.command(node.program.server(Some(&node.settings_file()))))
     }

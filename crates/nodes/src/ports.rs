@@ -29,6 +29,7 @@ pub fn free_port() -> u16 {
             return port;
         }
     }
+
     panic!("no free port between {FIRST} and {}", FIRST + COUNT);
 }
 

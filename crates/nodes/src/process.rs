@@ -71,6 +71,7 @@ fn output(mut command: Command) -> Result<String> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
+
     let output = spawn(&mut command).and_then(Child::wait_with_output);
     let output = output.with_context(|| format!("run {:?}", command.get_program()))?;
     if !output.status.success() {
@@ -82,6 +83,7 @@ fn output(mut command: Command) -> Result<String> {
             String::from_utf8_lossy(&said)
         );
     }
+
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -124,6 +126,7 @@ impl Running {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
+
         let mut child = spawn(&mut command)
             .with_context(|| format!("{name}: cannot start {:?}", command.get_program()))?;
         let shared = Arc::new(Shared::default());
@@ -138,6 +141,7 @@ impl Running {
                 captured.errors.extend(line)
             }),
         ];
+
         let stdin = child.stdin.take();
         Ok(Self {
             name,
@@ -181,6 +185,7 @@ impl Running {
             if let Some(value) = found(&captured.output) {
                 return Ok(value);
             }
+
             let left = end.saturating_duration_since(Instant::now());
             if captured.output_ended || left.is_zero() {
                 let why = if captured.output_ended {
@@ -194,6 +199,7 @@ impl Running {
                     shown(&captured)
                 );
             }
+
             captured = self
                 .shared
                 .changed
@@ -221,6 +227,7 @@ impl Running {
                     .count();
                 looked_at.set(lines.len());
                 found.set(found.get() + new);
+
                 (found.get() >= count).then_some(())
             },
         )
@@ -254,6 +261,7 @@ impl Running {
             if let Some(line) = line {
                 return Ok(line.clone());
             }
+
             let left = end.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 bail!(
@@ -262,6 +270,7 @@ impl Running {
                     shown(&captured)
                 );
             }
+
             captured = self
                 .shared
                 .changed
@@ -288,6 +297,7 @@ impl Running {
                 Some(false)
             }
         });
+
         if !is_listening.unwrap_or(false) {
             bail!(
                 "{} is not listening at {address}\n{}",
@@ -295,6 +305,7 @@ impl Running {
                 self.last_words()
             );
         }
+
         Ok(())
     }
 
@@ -360,6 +371,7 @@ impl Running {
         let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) else {
             return;
         };
+
         // The process may have exited already.
         if kill_process(pid, signal).is_ok() && signal == Signal::STOP {
             // One thread receives the signal. Until it gets a core, the others go on answering requests.
@@ -400,8 +412,10 @@ impl Running {
     /// It is still running after `limit`.
     pub fn finish(mut self, limit: Duration) -> Result<Finished> {
         self.close_input();
+
         let status = self.wait(limit)?;
         self.wait_for_end_of_output();
+
         let mut captured = self.shared.lock();
         let output = std::mem::take(&mut captured.output);
         let errors = std::mem::take(&mut captured.errors);
@@ -442,6 +456,7 @@ fn read_lines(
         let mut line = Vec::new();
         loop {
             line.clear();
+
             let ended = matches!(source.read_until(b'\n', &mut line), Ok(0) | Err(_));
             let text = (!ended).then(|| {
                 String::from_utf8_lossy(&line)
@@ -450,6 +465,7 @@ fn read_lines(
             });
             keep(&mut shared.lock(), text);
             shared.changed.notify_all();
+
             if ended {
                 return;
             }

@@ -48,6 +48,7 @@ impl Relay {
             is_dropped,
             connection_count,
         });
+
         let own = Arc::clone(&route);
         spawn(move || {
             while !own.is_dropped.load(Ordering::Relaxed) {
@@ -56,9 +57,11 @@ impl Relay {
                 {
                     own.accept(&listener);
                 }
+
                 sleep(LOOK_EVERY);
             }
         });
+
         Self(route)
     }
 
@@ -89,11 +92,14 @@ impl Route {
             if self.is_dropped.load(Ordering::Relaxed) {
                 return;
             }
+
             self.connection_count.fetch_add(1, Ordering::Relaxed);
+
             let established = Instant::now() + self.round_trip;
             let Ok(far) = TcpStream::connect(&self.target) else {
                 return;
             };
+
             let near = Arc::new(near);
             let far = Arc::new(far);
             self.forward(Arc::clone(&near), Arc::clone(&far), established);
@@ -111,6 +117,7 @@ impl Route {
         let (sender, on_the_way) = sync_channel(CHUNKS_MAX);
         let one_way = self.round_trip / 2;
         let route = Arc::clone(self);
+
         spawn(move || {
             let mut buffer = vec![0; CHUNK_BYTES];
             loop {
@@ -118,6 +125,7 @@ impl Route {
                     Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                     read => read.unwrap_or(0),
                 };
+
                 // An empty chunk is the end of the stream, which takes its time, too.
                 if sender
                     .send((
@@ -131,18 +139,22 @@ impl Route {
                 }
             }
         });
+
         spawn(move || {
             let _ = sink.set_nodelay(true);
+
             for (due, chunk) in on_the_way {
                 sleep(due.saturating_duration_since(Instant::now()));
                 if (&*sink).write_all(&chunk).is_err() {
                     break;
                 }
             }
+
             // If the target has died, the relay must refuse the connection that follows this one.
             if TcpStream::connect(&route.target).is_err() {
                 route.wake();
             }
+
             let _ = sink.shutdown(Shutdown::Write);
         });
     }
@@ -172,10 +184,12 @@ mod tests {
                 TcpStream::connect(relay.address()).err()
             })
             .unwrap();
+
             let listener = TcpListener::bind(&target).unwrap();
             let connect = || Some((Instant::now(), TcpStream::connect(relay.address()).ok()?));
             let (began, mut near) = wait_for("the relay to listen", PATIENCE, connect).unwrap();
             near.write_all(b"?").unwrap();
+
             // The relay's own connections end without a byte.
             let mut far = listener
                 .incoming()
@@ -185,6 +199,7 @@ mod tests {
             far.read_exact(&mut [0]).unwrap();
             far.write_all(b"!").unwrap();
             drop((listener, far));
+
             let mut answer = Vec::new();
             near.read_to_end(&mut answer).unwrap();
             assert_eq!(answer, b"!");

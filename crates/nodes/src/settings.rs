@@ -78,10 +78,12 @@ impl Quorum {
             ),
             Self::Standalone => format!("bootstrap.servers={}", controllers(node, all)?[0].1),
         };
+
         let roles = [
             node.is_broker().then_some("broker"),
             node.is_controller().then_some("controller"),
         ];
+
         Ok(vec![
             format!("node.id={}", node.id),
             format!("process.roles={}", list(roles.into_iter().flatten())),
@@ -99,6 +101,7 @@ impl Quorum {
 pub(crate) fn options_without_file(node: &Node) -> Vec<String> {
     let mut options = Vec::new();
     let mut overrides = Vec::new();
+
     if node.address() != "localhost:9092" {
         options.extend([
             "--listen".to_owned(),
@@ -106,13 +109,17 @@ pub(crate) fn options_without_file(node: &Node) -> Vec<String> {
             "--data".to_owned(),
             node.data().display().to_string(),
         ]);
+
         // Such a node runs beside others, which would compete for the console's default port.
         options.extend(["--override".to_owned(), "console.listener=".to_owned()]);
     }
+
     if node.listeners.len() > 1 {
         overrides = listener_properties(node, std::slice::from_ref(node));
     }
+
     overrides.extend((node.log_directories.len() > 1).then(|| log_directories(node)));
+
     let overrides = overrides.into_iter().chain(node.settings.iter().cloned());
     options.extend(overrides.flat_map(|line| ["--override".to_owned(), line]));
     options
@@ -131,6 +138,7 @@ fn listener_properties(node: &Node, all: &[Node]) -> Vec<String> {
         .listeners
         .iter()
         .map(|listener| format!("{}://{}", listener.name, listener.address()));
+
     // A broker has to know the protocol of the controllers, too. Its own listeners count where names are the same.
     let mut named = BTreeSet::new();
     let known = node
@@ -147,6 +155,7 @@ fn listener_properties(node: &Node, all: &[Node]) -> Vec<String> {
         format!("listeners={}", list(listeners)),
         format!("listener.security.protocol.map={}", list(protocols)),
     ];
+
     if node
         .listeners
         .iter()
@@ -158,6 +167,7 @@ fn listener_properties(node: &Node, all: &[Node]) -> Vec<String> {
             .map(|listener| format!("{}://{}", listener.name, listener.advertised()));
         lines.push(format!("advertised.listeners={}", list(advertised)));
     }
+
     let first_for = |purpose| {
         node.listeners
             .iter()
@@ -167,6 +177,7 @@ fn listener_properties(node: &Node, all: &[Node]) -> Vec<String> {
     lines.extend(
         between_brokers.map(|listener| format!("inter.broker.listener.name={}", listener.name)),
     );
+
     lines
 }
 

@@ -21,9 +21,11 @@ pub fn wait_for<T>(
         if let Some(value) = condition() {
             return Ok(value);
         }
+
         if Instant::now() >= end {
             bail!("timed out after {} s, waiting for {what}", limit.as_secs());
         }
+
         std::thread::sleep(PAUSE);
     }
 }

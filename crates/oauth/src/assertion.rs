@@ -95,6 +95,7 @@ impl Signer {
                 Err(invalid(name, seconds.to_string()))
             }
         };
+
         let algorithm = match text("algorithm") {
             Some(name) if name.eq_ignore_ascii_case("ES256") => Algorithm::Es256,
             Some(name) if !name.eq_ignore_ascii_case("RS256") => {
@@ -102,12 +103,14 @@ impl Signer {
             }
             _ => Algorithm::Rs256,
         };
+
         let claim = |name: &str| {
             Some((
                 name.to_owned(),
                 Value::from(text(&format!("claim.{name}"))?),
             ))
         };
+
         let claims = ["aud", "iss", "sub"]
             .into_iter()
             .filter_map(claim)
@@ -117,6 +120,7 @@ impl Signer {
         let includes_id = settings.flag(&format!("{PREFIX}claim.jti.include"))?;
         let passphrase = text("private.key.passphrase");
         let template_file = text("template.file").map(PathBuf::from);
+
         Ok(settings.text(KEY_FILE).map(|key_file| Self {
             algorithm,
             key_file: key_file.into(),
@@ -133,28 +137,34 @@ impl Signer {
     async fn assertion(&self, environment: &Environment) -> Result<String, AssertionError> {
         let mut header = Map::new();
         let mut claims = self.claims.clone();
+
         if let Some(path) = &self.template_file {
             let template = parse_template(&read(environment, path).await?)
                 .map_err(|error| failure(path, error))?;
             header = template.header;
             claims.extend(template.payload);
         }
+
         let mut header = Value::Object(header);
         let mut claims = Value::Object(claims);
         header["typ"] = json!("JWT");
         header["alg"] = json!(self.algorithm.name());
+
         let now = environment.clock.now_ms() / 1000;
         claims["iat"] = now.into();
         claims["exp"] = (now + i64::from(self.valid_seconds)).into();
         claims["nbf"] = (now - i64::from(self.backdated_seconds)).into();
+
         if self.includes_id {
             claims["jti"] = environment.randomness.uuid().to_string().into();
         }
+
         let signed = format!(
             "{}.{}",
             jwt::encode(header.to_string()),
             jwt::encode(claims.to_string())
         );
+
         let pem = read(environment, &self.key_file).await?;
         let algorithm = self.algorithm;
         let passphrase = self.passphrase.clone();
@@ -166,6 +176,7 @@ impl Signer {
             };
             signature.map(|signature| format!("{signed}.{}", jwt::encode(signature)))
         });
+
         signing
             .await
             .map_err(|error| failure(&self.key_file, error.into()))
@@ -199,6 +210,7 @@ fn parse_template(text: &str) -> Result<Template, FetchError> {
         header: part("header")?,
         payload: part("payload")?,
     };
+
     // Claims beside the two parts would be missing from the assertion without a sign.
     parts.keys().next().map_or(Ok(template), |other| {
         Err(FetchError::InvalidTemplatePart(other.clone()))

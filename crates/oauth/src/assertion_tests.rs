@@ -35,6 +35,7 @@ async fn form(
         .await
         .map_err(|error| error.to_string())?;
     assert_eq!(form.authorization, None);
+
     Ok(form_urlencoded::parse(form.body.as_bytes())
         .into_owned()
         .collect())
@@ -52,6 +53,7 @@ async fn each_request_has_a_new_assertion_from_the_current_files() {
     let oauth = OAuthContext::with_key(1);
     let template = json!({"header": {"kid": "k1", "alg": "none"}, "payload": {"sub": "b", "exp": 1, "roles": ["r"]}});
     oauth.save("/etc/template", &template.to_string());
+
     let lines = [
         KEY,
         ES256,
@@ -60,6 +62,7 @@ async fn each_request_has_a_new_assertion_from_the_current_files() {
         "claim.jti.include=true",
         "template.file=/etc/template",
     ];
+
     let mut ids = Vec::new();
     for _ in 0..2 {
         let key = new_key(&oauth);
@@ -68,6 +71,7 @@ async fn each_request_has_a_new_assertion_from_the_current_files() {
             fields["grant_type"],
             "urn:ietf:params:oauth:grant-type:jwt-bearer"
         );
+
         let mut assertion = Jwt::parse(&fields["assertion"]).unwrap();
         let public = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.public_key_raw());
         public
@@ -77,6 +81,7 @@ async fn each_request_has_a_new_assertion_from_the_current_files() {
             assertion.header,
             json!({"alg": "ES256", "typ": "JWT", "kid": "k1"})
         );
+
         ids.push(
             assertion
                 .claims
@@ -85,10 +90,12 @@ async fn each_request_has_a_new_assertion_from_the_current_files() {
                 .remove("jti")
                 .unwrap(),
         );
+
         let now = oauth.environment.clock.now_ms() / 1000;
         let claims = json!({"iss": "app", "sub": "b", "roles": ["r"], "iat": now, "nbf": now - 60, "exp": now + 300});
         assert_eq!(assertion.claims, claims);
     }
+
     assert_ne!(ids[0], ids[1]);
 }
 
@@ -96,6 +103,7 @@ async fn each_request_has_a_new_assertion_from_the_current_files() {
 async fn assertion_in_a_file_takes_the_place_of_the_secret_and_of_the_key() {
     let oauth = OAuthContext::with_key(1);
     oauth.save("/etc/assertion", "e30.e30.c2ln");
+
     let fields = form(
         &oauth,
         Grant::client_credentials,
@@ -103,6 +111,7 @@ async fn assertion_in_a_file_takes_the_place_of_the_secret_and_of_the_key() {
     )
     .await
     .unwrap();
+
     let expected = [
         ("client_assertion", "e30.e30.c2ln"),
         (
@@ -113,6 +122,7 @@ async fn assertion_in_a_file_takes_the_place_of_the_secret_and_of_the_key() {
         ("grant_type", "client_credentials"),
         ("scope", "a b"),
     ];
+
     assert_eq!(
         fields
             .iter()
@@ -134,6 +144,7 @@ async fn key_needs_no_lines_around_its_base64() {
             .collect::<Vec<_>>()
             .join("\r\n"),
     );
+
     let fields = form(&oauth, Grant::jwt_bearer, &[KEY, ES256])
         .await
         .unwrap();
@@ -156,7 +167,9 @@ async fn mistakes_are_named() {
             .unwrap()
             .serialize_pem(),
     );
+
     oauth.save("/etc/claims", r#"{"sub": "app"}"#);
+
     for (lines, words) in [
         (&[ISSUER][..], "there is no assertion"),
         (&[KEY], "claim.iss is missing"),

@@ -141,6 +141,7 @@ impl ClaimRules {
             |claim: &str| settings.flag(&format!("sasl.oauthbearer.allow.unverified.{claim}"));
         let issuer = text("expected.issuer");
         let expected = list(text("expected.audience"), ',');
+
         // Kafka does not start in the two cases with a warning. Configurations of earlier releases must keep working.
         if issuer.is_none() && !allows_any("issuer")? {
             tracing::warn!(
@@ -148,6 +149,7 @@ impl ClaimRules {
                  sasl.oauthbearer.allow.unverified.issuer=true"
             );
         }
+
         let audiences = if !expected.is_empty() {
             Audiences::Expected(expected)
         } else if allows_any("audience")? {
@@ -159,6 +161,7 @@ impl ClaimRules {
             );
             Audiences::None
         };
+
         Ok(Self {
             user_claim: text("sub.claim.name").unwrap_or_else(|| "sub".to_owned()),
             scope_claim: text("scope.claim.name").unwrap_or_else(|| "scope".to_owned()),
@@ -194,10 +197,12 @@ impl ClaimRules {
                     .time_ms(name)
                     .is_some_and(|at| at <= now_ms + self.skew_ms)
         };
+
         let left_ms = token
             .time_ms("exp")
             .ok_or_else(|| invalid(TokenError::NoExpiry))?
             .saturating_sub(now_ms);
+
         // The tolerance only extends the session of a token that needs it.
         let left_ms = if left_ms > 0 {
             left_ms
@@ -206,13 +211,16 @@ impl ClaimRules {
         };
         require(left_ms > 0, TokenError::Expired)?;
         require(has_passed("nbf"), TokenError::NotValidYet)?;
+
         match &self.handler_rules {
             HandlerRules::Signed { issuer, audiences } => {
                 require(token.time_ms("iat").is_some(), TokenError::NoIssueTime)?;
+
                 let is_of_issuer = issuer
                     .as_ref()
                     .is_none_or(|issuer| token.claims["iss"] == *issuer);
                 require(is_of_issuer, TokenError::OtherIssuer)?;
+
                 let is_for_us = match audiences {
                     Audiences::Expected(own) => token
                         .texts("aud")
@@ -220,6 +228,7 @@ impl ClaimRules {
                     Audiences::None => !has("aud"),
                     Audiences::Any => true,
                 };
+
                 require(is_for_us, TokenError::OtherAudience)?;
                 require(
                     token
@@ -230,6 +239,7 @@ impl ClaimRules {
             }
             HandlerRules::Unsigned { scopes } => {
                 require(has_passed("iat"), TokenError::IssuedInFuture)?;
+
                 if let Some(missing) = scopes
                     .iter()
                     .find(|it| !token.texts(&self.scope_claim).any(|has| has == *it))
@@ -243,10 +253,12 @@ impl ClaimRules {
                 }
             }
         }
+
         let user = token.claims[&self.user_claim]
             .as_str()
             .map(|user| user.trim_ascii())
             .filter(|user| !user.is_empty());
+
         // Other nodes receive the name as a string of the protocol.
         let user = user.filter(|user| i16::try_from(user.len()).is_ok());
         let user = user.ok_or_else(|| invalid(TokenError::NoUser(self.user_claim.clone())))?;

@@ -94,11 +94,13 @@ impl Endpoint {
                 percent_decode_str(path.strip_prefix("//").unwrap_or(path)).decode_utf8_lossy();
             return Ok(Self::File(path.into_owned().into()));
         }
+
         let url = text.parse().ok().filter(is_usable);
         let url = url.ok_or_else(|| SettingsError::InvalidUrl(property.to_owned()))?;
         let option = |name: &str| settings.module.options.get(name).map(String::as_str);
         let connect_timeout =
             settings.milliseconds("sasl.login.connect.timeout.ms", TIMEOUT_DEFAULT_MS)?;
+
         let time = settings.milliseconds("sasl.login.read.timeout.ms", TIMEOUT_DEFAULT_MS)?;
         Ok(Self::Service(Box::new(Service {
             settings: ClientSettings::with_java_options(&url, &option, connect_timeout, options)?,
@@ -160,6 +162,7 @@ impl Service {
                 Arc::clone(&oauth.environment.offload),
             )
         });
+
         let mut url = self.url.clone();
         for _ in 0..=REDIRECTIONS_MAX {
             let response = client.exchange(request(&url, form)?, self.limits).await?;
@@ -167,6 +170,7 @@ impl Service {
             if status.is_success() {
                 return Ok(response.into_body());
             }
+
             let Some(location) = response
                 .headers()
                 .get(LOCATION)
@@ -178,9 +182,11 @@ impl Service {
                     code: answer["error"].as_str().map(str::to_owned),
                 });
             };
+
             url = redirected(&url, status, location.as_bytes(), form.is_some())
                 .map_err(|reason| FetchError::Redirection(status, reason))?;
         }
+
         Err(FetchError::TooManyRedirections)
     }
 }
@@ -191,9 +197,11 @@ fn request(url: &Uri, form: Option<&Form>) -> Result<Request<Bytes>, HttpError> 
     let Some(form) = form else {
         return Ok(request.body(Bytes::new())?);
     };
+
     if let Some(authorization) = &form.authorization {
         request = request.header(AUTHORIZATION, authorization);
     }
+
     let request = request
         .method(Method::POST)
         .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -219,6 +227,7 @@ fn redirected(
             .ok()
             .filter(is_usable)
     };
+
     let to: Uri = resolve().ok_or(RedirectionError::InvalidLocation)?;
     let keeps_method = matches!(
         status,
@@ -233,6 +242,7 @@ fn redirected(
     } else {
         return Ok(to);
     };
+
     let shown = to.to_string();
     Err(error(
         shown.split('?').next().unwrap_or_default().to_owned(),

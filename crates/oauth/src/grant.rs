@@ -54,10 +54,12 @@ impl Grant {
                     assertion::KEY_FILE,
                     assertion::ISSUER
                 );
+
                 Credential::Secret(secret)
             }
             None => Credential::Secret(basic_authorization(settings)?),
         };
+
         Ok(Self {
             credential,
             scope: scope(settings),
@@ -78,6 +80,7 @@ impl Grant {
         let mut authorization = None;
         let mut grant_type = "client_credentials";
         let mut fields = Vec::new();
+
         match &self.credential {
             Credential::Secret(header) => authorization = Some(header.clone()),
             Credential::ClientAssertion { client_id, source } => {
@@ -90,7 +93,9 @@ impl Grant {
                 fields.push(("assertion", source.assertion(environment).await?));
             }
         }
+
         fields.extend(self.scope.clone().map(|scope| ("scope", scope)));
+
         let mut body = form_urlencoded::Serializer::new(String::new());
         body.append_pair("grant_type", grant_type)
             .extend_pairs(fields);
@@ -117,12 +122,14 @@ fn basic_authorization(settings: &Settings<'_>) -> Result<String, SettingsError>
             .text(&property)
             .or_else(|| settings.option(option))
             .ok_or(SettingsError::MissingCredential { property, option })?;
+
         Ok::<String, SettingsError>(if is_encoded {
             form_urlencoded::byte_serialize(text.as_bytes()).collect()
         } else {
             text
         })
     };
+
     let account = format!(
         "{}:{}",
         credential("id", "clientId")?,

@@ -37,6 +37,7 @@ impl<'a> Jwt<'a> {
                 .ok()
                 .filter(Value::is_object)
         };
+
         Some(Self {
             header: object(header)?,
             claims: object(claims)?,

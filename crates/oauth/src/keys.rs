@@ -55,6 +55,7 @@ impl KeySet {
         let mut skipped = Vec::new();
         for key in set["keys"].as_array().ok_or(FetchError::NoKeys)? {
             let text = |name: &str| key[name].as_str().map(str::to_owned);
+
             match KeyMaterial::parse(key) {
                 Ok(material) => keys.push(Key {
                     id: text("kid"),
@@ -64,6 +65,7 @@ impl KeySet {
                 Err(reason) => skipped.push((text("kid"), reason)),
             }
         }
+
         Ok(Self { keys, skipped })
     }
 
@@ -75,6 +77,7 @@ impl KeySet {
                 .iter()
                 .filter(|key| names(token, &key.id) && key.material.suits(algorithm))
         };
+
         // As in Kafka, the algorithm that a key states only chooses between several. Providers write all sorts of
         // things there.
         let is_only_one = candidates().count() == 1;
@@ -108,6 +111,7 @@ impl KeyMaterial {
         if !verifies || text("use").is_some_and(|purpose| purpose != "sig") {
             return Err(KeyError::OtherUse);
         }
+
         // Kafka also reads ordinary base64, with line breaks.
         let bytes = |name| {
             let text = text(name).map(|text| {
@@ -115,9 +119,11 @@ impl KeyMaterial {
                     .replace('/', "_")
                     .replace(char::is_whitespace, "")
             });
+
             text.and_then(|text| jwt::decode(&text))
                 .ok_or(KeyError::MalformedNumber)
         };
+
         // Services in Java may add a zero for the sign.
         let number = |name| {
             bytes(name).map(|it| {
@@ -126,6 +132,7 @@ impl KeyMaterial {
                     .collect::<Vec<u8>>()
             })
         };
+
         let padded = |name, size: usize| {
             number(name).and_then(|it| {
                 Ok([
@@ -139,6 +146,7 @@ impl KeyMaterial {
                 .concat())
             })
         };
+
         let point =
             |size| Ok::<_, KeyError>([vec![4], padded("x", size)?, padded("y", size)?].concat());
         let on = |name, curve, point| Self::Point(name, UnparsedPublicKey::new(curve, point));
@@ -171,6 +179,7 @@ impl KeyMaterial {
         let algorithm = token.algorithm();
         let signed = token.signed.as_bytes();
         let signature = &token.signature;
+
         match self {
             Self::Rsa(key) => {
                 rsa(algorithm).is_some_and(|it| key.verify(it, signed, signature).is_ok())

@@ -65,6 +65,7 @@ impl Connect for Servers {
                 self.tls.clone(),
                 self.requests.clone(),
             ));
+
             Ok(Box::new(client) as Box<dyn ByteStream>)
         })
     }
@@ -78,18 +79,21 @@ async fn serve(
 ) -> io::Result<()> {
     loop {
         poll_fn(|context| stream.poll_established(context)).await?;
+
         let mut head = BytesMut::with_capacity(4096);
         while !head.ends_with(b"\r\n\r\n") {
             if poll_fn(|context| stream.poll_read(context, &mut head, 1024)).await? == 0 {
                 return Ok(());
             }
         }
+
         let line = str::from_utf8(&head)
             .unwrap()
             .split(" HTTP/")
             .next()
             .unwrap();
         requests.send(format!("{server} {line}")).unwrap();
+
         let response = match line
             .split_once(" /")
             .and_then(|(_, path)| path.split_once('?'))
@@ -101,6 +105,7 @@ async fn serve(
             }
             None => "200 OK\r\nContent-Length: 5\r\n\r\nfound".to_owned(),
         };
+
         let response = format!("HTTP/1.1 {response}");
         let mut rest = response.as_bytes();
         while !rest.is_empty() {
@@ -110,6 +115,7 @@ async fn serve(
             .await?;
             rest = &rest[count..];
         }
+
         if line.starts_with("CONNECT") {
             stream = tls.accept(stream);
         }
@@ -125,6 +131,7 @@ async fn fetch(url: &str, java_options: &str, has_form: bool) -> String {
         "Module required ssl.truststore.certificates=\"{}\";",
         certificates.replace('\n', " ")
     );
+
     let tls = ServerTls::new(&TlsOptions {
         keys: Some(Store::Pem { certificates, key }),
         ..TlsOptions::default()
@@ -139,11 +146,13 @@ async fn fetch(url: &str, java_options: &str, has_form: bool) -> String {
         network,
         environment: world(1, SimulatedDisk::new(1)),
     };
+
     let property = |name: &str| (name == "url").then(|| url.to_owned());
     let settings = Settings {
         property: &property,
         module: &parse_module(&module).unwrap(),
     };
+
     let form = has_form.then(|| Form {
         authorization: Some("Basic secret".to_owned()),
         body: String::new(),
@@ -155,6 +164,7 @@ async fn fetch(url: &str, java_options: &str, has_form: bool) -> String {
             .map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
+
     fetched.map_or_else(
         |error| format!("error: {error}"),
         |text| {
@@ -311,16 +321,20 @@ fn keys_count_as_for_kafka_and_skipped_ones_have_a_reason() {
     );
     let token = format!("{signed}.{}", encode(pair.sign(signed.as_bytes())));
     let token = Jwt::parse(&token).unwrap();
+
     let key = |changes: Value| {
         let mut key =
             json!({"kid": "a", "kty": "OKP", "crv": "Ed25519", "x": encode(pair.public_key())});
         key.as_object_mut()
             .unwrap()
             .extend(changes.as_object().unwrap().clone());
+
         key
     };
+
     let ordinary = STANDARD.encode(pair.public_key());
     assert!(ordinary.contains(['+', '/']), "{ordinary}");
+
     for (keys, expected) in [
         (vec![key(json!({"x": ordinary + "\r\n"}))], "signed"),
         (vec![key(json!({"alg": "Ed25519"}))], "signed"),
@@ -364,6 +378,7 @@ fn keys_count_as_for_kafka_and_skipped_ones_have_a_reason() {
             keys.reason_to_skip(&token)
                 .map_or("not signed".to_owned(), |it| it.to_string())
         };
+
         assert!(found.starts_with(expected), "{text}: {found}");
     }
 }

@@ -45,6 +45,7 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
             attempted: None,
             error: None,
         });
+
         let request = Arc::new(Notify::new());
         let mut task = JoinSet::new();
         let requested = Arc::clone(&request);
@@ -56,10 +57,12 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
                 let fetched = fetching.await;
                 publisher.send_modify(|state| pause = state.record(started, fetched, &mut backoff));
                 sleep(pause.min(PAUSE_ON_REQUEST)).await;
+
                 // Both outcomes lead to the next attempt.
                 let _ = timeout(pause.saturating_sub(PAUSE_ON_REQUEST), requested.notified()).await;
             }
         };
+
         task.spawn_on(refreshing, runtime);
         Self {
             state,
@@ -96,6 +99,7 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
                 None if attempted.is_none() => {}
                 None => self.request(),
             }
+
             state
                 .changed()
                 .await
@@ -113,12 +117,14 @@ impl<T> State<T> {
         backoff: &mut Backoff,
     ) -> Duration {
         self.attempted = Some(started);
+
         let former_error = self.error.take().map(|error| error.to_string());
         PAUSE_MIN.max(match fetched {
             Ok((value, due)) => {
                 if former_error.is_some() {
                     tracing::info!(former_error, "OAuth: the service answers again");
                 }
+
                 self.value = Some(Arc::new(value));
                 backoff.reset();
                 due
@@ -128,6 +134,7 @@ impl<T> State<T> {
                 if former_error.as_ref() != Some(&text) {
                     tracing::warn!(error = text, "OAuth: a request has failed, and is repeated");
                 }
+
                 self.error = Some(error);
                 backoff.next_pause()
             }

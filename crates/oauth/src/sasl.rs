@@ -25,6 +25,7 @@ pub(crate) fn decode(message: &[u8]) -> Option<(&str, String)> {
     } else {
         user.strip_prefix("a=")?
     };
+
     let (scheme, token) = parts
         .find_map(|pair| pair.strip_prefix("auth="))?
         .split_once(' ')?;

@@ -93,6 +93,7 @@ impl Settings<'_> {
         let Some(class) = self.text(name) else {
             return Ok(None);
         };
+
         // Kafka 3 had some of them in a package of their own.
         let own = class
             .strip_prefix(PACKAGE)

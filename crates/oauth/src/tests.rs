@@ -63,6 +63,7 @@ pub(crate) fn with_settings<T>(
         });
         value.map(|value| value.replace('@', PACKAGE))
     };
+
     read(&Settings {
         property: &property,
         module: &parse_module(&format!("Module required {options};")).unwrap(),
@@ -85,6 +86,7 @@ impl OAuthContext {
             .create_directories(Path::new("/etc"))
             .unwrap();
         oauth.publish(number);
+
         oauth
     }
 
@@ -116,6 +118,7 @@ impl OAuthContext {
             .as_object_mut()
             .unwrap()
             .extend(changes.as_object().unwrap().clone());
+
         for time in claims
             .as_object_mut()
             .unwrap()
@@ -125,6 +128,7 @@ impl OAuthContext {
             *time =
                 (time.as_f64().unwrap() + self.environment.clock.now_ms() as f64 / 1000.0).into();
         }
+
         let signed = format!(
             "{}.{}",
             encode(header.to_string()),
@@ -205,9 +209,11 @@ async fn only_an_intact_token_of_the_issuer_passes() {
     let mut forged: Vec<_> = headers
         .map(|header| sasl::encode(&oauth.token(1, &header, &lasting), &[]))
         .collect();
+
     let valid = oauth.login(1, &lasting);
     forged.extend([oauth.login(2, &lasting), [b"n,a=bob", &valid[2..]].concat()]);
     forged.extend((0..valid.len() - 1).map(|size| valid[..size].to_vec()));
+
     for position in ("n,,.auth=Bearer ".len()..valid.len() - 2)
         .cycle()
         .take(3000)
@@ -216,6 +222,7 @@ async fn only_an_intact_token_of_the_issuer_passes() {
         changed[position] ^= 1 + oauth.environment.randomness.below(127) as u8;
         forged.push(changed);
     }
+
     for message in forged {
         assert!(
             verdict(&validator, &message).await.starts_with("invalid"),
@@ -223,6 +230,7 @@ async fn only_an_intact_token_of_the_issuer_passes() {
             message.escape_ascii()
         );
     }
+
     assert!(
         validator
             .validate(&[b"n,a=alice", &valid[2..]].concat())
@@ -237,8 +245,10 @@ async fn a_new_key_counts_at_once_and_known_ones_outlast_a_failure() {
     let validator = oauth.validator(&[SIGNED, KEYS_IN_FILE]).unwrap();
     let with_key = async |number| verdict(&validator, &oauth.login(number, &json!({}))).await;
     assert!(with_key(1).await.starts_with("alice"));
+
     oauth.publish(2);
     assert!(with_key(2).await.starts_with("alice") && with_key(1).await.starts_with("invalid"));
+
     oauth.save("/etc/the keys", "{");
     sleep(Duration::from_secs(60)).await;
     assert!(
@@ -247,6 +257,7 @@ async fn a_new_key_counts_at_once_and_known_ones_outlast_a_failure() {
         )
     );
     assert!(with_key(2).await.starts_with("alice"));
+
     oauth.publish(3);
     sleep(Duration::from_secs(11)).await;
     assert!(with_key(2).await.starts_with("invalid"));
@@ -262,6 +273,7 @@ async fn a_login_waits_five_seconds_for_a_silent_service() {
             "oauthbearer.jwks.endpoint.url=http://localhost/keys",
         ])
         .unwrap();
+
     assert!(
         verdict(&validator, &oauth.login(1, &json!({})))
             .await
@@ -273,18 +285,21 @@ async fn a_login_waits_five_seconds_for_a_silent_service() {
 #[tokio::test(start_paused = true)]
 async fn requests_cause_one_fetch_a_second_at_most() {
     static FETCHES: AtomicUsize = AtomicUsize::new(0);
+
     let fetch = async || {
         Ok((
             FETCHES.fetch_add(1, Ordering::Relaxed),
             Duration::from_secs(3600),
         ))
     };
+
     let backoff = Backoff::new(Duration::ZERO, Duration::ZERO);
     let refreshed = RefreshedValue::start(&tokio::runtime::Handle::current(), backoff, fetch);
     for _ in 0..350 {
         refreshed.request();
         sleep(Duration::from_millis(10)).await;
     }
+
     assert_eq!(FETCHES.load(Ordering::Relaxed), 4);
 }
 
@@ -312,6 +327,7 @@ async fn unsigned_tokens_need_their_handler_and_are_renewed() {
             ])
             .is_err()
     );
+
     let options =
         r#"unsecuredLoginStringClaim_sub="bob" unsecuredLoginListClaim_scope="|read|write""#;
     let source = with_settings(&[], options, TokenSource::new).unwrap();
@@ -327,6 +343,7 @@ async fn unsigned_tokens_need_their_handler_and_are_renewed() {
         .unwrap();
         let found = verdict(&validator, &source.message(&oauth).await.unwrap()).await;
         assert!(found.starts_with(expected), "{found}");
+
         sleep(Duration::from_secs(5000)).await;
     }
 }
@@ -341,11 +358,13 @@ async fn a_token_is_used_until_it_expires_if_there_is_no_newer_one() {
     let source = with_settings(&lines, "", TokenSource::new).unwrap();
     let expected = oauth.login(1, &json!({}));
     oauth.save("/etc/token", sasl::decode(&expected).unwrap().0);
+
     for _ in 0..2 {
         assert_eq!(source.message(&oauth).await.unwrap(), expected);
         oauth.save("/etc/token", "nonsense");
         sleep(Duration::from_secs(99)).await;
     }
+
     assert!(
         source
             .message(&oauth)

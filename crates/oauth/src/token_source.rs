@@ -85,9 +85,11 @@ impl TokenSource {
             period_min: seconds("sasl.login.refresh.min.period.seconds", 60)?,
             buffer: seconds("sasl.login.refresh.buffer.seconds", 300)?,
         };
+
         if !(0.5..=1.0).contains(&schedule.factor) || !(0.0..=0.25).contains(&schedule.jitter) {
             return Err(SettingsError::InvalidRefreshWindow);
         }
+
         Ok(Self {
             retriever: Arc::new(Retriever::new(settings)?),
             schedule,
@@ -115,6 +117,7 @@ impl TokenSource {
                 move || next_token(Arc::clone(&retriever), schedule, own.clone()),
             )
         });
+
         let token = current
             .get_if(|token| token.expires_ms > oauth.environment.clock.now_ms())
             .await?;
@@ -154,12 +157,14 @@ async fn next_token(
                     Ok(text)
                 }
             });
+
             text.map_err(|error| RefreshError::Token {
                 endpoint: endpoint.to_string(),
                 reason: Arc::new(error),
             })?
         }
     };
+
     let expires_ms = Jwt::parse(&text).and_then(|token| token.time_ms("exp"));
     let expires_ms = expires_ms.ok_or(RefreshError::MalformedToken)?;
     let left_ms = u64::try_from(expires_ms.saturating_sub(clock.now_ms()));
@@ -168,9 +173,11 @@ async fn next_token(
     let mut due = left
         .mul_f64(schedule.factor + schedule.jitter * chance)
         .min(left);
+
     if schedule.period_min + schedule.buffer <= left {
         due = due.clamp(schedule.period_min, left - schedule.buffer);
     }
+
     Ok((Token { text, expires_ms }, due))
 }
 
@@ -190,6 +197,7 @@ impl Retriever {
                 .map(Self::Unsigned)
                 .ok_or(SettingsError::NoTokenSource);
         }
+
         let is_jwt_bearer = settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?
             == Some(JWT_BEARER);
         let endpoint = Endpoint::new(settings, URL)?;
@@ -199,6 +207,7 @@ impl Retriever {
             (Endpoint::File(_), true) => return Err(SettingsError::AssertionForFile),
             (Endpoint::File(_), false) => None,
         };
+
         Ok(Self::Endpoint(endpoint, grant.map(Box::new)))
     }
 }

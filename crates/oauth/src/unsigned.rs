@@ -18,12 +18,14 @@ impl ClaimsTemplate {
         for (name, text) in settings.options_with("unsecuredLoginStringClaim_") {
             claims.insert(name.to_owned(), text.into());
         }
+
         for (name, text) in settings.options_with("unsecuredLoginNumberClaim_") {
             let number: f64 = text
                 .parse()
                 .map_err(|_| SettingsError::InvalidNumberClaim(name.to_owned()))?;
             claims.insert(name.to_owned(), number.into());
         }
+
         // The first character is the separator.
         for (name, text) in settings.options_with("unsecuredLoginListClaim_") {
             claims.insert(
@@ -34,6 +36,7 @@ impl ClaimsTemplate {
                     .collect(),
             );
         }
+
         let user_claim = settings.option("unsecuredLoginPrincipalClaimName");
         let lifetime_seconds = settings.number_option("unsecuredLoginLifetimeSeconds", 3600)?;
         Ok(claims
@@ -49,6 +52,7 @@ impl ClaimsTemplate {
         let now = now_ms / 1000;
         claims["iat"] = now.into();
         claims["exp"] = (now + i64::from(self.lifetime_seconds)).into();
+
         format!(
             "{}.{}.",
             jwt::encode(r#"{"alg":"none"}"#),

@@ -62,6 +62,7 @@ impl Validator {
                     "sasl.oauthbearer.jwt.validator.class",
                     &["DefaultJwtValidator", "BrokerJwtValidator"],
                 )?;
+
                 (
                     ClaimRules::for_signed(settings)?,
                     Some(follow_keys(settings, oauth)?),
@@ -69,6 +70,7 @@ impl Validator {
             }
             None => return Err(SettingsError::NoValidator),
         };
+
         Ok(Self {
             rules,
             keys,
@@ -85,13 +87,16 @@ impl Validator {
         let (token, claimed_user) =
             sasl::decode(message).ok_or_else(|| invalid(TokenError::MalformedMessage))?;
         let token = Jwt::parse(token).ok_or_else(|| invalid(TokenError::NoJwt))?;
+
         // A token that is refused anyway must not cause a fetch.
         self.rules.check(&token, self.clock.now_ms())?;
         self.check_signature(&token).await?;
+
         let bearer = self.rules.check(&token, self.clock.now_ms())?;
         if !claimed_user.is_empty() && claimed_user != bearer.user {
             return Err(invalid(TokenError::OtherUser));
         }
+
         Ok(bearer)
     }
 
@@ -104,12 +109,14 @@ impl Validator {
                 Err(invalid(TokenError::UnexpectedSignature))
             };
         };
+
         if !ALGORITHMS.contains(&token.algorithm()) {
             return Err(invalid(TokenError::UnsupportedAlgorithm));
         }
         if !token.header["crit"].is_null() {
             return Err(invalid(TokenError::CriticalExtensions));
         }
+
         match timeout(KEYS_WAIT_MAX, keys.get_if(|keys| keys.has_signed(token))).await {
             Ok(Ok(Some(_))) => Ok(()),
             Ok(Ok(None)) => {
@@ -134,6 +141,7 @@ fn follow_keys(
         Endpoint::File(_) => FILE_INTERVAL,
         Endpoint::Service(_) => settings.milliseconds(&format!("{KEYS}.refresh.ms"), 3_600_000)?,
     };
+
     let shared = Arc::new((endpoint, oauth.clone()));
     Ok(RefreshedValue::start(
         &oauth.environment.data_runtime,
@@ -146,6 +154,7 @@ fn follow_keys(
                     .fetch(oauth, None)
                     .await
                     .and_then(|text| KeySet::parse(&text));
+
                 let failed = |error| RefreshError::Keys {
                     endpoint: endpoint.to_string(),
                     reason: Arc::new(error),

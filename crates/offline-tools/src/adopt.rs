@@ -40,11 +40,13 @@ pub(crate) fn adopt(
         ) {
             directories.check_shutdown("Apache Kafka")?;
         }
+
         Adoption::plan(disk, &config.metadata_log_dir, directories.replica)?
     } else {
         check_own_address(config)?;
         Adoption::plan_voter(disk, &config.metadata_log_dir, directories.replica, config)?
     };
+
     match adoption.found() {
         Some(found) if !config.roles.broker => describe_voter(&found, &adoption.kept_in(), out)?,
         None => writeln!(
@@ -57,23 +59,27 @@ pub(crate) fn adopt(
                 "Found metadata up to offset {} in epoch {} (topics: {}, partitions: {}).",
                 found.end_offset, found.epoch, found.topics, found.partitions
             )?;
+
             writeln!(out, "Dohle will continue there:")?;
             writeln!(
                 out,
                 "  Records, committed offsets and settings stay as they are, in their folders."
             )?;
+
             for (name, present, new) in &found.lowered {
                 writeln!(
                     out,
                     "  {name} changes from {present} to {new}, the highest level that this release supports."
                 )?;
             }
+
             for network in &found.ineffective_networks {
                 writeln!(
                     out,
                     "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1."
                 )?;
             }
+
             writeln!(
                 out,
                 "  A copy of Apache Kafka's metadata stays in {}.",
@@ -85,16 +91,19 @@ pub(crate) fn adopt(
             )?;
         }
     }
+
     if is_dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(());
     }
+
     out.flush()?;
     adoption.carry_out(open_store)?;
     writeln!(
         out,
         "Adopted. Start the node with `dohle server --config FILE`."
     )?;
+
     Ok(())
 }
 
@@ -113,6 +122,7 @@ pub(crate) fn check_own_address(config: &ServerConfig) -> anyhow::Result<()> {
             "the address of this controller is not known: name its host in listeners or advertised.listeners"
         );
     }
+
     Ok(())
 }
 
@@ -128,11 +138,13 @@ fn describe_voter(
         partitions,
         ..
     } = found;
+
     writeln!(
         out,
         "Found metadata up to offset {end_offset} in epoch {epoch} (topics: {topics}, partitions: {partitions})."
     )?;
     writeln!(out, "This voter will continue there with Dohle:")?;
+
     writeln!(
         out,
         "  It keeps its log and its vote. Dohle's voters elect a leader once they are the majority."
@@ -141,17 +153,20 @@ fn describe_voter(
         out,
         "  Until all voters are converted, the quorum tolerates fewer failures. Convert them in one sitting."
     )?;
+
     for network in &found.ineffective_networks {
         writeln!(
             out,
             "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1."
         )?;
     }
+
     writeln!(
         out,
         "  A copy of Apache Kafka's metadata stays in {}.",
         kept_in.display()
     )?;
+
     writeln!(
         out,
         "`dohle storage release` gives the voter back to Apache Kafka, until you run `dohle storage adopt --finalize`."
@@ -185,16 +200,19 @@ pub(crate) fn finalize(
             "  Once all voters are finalized, features can be raised to every level that Dohle supports."
         )?;
     }
+
     if is_dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(());
     }
+
     out.flush()?;
     finalization.carry_out()?;
     writeln!(
         out,
         "Finalized. Start the node with `dohle server --config FILE`."
     )?;
+
     Ok(())
 }
 
@@ -219,6 +237,7 @@ impl LockedDirectories {
                  Dohle only if it is the whole cluster: separate its roles with `dohle storage split` first"
             );
         }
+
         Self::lock(disk, config)
     }
 
@@ -233,6 +252,7 @@ impl LockedDirectories {
                  configuration. On a split node, run `dohle storage merge` first: Kafka must never start with the broker's file"
             );
         }
+
         // The other directories of a mere controller may be those of a running broker.
         let paths = if config.roles.broker {
             log_directories::paths(config)
@@ -240,6 +260,7 @@ impl LockedDirectories {
             vec![config.metadata_log_dir.clone()]
         };
         let open = |path: &PathBuf| LogDirectory::open(Arc::clone(disk), path);
+
         let locked: Vec<LogDirectory> = paths.iter().map(open).collect::<Result<_, _>>()?;
         let metadata = locked
             .iter()
@@ -257,6 +278,7 @@ impl LockedDirectories {
                     config.node_id.0
                 );
             }
+
             if meta.cluster_id != metadata.cluster_id {
                 bail!(
                     "{path} belongs to cluster {}, and the metadata to {}",
@@ -265,10 +287,12 @@ impl LockedDirectories {
                 );
             }
         }
+
         let replica = ReplicaKey {
             id: config.node_id.0,
             directory: metadata.directory_id,
         };
+
         // A directory with nothing but metadata has no mark.
         let unclean = locked.iter().filter(|directory| {
             config.log_dirs.iter().any(|path| path == directory.path())
@@ -277,6 +301,7 @@ impl LockedDirectories {
         let unclean = unclean
             .map(|directory| directory.path().to_owned())
             .collect();
+
         Ok(Self {
             replica,
             unclean,
@@ -319,6 +344,7 @@ mod tests {
             "process.roles={roles}\nnode.id=1\nlisteners={listeners}\ncontroller.listener.names=CONTROLLER\n\
              log.dirs=/d1,/d2\ncontroller.quorum.{quorum}\n"
         );
+
         ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
             .unwrap()
             .0
@@ -340,6 +366,7 @@ mod tests {
         let shared = SimulatedDisk::new(1);
         let disk: Arc<dyn Disk> = Arc::clone(&shared) as Arc<dyn Disk>;
         let single = config("broker,controller", "bootstrap.servers=localhost:9093");
+
         let refusal = |config: &ServerConfig| {
             let opened = LockedDirectories::open(&disk, config)
                 .and_then(|found| found.check_shutdown("Apache Kafka"));
@@ -348,38 +375,48 @@ mod tests {
                 .map(|error| error.to_string())
                 .unwrap_or_default()
         };
+
         let adopted = |config: &ServerConfig| {
             let open_store = |_: &Path| Err(std::io::Error::other("not reached"));
             adopt(&disk, config, false, &open_store, &mut Vec::new())
                 .unwrap_err()
                 .to_string()
         };
+
         assert!(
             refusal(&config("broker", "bootstrap.servers=localhost:9093"))
                 .contains("process.roles")
         );
+
         let several = config(
             "broker,controller",
             "voters=1@localhost:9093,2@localhost:9094",
         );
         assert!(refusal(&several).contains("controller.quorum.voters lists several"));
         assert!(refusal(&single).contains("No `meta.properties` found in /d1"));
+
         format(&shared, "/d1", 1, "one");
         format(&shared, "/d2", 2, "one");
         assert!(refusal(&single).contains("/d2 belongs to node 2"));
+
         format(&shared, "/d2", 1, "other");
         assert!(refusal(&single).contains("/d2 belongs to cluster other"));
+
         format(&shared, "/d2", 1, "one");
+
         for (path, next) in [("/d1", "/d2 has no .kafka_cleanshutdown"), ("/d2", "")] {
             assert!(refusal(&single).contains(&format!("{path} has no .kafka_cleanshutdown")));
+
             let mark = Path::new(path).join(".kafka_cleanshutdown");
             shared
                 .replace_file(&mark, br#"{"version":0,"brokerEpoch":7}"#)
                 .unwrap();
             assert!(refusal(&single).contains(next));
         }
+
         assert_eq!(refusal(&single), "");
         assert!(adopted(&single).contains("holds no metadata of an Apache Kafka"));
+
         let running = disk.lock(Path::new("/d2/.lock")).unwrap();
         assert!(refusal(&single).contains("Failed to acquire lock on file .lock in /d2"));
         drop(running);

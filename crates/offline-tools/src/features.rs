@@ -30,10 +30,12 @@ pub(crate) fn map(release: Option<&str>, out: &mut dyn Write) -> anyhow::Result<
             )
         })?,
     };
+
     let name = release
         .or_else(|| level_name(metadata_version))
         .unwrap_or_default();
     writeln!(out, "{METADATA_VERSION}={metadata_version} ({name})")?;
+
     let levels = features::new_cluster(metadata_version);
     for feature in FEATURES {
         let level = levels
@@ -42,6 +44,7 @@ pub(crate) fn map(release: Option<&str>, out: &mut dyn Write) -> anyhow::Result<
             .map_or(KRAFT_VERSION_LEVEL, |(_, level)| *level);
         writeln!(out, "{}", shown(feature, level))?;
     }
+
     Ok(())
 }
 
@@ -54,10 +57,13 @@ pub(crate) fn describe_dependencies(wanted: &[String], out: &mut dyn Write) -> a
                 "Invalid feature format: {entry}. Expected format: 'feature=version' (e.g. 'group.version=1')"
             )
         };
+
         let Ok(level) = level.parse::<i16>() else {
             bail!("Invalid version format: {level} for feature {name}")
         };
+
         check(name, level)?;
+
         match features::required_metadata_version(name, level) {
             None => writeln!(out, "{} has no dependencies.", shown(name, level))?,
             Some(required) => {
@@ -70,6 +76,7 @@ pub(crate) fn describe_dependencies(wanted: &[String], out: &mut dyn Write) -> a
             }
         }
     }
+
     Ok(())
 }
 
@@ -81,6 +88,7 @@ fn check(name: &str, level: i16) -> anyhow::Result<()> {
     } else if !features::is_supported(name, level) {
         bail!("Feature level {level} is not supported for feature {name}");
     }
+
     Ok(())
 }
 

@@ -25,6 +25,7 @@ pub(crate) fn config(extra: &str) -> ServerConfig {
     } else {
         extra
     });
+
     ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
         .unwrap()
         .0
@@ -43,6 +44,7 @@ pub(crate) fn run_format(
     let mut out = Vec::new();
     format(disk, &SeededRandomness::new(1), config, &options, &mut out)
         .map_err(|error| format!("{error:#}"))?;
+
     Ok(String::from_utf8(out).unwrap())
 }
 
@@ -58,12 +60,14 @@ pub(crate) fn all_files(disk: &SimulatedDisk, folder: &Path) -> BTreeMap<PathBuf
     let mut found = BTreeMap::new();
     for entry in disk.list(folder).unwrap_or_default() {
         let path = folder.join(&entry.name);
+
         if entry.is_directory {
             found.extend(all_files(disk, &path));
         } else {
             found.insert(path.clone(), disk.read_to_end(&path).unwrap());
         }
     }
+
     found
 }
 

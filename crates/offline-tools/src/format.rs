@@ -24,13 +24,16 @@ pub(crate) fn format(
     for credential in &options.add_scram {
         new_cluster.add_account(scram_option::parse(credential, randomness)?);
     }
+
     for path in &options.add_scram_file {
         for credential in scram_option::read_file(path, randomness)? {
             new_cluster.add_account(credential);
         }
     }
+
     let metadata_directory_id = choose_voters(randomness, config, options, &mut new_cluster)?;
     log_directories::has_metadata(disk, config)?;
+
     let mut unformatted = Vec::new();
     let mut formatted = Vec::new();
     for path in log_directories::paths(config) {
@@ -42,8 +45,10 @@ pub(crate) fn format(
             Some(meta) => formatted.push((path, meta)),
         }
     }
+
     for (path, meta) in &formatted {
         let file = path.join("meta.properties");
+
         if meta.cluster_id != options.cluster_id {
             let expected = &options.cluster_id;
             let found = &meta.cluster_id;
@@ -56,6 +61,7 @@ pub(crate) fn format(
                 options.config.display()
             );
         }
+
         if meta.node_id != config.node_id.0 {
             let expected = config.node_id.0;
             let found = meta.node_id;
@@ -66,12 +72,15 @@ pub(crate) fn format(
             );
         }
     }
+
     if let (false, Some((path, _))) = (options.ignore_formatted, formatted.first()) {
         return Err(LogDirectoryError::AlreadyFormatted(path.clone()).into());
     }
+
     if unformatted.is_empty() {
         writeln!(out, "All of the log directories are already formatted.")?;
     }
+
     for path in unformatted {
         let is_metadata = path == config.metadata_log_dir;
         let is_dynamic_voter = config.roles.controller && config.static_voters.is_empty();
@@ -80,12 +89,14 @@ pub(crate) fn format(
             (true, false) => "metadata directory",
             (false, _) => "data directory",
         };
+
         let release = new_cluster.release();
         writeln!(
             out,
             "Formatting {kind} {} with {METADATA_VERSION} {release}.",
             path.display()
         )?;
+
         // First, so that an interrupted run can be repeated.
         if is_metadata {
             let write = if config.roles.controller {
@@ -96,6 +107,7 @@ pub(crate) fn format(
             write(&new_cluster, disk, &path)
                 .with_context(|| format!("cannot format {}", path.display()))?;
         }
+
         let directory_id = if is_metadata {
             metadata_directory_id
         } else {
@@ -108,6 +120,7 @@ pub(crate) fn format(
         };
         LogDirectory::format(disk, &path, &meta)?;
     }
+
     Ok(())
 }
 
@@ -127,6 +140,7 @@ fn initial_features(config: &ServerConfig, options: &FormatOptions) -> anyhow::R
         })?;
         levels.push((name, level));
     }
+
     // The defaults of the other features depend on this level.
     let metadata_version = levels
         .iter()
@@ -146,6 +160,7 @@ fn initial_features(config: &ServerConfig, options: &FormatOptions) -> anyhow::R
         })?,
         (None, None) => NewCluster::default(),
     };
+
     for (name, level) in levels {
         if name == KRAFT_VERSION {
             check_kraft_version(config, level)?;
@@ -153,6 +168,7 @@ fn initial_features(config: &ServerConfig, options: &FormatOptions) -> anyhow::R
             bail!("--feature {name}={level} is not supported yet");
         }
     }
+
     new_cluster.check()?;
     Ok(new_cluster)
 }
@@ -160,6 +176,7 @@ fn initial_features(config: &ServerConfig, options: &FormatOptions) -> anyhow::R
 /// The level follows from the kind of the quorum, so the option can only confirm it.
 fn check_kraft_version(config: &ServerConfig, level: i16) -> anyhow::Result<()> {
     let is_dynamic = config.static_voters.is_empty();
+
     match level {
         0 if is_dynamic && config.roles.controller => bail!(
             "Cannot set {KRAFT_VERSION} to 0 if controller.quorum.voters is empty: such a quorum is dynamic. Remove the --feature \
@@ -189,28 +206,35 @@ fn choose_voters(
              controller.quorum.bootstrap.servers instead."
         );
     }
+
     if !config.roles.controller {
         if options.standalone {
             bail!("You can only use --standalone on a controller.");
         }
+
         // It does not found a quorum if it becomes a controller later.
         new_cluster.set_founders(Vec::new());
         return Ok(DirectoryId(randomness.uuid()));
     }
+
     new_cluster.found_with_static_voters(config);
+
     if options.no_initial_controllers {
         new_cluster.set_founders(Vec::new());
         return Ok(DirectoryId(randomness.uuid()));
     }
+
     if !has_static_voters && !options.standalone && options.initial_controllers.is_none() {
         bail!(
             "Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
              --standalone, --initial-controllers, or --no-initial-controllers."
         );
     }
+
     match &options.initial_controllers {
         None => {
             let directory = DirectoryId(randomness.uuid());
+
             if options.standalone {
                 let own = ReplicaKey {
                     id: config.node_id.0,
@@ -218,6 +242,7 @@ fn choose_voters(
                 };
                 new_cluster.set_founders(vec![(own, Endpoints::default())]);
             }
+
             Ok(directory)
         }
         Some(text) => {
@@ -228,6 +253,7 @@ fn choose_voters(
                     config.node_id.0
                 );
             };
+
             let directory_id = own.directory;
             new_cluster.set_founders(voters);
             Ok(directory_id)
@@ -242,6 +268,7 @@ fn parse_voters(text: &str, config: &ServerConfig) -> anyhow::Result<Vec<(Replic
         .first()
         .cloned()
         .unwrap_or_default();
+
     let mut voters = Vec::<(ReplicaKey, Endpoints)>::new();
     for entry in text.split(',').map(str::trim) {
         let parsed = (|| {
@@ -253,10 +280,12 @@ fn parse_voters(text: &str, config: &ServerConfig) -> anyhow::Result<Vec<(Replic
                 .trim_start_matches('[')
                 .trim_end_matches(']')
                 .to_owned();
+
             let key = ReplicaKey {
                 id: id.parse().ok()?,
                 directory: DirectoryId(directory_id.parse::<Uuid>().ok()?),
             };
+
             Some((
                 key,
                 Endpoints(vec![Endpoint {
@@ -266,16 +295,20 @@ fn parse_voters(text: &str, config: &ServerConfig) -> anyhow::Result<Vec<(Replic
                 }]),
             ))
         })();
+
         let (key, endpoints) = parsed.with_context(|| {
             format!(
                 "--initial-controllers: '{entry}' does not have the form id@host:port:directory-id"
             )
         })?;
+
         if voters.iter().any(|(other, _)| other.id == key.id) {
             bail!("--initial-controllers: node {} is listed twice", key.id);
         }
+
         voters.push((key, endpoints));
     }
+
     Ok(voters)
 }
 
@@ -313,6 +346,7 @@ mod tests {
             run_format(&disk, &config, &format!("{standalone} -g")).unwrap(),
             "All of the log directories are already formatted.\n"
         );
+
         let error = run_format(&disk, &config, "-t other -s -g").unwrap_err();
         let (cause, remedy) = error.split_once('\n').unwrap();
         assert_eq!(
@@ -339,9 +373,11 @@ mod tests {
             &format!("-t {CLUSTER} --no-initial-controllers"),
         )
         .unwrap();
+
         for (config, options) in [(config(""), initial.as_str()), (fixed, "")] {
             let disk = SimulatedDisk::new(1);
             run_format(&disk, &config, &format!("-t {CLUSTER} {options}")).unwrap();
+
             let founded = disk
                 .read_to_end(Path::new("/d1/bootstrap.checkpoint"))
                 .unwrap();
@@ -349,6 +385,7 @@ mod tests {
                 founded.windows(10).any(|bytes| bytes == b"CONTROLLER"),
                 "the addresses are recorded"
             );
+
             let meta = log_directories::owner(&*disk, Path::new("/d1"))
                 .unwrap()
                 .unwrap();
@@ -372,17 +409,20 @@ mod tests {
             "Formatting metadata directory /d1 with metadata.version 4.4-IV2.\n\
              Formatting data directory /d2 with metadata.version 4.4-IV2.\n"
         );
+
         let read_by_kafka = disk.facts(Path::new("/d1/bootstrap.checkpoint")).unwrap();
         assert_eq!(
             read_by_kafka, None,
             "Apache Kafka would fail at its voters and levels"
         );
+
         disk.create_directories(Path::new("/d2/orders-0")).unwrap();
         disk.replace_file(
             Path::new("/d2/orders-0/partition.metadata"),
             b"version: 0\n",
         )
         .unwrap();
+
         let settled =
             log_directories::settle(disk.clone(), &SeededRandomness::new(2), &config, false);
         assert_eq!(
@@ -390,6 +430,7 @@ mod tests {
             CLUSTER,
             "its metadata is that of the controllers"
         );
+
         let text = text.replace(
             "process.roles=broker\nnode.id=2\nlisteners=",
             "process.roles=broker,controller\nnode.id=2\nlisteners=CONTROLLER://:9193,",
@@ -430,11 +471,13 @@ mod tests {
         ] {
             run_format(&disk, config, &format!("-t {CLUSTER} {options}")).unwrap_err();
         }
+
         assert_eq!(
             disk.facts(Path::new("/d1")).unwrap(),
             None,
             "nothing was written"
         );
+
         let options = format!("-t {CLUSTER} -r 3.9 -f transaction.version=0 -f kraft.version=0");
         let text = run_format(&disk, &fixed, &options).unwrap();
         assert!(

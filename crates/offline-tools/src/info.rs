@@ -19,6 +19,7 @@ pub(crate) fn info(
     let mut first: Option<MetaProperties> = None;
     for path in log_directories::paths(config) {
         let shown = path.display().to_string();
+
         match disk.facts(&path)? {
             None => problems.push(format!("{shown} does not exist")),
             Some(facts) if !facts.is_directory => {
@@ -45,16 +46,19 @@ pub(crate) fn info(
                         problems.push(format!("Error loading {shown}/meta.properties: {error}"))
                     }
                 }
+
                 found.push(shown);
             }
         }
     }
+
     write_list(
         out,
         "Found log directory:",
         "Found log directories:",
         &found,
     )?;
+
     if let Some(meta) = first {
         let MetaProperties {
             cluster_id,
@@ -66,6 +70,7 @@ pub(crate) fn info(
             "Found metadata: {{cluster.id={cluster_id}, directory.id={directory_id}, node.id={node_id}, version=1}}\n"
         )?;
     }
+
     write_list(out, "Found problem:", "Found problems:", &problems)?;
     Ok(problems.is_empty())
 }
@@ -79,10 +84,13 @@ fn write_list(
     if entries.is_empty() {
         return Ok(());
     }
+
     writeln!(out, "{}", if entries.len() == 1 { one } else { several })?;
+
     for entry in entries {
         writeln!(out, "  {entry}")?;
     }
+
     writeln!(out)
 }
 
@@ -109,6 +117,7 @@ mod tests {
             text,
             "Found problems:\n  /d1 does not exist\n  /d2 does not exist\n\n"
         );
+
         let id = "3IBloumLRo-ZDk5duwRYIw";
         run_format(
             &disk,
@@ -116,6 +125,7 @@ mod tests {
             &format!("-t {CLUSTER} -I 1@localhost:9093:{id}"),
         )
         .unwrap();
+
         let (is_good, text) = run_info(&disk, &config);
         assert!(is_good);
         assert_eq!(

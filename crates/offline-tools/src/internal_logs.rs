@@ -43,6 +43,7 @@ pub(crate) fn open(
         producer_budget: None,
         now_ms: LiveClock.now_ms(),
     });
+
     opened.with_context(|| format!("cannot open {partition}"))
 }
 
@@ -61,20 +62,24 @@ pub(crate) fn replay(
             true,
             Waiting::ForDisk,
         )?;
+
         if slice.size_bytes == 0 {
             return Ok(());
         }
+
         let start = next;
         let mut bytes = Bytes::from(slice.file.read_region(slice.position, slice.size_bytes)?);
         while let Some(header) = BatchHeader::decode_complete(&bytes)? {
             let batch = bytes.split_to(header.size_bytes());
             next = Offset(header.last_offset() + 1);
+
             if !header.is_transactional() {
                 for record in records(&batch)? {
                     visit(&record.key.unwrap_or_default(), record.value.as_ref())?;
                 }
             }
         }
+
         ensure!(next > start, "there is no complete batch at offset {start}");
     }
 }

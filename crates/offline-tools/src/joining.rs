@@ -81,6 +81,7 @@ impl JoinReport {
                     continue;
                 }
             };
+
             if meta.node_id != config.node_id.0
                 || *cluster_id.get_or_insert(meta.cluster_id.clone()) != meta.cluster_id
             {
@@ -93,6 +94,7 @@ impl JoinReport {
                     "Correct node.id or log.dirs: all directories must belong to this node.",
                 );
             }
+
             if config.roles.broker && config.log_dirs.contains(&path) {
                 self.check_segments(disk, &path);
             }
@@ -109,6 +111,7 @@ impl JoinReport {
                     .iter()
                     .any(|end| name.ends_with(end))
             };
+
             for entry in entries
                 .into_iter()
                 .filter(|it| it.is_directory && it.name != METADATA_FOLDER && !is_unused(&it.name))
@@ -119,9 +122,12 @@ impl JoinReport {
                     .map_err(|error| std::io::Error::other(format!("{}: {error}", entry.name)))?;
                 old.extend(found.map(|_| entry.name));
             }
+
             Ok(())
         });
+
         let shown = directory.display();
+
         match scanned {
             Ok(()) => self
                 .checked
@@ -131,6 +137,7 @@ impl JoinReport {
                 "Run this command as Kafka's user.",
             ),
         }
+
         if !old.is_empty() {
             let named = named(&old);
             self.refuse(
@@ -155,6 +162,7 @@ impl JoinReport {
         self.checked.push(format!(
             "the cluster, in this node's copy of the metadata up to offset {offset}"
         ));
+
         let age_ms = now_ms.saturating_sub(metadata.last_written_at_ms());
         if age_ms > STALE_MS {
             self.notes.push(format!(
@@ -162,6 +170,7 @@ impl JoinReport {
                 age_ms / 60_000
             ));
         }
+
         let mut levels: BTreeMap<&str, i16> = image.features().collect();
         levels.extend(
             metadata
@@ -169,21 +178,26 @@ impl JoinReport {
                 .iter()
                 .map(|(name, level)| (name.as_str(), *level)),
         );
+
         self.obstacles.extend(feature_obstacles(levels.into_iter()));
+
         let tiered = image.topics().filter(|topic| is_tiered(image, &topic.name));
         self.obstacles.extend(tiering_obstacle(
             &tiered.map(|topic| &*topic.name).collect::<Vec<&str>>(),
         ));
+
         if metadata.is_migrating() {
             let remedy = "Let Kafka finish it: restart the controllers without zookeeper.metadata.migration.enable once all \
                           brokers are in KRaft mode.";
             self.refuse("The migration from ZooKeeper is not finished.", remedy);
         }
+
         if metadata.is_in_transaction() {
             let remedy =
                 "Let Kafka run with a majority of its controllers, which completes or aborts it.";
             self.refuse("A metadata transaction is open.", remedy);
         }
+
         for id in image
             .brokers()
             .filter(|broker| broker.fenced && broker.id != config.node_id)
@@ -194,11 +208,13 @@ impl JoinReport {
             );
             self.refuse(format!("Broker {id} is registered, but down."), remedy);
         }
+
         let kafkas: Vec<_> = image
             .brokers()
             .filter(|it| !is_dohle_broker(it))
             .map(|it| it.id.to_string())
             .collect();
+
         if config.roles.controller
             && !kafkas.is_empty()
             && image.brokers().any(|it| it.id != config.node_id)
@@ -208,11 +224,13 @@ impl JoinReport {
                 "Controllers are converted once all brokers are Dohle. These are not yet: {ids}."
             ));
         }
+
         let is_observer = metadata
             .quorum()
             .voters
             .as_ref()
             .is_some_and(|it| it.voters.iter().all(|it| it.voter_id != config.node_id.0));
+
         if config.roles.controller && is_observer {
             let note = "This controller is not a voter, so it cannot be converted. Make it one, or format it anew once the voters run Dohle.";
             self.notes.push(note.to_owned());
@@ -223,7 +241,9 @@ impl JoinReport {
                 remedy,
             );
         }
+
         earlier_settings::check_topics(image, self);
+
         let (layers, left_out) = DynamicLayers::of_stored(
             image.broker_overrides(None),
             image.broker_overrides(Some(config.node_id)),
@@ -232,6 +252,7 @@ impl JoinReport {
         for reason in left_out {
             self.refuse(format!("Under Dohle, the {reason}"), remedy);
         }
+
         match config.with_layers(&layers) {
             Ok((effective, warnings)) => {
                 self.notes.extend(warnings);
@@ -260,6 +281,7 @@ impl JoinReport {
             .flatten()
             .unwrap_or_else(|| home.clone());
         let shown = directory.display();
+
         match has_metadata_log(disk, &directory) {
             Err(QuorumError::KafkasLog { .. }) => {}
             Ok(true) => {
@@ -286,6 +308,7 @@ impl JoinReport {
                 return None;
             }
         }
+
         let folder = directory.join(METADATA_FOLDER);
         let mut read = running_log::read(disk, &folder);
         for _ in 1..ATTEMPTS {
@@ -295,9 +318,11 @@ impl JoinReport {
             {
                 break;
             }
+
             pause();
             read = running_log::read(disk, &folder);
         }
+
         let remedy = |error: &ReadError| match error {
             ReadError::Storage(_) => "Run this command as Kafka's user.",
             ReadError::Translation(
@@ -309,12 +334,14 @@ impl JoinReport {
                 "Restart Kafka on this node, which repairs its copy, and run this command again."
             }
         };
+
         let problem = |error: &ReadError| {
             format!(
                 "The metadata in {} cannot be read: {error}.",
                 folder.display()
             )
         };
+
         read.inspect_err(|error| self.refuse(problem(error), remedy(error)))
             .ok()
     }

@@ -29,6 +29,7 @@ pub(crate) fn remove(
     let Some(broker_epoch) = directory.clean_broker_epoch() else {
         return Ok(());
     };
+
     for partition in directory
         .partitions()?
         .iter()
@@ -42,11 +43,13 @@ pub(crate) fn remove(
         };
         internal_logs::replay(&log.reader(), note)
             .with_context(|| format!("cannot read {partition}"))?;
+
         let repairs: Vec<_> = stale_records.repairs().collect();
         // A write that is interrupted must lead to a recovery.
         if !repairs.is_empty() {
             directory.forget_clean_shutdown()?;
         }
+
         for (group_id, repair) in &repairs {
             append(&mut log, repair).with_context(|| format!("cannot append to {partition}"))?;
             writeln!(
@@ -54,12 +57,15 @@ pub(crate) fn remove(
                 "Removed the records of an earlier group {group_id} from {partition}."
             )?;
         }
+
         log.close()
             .with_context(|| format!("cannot close {partition}"))?;
+
         if !repairs.is_empty() {
             directory.mark_clean_shutdown(broker_epoch)?;
         }
     }
+
     Ok(())
 }
 
@@ -70,9 +76,11 @@ fn append(log: &mut PartitionLog, repair: &[RawRecord]) -> anyhow::Result<()> {
     for (key, value) in repair {
         batch.record(now_ms, Some(key), value.as_deref(), &[]);
     }
+
     let batch = ValidatedBatch::own(batch.build(), TransactionCheck::Nothing)?;
     let leader_epoch = log.reader().latest_epoch().unwrap_or_default();
     log.append_as_leader(&[&batch], leader_epoch, now_ms)
         .remove(0)?;
+
     Ok(())
 }

@@ -101,6 +101,7 @@ pub fn run(
                     )?)
                 })
             };
+
             split::merge(
                 &LIVE_FILES,
                 &load(&options.config)?,
@@ -108,6 +109,7 @@ pub fn run(
                 &may_merge,
                 out,
             )?;
+
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Adopt(AdoptOptions {
@@ -116,6 +118,7 @@ pub fn run(
         }) => {
             let config = load(&options.config)?;
             split::check_not_split(&LiveDisk, &config)?;
+
             let finalize =
                 || adopt::finalize(&live_disk(), &config, options.dry_run, open_store, out);
             ownership::keep(&config.metadata_log_dir, finalize)?;

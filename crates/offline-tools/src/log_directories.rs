@@ -69,6 +69,7 @@ pub(crate) fn has_metadata(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Re
 
 fn find_metadata(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Result<bool> {
     crate::split::check_not_split(disk, config)?;
+
     for path in paths(config)
         .into_iter()
         .filter(|path| *path != config.metadata_log_dir)
@@ -83,6 +84,7 @@ fn find_metadata(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Result<bool>
             );
         }
     }
+
     Ok(has_metadata_log(disk, &config.metadata_log_dir)?)
 }
 
@@ -98,6 +100,7 @@ pub(crate) fn check_unowned(disk: &dyn Disk, path: &Path) -> anyhow::Result<()> 
             path = path.display()
         );
     }
+
     Ok(())
 }
 
@@ -114,6 +117,7 @@ pub fn settle(
 ) -> anyhow::Result<String> {
     let disk = &*shared_disk;
     let has_metadata = has_metadata(disk, config)?;
+
     let mut cluster_id: Option<(String, PathBuf)> = None;
     let mut new = Vec::new();
     let paths = paths(config);
@@ -126,11 +130,13 @@ pub fn settle(
             }
             other => other?,
         };
+
         let Some(meta) = owner else {
             check_unowned(disk, path)?;
             new.push(path);
             continue;
         };
+
         if meta.node_id != config.node_id.0 {
             bail!(
                 "{} belongs to node {}, but node.id is {}: correct node.id, or set log.dirs to other folders",
@@ -139,6 +145,7 @@ pub fn settle(
                 config.node_id.0
             );
         }
+
         match &cluster_id {
             Some((id, other)) if *id != meta.cluster_id => bail!(
                 "{} belongs to cluster {}, and {} to cluster {id}: the folders in log.dirs must belong to one cluster",
@@ -150,6 +157,7 @@ pub fn settle(
             None => cluster_id = Some((meta.cluster_id, path.clone())),
         }
     }
+
     for path in &new {
         if !may_format || has_metadata || !is_unused(disk, path, paths.len() == 1)? {
             // `./data` is often a project's own folder, which the user must not be told to format.
@@ -159,16 +167,20 @@ pub fn settle(
                     path.display()
                 );
             }
+
             let error = LogDirectoryError::NotFormatted((*path).clone());
+
             if new.len() == paths.len() {
                 return Err(error.into());
             }
+
             bail!(
                 "{error} Other log directories of this node are formatted: if this is a disk that is not mounted, mount \
                  it; format a new disk with `dohle storage format --ignore-formatted`"
             );
         }
     }
+
     // Brokers, and controllers that join a quorum, receive the metadata from other nodes.
     if !has_metadata && config.roles.controller && founds_alone(&shared_disk, config)? {
         for path in &config.log_dirs {
@@ -182,6 +194,7 @@ pub fn settle(
             }
         }
     }
+
     let cluster_id = cluster_id.map_or_else(|| randomness.uuid().to_string(), |(id, _)| id);
     for path in new {
         let directory_id = DirectoryId(randomness.uuid());
@@ -194,6 +207,7 @@ pub fn settle(
             .with_context(|| format!("cannot format {}", path.display()))?;
         tracing::info!(directory = %path.display(), cluster_id, "formatted a log directory");
     }
+
     Ok(cluster_id)
 }
 
@@ -212,6 +226,7 @@ fn is_unused(disk: &dyn Disk, path: &Path, is_only: bool) -> anyhow::Result<bool
             || entry.name == folder
                 && matches!(disk.facts(&path.join(folder).join(file)), Ok(Some(_)))
     };
+
     match disk.list(path) {
         Ok(entries) => Ok(is_only && entries.iter().all(is_harmless)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
@@ -226,15 +241,18 @@ fn data_in(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<String>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
     };
+
     for entry in entries.into_iter().filter(|entry| entry.is_directory) {
         // An interrupted start may have left an empty metadata folder.
         let is_metadata =
             entry.name == METADATA_FOLDER && !matches!(has_metadata_log(disk, path), Ok(false));
+
         // Ignore unreadable folders.
         if is_metadata || is_partition_folder(disk, &path.join(&entry.name)).unwrap_or(false) {
             return Ok(Some(entry.name));
         }
     }
+
     Ok(None)
 }
 
@@ -260,20 +278,24 @@ mod tests {
             settle(false).unwrap_err(),
             "No `meta.properties` found in /d1 (have you run `dohle storage format` to format the directory?)"
         );
+
         let meta = |cluster_id: &str, node_id| MetaProperties {
             cluster_id: cluster_id.to_owned(),
             node_id,
             directory_id: DirectoryId(Uuid::ONE),
         };
         LogDirectory::format(&*disk, Path::new("/d1"), &meta("a", 1)).unwrap();
+
         let error = settle(false).unwrap_err();
         assert!(
             error.starts_with("No `meta.properties` found in /d2 ")
                 && error.contains("not mounted"),
             "{error}"
         );
+
         LogDirectory::format(&*disk, Path::new("/d2"), &meta("a", 1)).unwrap();
         assert_eq!(settle(false), Ok("a".to_owned()));
+
         for (other, words) in [
             (meta("b", 1), "belongs to cluster b"),
             (meta("a", 2), "belongs to node 2"),
@@ -291,6 +313,7 @@ mod tests {
         let randomness = SeededRandomness::new(7);
         let config = config("");
         run_format(&disk, &config, &format!("-t {CLUSTER} -s")).unwrap();
+
         let settle =
             || settle(disk.clone(), &randomness, &config, false).map_err(|error| error.to_string());
         let partition = Path::new("/d2/orders-0");
@@ -298,6 +321,7 @@ mod tests {
         settle().expect("an empty folder contains no data");
         disk.replace_file(&partition.join("partition.metadata"), b"version: 0\n")
             .unwrap();
+
         let error = settle().unwrap_err();
         assert!(
             error.contains(
@@ -305,6 +329,7 @@ mod tests {
             ),
             "{error}"
         );
+
         disk.create_directories(Path::new("/d1/__cluster_metadata-0/quorum"))
             .unwrap();
         settle().expect_err("the store is empty");
@@ -312,11 +337,13 @@ mod tests {
             .unwrap();
         settle().unwrap();
         disk.remove_file(Path::new("/d2/meta.properties")).unwrap();
+
         let error = settle().unwrap_err();
         assert!(
             error.contains("/d2 holds data (orders-0) but no meta.properties"),
             "{error}"
         );
+
         let error = run_format(&disk, &config, &format!("-t {CLUSTER} -s -g")).unwrap_err();
         assert!(
             error.contains("/d2 holds data (orders-0) but no meta.properties"),
@@ -329,18 +356,21 @@ mod tests {
         let mut found = BTreeMap::new();
         for entry in disk.list(folder).unwrap() {
             let path = folder.join(&entry.name);
+
             if entry.is_directory {
                 found.extend(files(disk, &path));
             } else {
                 found.insert(path.clone(), disk.read_to_end(&path).unwrap());
             }
         }
+
         found
     }
 
     #[test]
     fn log_directories_of_apache_kafka_are_rejected_and_unchanged() {
         let disk = SimulatedDisk::new(1);
+
         // A node with everything in `log.dirs`, and one with a separate disk for the metadata.
         let combined = config("");
         let separate =
@@ -348,6 +378,7 @@ mod tests {
         let meta = format!(
             "#\n#Fri Dec 18\nnode.id=1\ndirectory.id=Gw2_cqkdtVJ2RRyiRGsSag\nversion=1\ncluster.id={CLUSTER}\n"
         );
+
         for file in [
             "/d1/orders-0/00000000000000000000.log",
             "/d1/.kafka_cleanshutdown",
@@ -357,16 +388,19 @@ mod tests {
                 .unwrap();
             disk.replace_file(Path::new(file), b"x").unwrap();
         }
+
         for (config, metadata) in [(&combined, "/d1"), (&separate, "/m")] {
             let folder = Path::new(metadata).join("__cluster_metadata-0");
             disk.create_directories(&folder).unwrap();
             disk.replace_file(&folder.join("quorum-state"), b"{}")
                 .unwrap();
+
             for path in paths(config) {
                 disk.create_directories(&path).unwrap();
                 disk.replace_file(&path.join("meta.properties"), meta.as_bytes())
                     .unwrap();
             }
+
             let before = files(&disk, Path::new("/"));
             let settled = settle(disk.clone(), &SeededRandomness::new(2), config, true);
             let formatted = run_format(&disk, config, &format!("-t {CLUSTER} -s -g"));
@@ -380,9 +414,12 @@ mod tests {
                     "{error}"
                 );
             }
+
             assert_eq!(files(&disk, Path::new("/")), before);
+
             disk.remove_directory_all(&folder).unwrap();
         }
+
         // Kafka's partitions without its metadata.
         let error = settle(disk.clone(), &SeededRandomness::new(2), &combined, true).unwrap_err();
         assert!(
@@ -407,17 +444,21 @@ mod tests {
             };
             LogDirectory::format(&*disk, &path, &meta).unwrap();
         }
+
         disk.create_directories(Path::new("/d1/__cluster_metadata-0"))
             .unwrap();
         disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum-state"), b"{}")
             .unwrap();
+
         let before = files(&disk, Path::new("/"));
         assert_eq!(
             settle(disk.clone(), &SeededRandomness::new(2), &config, false).unwrap(),
             "a"
         );
         assert_eq!(files(&disk, Path::new("/")), before);
+
         disk.remove_directory_all(Path::new("/d2")).unwrap();
+
         let added = run_format(&disk, &config, "-t a --ignore-formatted").unwrap();
         assert!(
             added.starts_with("Formatting data directory /d2"),
@@ -443,17 +484,20 @@ mod tests {
         };
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/d2")).unwrap();
+
         let error = settle(&disk).unwrap_err();
         assert!(
             error.starts_with("No `meta.properties` found in /d2 "),
             "it may be a mount point: {error}"
         );
+
         let disk = SimulatedDisk::new(1);
         settle(&disk).unwrap();
         disk.remove_directory_all(Path::new("/d2")).unwrap();
         settle(&disk).expect("the node has not run yet");
         disk.create_directories(Path::new("/d1/__cluster_metadata-0/quorum"))
             .unwrap();
+
         disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum/CURRENT"), b"x")
             .unwrap();
         disk.remove_directory_all(Path::new("/d2")).unwrap();
@@ -484,6 +528,7 @@ mod tests {
         disk.create_directories(&config.metadata_log_dir).unwrap();
         disk.replace_file(&config.metadata_log_dir.join("users.csv"), b"")
             .unwrap();
+
         let error = settle(disk, &SeededRandomness::new(3), &config, true)
             .unwrap_err()
             .to_string();

@@ -31,6 +31,7 @@ pub(crate) fn keep(
     if owner.uid() == ROOT || !rustix::process::geteuid().is_root() {
         return result;
     }
+
     let given = [".lock", "bootstrap.checkpoint", METADATA_FOLDER]
         .iter()
         .try_for_each(|name| give(CWD, directory.join(name).as_os_str(), &owner));
@@ -62,6 +63,7 @@ fn give(folder: BorrowedFd<'_>, name: &OsStr, owner: &Metadata) -> io::Result<()
             AtFlags::SYMLINK_NOFOLLOW,
         )?;
     }
+
     if is_folder {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let inner = openat(folder, name, flags, Mode::empty())?;
@@ -72,5 +74,6 @@ fn give(folder: BorrowedFd<'_>, name: &OsStr, owner: &Metadata) -> io::Result<()
             }
         }
     }
+
     Ok(())
 }

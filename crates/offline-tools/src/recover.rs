@@ -55,7 +55,9 @@ impl Terminal<'_> {
             writeln!(self.out, "Nothing was changed.")?;
             return Ok(false);
         }
+
         let mut answer = String::new();
+
         if !options.yes {
             write!(self.out, "Type yes to go on: ")?;
             self.out.flush()?;
@@ -63,12 +65,14 @@ impl Terminal<'_> {
                 .read_line(&mut answer)
                 .context("cannot read the answer")?;
             writeln!(self.out)?;
+
             if !answer.trim().eq_ignore_ascii_case("yes") {
                 bail!(
                     "nothing was changed, because the answer was not yes. Without a terminal, add --yes"
                 );
             }
         }
+
         self.out.flush()?;
         Ok(true)
     }
@@ -115,6 +119,7 @@ impl LockedNode {
                 config.node_id
             );
         }
+
         Ok(locked)
     }
 }
@@ -140,6 +145,7 @@ pub fn recover(
         },
         terminal,
     )?;
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -150,6 +156,7 @@ fn run(
     terminal: &mut Terminal<'_>,
 ) -> anyhow::Result<()> {
     let open_store = machine.open_store;
+
     let on_node =
         |options: &NodeOptions,
          work: &mut dyn FnMut(&ServerConfig, &LockedNode) -> anyhow::Result<()>| {
@@ -158,12 +165,14 @@ fn run(
                 work(&config, &LockedNode::of(&machine.disk, &config)?)
             })
         };
+
     match command {
         RecoverCommand::Inspect(options) => {
             let mut folders = options.folders.clone();
             for file in &options.config {
                 folders.push(load(file)?.metadata_log_dir);
             }
+
             if options.json {
                 inspect::inspect(
                     &folders,
@@ -202,6 +211,7 @@ fn rebuild(
             config.metadata_log_dir.display()
         );
     }
+
     let recovery = match Recovery::interrupted_rebuild(&locked.node)? {
         Some(rest) => {
             writeln!(
@@ -212,9 +222,11 @@ fn rebuild(
         }
         None => plan_rebuild(options, config, locked, machine, terminal.out)?,
     };
+
     if !terminal.confirm(&options.node)? {
         return Ok(());
     }
+
     let kept = recovery.carry_out(machine.open_store)?;
     let out = &mut *terminal.out;
     writeln!(
@@ -222,21 +234,25 @@ fn rebuild(
         "Rebuilt. The former files of this node are in {}.",
         kept.display()
     )?;
+
     writeln!(out, "1. Start this node.")?;
     writeln!(
         out,
         "2. Run `dohle recover join` for every other controller, after formatting any new disk, and start it."
     )?;
+
     if config.static_voters.is_empty() && !config.controller_quorum_auto_join_enable {
         writeln!(
             out,
             "   Give each its vote with `kafka-metadata-quorum add-controller`."
         )?;
     }
+
     writeln!(
         out,
         "3. Start all brokers again. Remove those that are gone for good with `kafka-cluster unregister`."
     )?;
+
     Ok(writeln!(
         out,
         "4. Check users and ACLs, and run `dohle recover topics` and `dohle status`."
@@ -258,12 +274,14 @@ fn plan_rebuild(
         None => node.metadata(machine.open_store)?,
         Some(from) => read_source(from, node, machine)?,
     };
+
     let source = from.unwrap_or(&node.directory).display();
     let mut stale = stale.with_context(|| {
         format!(
             "{source} has no metadata. Find the latest with `dohle recover inspect`, and name its folder with --from"
         )
     })?;
+
     if let Some((host, port)) =
         (machine.running_controller)(config).filter(|_| !options.ignore_running)
     {
@@ -272,12 +290,14 @@ fn plan_rebuild(
              on as a second quorum. If you know that it has none, add --ignore-running"
         );
     }
+
     writeln!(
         out,
         "The quorum of cluster {} will be rebuilt from {source}:",
         node.cluster_id
     )?;
     inspect::describe(&stale, out)?;
+
     if let Some(own) = from.and_then(|_| node.metadata(machine.open_store).ok().flatten()) {
         writeln!(
             out,
@@ -285,15 +305,18 @@ fn plan_rebuild(
             node.directory.display()
         )?;
         inspect::describe(&own, out)?;
+
         // It may be that of an earlier rebuild from the same copy, whose epochs are in the logs.
         stale.epoch = stale.epoch.max(own.epoch);
     }
+
     writeln!(out, "What will happen:")?;
     writeln!(
         out,
         "  Node {} becomes the only voter. The cluster keeps its id, topics, users and ACLs.",
         config.node_id
     )?;
+
     writeln!(
         out,
         "  No replica counts as in sync. Each partition waits for its replicas, and elects the best log."
@@ -302,6 +325,7 @@ fn plan_rebuild(
         out,
         "  Controllers of the former quorum are refused until `dohle recover join` has been run for them."
     )?;
+
     for mirror in stale
         .image
         .mirrors()
@@ -310,7 +334,9 @@ fn plan_rebuild(
     {
         writeln!(out, "  {}", paused_mirror(&mirror.name))?;
     }
+
     writeln!(out, "{LOSSES}")?;
+
     let earlier = stale
         .image
         .brokers()
@@ -322,6 +348,7 @@ fn plan_rebuild(
             "  The brokers {earlier:?} ran an earlier release, which deletes what it truncates. Start them with this one."
         )?;
     }
+
     let now_ms = LiveClock.now_ms();
     if now_ms < stale.decided_at_ms {
         writeln!(
@@ -330,6 +357,7 @@ fn plan_rebuild(
              keeps a second rebuild from giving out the same epochs and producer ids."
         )?;
     }
+
     let target = (node, config, directory.meta().directory_id);
     Ok(Recovery::rebuild(
         target,
@@ -352,10 +380,12 @@ fn read_source(
         Some(_) => node.set_aside_metadata(&path, machine.open_store),
         None => node.metadata(machine.open_store),
     };
+
     let directory = set_aside_in.unwrap_or(from);
     if is_same_path(directory, &own.directory) {
         return Ok(read(own)?);
     }
+
     let mut found = None;
     ownership::keep(directory, || {
         let source = LockedNode::open(&machine.disk, directory)?;
@@ -367,9 +397,11 @@ fn read_source(
                 own.cluster_id
             );
         }
+
         found = read(&source.node)?;
         Ok(())
     })?;
+
     Ok(found)
 }
 
@@ -391,6 +423,7 @@ fn running_controller(config: &ServerConfig) -> Option<Address> {
         .founders()
         .into_iter()
         .map(|(_, host, port)| (host, port));
+
     config
         .controller_addresses
         .iter()
@@ -416,8 +449,10 @@ fn join(
             config.node_id
         );
     }
+
     let recovery = Recovery::join(node, config)?;
     let out = &mut *terminal.out;
+
     if recovery.is_interrupted() {
         writeln!(
             out,
@@ -427,6 +462,7 @@ fn join(
         let metadata = node.metadata(machine.open_store);
         let is_just_rebuilt =
             matches!(&metadata, Ok(Some(metadata)) if metadata.is_unstarted_rebuild());
+
         // A controller that runs may lead a second rebuilt quorum, in whose favour this one is given up.
         if is_just_rebuilt
             && !options.discard_rebuild
@@ -439,17 +475,20 @@ fn join(
                 config.node_id
             );
         }
+
         writeln!(
             out,
             "Node {} will give up the metadata in {}:",
             config.node_id,
             node.directory.display()
         )?;
+
         match metadata {
             Ok(Some(metadata)) => inspect::describe(&metadata, out)?,
             Ok(None) => writeln!(out, "  It has no metadata.")?,
             Err(error) => writeln!(out, "  It cannot be read: {error}")?,
         }
+
         writeln!(
             out,
             "It will take the metadata of the quorum that it finds, and never found one itself."
@@ -459,6 +498,7 @@ fn join(
             "Its partitions stay. It sets aside those that the quorum lacks, and records that their leaders lack."
         )?;
     }
+
     if terminal.confirm(&options.node)? {
         let kept = recovery.carry_out(machine.open_store)?;
         writeln!(
@@ -467,6 +507,7 @@ fn join(
             kept.display()
         )?;
     }
+
     Ok(())
 }
 
@@ -482,6 +523,7 @@ fn addresses(
             bail!("--voters names node {id} twice");
         }
     }
+
     let moves = node.plan_moves(config, &options.voters, open_store)?;
     for (id, (old_host, old_port), (host, port)) in &moves {
         writeln!(
@@ -490,6 +532,7 @@ fn addresses(
             config.node_id
         )?;
     }
+
     if moves.is_empty() {
         writeln!(
             terminal.out,
@@ -497,10 +540,12 @@ fn addresses(
             config.node_id
         )?;
     }
+
     writeln!(
         terminal.out,
         "Nothing can be lost: the voters and their metadata stay as they are."
     )?;
+
     if terminal.confirm(&options.node)? {
         node.move_voters(&moves)?;
         writeln!(
@@ -508,5 +553,6 @@ fn addresses(
             "Done. Do the same for the other voters, put the new addresses in all configurations, and start the nodes."
         )?;
     }
+
     Ok(())
 }

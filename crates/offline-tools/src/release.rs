@@ -26,11 +26,13 @@ pub(crate) fn release(
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
     let directories = LockedDirectories::open(disk, config)?;
+
     // A broker in a running cluster has replicas, and tombstones in one of them would make them diverge. Only a single
     // node gets past this.
     if !config.roles.broker {
         return release_voter(disk, config, options, open_store, out);
     }
+
     ensure!(
         !config.controller_listeners.is_empty() && !config.controller_addresses.is_empty(),
         "Apache Kafka could not start with these settings: add a controller listener to listeners, and its address to \
@@ -41,6 +43,7 @@ pub(crate) fn release(
         "Apache Kafka cannot use Dohle's remote storage: turn it off for all topics, and then remove \
          remote.log.storage.system.enable"
     );
+
     let target = ReleaseTarget {
         is_at_least_4_4: options
             .kafka_version
@@ -48,6 +51,7 @@ pub(crate) fn release(
         has_dynamic_quorum: config.static_voters.is_empty(),
         endpoints: controller_endpoints(config),
     };
+
     let release = Release::plan(
         disk,
         &config.metadata_log_dir,
@@ -55,6 +59,7 @@ pub(crate) fn release(
         &target,
         open_store,
     )?;
+
     match release.found() {
         None => writeln!(
             out,
@@ -68,21 +73,26 @@ pub(crate) fn release(
             describe(found, out)?;
         }
     }
+
     if options.handover.dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(());
     }
+
     out.flush()?;
+
     if release.found().is_some() {
         for directory in &directories.locked {
             leftovers::remove(disk, config, directory, out)?;
         }
     }
+
     release.carry_out()?;
     writeln!(
         out,
         "Released. Apache Kafka can start with the same configuration as before."
     )?;
+
     Ok(())
 }
 
@@ -97,6 +107,7 @@ fn release_voter(
         options.kafka_version.is_none(),
         "--kafka-version is only for a single node. A voter returns to the release from which it was adopted, or to a later one"
     );
+
     let release = Release::plan_voter(disk, &config.metadata_log_dir, config, open_store)?;
     match release.found() {
         None => writeln!(
@@ -105,16 +116,19 @@ fn release_voter(
         )?,
         Some(found) => describe_voter(found, out)?,
     }
+
     if options.handover.dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(());
     }
+
     out.flush()?;
     release.carry_out()?;
     writeln!(
         out,
         "Released. Apache Kafka can start with the same configuration as before."
     )?;
+
     Ok(())
 }
 
@@ -127,6 +141,7 @@ fn describe_voter(found: &ReleasedMetadata, out: &mut dyn Write) -> std::io::Res
         log,
         ..
     } = found;
+
     writeln!(
         out,
         "Found metadata up to offset {end_offset} (topics: {topics}, partitions: {partitions})."
@@ -135,19 +150,23 @@ fn describe_voter(found: &ReleasedMetadata, out: &mut dyn Write) -> std::io::Res
         out,
         "This voter will continue there with Apache Kafka, in epoch {epoch}:"
     )?;
+
     let (files, dropped) = match log {
         ReleasedLog::Restored { dropped } => ("the files that it had before the adoption", dropped),
         ReleasedLog::Checkpoint { dropped } => {
             ("a checkpoint with the committed metadata", dropped)
         }
     };
+
     writeln!(out, "  It gets {files}.")?;
+
     if *dropped > 0 {
         writeln!(
             out,
             "  The last entries of its log ({dropped}) are dropped, because Apache Kafka's voters have gone on without it."
         )?;
     }
+
     writeln!(
         out,
         "  Apache Kafka's voters elect a leader once they are the majority."
@@ -164,6 +183,7 @@ fn controller_endpoints(config: &ServerConfig) -> Endpoints {
             .unwrap_or_else(|| "localhost".to_owned()),
         port: listener.port,
     };
+
     Endpoints(config.controller_listeners.iter().map(endpoint).collect())
 }
 
@@ -173,6 +193,7 @@ fn describe(found: &ReleasedMetadata, out: &mut dyn Write) -> anyhow::Result<()>
         "Found metadata up to offset {} in epoch {} (topics: {}, partitions: {}).",
         found.end_offset, found.epoch, found.topics, found.partitions
     )?;
+
     if found.is_at_least_4_4 {
         writeln!(
             out,
@@ -181,6 +202,7 @@ fn describe(found: &ReleasedMetadata, out: &mut dyn Write) -> anyhow::Result<()>
     } else {
         writeln!(out, "Apache Kafka will continue there:")?;
     }
+
     writeln!(
         out,
         "  Records, committed offsets and settings stay as they are, in their folders."
@@ -189,6 +211,7 @@ fn describe(found: &ReleasedMetadata, out: &mut dyn Write) -> anyhow::Result<()>
         out,
         "  Records of groups that other groups have replaced get their tombstones."
     )?;
+
     for (name, present, new) in &found.changed_levels {
         if new > present {
             writeln!(out, "  {name} changes from {present} back to {new}.")?;
@@ -199,22 +222,27 @@ fn describe(found: &ReleasedMetadata, out: &mut dyn Write) -> anyhow::Result<()>
             )?;
         }
     }
+
     if !found.removed_settings.is_empty() {
         writeln!(
             out,
             "  Kafka 4.3 does not know these settings. They are removed, unless you use --kafka-version 4.4:"
         )?;
     }
+
     list_settings(&found.removed_settings, out)?;
+
     if found.has_dohle_state {
         writeln!(
             out,
             "  dohle.version is turned off, and Dohle's own metadata record is removed."
         )?;
     }
+
     if !found.own_settings.is_empty() {
         writeln!(out, "  Only Dohle has these settings. They are removed:")?;
     }
+
     list_settings(&found.own_settings, out)
 }
 
@@ -232,8 +260,10 @@ fn list_settings(
                 format!("the subscription {subscription}")
             }
         };
+
         writeln!(out, "    {name}={value} of {owner}")?;
     }
+
     Ok(())
 }
 
@@ -273,7 +303,9 @@ mod tests {
                 &format!("-t {CLUSTER} --no-initial-controllers"),
             )
             .unwrap();
+
             let before = all_files(&disk, "/".as_ref());
+
             let options = ReleaseOptions {
                 handover: HandoverOptions {
                     config: "s".into(),
@@ -281,6 +313,7 @@ mod tests {
                 },
                 kafka_version,
             };
+
             let open_store = |_: &std::path::Path| Err(std::io::Error::other("not reached"));
             let released = release(
                 &(disk.clone() as Arc<dyn Disk>),
@@ -289,6 +322,7 @@ mod tests {
                 &open_store,
                 &mut Vec::new(),
             );
+
             let refusal = released.unwrap_err().to_string();
             assert!(refusal.contains(words), "{refusal}");
             assert_eq!(all_files(&disk, "/".as_ref()), before);

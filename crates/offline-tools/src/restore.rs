@@ -59,6 +59,7 @@ impl Request {
             "{id} is the id of a former cluster, whose nodes must never join the new one: leave out --cluster-id, or \
              take another from `dohle storage random-uuid`"
         );
+
         plan.check_damage(self.accepts_damage)
     }
 }
@@ -89,12 +90,14 @@ pub async fn restore(
         .first()
         .context("the new cluster needs a broker")?;
     let _locks = node.prepare()?;
+
     let (claim, plan) = if request.takes_over {
         let taken = takeover::take_over(source, &node.config.topic_defaults, request, out).await;
         taken.context("the takeover is unfinished, and the former cluster may be fenced already; repeat the command")?
     } else {
         let plan = Plan::read(source, &node.config.topic_defaults, false, out).await?;
         request.check(&plan)?;
+
         (
             BucketClaim {
                 folder: plan.folder.clone(),
@@ -104,6 +107,7 @@ pub async fn restore(
             plan,
         )
     };
+
     let is_broker = node.config.roles.broker;
     let offsets_broker = if is_broker {
         node.config.node_id
@@ -116,11 +120,13 @@ pub async fn restore(
         offsets_directory: DirectoryId(node.environment.randomness.uuid()),
     };
     let image = image::restored_image(&restored, request, &claim, node.environment)?;
+
     node.write(
         &request.cluster_id,
         Some(image),
         is_broker.then_some((&restored.plan, restored.offsets_directory)),
     )?;
+
     Ok(restored)
 }
 
@@ -156,5 +162,6 @@ async fn with_progress<T, E: Into<anyhow::Error>>(
             next_line = Instant::now() + PROGRESS_INTERVAL;
         }
     }
+
     Ok(results)
 }

@@ -33,14 +33,18 @@ fn parse_lines(
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         // Nobody could log in with a password that was misread.
         ensure!(
             !line.contains(char::REPLACEMENT_CHARACTER),
             "line {number} is not UTF-8: save the file as UTF-8"
         );
+
         credentials.push(parse(line, randomness).with_context(|| format!("line {number}"))?);
     }
+
     ensure!(!credentials.is_empty(), "the file has no credential");
+
     Ok(credentials)
 }
 
@@ -56,6 +60,7 @@ pub(crate) fn parse(
     let hash = hash.with_context(|| {
         format!("--add-scram: {mechanism} is neither SCRAM-SHA-256 nor SCRAM-SHA-512")
     })?;
+
     let inner = rest
         .trim()
         .strip_prefix('[')
@@ -63,6 +68,7 @@ pub(crate) fn parse(
     let inner = inner.context("--add-scram: the attributes must be in square brackets")?;
     let mut name = None;
     let mut password = None;
+
     let mut salted = None;
     let mut salt = None;
     let mut iterations = ITERATIONS_MIN;
@@ -71,6 +77,7 @@ pub(crate) fn parse(
             .split_once('=')
             .context("--add-scram: an attribute has no value")?;
         let value = value.trim().trim_matches('"');
+
         match key.trim().to_ascii_lowercase().as_str() {
             "name" => name = Some(value.to_owned()),
             "password" => password = Some(value.to_owned()),
@@ -96,6 +103,7 @@ pub(crate) fn parse(
             other => bail!("--add-scram: there is no attribute {other}"),
         }
     }
+
     let name = name
         .filter(|name| !name.is_empty())
         .context("--add-scram: you must supply 'name'")?;
@@ -103,12 +111,14 @@ pub(crate) fn parse(
         (ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations),
         "--add-scram: the 'iterations' value must be from {ITERATIONS_MIN} to {ITERATIONS_MAX}"
     );
+
     let (salt, salted) = match (password, salted, salt) {
         (Some(password), None, salt) => {
             ensure!(
                 !password.is_empty(),
                 "--add-scram: the password must not be empty"
             );
+
             let salt = salt.unwrap_or_else(|| {
                 let mut salt = vec![0; SALT_BYTES];
                 randomness.fill(&mut salt);
@@ -121,10 +131,12 @@ pub(crate) fn parse(
         (None, Some(_), None) => bail!("--add-scram: you must supply 'salt' with 'saltedpassword'"),
         _ => bail!("--add-scram: you must supply one of 'password' or 'saltedpassword'"),
     };
+
     ensure!(
         !salted.is_empty(),
         "--add-scram: the salted password must not be empty"
     );
+
     let keys = hash.keys(&salted, &salt, iterations);
     Ok(UserScramCredentialRecord {
         name,
@@ -159,6 +171,7 @@ mod tests {
             ),
             ("alice", 2, 8192, 32)
         );
+
         let salted = ScramHash::Sha512.salted_password("s3cret", &made.salt, 8192);
         let salt = STANDARD.encode(&made.salt);
         let salted = STANDARD.encode(salted);
@@ -172,6 +185,7 @@ mod tests {
     fn file_has_a_credential_on_each_line() {
         let first = "SCRAM-SHA-256=[name=ada,password=gr\u{fc}n]";
         let second = "SCRAM-SHA-512=[name=bob,password=b c]";
+
         let randomness = SeededRandomness::new(1);
         let expected = [first, second].map(|text| parse(text, &randomness).unwrap());
         let from_windows = format!("\u{feff}# Users\r\n{first} \r\n\r\n{second}");

@@ -33,6 +33,7 @@ pub(crate) fn check_no_letters_wait(
             let replayed =
                 internal_logs::replay(&log.reader(), |key, value| Ok(archiving.note(key, value)?));
             replayed.with_context(|| format!("cannot read {partition}"))?;
+
             log.close()
                 .with_context(|| format!("cannot close {partition}"))?;
             groups.extend(
@@ -42,11 +43,13 @@ pub(crate) fn check_no_letters_wait(
             );
         }
     }
+
     ensure!(
         groups.is_empty(),
         "these share groups have dead letters that are not written yet, which Kafka 4.3 cannot load: {}. Start Dohle, and run a \
          consumer of each until its letters are in the dead-letter topic, or reset its offsets. For Kafka 4.4, use --kafka-version 4.4",
         Vec::from_iter(groups).join(", ")
     );
+
     Ok(())
 }

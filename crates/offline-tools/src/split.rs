@@ -56,6 +56,7 @@ pub(crate) fn check_not_split(disk: &dyn Disk, config: &ServerConfig) -> anyhow:
     if !config.roles.controller {
         return Ok(());
     }
+
     for path in if config.roles.broker {
         log_directories::paths(config)
     } else {
@@ -73,6 +74,7 @@ pub(crate) fn check_not_split(disk: &dyn Disk, config: &ServerConfig) -> anyhow:
             path.join(METADATA_FOLDER).join(VOTE).display()
         );
     }
+
     Ok(())
 }
 
@@ -103,6 +105,7 @@ pub(crate) fn split(
         .as_deref()
         .map(|path| disk.absolute(path))
         .transpose()?;
+
     let is_shared = config.log_dirs.contains(home);
     let is_decided = has_moved(disk, home)?;
     let earlier = if is_shared {
@@ -131,17 +134,23 @@ pub(crate) fn split(
             )
         }
     };
+
     if is_decided {
         check_copy(disk, home, &target)?;
     }
+
     let is_kafkas = is_kafkas(disk, if is_decided { &target } else { home })?;
+
     if is_shared && !is_decided {
         check_target(disk, config, &target, earlier.is_some())?;
     }
+
     let is_marked = !is_shared && has_moved(disk, &config.log_dirs[0])?;
+
     if !is_shared {
         marks(disk, config)?;
     }
+
     let configurations =
         Configurations::plan(disk, config, options, &target, is_decided || is_marked)?;
     let _lock = if is_shared && disk.facts(&target)?.is_some() {
@@ -150,6 +159,7 @@ pub(crate) fn split(
         None
     };
     let [broker, controller] = configurations.paths().map(Path::display);
+
     if options.dry_run {
         for folder in configurations
             .paths()
@@ -163,6 +173,7 @@ pub(crate) fn split(
                 folder.display()
             );
         }
+
         writeln!(
             out,
             "The metadata would be in {}, and the settings in {controller} and {broker}.",
@@ -170,21 +181,26 @@ pub(crate) fn split(
         )?;
         return Ok(writeln!(out, "Nothing was changed.")?);
     }
+
     if is_shared && disk.facts(&target)?.is_none() {
         files.create_folder(home, &target)?;
     }
+
     configurations.write(files, &options.config)?;
+
     let done = if is_shared {
         move_out(files, home, &target, is_decided)
     } else {
         mark(files, &config.log_dirs[0], &target)
     };
     done.context("the split is not complete: repeat the command")?;
+
     writeln!(
         out,
         "Split. The metadata is in {}. Start the controller and the broker:",
         target.display()
     )?;
+
     let program = if is_kafkas {
         "kafka-server-start.sh"
     } else {
@@ -194,11 +210,13 @@ pub(crate) fn split(
         out,
         "  {program} {controller}\n  dohle server --config {broker}"
     )?;
+
     writeln!(
         out,
         "`dohle storage merge --config {}` makes them one node again.",
         options.config.display()
     )?;
+
     Ok(())
 }
 
@@ -206,25 +224,32 @@ fn move_out(files: &Files<'_>, home: &Path, target: &Path, is_decided: bool) -> 
     let from = home.join(METADATA_FOLDER);
     let to = target.join(METADATA_FOLDER);
     let identity = home.join(IDENTITY);
+
     if !is_decided {
         write_location(files, home, target)?;
+
         // The node may have run since an earlier attempt.
         files.remove(&to)?;
         files.create_folder(&from, &to)?;
         files.copy_contents(&from, &to, None)?;
+
         for name in BOOTSTRAP_FILES {
             files.copy_if_present(&home.join(name), &target.join(name))?;
         }
+
         files.write(&identity, &from.join(VOTE), MOVED)?;
     }
+
     // The process that has written the sentence may have ended before that was durable.
     files.sync(&from)?;
     files.clear(&from, VOTE)?;
+
     if files.disk.facts(&target.join(IDENTITY))?.is_none() {
         // A dynamic quorum knows its voter by this directory's id, and the controller knows the broker's replicas by
         // it.
         files.copy_if_present(&identity, &target.join(IDENTITY))?;
     }
+
     files.sync(target)
 }
 
@@ -263,10 +288,12 @@ fn marks<'a>(disk: &dyn Disk, config: &'a ServerConfig) -> anyhow::Result<Vec<&'
             "{} was split from {shown}: use the configuration file from before the split",
             home.display()
         );
+
         if is_marked || disk.facts(&path.join(LOCATION))?.is_some() {
             marked.push(path);
         }
     }
+
     Ok(marked)
 }
 
@@ -277,6 +304,7 @@ fn remove_mark(files: &Files<'_>, directory: &Path) -> anyhow::Result<()> {
     if files.disk.facts(&folder)?.is_some() {
         files.clear(&folder, VOTE)?;
     }
+
     files.remove(&folder)?;
     files.remove(&directory.join(LOCATION))
 }
@@ -304,23 +332,29 @@ pub(crate) fn merge(
     } else {
         marks(disk, config)?
     };
+
     let source = location(disk, home)?;
     let is_away = has_moved(disk, home)?;
     ensure!(source.is_some() || !is_away, "{}", lost_location(home));
+
     let holder = source.as_deref().filter(|_| is_away).unwrap_or(home);
+
     match &source {
         Some(source) if is_away => check_copy(disk, home, source)?,
         Some(source) => check_unformatted(disk, home, source)?,
         None => {}
     }
+
     let is_kafkas = is_kafkas(disk, holder)?;
     let _lock = match &source {
         Some(source) if disk.facts(source)?.is_some() => Some(lock(files, home, source)?),
         _ => None,
     };
+
     if !is_kafkas && (is_away || !marked.is_empty()) {
         may_merge(holder)?;
     }
+
     if source.is_none() && marked.is_empty() {
         writeln!(
             out,
@@ -342,19 +376,23 @@ pub(crate) fn merge(
                 .iter()
                 .try_for_each(|directory| remove_mark(files, directory)),
         };
+
         done.context("the merge is not complete: repeat the command")?;
         writeln!(out, "Merged. The metadata is in {}.", home.display())?;
+
         for (path, result) in &retired {
             match result {
                 Ok(renamed) => writeln!(out, "{} is now {}.", path.display(), renamed.display())?,
                 Err(error) => writeln!(out, "{} cannot be renamed: {error:#}.", path.display())?,
             }
         }
+
         writeln!(
             out,
             "Do not use the files of the split again. If you have edited them, repeat that in the original file."
         )?;
     }
+
     let program = if is_kafkas {
         "kafka-server-start.sh"
     } else {
@@ -365,28 +403,35 @@ pub(crate) fn merge(
         "Start the node as one process:\n  {program} {}",
         file.display()
     )?;
+
     Ok(())
 }
 
 fn move_back(files: &Files<'_>, home: &Path, source: &Path, is_away: bool) -> anyhow::Result<()> {
     let from = source.join(METADATA_FOLDER);
     let to = home.join(METADATA_FOLDER);
+
     if is_away {
         files.remove(&source.join(IDENTITY))?;
         files.clear(&to, VOTE)?;
         files.copy_contents(&from, &to, Some(VOTE))?;
+
         for name in BOOTSTRAP_FILES {
             files.copy_if_present(&source.join(name), &home.join(name))?;
         }
+
         if !files.copy_if_present(&from.join(VOTE), &to.join(VOTE))? {
             files.remove(&to.join(VOTE))?;
         }
     }
+
     // The process that has restored the vote may have ended before that was durable.
     files.sync(&to)?;
+
     for name in [METADATA_FOLDER].into_iter().chain(BOOTSTRAP_FILES) {
         files.remove(&source.join(name))?;
     }
+
     files.remove(&home.join(LOCATION))
 }
 
@@ -396,6 +441,7 @@ fn lock_node(files: &Files<'_>, config: &ServerConfig) -> anyhow::Result<Vec<Box
         config.roles.broker && config.roles.controller,
         "this command needs the configuration file of the whole node, with process.roles=broker,controller"
     );
+
     let locks = log_directories::paths(config).into_iter().map(|path| {
         let owner = LogDirectory::read_meta(files.disk, &path)?.node_id;
         let node_id = config.node_id.0;
@@ -404,8 +450,10 @@ fn lock_node(files: &Files<'_>, config: &ServerConfig) -> anyhow::Result<Vec<Box
             "{} belongs to node {owner}, but node.id is {node_id}",
             path.display()
         );
+
         lock(files, &path, &path)
     });
+
     locks.collect()
 }
 
@@ -413,6 +461,7 @@ fn lock_node(files: &Files<'_>, config: &ServerConfig) -> anyhow::Result<Vec<Box
 fn lock(files: &Files<'_>, home: &Path, directory: &Path) -> anyhow::Result<Box<dyn DiskLock>> {
     let path = directory.join(".lock");
     let is_new = files.disk.facts(&path)?.is_none();
+
     let lock = files
         .disk
         .lock(&path)
@@ -429,9 +478,11 @@ fn lock(files: &Files<'_>, home: &Path, directory: &Path) -> anyhow::Result<Box<
             }
             .into(),
         })?;
+
     if is_new {
         (files.inherit_access)(&home.join(IDENTITY), &path)?;
     }
+
     Ok(lock)
 }
 
@@ -465,6 +516,7 @@ fn check_target(
         is_plain,
         "{shown} cannot be written as a value of log.dirs: choose another name"
     );
+
     for path in &config.log_dirs {
         // Kafka does not start with a folder in a log directory that is no partition.
         ensure!(
@@ -472,9 +524,11 @@ fn check_target(
             "{shown} is in log.dirs: choose a folder outside of them"
         );
     }
+
     if is_begun {
         return check_unformatted(disk, &config.metadata_log_dir, target);
     }
+
     if disk.facts(target)?.is_some() {
         let entries = disk
             .list(target)
@@ -489,6 +543,7 @@ fn check_target(
             );
         }
     }
+
     Ok(())
 }
 
@@ -502,6 +557,7 @@ fn check_unformatted(disk: &dyn Disk, home: &Path, directory: &Path) -> anyhow::
         home.join(METADATA_FOLDER).display(),
         directory.display()
     );
+
     Ok(())
 }
 
@@ -513,6 +569,7 @@ fn check_copy(disk: &dyn Disk, home: &Path, directory: &Path) -> anyhow::Result<
         "the metadata has moved to {shown}, but there is none. Mount that disk, or correct the path in {}",
         home.join(LOCATION).display()
     );
+
     if let Some(found) = log_directories::owner(disk, directory)? {
         let own = LogDirectory::read_meta(disk, home)?;
         ensure!(
@@ -521,6 +578,7 @@ fn check_copy(disk: &dyn Disk, home: &Path, directory: &Path) -> anyhow::Result<
             home.display()
         );
     }
+
     Ok(())
 }
 
@@ -534,12 +592,14 @@ fn location(disk: &dyn Disk, home: &Path) -> anyhow::Result<Option<PathBuf>> {
     let Some(bytes) = files::read(disk, &file)? else {
         return Ok(None);
     };
+
     let path = PathBuf::from(String::from_utf8_lossy(&bytes).trim());
     ensure!(
         path.is_absolute(),
         "{} must contain the absolute path of the controller's directory",
         file.display()
     );
+
     Ok(Some(path))
 }
 

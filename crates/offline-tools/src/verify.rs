@@ -76,6 +76,7 @@ impl Problems<'_> {
             "problem": finding.problem,
             "consequence": finding.consequence,
         });
+
         self.add(finding, &json)
     }
 }
@@ -87,14 +88,17 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> anyhow::Result<ExitCode> {
     let started = Instant::now();
+
     if options.json {
         write!(out, "{{\"problems\": [")?;
     }
+
     let mut problems = Problems {
         out,
         is_json: options.json,
         count: 0,
     };
+
     let mut logs = Vec::new();
     for folder in &options.folders {
         match StoredLogs::find(disk, folder) {
@@ -105,6 +109,7 @@ pub(crate) fn run(
                         "{folder} is in use: the records that the node is writing are not checked"
                     ));
                 }
+
                 found
                     .findings
                     .iter()
@@ -119,6 +124,7 @@ pub(crate) fn run(
             }
         }
     }
+
     let CheckedAmount {
         partitions,
         segments,
@@ -127,6 +133,7 @@ pub(crate) fn run(
         bytes,
         kept_files,
     } = verify(logs, &mut problems)?;
+
     let Problems {
         out,
         count: problems,
@@ -137,6 +144,7 @@ pub(crate) fn run(
     } else {
         ExitCode::FAILURE
     };
+
     if options.json {
         let checked = json!({ "partitions": partitions, "segments": segments, "batches": batches, "records": records, "bytes": bytes });
         writeln!(
@@ -145,6 +153,7 @@ pub(crate) fn run(
         )?;
         return Ok(status);
     }
+
     if kept_files > 0 {
         let files = counted(kept_files, "file");
         writeln!(
@@ -152,6 +161,7 @@ pub(crate) fn run(
             "{files} with data that earlier starts have removed from damaged logs (*.damaged)"
         )?;
     }
+
     let result = if problems == 0 {
         "no problems".to_owned()
     } else {
@@ -167,15 +177,18 @@ pub(crate) fn run(
         size(bytes),
         started.elapsed().as_secs_f64()
     )?;
+
     Ok(status)
 }
 
 /// Checks the logs in parallel, the largest first. Returns what was checked.
 fn verify(mut logs: Vec<StoredLog>, problems: &mut Problems<'_>) -> anyhow::Result<CheckedAmount> {
     logs.sort_by_key(|log| std::cmp::Reverse(log.size_bytes()));
+
     let count = logs.len() as u64;
     let total = logs.iter().map(StoredLog::size_bytes).sum();
     let read = Arc::new(AtomicU64::new(0));
+
     let (sender, events) = sync_channel(QUEUED_MAX);
     let threads = std::thread::available_parallelism()
         .map_or(1, NonZeroUsize::get)
@@ -186,6 +199,7 @@ fn verify(mut logs: Vec<StoredLog>, problems: &mut Problems<'_>) -> anyhow::Resu
         let read = Arc::clone(&read);
         pool.spawn(Box::new(move || verify_one(&log, &read, &sender)));
     }
+
     drop(sender);
     let (verified, done) = print(&events, &Progress::new(total, read), problems)?;
     anyhow::ensure!(done == count, "the check of a partition has failed");
@@ -222,11 +236,13 @@ fn print(
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => break,
         }
+
         if Instant::now() >= next_report {
             progress.report(problems.count);
             next_report = Instant::now() + progress.interval;
         }
     }
+
     progress.clear();
     Ok((verified, done))
 }
@@ -266,6 +282,7 @@ impl Progress {
             size(self.total_bytes),
             counted(problems as u64, "problem")
         );
+
         if self.is_terminal {
             let _ = write!(io::stderr(), "\r\x1b[K{text}");
         } else {

@@ -18,6 +18,7 @@ pub(super) fn code(message: &Message) -> String {
         true,
         &mut done,
     );
+
     out
 }
 
@@ -36,13 +37,17 @@ fn structs(
             "{}: struct {name} has two different definitions",
             message.name
         );
+
         return;
     }
+
     done.insert(name.to_owned(), fields.to_vec());
+
     let _ = writeln!(
         out,
         "/// {doc}\n#[derive(Clone, Debug, PartialEq)]\npub struct {name} {{"
     );
+
     for field in fields {
         let _ = writeln!(
             out,
@@ -53,18 +58,23 @@ fn structs(
             rust_type(field)
         );
     }
+
     out.push_str("}\n");
+
     let _ = writeln!(
         out,
         "impl Default for {name} {{\nfn default() -> Self {{\nSelf {{"
     );
+
     for field in fields {
         let _ = writeln!(out, "{}: {},", snake(&field.name), default_value(field));
     }
+
     out.push_str("}\n}\n}\n");
 
     let within = message.versions;
     let flexible = message.flexible.condition(within);
+
     if top {
         let _ = writeln!(
             out,
@@ -74,12 +84,14 @@ fn structs(
     } else {
         let _ = writeln!(out, "impl {name} {{");
     }
+
     let visibility = if top { "" } else { "pub(crate) " };
     // Decoding.
     let _ = writeln!(
         out,
         "#[allow(unused_variables, clippy::needless_update, clippy::default_trait_access, reason = \"the same code is generated for all\")]\n{visibility}fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {{"
     );
+
     if top {
         let _ = writeln!(
             out,
@@ -87,19 +99,23 @@ fn structs(
             within.min, within.max
         );
     }
+
     let mutable = if fields.is_empty() { "" } else { "mut " };
     let _ = writeln!(
         out,
         "let flexible = {};\nlet {mutable}value = Self::default();",
         flexible.expression()
     );
+
     for field in fields {
         let plain = plain_condition(field, within);
         if plain == Condition::Never {
             continue;
         }
+
         let read = read_expression(field, within, "reader", false);
         let assign = format!("value.{} = {read};", snake(&field.name));
+
         match plain {
             Condition::Always => {
                 let _ = writeln!(out, "{assign}");
@@ -110,13 +126,16 @@ fn structs(
             Condition::Never => {}
         }
     }
+
     if flexible != Condition::Never {
         out.push_str("if flexible {\n");
+
         let tagged: Vec<&Field> = fields.iter().filter(|field| field.tag.is_some()).collect();
         if tagged.is_empty() {
             out.push_str("reader.skip_tagged_fields()?;\n");
         } else {
             out.push_str("reader.tagged_fields(|tag, reader| {\nmatch tag {\n");
+
             for field in tagged {
                 let condition = field.tagged.condition(within);
                 let guard = match condition {
@@ -124,6 +143,7 @@ fn structs(
                     Condition::Never => continue,
                     Condition::If(text) => format!(" if {text}"),
                 };
+
                 let read = read_expression(field, within, "reader", true);
                 let _ = writeln!(
                     out,
@@ -132,11 +152,15 @@ fn structs(
                     snake(&field.name)
                 );
             }
+
             out.push_str("_ => return Ok(false),\n}\nOk(true)\n})?;\n");
         }
+
         out.push_str("}\n");
     }
+
     out.push_str("Ok(value)\n}\n");
+
     // Encoding.
     // A large response is encoded part by part.
     let encoder_visibility = if top {
@@ -149,6 +173,7 @@ fn structs(
         "#[allow(unused_variables, clippy::default_trait_access, clippy::float_cmp, reason = \"the same code is generated for all\")]\n{encoder_visibility}fn encode(&self, writer: &mut Writer, version: i16) {{\nlet flexible = {};",
         flexible.expression()
     );
+
     if top {
         let _ = writeln!(
             out,
@@ -156,6 +181,7 @@ fn structs(
             within.min, within.max
         );
     }
+
     for field in fields {
         let write = write_statement(
             field,
@@ -164,6 +190,7 @@ fn structs(
             "writer",
             false,
         );
+
         match plain_condition(field, within) {
             Condition::Always => {
                 let _ = writeln!(out, "{write}");
@@ -174,6 +201,7 @@ fn structs(
             Condition::Never => {}
         }
     }
+
     if flexible != Condition::Never {
         let mut tagged: Vec<&Field> = fields
             .iter()
@@ -181,11 +209,14 @@ fn structs(
                 field.tag.is_some() && field.tagged.condition(within) != Condition::Never
             })
             .collect();
+
         tagged.sort_by_key(|field| field.tag);
+
         if tagged.is_empty() {
             out.push_str("if flexible { writer.unsigned_varint(0); }\n");
         } else {
             out.push_str("if flexible {\nlet mut count = 0_u32;\n");
+
             for field in &tagged {
                 let _ = writeln!(
                     out,
@@ -195,9 +226,12 @@ fn structs(
                     differs(field)
                 );
             }
+
             out.push_str("writer.unsigned_varint(count);\n");
+
             for field in &tagged {
                 let tag = field.tag.expect("filtered");
+
                 let write = write_statement(
                     field,
                     within,
@@ -205,18 +239,23 @@ fn structs(
                     "writer",
                     true,
                 );
+
                 let _ = writeln!(
                     out,
                     "if present_{tag} {{\nwriter.tagged_field({tag}, |writer| {{ {write} }});\n}}"
                 );
             }
+
             out.push_str("}\n");
         }
     }
+
     out.push_str("}\n");
+
     if fields.iter().any(|field| field.name == "ThrottleTimeMs") {
         out.push_str("fn throttle_time_ms_mut(&mut self) -> Option<&mut i32> { Some(&mut self.throttle_time_ms) }\n");
     }
+
     if fields.iter().any(has_errors) {
         let _ = writeln!(
             out,
@@ -228,7 +267,9 @@ fn structs(
             .for_each(|field| visit_errors(out, field));
         out.push_str("}\n");
     }
+
     out.push_str("}\n");
+
     for field in fields {
         if !field.children.is_empty() {
             let child = element(&field.kind);
@@ -283,6 +324,7 @@ fn plain_condition(field: &Field, within: Versions) -> Condition {
     if field.tag.is_none() {
         return field.versions.condition(within);
     }
+
     let max = field.versions.max.min(field.tagged.min - 1);
     Versions {
         min: field.versions.min,
@@ -320,6 +362,7 @@ fn rust_type(field: &Field) -> String {
         .kind
         .strip_prefix("[]")
         .map_or_else(|| of(&field.kind), |kind| format!("Vec<{}>", of(kind)));
+
     if field.nullable.is_empty() {
         inner
     } else {
@@ -338,6 +381,7 @@ fn default_value(field: &Field) -> String {
     if nullable && field.default == "null" {
         return "None".to_owned();
     }
+
     let value = match field.kind.as_str() {
         "bool" => field.default.eq_ignore_ascii_case("true").to_string(),
         "float64" => {
@@ -360,6 +404,7 @@ fn default_value(field: &Field) -> String {
         kind if kind.starts_with("[]") => "Vec::new()".to_owned(),
         kind => format!("{}::default()", pascal(kind)),
     };
+
     if nullable {
         format!("Some({value})")
     } else {
@@ -370,6 +415,7 @@ fn default_value(field: &Field) -> String {
 /// Generates the check whether a tagged field differs from its default value and must be written.
 fn differs(field: &Field) -> String {
     let name = format!("self.{}", snake(&field.name));
+
     if field.nullable.is_empty() {
         match field.kind.as_str() {
             "bool" => {
@@ -388,6 +434,7 @@ fn differs(field: &Field) -> String {
     } else if field.default == "null" {
         return format!("{name}.is_some()");
     }
+
     format!("{name} != {}", default_value(field))
 }
 
@@ -404,11 +451,13 @@ fn read_one(kind: &str, reader: &str) -> String {
 
 fn read_expression(field: &Field, within: Versions, reader: &str, tagged: bool) -> String {
     let nullable = field.nullable.condition(within);
+
     if let Some(kind) = field.kind.strip_prefix("[]") {
         let each = read_one(kind, "reader");
         let call = format!("{reader}.array(flexible, |reader| Ok({each}))?");
         return wrap_null(field, &nullable, call);
     }
+
     match field.kind.as_str() {
         "string" => wrap_null(
             field,
@@ -427,6 +476,7 @@ fn read_expression(field: &Field, within: Versions, reader: &str, tagged: bool) 
             } else {
                 format!("{reader}.presence()?")
             };
+
             match nullable {
                 Condition::Always => format!("if {present} {{ {decode} }} else {{ None }}"),
                 Condition::Never => decode,
@@ -437,6 +487,7 @@ fn read_expression(field: &Field, within: Versions, reader: &str, tagged: bool) 
         }
         kind => {
             let one = read_one(kind, reader);
+
             if field.nullable.is_empty() {
                 one
             } else {
@@ -454,6 +505,7 @@ fn wrap_null(field: &Field, nullable: &Condition, call: String) -> String {
     if field.nullable.is_empty() {
         return format!("{call}.ok_or(DecodeError::Null({:?}))?", field.name);
     }
+
     match nullable {
         Condition::Always => call,
         Condition::Never => format!("Some({call}.ok_or(DecodeError::Null({:?}))?)", field.name),
@@ -484,6 +536,7 @@ fn write_statement(
 ) -> String {
     let nullable = field.nullable.condition(within);
     let optional = !field.nullable.is_empty();
+
     if let Some(kind) = field.kind.strip_prefix("[]") {
         let each = write_one(kind, "item", writer);
         let all = |items: &str| {
@@ -497,6 +550,7 @@ fn write_statement(
                 &format!("{writer}.null_array(flexible);"),
                 &format!("{writer}.array_length(0, flexible);"),
             );
+
             format!(
                 "match &{value} {{ Some(items) => {{ {} }} None => {{ {none} }} }}",
                 all("items")
@@ -507,6 +561,7 @@ fn write_statement(
                 .replace(&format!("&{value}.len()"), &format!("{value}.len()"))
         };
     }
+
     match field.kind.as_str() {
         kind @ ("string" | "bytes" | "records") if optional => {
             let none = null_or_empty(
@@ -518,6 +573,7 @@ fn write_statement(
                 }),
                 &write_one(kind, if kind == "string" { "\"\"" } else { "&[]" }, writer),
             );
+
             format!(
                 "match &{value} {{ Some(item) => {{ {} }} None => {{ {none} }} }}",
                 write_one(kind, "item", writer)
@@ -531,6 +587,7 @@ fn write_statement(
                     format!("{writer}.int8({});", if there { 1 } else { -1 })
                 }
             };
+
             let (some, none) = match &nullable {
                 Condition::Always => (presence(true), presence(false)),
                 Condition::Never => (
@@ -546,6 +603,7 @@ fn write_statement(
                     ),
                 ),
             };
+
             format!(
                 "match &{value} {{ Some(item) => {{ {some} item.encode({writer}, version); }} None => {{ {none} }} }}"
             )

@@ -18,6 +18,7 @@ impl Samples {
     pub(super) fn add(&mut self, path: &str, message: &Message) {
         let mut done = BTreeSet::new();
         self.implement(path, &message.name, &message.fields, &mut done);
+
         let _ = writeln!(
             self.listed,
             "$check!({}, {path}::{});",
@@ -29,6 +30,7 @@ impl Samples {
         if !done.insert(name.to_owned()) {
             return;
         }
+
         let source = if fields.is_empty() {
             "_source"
         } else {
@@ -38,10 +40,13 @@ impl Samples {
             self.code,
             "impl Sample for {path}::{name} {{\nfn sample({source}: &mut Source) -> Self {{\nSelf {{"
         );
+
         for field in fields {
             let _ = writeln!(self.code, "{}: {},", snake(&field.name), value(path, field));
         }
+
         self.code.push_str("}\n}\n}\n");
+
         for field in fields.iter().filter(|field| !field.children.is_empty()) {
             self.implement(
                 path,
@@ -68,10 +73,12 @@ fn value(path: &str, field: &Field) -> String {
         _ if scalar(kind).is_some() => format!("source.{kind}()"),
         _ => format!("{path}::{}::sample(source)", pascal(kind)),
     };
+
     let value = match field.kind.strip_prefix("[]") {
         Some(kind) => format!("source.array(|source| {})", one(kind)),
         None => one(&field.kind),
     };
+
     if field.nullable.is_empty() {
         value
     } else {

@@ -96,6 +96,7 @@ impl BatchBuilder {
     ) {
         let base = *self.base_timestamp.get_or_insert(timestamp);
         self.max_timestamp = self.max_timestamp.max(timestamp);
+
         let timestamp_delta = timestamp.wrapping_sub(base);
         let offset_delta = i64::from(self.gap + self.count);
         let header_count = i64::try_from(headers.len()).expect("the number of headers fits");
@@ -109,22 +110,26 @@ impl BatchBuilder {
                 .iter()
                 .map(|(name, value)| sized_size(Some(name.as_bytes())) + sized_size(*value))
                 .sum::<usize>();
+
         let records = &mut self.records;
         records.reserve(size + 5);
         put_varlong(
             records,
             i64::try_from(size).expect("records are smaller than memory"),
         );
+
         records.put_u8(0);
         put_varlong(records, timestamp_delta);
         put_varlong(records, offset_delta);
         put_sized(records, key);
         put_sized(records, value);
         put_varlong(records, header_count);
+
         for (name, value) in headers {
             put_sized(records, Some(name.as_bytes()));
             put_sized(records, *value);
         }
+
         self.count += 1;
     }
 
@@ -148,6 +153,7 @@ impl BatchBuilder {
             codec => compress(codec, &self.records, level).expect("the codec supports the level"),
         };
         let (producer_id, producer_epoch, base_sequence) = self.producer;
+
         assemble(
             &BatchHeader {
                 base_offset: 0,
@@ -188,10 +194,12 @@ pub fn recompress(
     let mut plain = decompressor(header.compression()?, payload(&header, batch)?)
         .map_err(failed)?
         .take(DECOMPRESSED_BYTES_MAX as u64);
+
     let payload_max = size_bytes_max
         .checked_sub(BatchHeader::SIZE_BYTES)
         .ok_or(BatchError::TooLarge(size_bytes_max))?;
     header.attributes = (header.attributes & !ATTRIBUTE_CODEC) | codec.code();
+
     Ok(assemble(
         &header,
         &compress_from(codec, &mut plain, level, payload_max).map_err(failed)?,
@@ -211,11 +219,13 @@ pub(crate) fn assemble(header: &BatchHeader, payload: &[u8]) -> Bytes {
     batch.put_i64(header.base_timestamp);
     batch.put_i64(header.max_timestamp);
     batch.put_i64(header.producer_id);
+
     batch.put_i16(header.producer_epoch);
     batch.put_i32(header.base_sequence);
     batch.put_i32(header.record_count);
     batch.put_slice(payload);
     renew_crc(&mut batch);
+
     batch.freeze()
 }
 
@@ -270,7 +280,9 @@ mod tests {
                 Some(b"value"),
                 &[("h", Some(b"x")), ("n", None)],
             );
+
             builder.record(990, None, None, &[]);
+
             let batch = builder.build();
             let header = BatchHeader::decode(&batch).unwrap();
             assert!(crc_is_right(&batch));
@@ -279,6 +291,7 @@ mod tests {
                 (batch.len(), 1000)
             );
             assert_eq!(header.last_sequence(), 0, "sequence numbers wrap");
+
             let records = records(&batch).unwrap();
             assert_eq!(
                 records[0].headers,
@@ -305,10 +318,12 @@ mod tests {
     fn rebuilt_batch_respects_size_limit() {
         let mut builder = BatchBuilder::new(Compression::Zstd);
         builder.record(1, None, Some(&[7; 10_000]), &[]);
+
         let batch = builder.build();
         let plain = recompress(&batch, Compression::None, None, 20_000).unwrap();
         assert_eq!(records(&plain).unwrap(), records(&batch).unwrap());
         assert!(crc_is_right(&plain));
+
         let exact = plain.len();
         assert!(recompress(&batch, Compression::None, None, exact).is_ok());
         assert_eq!(

@@ -119,6 +119,7 @@ pub fn compress_from(
         written: Vec::new(),
         size_bytes_max,
     };
+
     match compression {
         Compression::None => {
             io::copy(plain, &mut out)?;
@@ -144,11 +145,13 @@ pub fn compress_from(
                 .block_checksum(lz4::liblz4::BlockChecksum::NoBlockChecksum)
                 .checksum(lz4::ContentChecksum::NoChecksum)
                 .build(&mut out)?;
+
             io::copy(plain, &mut encoder)?;
             encoder.finish().1?;
         }
         Compression::Zstd => compress_zstd(plain, level, &mut out)?,
     }
+
     Ok(out.written)
 }
 
@@ -166,6 +169,7 @@ impl Write for BoundedBuffer {
                 "the records exceed the limit",
             ));
         }
+
         self.written.extend_from_slice(bytes);
         Ok(bytes.len())
     }
@@ -209,6 +213,7 @@ impl<'a> ZstdReader<'a> {
                 buffer: vec![0; DCtx::out_size()],
             })
         });
+
         Self {
             state: Some(state),
             rest: compressed,
@@ -248,10 +253,12 @@ impl BufRead for ZstdReader<'_> {
             if self.rest.is_empty() && self.between_frames {
                 return Ok(&[]);
             }
+
             let rest = self.rest;
             let state = self.state();
             let mut input = InBuffer::around(rest);
             let mut output = OutBuffer::around(&mut state.buffer[..]);
+
             let hint = state
                 .context
                 .decompress_stream(&mut output, &mut input)
@@ -266,12 +273,14 @@ impl BufRead for ZstdReader<'_> {
                     Err(damaged("a zstd frame is truncated"))
                 };
             }
+
             self.rest = &rest[read..];
             self.position = 0;
             self.filled = written;
             self.between_frames = hint == 0;
             self.is_behind_first |= hint == 0;
         }
+
         let position = self.position;
         let filled = self.filled;
         Ok(&self.state().buffer[position..filled])
@@ -295,6 +304,7 @@ fn compress_zstd(
     context
         .set_parameter(CParameter::CompressionLevel(level.unwrap_or(3)))
         .map_err(zstd_error)?;
+
     let mut buffer = vec![0; CCtx::out_size()];
     loop {
         let available = plain.fill_buf()?;
@@ -304,6 +314,7 @@ fn compress_zstd(
         } else {
             ZSTD_EndDirective::ZSTD_e_continue
         };
+
         let mut input = InBuffer::around(available);
         let mut output = OutBuffer::around(&mut buffer[..]);
         let left = context
@@ -313,16 +324,19 @@ fn compress_zstd(
         let read = input.pos();
         out.write_all(&buffer[..written])?;
         plain.consume(read);
+
         if last && left == 0 {
             break;
         }
     }
+
     if context.sizeof() <= ZSTD_KEPT_BYTES_MAX {
         context
             .reset(ResetDirective::SessionOnly)
             .map_err(zstd_error)?;
         ZSTD_COMPRESSION.set(Some(context));
     }
+
     Ok(())
 }
 
@@ -338,15 +352,18 @@ const SNAPPY_BLOCK_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 fn compress_snappy(plain: &mut dyn BufRead, out: &mut BoundedBuffer) -> io::Result<()> {
     out.write_all(&XERIAL_HEADER)?;
+
     let mut encoder = snap::raw::Encoder::new();
     let mut block = Vec::with_capacity(XERIAL_BLOCK_BYTES);
     let mut compressed = vec![0; snap::raw::max_compress_len(XERIAL_BLOCK_BYTES)];
     loop {
         block.clear();
         Read::take(&mut *plain, XERIAL_BLOCK_BYTES as u64).read_to_end(&mut block)?;
+
         if block.is_empty() {
             return Ok(());
         }
+
         let size = encoder
             .compress(&block, &mut compressed)
             .map_err(io::Error::other)?;
@@ -369,6 +386,7 @@ impl<'a> SnappyReader<'a> {
         if compressed.is_empty() {
             return Err(damaged("there is no snappy block"));
         }
+
         let framed = compressed.starts_with(&XERIAL_HEADER[..XERIAL_MAGIC_BYTES]);
         let rest = if framed {
             compressed
@@ -377,6 +395,7 @@ impl<'a> SnappyReader<'a> {
         } else {
             compressed
         };
+
         Ok(Self {
             rest,
             framed,
@@ -391,31 +410,38 @@ impl<'a> SnappyReader<'a> {
                 // Another stream.
                 self.rest = self.rest.get(XERIAL_HEADER.len()..).unwrap_or_default();
             }
+
             let Some((length, rest)) = self.rest.split_first_chunk::<4>() else {
                 // Java ignores trailing bytes that are too few for the length of a block.
                 self.rest = &[];
                 return Ok(());
             };
+
             let length = u32::from_be_bytes(*length) as usize;
             let block = rest
                 .get(..length)
                 .ok_or_else(|| damaged("a snappy block is truncated"))?;
             self.rest = &rest[length..];
+
             block
         } else {
             std::mem::take(&mut self.rest)
         };
+
         let size =
             snap::raw::decompress_len(compressed).map_err(|error| damaged(&error.to_string()))?;
+
         // No snappy block compresses better than this, so a larger size would only waste memory.
         if size > SNAPPY_BLOCK_BYTES_MAX || size / 64 > compressed.len() {
             return Err(damaged("a snappy block declares an impossible size"));
         }
+
         self.block.resize(size, 0);
         self.position = 0;
         snap::raw::Decoder::new()
             .decompress(compressed, &mut self.block)
             .map_err(|error| damaged(&error.to_string()))?;
+
         Ok(())
     }
 }

@@ -118,11 +118,14 @@ impl FetchEncoder {
         writer.int16(head.error_code);
         writer.int64(head.high_watermark);
         writer.int64(head.last_stable_offset);
+
         if self.version >= 5 {
             writer.int64(head.log_start_offset);
         }
+
         if let Some(aborted) = &head.aborted_transactions {
             writer.array_length(aborted.len(), self.flexible());
+
             for (producer_id, first_offset) in aborted {
                 writer.int64(*producer_id);
                 writer.int64(*first_offset);
@@ -133,9 +136,11 @@ impl FetchEncoder {
         } else {
             writer.null_array(self.flexible());
         }
+
         if self.version >= 11 {
             writer.int32(head.preferred_read_replica.unwrap_or(-1));
         }
+
         writer.bytes_length(records_size_bytes, self.flexible());
     }
 
@@ -144,12 +149,14 @@ impl FetchEncoder {
         if !self.flexible() {
             return;
         }
+
         let tagged = [
             head.diverging_epoch.is_some(),
             head.current_leader.is_some(),
             head.flush_offset.is_some(),
         ];
         writer.unsigned_varint(tagged.into_iter().map(u32::from).sum());
+
         if let Some((epoch, end_offset)) = head.diverging_epoch {
             writer.tagged_field(0, |writer| {
                 writer.int32(epoch);
@@ -157,6 +164,7 @@ impl FetchEncoder {
                 writer.unsigned_varint(0);
             });
         }
+
         if let Some((leader, epoch)) = head.current_leader {
             writer.tagged_field(1, |writer| {
                 writer.int32(leader);
@@ -164,6 +172,7 @@ impl FetchEncoder {
                 writer.unsigned_varint(0);
             });
         }
+
         if let Some(offset) = head.flush_offset {
             writer.tagged_field(FLUSH_OFFSET_TAG, |writer| writer.int64(offset));
         }
@@ -201,6 +210,7 @@ mod tests {
     fn pieces_form_a_valid_response_in_every_version() {
         for version in 4..=18 {
             let encoder = FetchEncoder::new(version);
+
             let good = FetchPartitionHead {
                 high_watermark: 10,
                 last_stable_offset: 10,
@@ -210,11 +220,13 @@ mod tests {
                 preferred_read_replica: Some(7),
                 ..FetchPartitionHead::failed(3, 0)
             };
+
             let bad = FetchPartitionHead {
                 diverging_epoch: Some((4, 99)),
                 current_leader: Some((1, 5)),
                 ..FetchPartitionHead::failed(4, 6)
             };
+
             let mut writer = Writer::new();
             encoder.begin(&mut writer, 0, 0, 1);
             encoder.topic(&mut writer, "orders", Uuid([9; 16]), 2);
@@ -224,19 +236,24 @@ mod tests {
             encoder.partition_head(&mut writer, &bad, 0);
             encoder.partition_tail(&mut writer, &bad);
             encoder.topic_end(&mut writer);
+
             let endpoint = NodeEndpoint {
                 node_id: 1,
                 host: "b1".to_owned(),
                 port: 9092,
                 rack: Some("r".to_owned()),
             };
+
             encoder.end(&mut writer, &[endpoint]);
+
             let bytes = writer.into_bytes();
             let mut reader = Reader::new(&bytes);
             let response = FetchResponse::decode(&mut reader, version).unwrap();
             reader.finish().unwrap();
+
             let partitions = &response.responses[0].partitions;
             assert_eq!(partitions[0].records.as_deref(), Some(&b"bytes"[..]));
+
             let aborted = partitions[0].aborted_transactions.as_ref().unwrap();
             assert_eq!(
                 aborted
@@ -251,6 +268,7 @@ mod tests {
                 Some(&b""[..]),
                 "records must be empty, not null"
             );
+
             if version >= 11 {
                 assert_eq!(
                     partitions
@@ -260,10 +278,12 @@ mod tests {
                     [7, -1]
                 );
             }
+
             if version >= 12 {
                 assert_eq!(partitions[1].diverging_epoch.end_offset, 99);
                 assert_eq!(partitions[1].current_leader.leader_epoch, 5);
             }
+
             if version >= 16 {
                 assert_eq!(response.node_endpoints[0].rack.as_deref(), Some("r"));
             }

@@ -57,17 +57,20 @@ impl<'a> GzipReader<'a> {
             .inflate
             .decompress(self.rest, &mut self.buffer, FlushDecompress::None)
             .map_err(|error| damaged(&error.to_string()))?;
+
         // Both are at most the lengths of the slices.
         let read = (self.inflate.total_in() - read_before) as usize;
         self.filled = (self.inflate.total_out() - written_before) as usize;
         self.position = 0;
         self.rest = &self.rest[read..];
         self.checksum.update(&self.buffer[..self.filled]);
+
         if status == Status::StreamEnd {
             self.state = State::Trailer;
         } else if read == 0 && self.filled == 0 {
             return Err(damaged("a gzip member is truncated"));
         }
+
         Ok(())
     }
 
@@ -81,6 +84,7 @@ impl<'a> GzipReader<'a> {
         if u64::from_le_bytes(*trailer) != expected {
             return Err(damaged("the checksum or size of a gzip member is wrong"));
         }
+
         // Java does not look for a header if there is no room for a member.
         match after_header(rest).filter(|_| rest.len() > HEADER_BYTES + TRAILER_BYTES) {
             Some(content) => {
@@ -91,6 +95,7 @@ impl<'a> GzipReader<'a> {
             }
             None => self.state = State::End,
         }
+
         Ok(())
     }
 }
@@ -101,26 +106,32 @@ fn after_header(member: &[u8]) -> Option<&[u8]> {
     if !fixed.starts_with(&START) {
         return None;
     }
+
     let flags = fixed[START.len()];
     if flags & FLAG_EXTRA != 0 {
         let (length, behind) = rest.split_first_chunk()?;
         rest = behind.get(usize::from(u16::from_le_bytes(*length))..)?;
     }
+
     for flag in [FLAG_NAME, FLAG_COMMENT] {
         if flags & flag != 0 {
             let end = rest.iter().position(|byte| *byte == 0)?;
             rest = &rest[end + 1..];
         }
     }
+
     if flags & FLAG_HEADER_CHECKSUM != 0 {
         let mut checksum = Crc::new();
         checksum.update(&member[..member.len() - rest.len()]);
+
         let (expected, behind) = rest.split_first_chunk::<2>()?;
         if checksum.sum().to_le_bytes()[..2] != *expected {
             return None;
         }
+
         rest = behind;
     }
+
     Some(rest)
 }
 
@@ -139,6 +150,7 @@ impl BufRead for GzipReader<'_> {
                 State::End => break,
             }
         }
+
         Ok(&self.buffer[self.position..self.filled])
     }
 

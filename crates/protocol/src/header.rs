@@ -28,10 +28,12 @@ impl ForwardedClient {
         field.string(&self.principal_kind, true);
         field.string(&self.principal_name, true);
         field.string(&self.address, true);
+
         match &self.client_id {
             Some(client_id) => field.string(client_id, true),
             None => field.null_string(true),
         }
+
         field.int8(self.knows_quota_errors.into());
     }
 
@@ -87,9 +89,11 @@ impl RequestHeader {
         let api_key = reader.int16()?;
         let api_version = reader.int16()?;
         let correlation_id = reader.int32()?;
+
         // The client id has a two-byte length even in header version 2, so it can always be decoded.
         let client_id = reader.nullable_string(false)?;
         let mut sender = Sender::Client;
+
         if ApiKey::from_code(api_key).is_some_and(|key| key.is_flexible(api_version)) {
             reader.tagged_fields(|tag, field| {
                 if tag == FROM_NODE_TAG {
@@ -98,9 +102,11 @@ impl RequestHeader {
                         .transpose()?;
                     sender = Sender::Node(client);
                 }
+
                 Ok(false)
             })?;
         }
+
         Ok((
             Self {
                 api_key,
@@ -133,10 +139,12 @@ impl RequestHeader {
         writer.int16(self.api_key);
         writer.int16(self.api_version);
         writer.int32(self.correlation_id);
+
         match &self.client_id {
             Some(client_id) => writer.string(client_id, false),
             None => writer.null_string(false),
         }
+
         if ApiKey::from_code(self.api_key).is_some_and(|key| key.is_flexible(self.api_version)) {
             tagged(writer);
         }
@@ -190,10 +198,12 @@ pub fn encode_response_header_of(
     responder: &ResponderRole,
 ) {
     let has_room = api_key != ApiKey::ApiVersions && api_key.is_flexible(api_version);
+
     match responder {
         ResponderRole::Inactive(active) if has_room => {
             writer.int32(correlation_id);
             writer.unsigned_varint(1);
+
             writer.tagged_field(ACTIVE_CONTROLLER_TAG, |field| {
                 let (host, port) = active
                     .as_ref()
@@ -225,6 +235,7 @@ pub fn decode_responder(
     let mut responder = ResponderRole::Active {
         metadata_offset: None,
     };
+
     if api_key != ApiKey::ApiVersions && api_key.is_flexible(api_version) {
         reader.tagged_fields(|tag, field| {
             responder = match tag {
@@ -238,9 +249,11 @@ pub fn decode_responder(
                 },
                 _ => return Ok(false),
             };
+
             Ok(true)
         })?;
     }
+
     Ok(responder)
 }
 
@@ -257,6 +270,7 @@ mod tests {
                 correlation_id: 7,
                 client_id: Some("node-1".to_owned()),
             };
+
             let client = ForwardedClient {
                 principal_kind: "User".to_owned(),
                 principal_name: "alice".to_owned(),
@@ -264,16 +278,19 @@ mod tests {
                 knows_quota_errors: true,
                 client_id: None,
             };
+
             for sender in [
                 Sender::Client,
                 Sender::Node(None),
                 Sender::Node(Some(client)),
             ] {
                 let mut writer = Writer::new();
+
                 match &sender {
                     Sender::Client => header.encode(&mut writer),
                     Sender::Node(client) => header.encode_as_node(client.as_ref(), &mut writer),
                 }
+
                 let bytes = writer.into_bytes();
                 let mut reader = Reader::new(&bytes);
                 let decoded = RequestHeader::decode_with_sender(&mut reader).unwrap();
@@ -284,6 +301,7 @@ mod tests {
                         if has_room { sender } else { Sender::Client }
                     )
                 );
+
                 reader.finish().unwrap();
             }
         }
@@ -309,14 +327,17 @@ mod tests {
             ] {
                 let mut writer = Writer::new();
                 encode_response_header_of(&mut writer, api_key, version, 7, &responder);
+
                 let bytes = writer.into_bytes();
                 let mut reader = Reader::new(&bytes);
                 assert_eq!(reader.int32().unwrap(), 7);
+
                 let expected = if has_room { &responder } else { &unknown };
                 assert_eq!(
                     &decode_responder(&mut reader, api_key, version).unwrap(),
                     expected
                 );
+
                 reader.finish().unwrap();
             }
         }

@@ -40,6 +40,7 @@ impl<'a> Lz4Reader<'a> {
             .strip_prefix(&MAGIC)
             .ok_or_else(|| damaged("not an LZ4 frame"))?;
         let descriptor = rest;
+
         let [flags, block_size] = take(&mut rest)?;
         let optional = FLAG_BLOCK_CHECKSUMS | FLAG_CONTENT_SIZE | FLAG_CONTENT_CHECKSUM;
         if flags & !optional != FLAGS {
@@ -47,16 +48,20 @@ impl<'a> Lz4Reader<'a> {
                 "the LZ4 frame has linked blocks, a dictionary, or an unknown version",
             ));
         }
+
         if !matches!(block_size, 0x40 | 0x50 | 0x60 | 0x70) {
             return Err(damaged("the LZ4 frame has an unknown block size"));
         }
+
         if flags & FLAG_CONTENT_SIZE != 0 {
             take::<8>(&mut rest)?;
         }
+
         let hash = XxHash32::oneshot(0, &descriptor[..descriptor.len() - rest.len()]);
         if take(&mut rest)? != [hash.to_le_bytes()[1]] {
             return Err(damaged("the checksum of the LZ4 frame's header is wrong"));
         }
+
         Ok(Self {
             rest,
             block_bytes_max: 1 << (8 + 2 * (block_size >> 4)),
@@ -78,24 +83,29 @@ impl<'a> Lz4Reader<'a> {
         self.stored = None;
         self.filled = 0;
         self.position = 0;
+
         let head = u32::from_le_bytes(take(&mut self.rest)?);
         let size = (head & !STORED) as usize;
         if size == 0 {
             return self.end();
         }
+
         let block = self
             .rest
             .get(..size)
             .ok_or_else(|| damaged("an LZ4 block is truncated"))?;
         self.rest = &self.rest[size..];
+
         if size > self.block_bytes_max {
             return Err(damaged("an LZ4 block exceeds the frame's block size"));
         }
+
         if self.has_block_checksums
             && take(&mut self.rest)? != XxHash32::oneshot(0, block).to_le_bytes()
         {
             return Err(damaged("the checksum of an LZ4 block is wrong"));
         }
+
         if head & STORED != 0 {
             self.stored = Some(block);
         } else {
@@ -104,6 +114,7 @@ impl<'a> Lz4Reader<'a> {
             if self.buffer.len() < size_max {
                 self.buffer.resize(size_max, 0);
             }
+
             let room = i32::try_from(size_max).expect("a block has at most 4 MiB");
             self.filled = lz4::block::decompress_to_buffer(block, Some(room), &mut self.buffer)
                 .map_err(|_| {
@@ -112,6 +123,7 @@ impl<'a> Lz4Reader<'a> {
                     )
                 })?;
         }
+
         // Java takes the end of the input for that of the frame after a block without content.
         self.has_ended = self.block().is_empty() && self.rest.is_empty();
         Ok(())

@@ -117,6 +117,7 @@ fn reads_back<M: Message + Sample + PartialEq + std::fmt::Debug>(name: &str) {
             assert_eq!(decode::<M>(&bytes, version), Ok(read), "{name} {version}");
         }
     }
+
     for outside in [M::MIN_VERSION - 1, M::MAX_VERSION + 1] {
         assert_eq!(
             decode::<M>(&Bytes::new(), outside).err(),
@@ -135,6 +136,7 @@ fn refuses_what_is_cut_off<M: Message + Sample>(name: &str) {
                     "{name} {version}: {length} bytes"
                 );
             }
+
             let longer: Bytes = [&bytes[..], &[0]].concat().into();
             assert_eq!(
                 decode::<M>(&longer, version).err(),
@@ -153,6 +155,7 @@ fn survives_damage<M: Message + Sample>(seed: u64) {
         if bytes.is_empty() {
             continue;
         }
+
         for _ in 0..1 + source.next() % 3 {
             let at = source.next() as usize % bytes.len();
             let damage: &[u8] = match source.next() % 4 {
@@ -161,10 +164,12 @@ fn survives_damage<M: Message + Sample>(seed: u64) {
                 2 => &[0xff],
                 _ => &[source.int8().to_le_bytes()[0]],
             };
+
             for (byte, new) in bytes[at..].iter_mut().zip(damage) {
                 *byte = *new;
             }
         }
+
         // The result does not matter, but a panic or a huge allocation would end the test.
         let _ = decode::<M>(&bytes.into(), version);
     }
@@ -178,6 +183,7 @@ where
     let min = M::MIN_VERSION.max(T::VERSIONS.min);
     let max = M::MAX_VERSION.min(T::VERSIONS.max);
     assert!(min <= max, "{name}: no common version");
+
     for version in min..=max {
         for seed in seeds() {
             let bytes = encode(&M::sample(&mut Source(seed)), version);
@@ -189,6 +195,7 @@ where
                 "{name} {version}: kafka-protocol leaves {} bytes",
                 rest.len()
             );
+
             let mut again = BytesMut::new();
             theirs
                 .encode(&mut again, version)
@@ -225,6 +232,7 @@ fn messages_agree_with_another_implementation() {
             $(agrees::<crate::messages::$name, kafka_protocol::messages::$name>(stringify!($name));)*
         };
     }
+
     check! {
         AddOffsetsToTxnRequest AddOffsetsToTxnResponse AddPartitionsToTxnRequest AddPartitionsToTxnResponse
         AddRaftVoterRequest AddRaftVoterResponse AllocateProducerIdsRequest AllocateProducerIdsResponse
@@ -280,12 +288,14 @@ fn huge_lengths_are_rejected_before_memory_is_reserved() {
         decode::<crate::messages::MetadataRequest>(&body, 4).err(),
         Some(DecodeError::Elements)
     );
+
     // Within the element limit, but beyond the end of the frame.
     let body = Bytes::from_static(&[0, 0x0f, 0x42, 0x40]);
     assert_eq!(
         decode::<crate::messages::MetadataRequest>(&body, 4).err(),
         Some(DecodeError::Short { missing: 1_000_000 })
     );
+
     let compact = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f]);
     assert!(decode::<crate::messages::MetadataRequest>(&compact, 12).is_err());
 }
@@ -294,21 +304,27 @@ fn huge_lengths_are_rejected_before_memory_is_reserved() {
 #[test]
 fn element_limit_applies_to_all_arrays_of_a_message_together() {
     use crate::messages::{CreateTopicsRequest, create_topics_request::CreatableTopic};
+
     let topics = |assignments: usize| {
         let mut writer = Writer::new();
         writer.array_length(10, false);
+
         for _ in 0..10 {
             writer.string("t", false);
             writer.raw(&[0; 6]);
             writer.array_length(assignments, false);
+
             for _ in 0..assignments {
                 writer.raw(&[0; 8]);
             }
+
             writer.array_length(0, false);
         }
+
         writer.raw(&[0; 5]);
         decode::<CreateTopicsRequest>(&writer.into_bytes(), 4)
     };
+
     assert!(topics(90_000).is_ok_and(|request| {
         request
             .topics
@@ -324,12 +340,14 @@ fn element_limit_applies_to_all_arrays_of_a_message_together() {
 fn element_limit_includes_tagged_fields() {
     let mut writer = Writer::new();
     writer.unsigned_varint(2);
+
     for tag in 0..2 {
         writer.tagged_field(tag, |writer| {
             writer.array_length(600_000, true);
             writer.raw(&[0; 600_000]);
         });
     }
+
     let bytes = writer.into_bytes();
     let mut reader = Reader::new(&bytes);
     let read = reader.tagged_fields(|_, reader| reader.array(true, Reader::int8).map(|_| true));

@@ -16,10 +16,12 @@ pub const UNKNOWN_OFFSET: i64 = -2;
 #[must_use]
 pub fn is_repartition_topic(name: &str, segment_bytes: i32) -> bool {
     const SEGMENT_BYTES: i32 = 50 << 20;
+
     let is_of_foreign_key_join = || {
         let name = name.to_ascii_lowercase();
         name.contains("-subscription-registration-") || name.contains("-subscription-response-")
     };
+
     segment_bytes == SEGMENT_BYTES
         && (name.ends_with("-repartition")
             || (name.ends_with("-topic") && is_of_foreign_key_join()))

@@ -21,17 +21,22 @@ pub(crate) fn encode_last_section(writer: &mut Writer, endpoints: &[NodeEndpoint
         writer.unsigned_varint(0);
         return;
     }
+
     writer.unsigned_varint(1);
+
     writer.tagged_field(0, |writer| {
         writer.array_length(endpoints.len(), true);
+
         for endpoint in endpoints {
             writer.int32(endpoint.node_id);
             writer.string(&endpoint.host, true);
             writer.int32(endpoint.port);
+
             match &endpoint.rack {
                 Some(rack) => writer.string(rack, true),
                 None => writer.null_string(true),
             }
+
             writer.unsigned_varint(0);
         }
     });

@@ -82,6 +82,7 @@ impl ProduceView {
         let transactional_id = reader.nullable_string(flexible)?;
         let acks = reader.int16()?;
         let timeout_ms = reader.int32()?;
+
         let topic_count = reader
             .array_length(flexible)?
             .ok_or(DecodeError::Null("TopicData"))?;
@@ -99,29 +100,36 @@ impl ProduceView {
                 let length = usize::try_from(length).map_err(|_| DecodeError::Null("Name"))?;
                 (reader.take_bytes(length)?, Uuid::ZERO)
             };
+
             let partition_count = reader
                 .array_length(flexible)?
                 .ok_or(DecodeError::Null("PartitionData"))?;
             for _ in 0..partition_count {
                 let index = reader.int32()?;
                 let records = reader.nullable_bytes(flexible)?;
+
                 if flexible {
                     reader.skip_tagged_fields()?;
                 }
+
                 partitions.push(ProducePartition { index, records });
             }
+
             if flexible {
                 reader.skip_tagged_fields()?;
             }
+
             topics.push(ProduceTopic {
                 name,
                 id,
                 partition_count,
             });
         }
+
         if flexible {
             reader.skip_tagged_fields()?;
         }
+
         Ok(Self {
             transactional_id,
             acks,
@@ -135,9 +143,11 @@ impl ProduceView {
     /// times keeps its first position and its last batch.
     pub fn merge_repeated(&mut self) {
         self.topics.retain(|topic| topic.partition_count > 0);
+
         if self.names_each_once() {
             return;
         }
+
         let mut topic_places = HashMap::new();
         let mut partition_places = HashMap::new();
         let mut merged: Vec<(ProduceTopic, Vec<ProducePartition>)> = Vec::new();
@@ -147,9 +157,11 @@ impl ProduceView {
                 .entry((topic.name.clone(), topic.id))
                 .or_insert(merged.len());
             let count = topic.partition_count;
+
             if place == merged.len() {
                 merged.push((topic, Vec::new()));
             }
+
             let partitions = &mut merged[place].1;
             for partition in rest.by_ref().take(count) {
                 match partition_places.entry((place, partition.index)) {
@@ -161,6 +173,7 @@ impl ProduceView {
                 }
             }
         }
+
         for (topic, partitions) in merged {
             self.topics.push(ProduceTopic {
                 partition_count: partitions.len(),
@@ -238,6 +251,7 @@ pub fn encode_response(
 ) {
     let flexible = version >= FLEXIBLE_FROM;
     writer.array_length(topics.len(), flexible);
+
     let mut next = 0;
     for topic in topics {
         if version >= TOPIC_IDS_FROM {
@@ -245,7 +259,9 @@ pub fn encode_response(
         } else {
             writer.string(topic.name(), flexible);
         }
+
         writer.array_length(topic.partition_count, flexible);
+
         for (partition, outcome) in partitions[next..]
             .iter()
             .zip(&outcomes[next..])
@@ -254,12 +270,16 @@ pub fn encode_response(
             writer.int32(partition.index);
             encode_outcome(writer, version, outcome, flexible);
         }
+
         next += topic.partition_count;
+
         if flexible {
             writer.unsigned_varint(0);
         }
     }
+
     writer.int32(throttle_time_ms);
+
     if flexible {
         encode_last_section(
             writer,
@@ -276,11 +296,14 @@ fn encode_outcome(writer: &mut Writer, version: i16, outcome: &PartitionOutcome,
     writer.int16(outcome.error_code);
     writer.int64(outcome.base_offset);
     writer.int64(outcome.log_append_time_ms);
+
     if version >= 5 {
         writer.int64(outcome.log_start_offset);
     }
+
     if version >= 8 {
         writer.array_length(outcome.record_errors.len(), flexible);
+
         for (index, message) in &outcome.record_errors {
             writer.int32(*index);
             writer.string(message, flexible);
@@ -288,11 +311,13 @@ fn encode_outcome(writer: &mut Writer, version: i16, outcome: &PartitionOutcome,
                 writer.unsigned_varint(0);
             }
         }
+
         match &outcome.error_message {
             Some(message) => writer.string(message, flexible),
             None => writer.null_string(flexible),
         }
     }
+
     if flexible {
         match outcome.current_leader {
             Some((leader, epoch)) if version >= 10 => {
@@ -326,6 +351,7 @@ mod tests {
             index,
             records: Some(Bytes::from_static(records)),
         };
+
         let view = |topics, partitions| ProduceView {
             transactional_id: None,
             acks: 1,
@@ -333,12 +359,14 @@ mod tests {
             topics,
             partitions,
         };
+
         let told = |view: &ProduceView| {
             let topics: Vec<_> = view
                 .topics
                 .iter()
                 .map(|topic| (topic.name().to_owned(), topic.partition_count))
                 .collect();
+
             let records =
                 |partition: &ProducePartition| partition.records.clone().unwrap_or_default();
             let partitions: Vec<_> = view
@@ -348,6 +376,7 @@ mod tests {
                 .collect();
             (topics, partitions)
         };
+
         let mut once = view(
             vec![topic(b"b", 2), topic(b"a", 1)],
             vec![partition(4, b"1"), partition(2, b"2"), partition(4, b"3")],
@@ -362,6 +391,7 @@ mod tests {
             topic(b"b", 1),
             topic(b"a", 2),
         ];
+
         let partitions = vec![
             partition(0, b"1"),
             partition(1, b"2"),
@@ -369,8 +399,10 @@ mod tests {
             partition(1, b"4"),
             partition(1, b"5"),
         ];
+
         let mut repeated = view(topics, partitions);
         repeated.merge_repeated();
+
         let partitions = vec![
             (0, Bytes::from_static(b"1")),
             (1, Bytes::from_static(b"5")),
@@ -405,9 +437,11 @@ mod tests {
                 },
             ],
         };
+
         for version in 3..=13 {
             let mut writer = Writer::new();
             request.encode(&mut writer, version);
+
             let view = ProduceView::decode(&writer.into_bytes(), version).unwrap();
             assert_eq!(
                 (view.acks, view.timeout_ms, view.transactional_id.as_deref()),
@@ -422,11 +456,13 @@ mod tests {
             );
             assert_eq!(view.partitions[0].records.as_deref(), Some(&b"abc"[..]));
             assert_eq!(view.partitions[1].index, 4);
+
             if version >= 13 {
                 assert_eq!(view.topics[0].id, Uuid([3; 16]));
             } else {
                 assert_eq!(view.topics[0].name(), "orders");
             }
+
             let outcomes = [
                 PartitionOutcome {
                     base_offset: 7,
@@ -439,6 +475,7 @@ mod tests {
                     ..PartitionOutcome::failed(87, Some("why".to_owned()))
                 },
             ];
+
             let mut writer = Writer::new();
             let endpoints = [NodeEndpoint {
                 node_id: 2,
@@ -446,6 +483,7 @@ mod tests {
                 port: 9092,
                 rack: None,
             }];
+
             encode_response(
                 &mut writer,
                 version,
@@ -455,19 +493,23 @@ mod tests {
                 &endpoints,
                 0,
             );
+
             let bytes = writer.into_bytes();
             let mut reader = Reader::new(&bytes);
             let response = ProduceResponse::decode(&mut reader, version).unwrap();
             reader.finish().unwrap();
+
             let failed = &response.responses[0].partition_responses[1];
             assert_eq!(
                 (failed.index, failed.error_code, failed.base_offset),
                 (4, 87, -1)
             );
+
             if version >= 8 {
                 assert_eq!(failed.error_message.as_deref(), Some("why"));
                 assert_eq!(failed.record_errors[0].batch_index, 1);
             }
+
             if version >= 10 {
                 assert_eq!(failed.current_leader.leader_id, 2);
                 assert_eq!(

@@ -94,6 +94,7 @@ impl RebalanceReason {
         let is_timeout = |text: &str| {
             text.contains("poll timeout has expired") || text.contains("max.poll.interval.ms")
         };
+
         match self {
             Self::MissedJoin | Self::MissedSync | Self::MissedRevocation => true,
             Self::Left => client_reason.is_some_and(is_timeout),

@@ -103,6 +103,7 @@ impl BatchHeader {
         if magic != 2 {
             return Err(BatchError::Magic(magic));
         }
+
         let header: &[u8; Self::SIZE_BYTES] = bytes.first_chunk().ok_or(BatchError::Short)?;
         let i16_at = |at: usize| i16::from_be_bytes([header[at], header[at + 1]]);
         let i32_at =
@@ -124,6 +125,7 @@ impl BatchHeader {
             base_sequence: i32_at(53),
             record_count: i32_at(57),
         };
+
         if usize::try_from(decoded.batch_length)
             .is_ok_and(|length| length + Self::LENGTH_OVERHEAD_BYTES >= Self::SIZE_BYTES)
         {
@@ -312,9 +314,11 @@ pub(crate) fn walk(
             walked
         }),
     };
+
     if is_exhausted {
         return Err(BatchError::Expands(plain_bytes_max));
     }
+
     walked.map_err(|error| {
         let is_of_records = error
             .get_ref()
@@ -346,8 +350,10 @@ pub fn find_by_timestamp(
             found = Some((offset, timestamp));
             return ControlFlow::Break(());
         }
+
         ControlFlow::Continue(())
     })?;
+
     Ok(found)
 }
 
@@ -378,6 +384,7 @@ pub fn records(batch: &Bytes) -> Result<Vec<Record>, BatchError> {
             .map_err(|error| BatchError::Record(error.to_string()))?
             .into(),
     };
+
     build_records(&header, &payload, usize::MAX)
 }
 
@@ -397,6 +404,7 @@ pub fn records_within(batch: &Bytes, size_bytes_max: usize) -> Result<Vec<Record
             })?
             .into(),
     };
+
     build_records(&header, &payload, size_bytes_max)
 }
 
@@ -419,6 +427,7 @@ fn build_records(
             (Some(record), _) => records.push(record),
         }
     }
+
     if rest.is_empty() {
         Ok(records)
     } else {
@@ -439,23 +448,28 @@ fn record(
     room_bytes: &mut Option<usize>,
 ) -> Option<Record> {
     *room_bytes = (*room_bytes)?.checked_sub(size_of::<Record>());
+
     let length = usize::try_from(varint(rest)?).ok()?;
     let (body, next) = rest.split_at_checked(length)?;
     *rest = next;
+
     let mut body = body.get(1..)?;
     let timestamp_delta = varlong(&mut body)?;
     let offset_delta = varint(&mut body)?;
     let key = sized(payload, &mut body)?;
     let value = sized(payload, &mut body)?;
+
     let mut headers = Vec::new();
     for _ in 0..u32::try_from(varint(&mut body)?).ok()? {
         *room_bytes = (*room_bytes)?.checked_sub(size_of::<(String, Option<Bytes>)>());
+
         let name = sized(payload, &mut body)??;
         headers.push((
             String::from_utf8_lossy(&name).into_owned(),
             sized(payload, &mut body)?,
         ));
     }
+
     body.is_empty().then(|| Record {
         offset: header.base_offset.wrapping_add(i64::from(offset_delta)),
         timestamp: header.timestamp_of(timestamp_delta),
@@ -489,6 +503,7 @@ mod tests {
             for timestamp in [500, 300, 900, 700] {
                 builder.record(timestamp, None, None, &[]);
             }
+
             let batch = builder.build();
             assert_eq!(find_by_timestamp(&batch, 0, 600).unwrap(), Some((2, 900)));
             assert_eq!(find_by_timestamp(&batch, 0, 100).unwrap(), Some((0, 500)));
@@ -508,6 +523,7 @@ mod tests {
         ] {
             let mut builder = BatchBuilder::new(Compression::Zstd);
             (0..count).for_each(|_| builder.record(0, None, Some(value), headers));
+
             let batch = builder.build();
             assert_eq!(
                 records_within(&batch, 10_000),

@@ -57,6 +57,7 @@ impl<'a> PlainBatch<'a> {
                 .map_err(|error| BatchError::Compressed(error.to_string()))?
                 .into(),
         };
+
         Ok(Self { header, records })
     }
 
@@ -77,6 +78,7 @@ impl<'a> PlainBatch<'a> {
             visit(&record, start..end);
             start = end;
         }
+
         if rest.is_empty() {
             Ok(())
         } else {
@@ -126,26 +128,33 @@ impl<'a> PlainBatch<'a> {
             if !keeps(keyed) {
                 return;
             }
+
             count += 1;
             has_tombstone |= !keyed.has_value;
             max_timestamp = max_timestamp.max(self.header.timestamp_of(record.timestamp_delta));
+
             match kept.last_mut() {
                 Some(last) if last.end == range.start => last.end = range.end,
                 _ => kept.push(range),
             }
         })?;
+
         let needs_horizon = (has_tombstone || expires) && header.delete_horizon_ms().is_none();
+
         if count == 0 {
             return Ok(RetainedRecords::None);
         }
         if count == header.record_count && !needs_horizon {
             return Ok(RetainedRecords::All);
         }
+
         header.record_count = count;
         header.max_timestamp = max_timestamp;
+
         let mut plain = BytesMut::with_capacity(kept.iter().map(ExactSizeIterator::len).sum());
         for range in kept {
             let mut rest = &self.records[range];
+
             if needs_horizon {
                 // The horizon replaces the base timestamp, to which the records' timestamps are relative.
                 while let Some(record) = RawRecord::take(&mut rest) {
@@ -156,10 +165,12 @@ impl<'a> PlainBatch<'a> {
                 plain.put_slice(rest);
             }
         }
+
         if needs_horizon {
             header.attributes |= ATTRIBUTE_DELETE_HORIZON;
             header.base_timestamp = delete_horizon_ms;
         }
+
         let rebuilt = match header.compression()? {
             Compression::None => assemble(&header, &plain),
             codec => {
@@ -168,6 +179,7 @@ impl<'a> PlainBatch<'a> {
                 assemble(&header, &payload)
             }
         };
+
         Ok(RetainedRecords::Some(rebuilt))
     }
 }
@@ -209,12 +221,14 @@ impl<'a> RawRecord<'a> {
         let length = usize::try_from(varint(bytes)?).ok()?;
         let (body, next) = bytes.split_at_checked(length)?;
         *bytes = next;
+
         let (&attributes, mut body) = body.split_first()?;
         let timestamp_delta = varlong(&mut body)?;
         let rest = body;
         let offset_delta = varint(&mut body)?;
         let key = take_sized(&mut body)?;
         let has_value = take_sized(&mut body)?.is_some();
+
         Some(Self {
             attributes,
             timestamp_delta,
@@ -273,6 +287,7 @@ mod tests {
             let value = (n != 6).then_some(&value[..]);
             builder.record(1000 + i64::from(n), Some(&[n]), value, &[("h", Some(b"x"))]);
         }
+
         builder.build()
     }
 
@@ -293,13 +308,16 @@ mod tests {
                     else {
                         panic!("the batch is rebuilt")
                     };
+
                     assert!(crc_is_right(&rebuilt));
+
                     let expected: Vec<_> = before
                         .iter()
                         .filter(|record| keeps(record.offset))
                         .cloned()
                         .collect();
                     assert_eq!(records(&rebuilt).unwrap(), expected);
+
                     let old = BatchHeader::decode(&original).unwrap();
                     let new = BatchHeader::decode(&rebuilt).unwrap();
                     assert_eq!(new.delete_horizon_ms(), keeps(6).then_some(99_000));
@@ -316,6 +334,7 @@ mod tests {
                         (old.last_offset(), old.last_sequence())
                     );
                     assert_eq!((new.producer_id, new.compression()), (7, Ok(codec)));
+
                     let again = PlainBatch::new(&rebuilt)
                         .unwrap()
                         .retain(111_111, |_| true)

@@ -39,19 +39,24 @@ pub(crate) fn walk_records<R: BufRead + ?Sized>(
             let Some(length) = varint(&mut after_length) else {
                 break;
             };
+
             let length = usize::try_from(length).map_err(|_| malformed())?;
             let Some((body, next)) = after_length.split_at_checked(length) else {
                 break;
             };
+
             let outline = walk_body(body).ok_or_else(malformed)?;
             rest = next;
             left -= 1;
+
             if visit(outline).is_break() {
                 return Ok(());
             }
         }
+
         let consumed = window.len() - rest.len();
         reader.consume(consumed);
+
         if left > 0 {
             let outline = walk_straddling(reader)?;
             left -= 1;
@@ -60,6 +65,7 @@ pub(crate) fn walk_records<R: BufRead + ?Sized>(
             }
         }
     }
+
     if reader.fill_buf()?.is_empty() {
         Ok(())
     } else {
@@ -88,16 +94,19 @@ fn walk_body(body: &[u8]) -> Option<RecordOutline> {
     let offset_delta = varint(&mut rest)?;
     let has_key = skip_sized(&mut rest)?;
     skip_sized(&mut rest)?;
+
     let headers = varint(&mut rest)?;
     if headers < 0 {
         return None;
     }
+
     for _ in 0..headers {
         if !skip_sized(&mut rest)? {
             return None;
         }
         skip_sized(&mut rest)?;
     }
+
     rest.is_empty().then_some(RecordOutline {
         timestamp_delta,
         offset_delta,
@@ -129,6 +138,7 @@ pub(crate) fn varint(bytes: &mut &[u8]) -> Option<i32> {
         ),
         _ => return i32::try_from(long_varlong(bytes)?).ok(),
     };
+
     *bytes = rest;
     Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
 }
@@ -142,6 +152,7 @@ pub(crate) fn varlong(bytes: &mut &[u8]) -> Option<i64> {
         _ => return long_varlong(bytes),
     };
     *bytes = rest;
+
     Some(unzigzag(value))
 }
 
@@ -154,6 +165,7 @@ fn long_varlong(bytes: &mut &[u8]) -> Option<i64> {
             return Some(unzigzag(value));
         }
     }
+
     None
 }
 
@@ -171,20 +183,24 @@ fn walk_straddling<R: BufRead + ?Sized>(reader: &mut R) -> io::Result<RecordOutl
     let body_bytes = usize::try_from(length).map_err(|_| malformed())?;
     record.left = body_bytes;
     record.byte()?;
+
     let timestamp_delta = record.varlong()?;
     let offset_delta = record.varint()?;
     let has_key = record.skip_sized()?;
     record.skip_sized()?;
+
     let headers = record.varint()?;
     if headers < 0 {
         return Err(malformed());
     }
+
     for _ in 0..headers {
         if !record.skip_sized()? {
             return Err(malformed());
         }
         record.skip_sized()?;
     }
+
     if record.left == 0 {
         Ok(RecordOutline {
             timestamp_delta,
@@ -221,6 +237,7 @@ impl<R: BufRead + ?Sized> RecordBytes<'_, R> {
                 return Ok(unzigzag(value));
             }
         }
+
         Err(malformed())
     }
 
@@ -232,15 +249,19 @@ impl<R: BufRead + ?Sized> RecordBytes<'_, R> {
         let Ok(mut count) = usize::try_from(self.varint()?) else {
             return Ok(false);
         };
+
         self.left = self.left.checked_sub(count).ok_or_else(malformed)?;
+
         while count > 0 {
             let available = self.reader.fill_buf()?.len().min(count);
             if available == 0 {
                 return Err(malformed());
             }
+
             self.reader.consume(available);
             count -= available;
         }
+
         Ok(true)
     }
 }

@@ -41,6 +41,7 @@ impl MetadataRecord {
                 "the frame of a metadata record does not have version 1",
             ));
         }
+
         let kind = reader.unsigned_varint()?;
         let version = i16::try_from(reader.unsigned_varint()?).map_err(|_| DecodeError::Varint)?;
         Self::decode_body(kind, version, reader)
@@ -81,12 +82,14 @@ mod tests {
         });
         let mut writer = Writer::new();
         record.encode_frame(&mut writer);
+
         let bytes = writer.into_bytes();
         assert_eq!(&bytes[..3], &[1, 2, 0]);
         assert_eq!(
             MetadataRecord::decode_frame(&mut Reader::new(&bytes)),
             Ok(record)
         );
+
         let unknown = Bytes::from_static(&[1, 120, 0]);
         assert!(MetadataRecord::decode_frame(&mut Reader::new(&unknown)).is_err());
     }
@@ -102,12 +105,14 @@ mod tests {
             &encode_versioned(OffsetCommitKey::TYPE, &key, 0)[..],
             [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 3]
         );
+
         let value = OffsetCommitValue {
             offset: 5,
             metadata: "m".to_owned(),
             commit_timestamp: 9,
             ..Default::default()
         };
+
         for version in 0..=4 {
             assert_eq!(
                 decode_versioned::<OffsetCommitValue>(&encode_versioned(version, &value, version)),

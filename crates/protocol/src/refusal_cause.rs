@@ -41,6 +41,7 @@ impl RefusalCause {
             Self::MissingKey,
             Self::Timestamp,
         ];
+
         known
             .into_iter()
             .find(|cause| cause.code() == code)

@@ -22,18 +22,22 @@ pub fn check_records(batch: &[u8]) -> Result<(), BatchError> {
     if header.record_count == 0 && batch.len() == BatchHeader::SIZE_BYTES {
         return Ok(());
     }
+
     let mut next_delta = 0;
     let mut in_order = true;
+
     // The records are not kept, so their size does not matter.
     walk(&header, batch, usize::MAX, |outline| {
         in_order = (next_delta..=header.last_offset_delta).contains(&outline.offset_delta);
         next_delta = outline.offset_delta.saturating_add(1);
+
         if in_order {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(())
         }
     })?;
+
     if in_order {
         Ok(())
     } else {
@@ -80,12 +84,14 @@ mod tests {
             for value in [&b"first"[..], b"second", b"third"] {
                 builder.record(1000, None, Some(value), &[]);
             }
+
             let batch = builder.build();
             assert_eq!(check_records(&batch), Ok(()), "{codec:?}");
             assert_eq!(
                 check_records(&without_records(&BatchHeader::decode(&batch).unwrap())),
                 Ok(())
             );
+
             let mut fewer = batch.to_vec();
             // The last offset delta, and the number of records.
             fewer[26] = 1;
@@ -93,6 +99,7 @@ mod tests {
                 matches!(check_records(&fewer), Err(BatchError::Record(_))),
                 "{codec:?}: beyond the last offset"
             );
+
             fewer[60] = 2;
             assert!(
                 matches!(check_records(&fewer), Err(BatchError::Record(_))),

@@ -40,6 +40,7 @@ impl TransactionMarker {
             &self.coordinator_epoch.to_be_bytes(),
         ]
         .concat();
+
         let mut batch = batch.transactional().control();
         batch.record(timestamp, Some(&key), Some(&value), &[]);
         batch.build()
@@ -52,6 +53,7 @@ impl TransactionMarker {
         if !BatchHeader::decode(batch).ok()?.is_control() {
             return None;
         }
+
         let record = records(&Bytes::copy_from_slice(batch))
             .ok()?
             .into_iter()
@@ -62,6 +64,7 @@ impl TransactionMarker {
             COMMIT => true,
             _ => return None,
         };
+
         let (_, epoch) = record.value.as_deref()?.split_first_chunk::<2>()?;
         Some(Self {
             is_commit,
@@ -90,6 +93,7 @@ pub fn encode_placeholder(offsets: i32, timestamp: i64) -> Bytes {
         is_commit: true,
         coordinator_epoch: 0,
     };
+
     // Some clients continue after the last record, and not after the batch.
     marker.add_to(
         BatchBuilder::default()
@@ -157,6 +161,7 @@ mod tests {
             };
             let batch = marker.encode(7, 2, 1000);
             assert!(crc_is_right(&batch));
+
             let header = BatchHeader::decode(&batch).unwrap();
             assert!(header.is_control() && header.is_transactional());
             assert_eq!(
@@ -169,6 +174,7 @@ mod tests {
             );
             assert_eq!(TransactionMarker::decode(&batch), Some(marker));
         }
+
         let mut data = BatchBuilder::default().producer(7, 2, 0).transactional();
         data.record(0, Some(&[0, 0, 0, 1]), Some(&[0; 6]), &[]);
         assert_eq!(
@@ -176,6 +182,7 @@ mod tests {
             None,
             "not a control batch"
         );
+
         let mut other = BatchBuilder::default().control();
         other.record(0, Some(&[0, 0, 0, 2]), Some(&[0; 6]), &[]);
         assert_eq!(

@@ -120,6 +120,7 @@ impl ValidationError {
 impl From<BatchError> for ValidationError {
     fn from(error: BatchError) -> Self {
         let message = error.to_string();
+
         match error {
             // Formats 0 and 1 exist but are not accepted; other values are corrupt.
             BatchError::Magic(0 | 1) => Self::as_a_whole(ErrorCode::InvalidRecord, message),
@@ -181,6 +182,7 @@ fn check_rest(rest: &[u8]) -> Result<(), ValidationError> {
     else {
         return Ok(());
     };
+
     let length = i32::from_be_bytes(*length);
     let damaged = |message: String| {
         Err(ValidationError::as_a_whole(
@@ -188,18 +190,22 @@ fn check_rest(rest: &[u8]) -> Result<(), ValidationError> {
             message,
         ))
     };
+
     if length < RECORD_SIZE_MIN {
         return damaged(format!("invalid length {length} after the first batch"));
     }
+
     let Some(magic) = rest
         .get(UP_TO_MAGIC_BYTES - 1)
         .map(|magic| magic.cast_signed())
     else {
         return Ok(());
     };
+
     if !(0..=2).contains(&magic) {
         return damaged(format!("invalid magic {magic} after the first batch"));
     }
+
     let is_whole =
         usize::try_from(length).is_ok_and(|length| rest.len() - LENGTH_OVERHEAD_BYTES >= length);
     if is_whole {
@@ -209,6 +215,7 @@ fn check_rest(rest: &[u8]) -> Result<(), ValidationError> {
             message,
         ));
     }
+
     Ok(())
 }
 
@@ -274,6 +281,7 @@ fn check(
     plain_bytes_max: usize,
 ) -> Result<ValidatedBatch, CheckInterruption> {
     check_length(records)?;
+
     let header = match BatchHeader::decode(records) {
         Ok(header) if records.len() >= header.size_bytes() => header,
         Ok(_) | Err(BatchError::Short) => {
@@ -283,12 +291,16 @@ fn check(
         }
         Err(error) => return Err(error.into()),
     };
+
     let size = header.size_bytes();
     check_rest(&records[size..])?;
+
     let records = records.slice(..size);
+
     if size > rules.max_message_bytes {
         return Err(too_large(size, rules.max_message_bytes).into());
     }
+
     if !crc_is_right(&records) {
         return Err(ValidationError::as_a_whole(
             ErrorCode::CorruptMessage,
@@ -296,17 +308,22 @@ fn check(
         )
         .into());
     }
+
     check_header(&header, rules)?;
+
     let codec = header.compression()?;
     let max_timestamp = check_records(&header, &records, rules, now_ms, plain_bytes_max)?;
 
     let mut bytes = records;
+
     if let Some((target, level)) = rules.target_compression
         && target != codec
     {
         bytes = recompress(&bytes, target, level, rules.max_message_bytes)?;
     }
+
     let mut log_append_time_ms = -1;
+
     if rules.log_append_time {
         bytes = with_log_append_time(&bytes, now_ms);
         log_append_time_ms = now_ms;
@@ -314,6 +331,7 @@ fn check(
         // Retention and lookups by time rely on the header, which must therefore describe the producer's timestamps.
         bytes = with_create_time(&bytes, max_timestamp);
     }
+
     if bytes.len() > rules.segment_bytes {
         return Err(ValidationError::as_a_whole(
             ErrorCode::RecordListTooLarge,
@@ -326,6 +344,7 @@ fn check(
         .because(RefusalCause::SegmentSize)
         .into());
     }
+
     let header = BatchHeader::decode(&bytes)?;
     let transaction = TransactionCheck::default();
     Ok(ValidatedBatch {
@@ -349,12 +368,14 @@ const ZSTD_FROM_PRODUCE_VERSION: i16 = 7;
 
 fn check_header(header: &BatchHeader, rules: &ValidationRules) -> Result<(), ValidationError> {
     let invalid = |message: &str| Err(ValidationError::new(ErrorCode::InvalidRecord, message));
+
     if header.base_offset != 0 {
         return invalid("the base offset of a produced batch must be 0");
     }
     if header.is_control() {
         return invalid("clients may not write control batches");
     }
+
     if header.is_transactional() && !header.has_producer_id() {
         return invalid("a batch of a transaction must have a producer id");
     }
@@ -364,6 +385,7 @@ fn check_header(header: &BatchHeader, rules: &ValidationRules) -> Result<(), Val
     if header.has_producer_id() && header.base_sequence < 0 {
         return invalid("the batch has a producer id but no sequence number");
     }
+
     // For these versions, Kafka checks the codec as soon as it receives the request.
     let compression = header.compression().map_err(|error| ValidationError {
         as_a_whole: rules.produce_version < ZSTD_FROM_PRODUCE_VERSION,
@@ -375,6 +397,7 @@ fn check_header(header: &BatchHeader, rules: &ValidationRules) -> Result<(), Val
             "Produce requests below version 7 must not use zstd",
         ));
     }
+
     Ok(())
 }
 
@@ -401,6 +424,7 @@ impl RecordErrors {
         if self.count == 0 {
             return Ok(());
         }
+
         let (code, cause, message) = if self.timestamps {
             let message = "One or more records have been rejected due to invalid timestamp";
             (
@@ -417,6 +441,7 @@ impl RecordErrors {
                     format!("RecordError(batchIndex={index}, message='{message}')")
                 })
                 .collect();
+
             let message = format!(
                 "One or more records have been rejected due to {} record errors in total, and only showing the first three errors at most: [{}]",
                 self.count,
@@ -424,6 +449,7 @@ impl RecordErrors {
             );
             (ErrorCode::InvalidRecord, RefusalCause::MissingKey, message)
         };
+
         Err(ValidationError {
             code,
             cause,
@@ -449,6 +475,7 @@ fn accepted_times(
             i64::MIN..=i64::MAX
         };
     }
+
     now_ms.saturating_sub(rules.timestamp_before_max_ms).max(0)
         ..=now_ms.saturating_add(rules.timestamp_after_max_ms)
 }
@@ -467,6 +494,7 @@ fn refused_time(
             format!("Invalid timestamp type in message with offset {index}. Producer should not set timestamp type to LogAppendTime.")
         });
     }
+
     let too_old = now_ms.saturating_sub(timestamp) > rules.timestamp_before_max_ms;
     let too_new = timestamp.saturating_sub(now_ms) > rules.timestamp_after_max_ms;
     (too_old || too_new).then(|| {
@@ -503,6 +531,7 @@ fn check_together(
     if header.compression().ok()? != Compression::None || header.is_log_append_time() {
         return None;
     }
+
     let mut expected = 0;
     let mut in_order = true;
     let mut have_keys = true;
@@ -515,8 +544,10 @@ fn check_together(
         have_keys &= outline.has_key;
         earliest = earliest.min(outline.timestamp_delta);
         latest = latest.max(outline.timestamp_delta);
+
         ControlFlow::Continue(())
     });
+
     let accepted = accepted_times(header, rules, now_ms);
     let earliest = header.base_timestamp.checked_add(earliest)?;
     let latest = header.base_timestamp.checked_add(latest)?;
@@ -547,9 +578,11 @@ fn check_each(
     } else {
         usize::MAX
     };
+
     let accepted_times = accepted_times(header, rules, now_ms);
     walk(header, batch, plain_bytes_max, |outline| {
         let index = expected;
+
         if outline.body_bytes > body_bytes_max {
             oversized = Some(outline.body_bytes);
             return ControlFlow::Break(());
@@ -558,9 +591,11 @@ fn check_each(
             in_order = false;
             return ControlFlow::Break(());
         }
+
         expected += 1;
         let timestamp = header.timestamp_of(outline.timestamp_delta);
         max_timestamp = max_timestamp.max(timestamp);
+
         if rules.compacted && !outline.has_key {
             errors.add(index, || {
                 let topic_partition = &rules.topic_partition;
@@ -572,12 +607,15 @@ fn check_each(
             errors.timestamps = true;
             errors.add(index, || message);
         }
+
         ControlFlow::Continue(())
     })?;
+
     if let Some(size) = oversized {
         let message = format!(
             "record {expected} takes {size} bytes, and max.decompressed.message.bytes is {body_bytes_max}"
         );
+
         // Kafka sends no message, but nothing else tells the producer which limit it has met.
         let error = ValidationError {
             is_told: true,
@@ -585,10 +623,12 @@ fn check_each(
         };
         return Err(error.because(RefusalCause::RecordSize).into());
     }
+
     if !in_order {
         let message = format!("the offset of record {expected} in the batch is not consecutive");
         return Err(ValidationError::new(ErrorCode::InvalidRecord, message).into());
     }
+
     errors.into_result()?;
     Ok(max_timestamp)
 }
@@ -629,14 +669,17 @@ mod tests {
                 let mut builder = BatchBuilder::new(codec);
                 builder.record(NOW, None, Some(b"small"), &[]);
                 builder.record(NOW, None, Some(&vec![0; value_bytes]), &[]);
+
                 let rules = ValidationRules {
                     max_decompressed_message_bytes,
                     ..rules()
                 };
+
                 validate(builder.build(), &rules, NOW)
                     .err()
                     .map(|error| (error.code, error.is_told))
             };
+
             for codec in [
                 Compression::Gzip,
                 Compression::Snappy,
@@ -650,6 +693,7 @@ mod tests {
                     "{codec:?}"
                 );
             }
+
             assert_eq!(refusal(Compression::None, 1), None);
         }
     }
@@ -750,6 +794,7 @@ mod tests {
         let small = |plain_bytes_max| validate_small(&batch, &rules(), NOW, plain_bytes_max);
         assert!(small(plain_bytes).unwrap().is_ok());
         assert!(small(plain_bytes - 1).is_none());
+
         // Errors before the limit are reported immediately.
         let broken = damaged(&batch, 60, 3);
         assert!(
@@ -774,6 +819,7 @@ mod tests {
             code(damaged(&good, 16, 3), &rules()),
             ErrorCode::CorruptMessage
         );
+
         let two: Bytes = [&good[..], &good[..]].concat().into();
         assert_eq!(code(two, &rules()), ErrorCode::InvalidRecord);
         assert_eq!(
@@ -805,11 +851,13 @@ mod tests {
             code(damaged(&good, 7, 3), &rules()),
             ErrorCode::InvalidRecord
         );
+
         let small = ValidationRules {
             max_message_bytes: 100,
             ..rules()
         };
         assert_eq!(code(good.clone(), &small), ErrorCode::MessageTooLarge);
+
         let old = ValidationRules {
             produce_version: 6,
             ..rules()
@@ -818,6 +866,7 @@ mod tests {
             code(batch(Compression::Zstd), &old),
             ErrorCode::UnsupportedCompressionType
         );
+
         let compacted = ValidationRules {
             compacted: true,
             ..rules()
@@ -827,9 +876,11 @@ mod tests {
             (error.code, error.record_errors[0].0),
             (ErrorCode::InvalidRecord, 1)
         );
+
         let record =
             "Compacted topic cannot accept message without key in topic partition orders-3";
         assert_eq!(error.record_errors[0].1, record);
+
         let message = format!(
             "One or more records have been rejected due to 1 record errors in total, and only showing the first three errors at most: [RecordError(batchIndex=1, message='{record}')]"
         );
@@ -839,6 +890,7 @@ mod tests {
     #[test]
     fn batches_rejected_as_a_whole_get_kafkas_messages() {
         let good = batch(Compression::None);
+
         let refusal = |records: Bytes| {
             let error = validate(records, &rules(), NOW).unwrap_err();
             (
@@ -847,19 +899,23 @@ mod tests {
                 error.is_told.then_some(error.message),
             )
         };
+
         let told = |message: &str| Some(message.to_owned());
         let magic = told("Invalid magic found in record: 3");
         assert_eq!(
             refusal(damaged(&good, 16, 3)),
             (ErrorCode::CorruptMessage, true, magic)
         );
+
         let mut short = good.to_vec();
         short[8..12].copy_from_slice(&5_i32.to_be_bytes());
+
         let length = told("Record size 5 is less than the minimum record overhead (14)");
         assert_eq!(
             refusal(short.into()),
             (ErrorCode::CorruptMessage, true, length)
         );
+
         let length = told("Record size -1 is less than the minimum record overhead (14)");
         assert_eq!(
             refusal(Bytes::from_static(&[0xff; 100])),
@@ -890,6 +946,7 @@ mod tests {
                 "{length} bytes"
             );
         }
+
         assert_eq!(
             followed_by(&good).unwrap_err().code,
             ErrorCode::InvalidRecord
@@ -914,10 +971,13 @@ mod tests {
             validate(stamped.clone(), &rules(), NOW).unwrap().bytes,
             good
         );
+
         let mut wrong = good.to_vec();
         wrong[35..43].copy_from_slice(&5_i64.to_be_bytes());
+
         let wrong = damaged(&wrong.into(), 22, 0);
         assert_eq!(validate(wrong, &rules(), NOW).unwrap().bytes, good);
+
         let brokers = ValidationRules {
             log_append_time: true,
             ..rules()
@@ -927,6 +987,7 @@ mod tests {
             (error.code, error.record_errors.len()),
             (ErrorCode::InvalidTimestamp, 2)
         );
+
         let validated = validate(good, &brokers, NOW + 7).unwrap();
         assert!(validated.header.is_log_append_time());
         assert_eq!(
@@ -943,9 +1004,11 @@ mod tests {
             let odd = damaged(&good, position, value);
             assert_eq!(validate(odd.clone(), &rules(), NOW).unwrap().bytes, odd);
         }
+
         let mut builder = BatchBuilder::default().producer(7, -1, 0);
         builder.record(NOW, None, None, &[]);
         assert!(validate(builder.build(), &rules(), NOW).is_ok());
+
         let mut builder = BatchBuilder::default().producer(7, 0, -1);
         builder.record(NOW, None, None, &[]);
         assert_eq!(code(builder.build(), &rules()), ErrorCode::InvalidRecord);
@@ -957,6 +1020,7 @@ mod tests {
         for _ in 0..100_000 {
             builder.record(NOW, None, None, &[]);
         }
+
         let compacted = ValidationRules {
             compacted: true,
             ..rules()
@@ -985,10 +1049,12 @@ mod tests {
         let good = batch(Compression::None);
         let mut plain = good[61..].to_vec();
         plain[5] = 0x7f;
+
         let mut bytes = good[..61].to_vec();
         bytes.extend_from_slice(
             &crate::compression::compress(Compression::Zstd, &plain, None).unwrap(),
         );
+
         let length = i32::try_from(bytes.len() - 12).unwrap();
         bytes[8..12].copy_from_slice(&length.to_be_bytes());
         assert_eq!(

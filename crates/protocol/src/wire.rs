@@ -152,6 +152,7 @@ impl<'a> Reader<'a> {
                 missing: length - self.remaining(),
             });
         }
+
         let start = self.position;
         self.position += length;
         Ok(&self.bytes[start..self.position])
@@ -241,11 +242,14 @@ impl Reader<'_> {
             if shift == 28 && byte > 0x0f {
                 return Err(DecodeError::Varint);
             }
+
             value |= u32::from(byte & 0x7f) << shift;
+
             if byte < 0x80 {
                 return Ok(value);
             }
         }
+
         Err(DecodeError::Varint)
     }
 
@@ -258,9 +262,11 @@ impl Reader<'_> {
         } else {
             i64::from(self.int32()?)
         };
+
         if length == -1 {
             return Ok(None);
         }
+
         usize::try_from(length)
             .map(Some)
             .map_err(|_| DecodeError::Length(length))
@@ -275,17 +281,20 @@ impl Reader<'_> {
         let Some(length) = self.length(flexible, true)? else {
             return Ok(None);
         };
+
         if length > STRING_BYTES_MAX {
             return Err(DecodeError::Length(
                 i64::try_from(length).unwrap_or(i64::MAX),
             ));
         }
+
         let text = String::from_utf8_lossy(self.take(length)?).into_owned();
         if text.len() > STRING_BYTES_MAX {
             return Err(DecodeError::Length(
                 i64::try_from(text.len()).unwrap_or(i64::MAX),
             ));
         }
+
         Ok(Some(text))
     }
 
@@ -327,16 +336,19 @@ impl Reader<'_> {
         let Some(length) = self.length(flexible, false)? else {
             return Ok(None);
         };
+
         self.elements_left = self
             .elements_left
             .checked_sub(length)
             .ok_or(DecodeError::Elements)?;
+
         // Each element takes at least one byte in every schema.
         if length > self.remaining() {
             return Err(DecodeError::Short {
                 missing: length - self.remaining(),
             });
         }
+
         Ok(Some(length))
     }
 
@@ -352,12 +364,14 @@ impl Reader<'_> {
         let Some(length) = self.array_length(flexible)? else {
             return Ok(None);
         };
+
         // Reserve no more memory than the frame itself takes. Longer arrays grow as their elements are decoded.
         let affordable = 1 + self.remaining() / size_of::<T>().max(1);
         let mut items = Vec::with_capacity(length.min(affordable));
         for _ in 0..length {
             items.push(read(self)?);
         }
+
         Ok(Some(items))
     }
 
@@ -403,6 +417,7 @@ impl Reader<'_> {
         if count > TAGGED_FIELDS_MAX {
             return Err(DecodeError::Length(i64::from(count)));
         }
+
         let mut previous = None;
         for _ in 0..count {
             let tag = self.unsigned_varint()?;
@@ -411,6 +426,7 @@ impl Reader<'_> {
                     "tagged fields are not in ascending order",
                 ));
             }
+
             previous = Some(tag);
             let size = self.unsigned_varint()? as usize;
             if size > self.remaining() {
@@ -418,6 +434,7 @@ impl Reader<'_> {
                     missing: size - self.remaining(),
                 });
             }
+
             let mut inner = Reader {
                 end: self.position + size,
                 ..*self
@@ -427,9 +444,11 @@ impl Reader<'_> {
                     "a tagged field is longer than its content",
                 ));
             }
+
             self.elements_left = inner.elements_left;
             self.position += size;
         }
+
         Ok(())
     }
 
@@ -524,11 +543,13 @@ impl Writer {
     /// A string, truncated to 32,767 bytes. Only human-readable messages that quote a client's input can be longer.
     pub fn string(&mut self, value: &str, flexible: bool) {
         let value = &value[..value.floor_char_boundary(STRING_BYTES_MAX)];
+
         if flexible {
             self.compact_length(value.len());
         } else {
             self.int16(i16::try_from(value.len()).expect("the string was truncated"));
         }
+
         self.raw(value.as_bytes());
     }
 

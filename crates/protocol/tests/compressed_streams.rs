@@ -20,11 +20,14 @@ const PLAIN_BYTES: usize = 16;
 fn batch(codec: Compression, records: i32, stream: &[u8]) -> Bytes {
     let mut builder = BatchBuilder::new(codec);
     (0..records).for_each(|_| builder.record(NOW, None, None, &[]));
+
     let mut batch = builder.build()[..BatchHeader::SIZE_BYTES].to_vec();
     batch.extend_from_slice(stream);
+
     let length =
         i32::try_from(batch.len() - BatchHeader::LENGTH_OVERHEAD_BYTES).expect("streams are small");
     batch[8..12].copy_from_slice(&length.to_be_bytes());
+
     let crc = crc32c::crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
     batch.into()
@@ -46,13 +49,16 @@ fn error_of(batch: &Bytes) -> Option<ErrorCode> {
         target_compression: None,
         produce_version: 13,
     };
+
     let error = validate(batch.clone(), &rules, NOW)
         .err()
         .map(|error| error.code);
+
     // The records of most streams take exactly this many bytes, which must not hide what follows them.
     if let Some(small) = validate_small(batch, &rules, NOW, PLAIN_BYTES) {
         assert_eq!(small.err().map(|error| error.code), error);
     }
+
     error
 }
 
@@ -64,6 +70,7 @@ fn batches_are_refused_exactly_if_kafka_refuses_them() {
         let [codec, kafka, _unreadable_for, records, what, hex] = fields[..] else {
             panic!("not six fields: {line}")
         };
+
         let codec = match codec {
             "gzip" => Compression::Gzip,
             "snappy" => Compression::Snappy,
@@ -71,20 +78,24 @@ fn batches_are_refused_exactly_if_kafka_refuses_them() {
             "zstd" => Compression::Zstd,
             other => panic!("{other} is not a codec"),
         };
+
         let stream: Vec<u8> = (0..hex.len())
             .step_by(2)
             .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
             .collect();
         let error = error_of(&batch(codec, records.parse().unwrap(), &stream));
+
         let expected = match kafka {
             "accepted" => None,
             "INVALID_RECORD" => Some(ErrorCode::InvalidRecord),
             "UNKNOWN_SERVER_ERROR" => Some(ErrorCode::UnknownServerError),
             _ => panic!("{kafka} is not an answer"),
         };
+
         if error != expected {
             wrong.push(format!("{codec:?}, {what}: {error:?}, not {expected:?}"));
         }
     }
+
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

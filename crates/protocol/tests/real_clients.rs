@@ -63,8 +63,10 @@ fn records_are_decoded() {
     for (client, codec, bytes) in BATCHES {
         let records = records(&Bytes::from_static(bytes)).unwrap();
         assert_eq!(records.len(), 40, "{client} {codec:?}");
+
         for (n, record) in records.iter().enumerate() {
             assert_eq!(record.offset, n as i64);
+
             let key = format!("key-{}", n % 7);
             let value = format!("some text that repeats, number {n}");
             let headers: Vec<_> = record
@@ -72,9 +74,11 @@ fn records_are_decoded() {
                 .iter()
                 .map(|(name, value)| (name.as_str(), value.as_deref()))
                 .collect();
+
             if client == "java" {
                 assert_eq!(record.key.as_deref(), Some(key.as_bytes()));
                 assert_eq!(record.value.as_deref(), Some(value.as_bytes()));
+
                 let number = n.to_string();
                 assert_eq!(
                     headers,
@@ -89,6 +93,7 @@ fn records_are_decoded() {
                     record.value.as_deref(),
                     (n % 9 != 0).then_some(value.as_bytes())
                 );
+
                 let expected = if n % 3 == 0 {
                     vec![("trace", Some(&b"abc"[..])), ("empty", None)]
                 } else {
@@ -132,12 +137,15 @@ fn damage_with_a_correct_crc_is_harmless() {
             bytes[17..21].copy_from_slice(&crc.to_be_bytes());
             bytes.into()
         };
+
         for position in 8..bytes.len() {
             for flip in [0x01, 0x80, 0xff] {
                 let mut damaged = bytes.to_vec();
                 damaged[position] ^= flip;
+
                 let damaged = with_crc(damaged);
                 let _ = records(&damaged);
+
                 if let Ok(validated) = validate(damaged, &rules(), NOW) {
                     assert_eq!(
                         validated.header.record_count, 40,
@@ -147,10 +155,12 @@ fn damage_with_a_correct_crc_is_harmless() {
                 }
             }
         }
+
         for length in BatchHeader::SIZE_BYTES..bytes.len() {
             let mut cut = bytes[..length].to_vec();
             let batch_length = i32::try_from(length - BatchHeader::LENGTH_OVERHEAD_BYTES).unwrap();
             cut[8..12].copy_from_slice(&batch_length.to_be_bytes());
+
             let cut = with_crc(cut);
             assert!(
                 validate(cut, &rules(), NOW).is_err(),

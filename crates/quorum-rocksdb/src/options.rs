@@ -27,6 +27,7 @@ pub(crate) fn database() -> Options {
     let mut options = family();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
+
     // A torn tail was never acknowledged and may be dropped. Earlier damage must not be ignored: a replica that
     // silently forgets a vote or an entry endangers the quorum; one that does not start does not.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
@@ -36,6 +37,7 @@ pub(crate) fn database() -> Options {
     options.set_recycle_log_file_num(0);
     options.set_manual_wal_flush(false);
     options.set_unordered_write(false);
+
     // One writer, few background jobs, and none while idle.
     options.set_allow_concurrent_memtable_write(false);
     options.set_enable_write_thread_adaptive_yield(false);
@@ -48,6 +50,7 @@ pub(crate) fn database() -> Options {
     options.set_table_cache_num_shard_bits(0);
     options.set_skip_stats_update_on_db_open(true);
     options.set_manifest_preallocation_size(64 * 1024);
+
     options.set_info_logger(InfoLogger::new_callback_logger(
         LogLevel::Warn,
         |level, message| match level {
@@ -59,6 +62,7 @@ pub(crate) fn database() -> Options {
             LogLevel::Debug | LogLevel::Info | LogLevel::Header => {}
         },
     ));
+
     options
 }
 
@@ -74,13 +78,16 @@ fn family() -> Options {
     let mut cache = LruCacheOptions::default();
     cache.set_capacity(BLOCK_CACHE_BYTES);
     cache.set_num_shard_bits(0);
+
     let mut tables = BlockBasedOptions::default();
     tables.set_block_cache(&Cache::new_lru_cache_opts(&cache));
+
     let mut options = Options::default();
     options.set_block_based_table_factory(&tables);
     options.set_compression_type(DBCompressionType::None);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);
     options.set_max_write_buffer_number(2);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
+
     options
 }

@@ -35,11 +35,13 @@ impl RocksDbStore {
     /// continue: it needs the metadata of another one.
     pub fn open(folder: &Path) -> io::Result<Self> {
         check_names(folder)?;
+
         let database = DB::open_cf_descriptors(&options::database(), folder, options::families())
             .map_err(opening_error)?;
         let database = Arc::new(database);
         let last_index = last_index(&database)?;
         let sync_thread = SyncThread::start(Arc::clone(&database))?;
+
         Ok(Self(RwLock::new(Some(OpenDatabase {
             database,
             sync_thread,
@@ -59,6 +61,7 @@ fn check_names(folder: &Path) -> io::Result<()> {
     if folder.join("CURRENT").exists() {
         return Ok(());
     }
+
     let entries = match folder.read_dir() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other?,
@@ -74,6 +77,7 @@ fn check_names(folder: &Path) -> io::Result<()> {
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
     }
+
     Ok(())
 }
 
@@ -101,6 +105,7 @@ pub(crate) fn to_io_error(error: rocksdb::Error) -> io::Error {
         }
         _ => io::ErrorKind::Other,
     };
+
     io::Error::new(kind, error)
 }
 
@@ -115,6 +120,7 @@ fn last_index(database: &DB) -> io::Result<Option<u64>> {
     let Some(last) = entries.next() else {
         return Ok(None);
     };
+
     let (key, _) = last.map_err(to_io_error)?;
     let key = <[u8; 8]>::try_from(&*key);
     let key =
@@ -126,25 +132,31 @@ impl MetadataLogStore for RocksDbStore {
     fn entries(&self, indexes: Range<u64>, size_bytes_max: usize) -> io::Result<Vec<Bytes>> {
         self.with(|OpenDatabase { database, .. }| {
             let mut found = Vec::new();
+
             if indexes.start >= indexes.end {
                 return Ok(found);
             }
+
             // Without bounds, the scan would have to skip all removed entries.
             let mut bounds = ReadOptions::default();
             bounds.set_iterate_range(
                 indexes.start.to_be_bytes().to_vec()..indexes.end.to_be_bytes().to_vec(),
             );
+
             let start = indexes.start.to_be_bytes();
             let mode = IteratorMode::From(&start, Direction::Forward);
             let mut size_bytes = 0_usize;
             for entry in database.iterator_cf_opt(family(database, LOG), bounds, mode) {
                 let (_, entry) = entry.map_err(to_io_error)?;
                 size_bytes = size_bytes.saturating_add(entry.len());
+
                 if size_bytes > size_bytes_max && !found.is_empty() {
                     break;
                 }
+
                 found.push(Bytes::from(entry));
             }
+
             Ok(found)
         })
     }
@@ -159,6 +171,7 @@ impl MetadataLogStore for RocksDbStore {
                 let Some(index) = last_index else {
                     return Ok(None);
                 };
+
                 let entry = database
                     .get_cf(family(database, LOG), index.to_be_bytes())
                     .map_err(to_io_error)?;
@@ -182,12 +195,15 @@ impl MetadataLogStore for RocksDbStore {
         if let Some((kind, reason)) = &open.failed {
             return Err(io::Error::new(*kind, reason.clone()));
         }
+
         let log = family(&open.database, LOG);
         let meta = family(&open.database, META);
         let mut batch = WriteBatch::default();
         let mut last_index = open.last_index;
+
         if let Some(removed) = change.removed.filter(|removed| removed.start < removed.end) {
             batch.delete_range_cf(log, removed.start.to_be_bytes(), removed.end.to_be_bytes());
+
             // Entries are removed at the front or the back, never in the middle.
             if last_index.is_some_and(|last| removed.contains(&last)) {
                 let entry_at = |index: u64| {
@@ -201,18 +217,22 @@ impl MetadataLogStore for RocksDbStore {
                 };
             }
         }
+
         for (index, entry) in &change.appended {
             batch.put_cf(log, index.to_be_bytes(), entry);
             last_index = Some(*index);
         }
+
         for (value, bytes) in &change.values {
             batch.put_cf(meta, value.name(), bytes);
         }
+
         if let Err(error) = open.database.write(batch) {
             let error = to_io_error(error);
             open.failed = Some((error.kind(), error.to_string()));
             return Err(error);
         }
+
         open.last_index = last_index;
         Ok(())
     }
@@ -233,11 +253,14 @@ impl MetadataLogStore for RocksDbStore {
         else {
             return;
         };
+
         // Everything written must be durable once the store is closed, even if nobody requested a sync.
         if let Err(error) = database.flush_wal(true) {
             tracing::error!(%error, "cannot sync the metadata log while closing it");
         }
+
         sync_thread.finish();
+
         // Close the database here. After `main`, RocksDB's own statics would already be destroyed.
         drop(database);
     }

@@ -22,6 +22,7 @@ pub(crate) struct SyncThread {
 impl SyncThread {
     pub(crate) fn start(database: Arc<DB>) -> io::Result<Self> {
         let (waiting, queue) = channel();
+
         #[expect(
             clippy::disallowed_methods,
             reason = "RocksDB is never part of a simulation"
@@ -29,6 +30,7 @@ impl SyncThread {
         let builder = Builder::new()
             .name("dohle-quorum-sync".to_owned())
             .stack_size(STACK_BYTES);
+
         let thread = builder.spawn(move || run(&database, &queue))?;
         Ok(Self { waiting, thread })
     }
@@ -56,12 +58,14 @@ fn run(database: &DB, queue: &Receiver<SyncCallback>) {
     let mut failed: Option<(io::ErrorKind, String)> = None;
     while let Ok(first) = queue.recv() {
         let group: Vec<SyncCallback> = std::iter::once(first).chain(queue.try_iter()).collect();
+
         if failed.is_none()
             && let Err(error) = database.flush_wal(true)
         {
             let error = to_io_error(error);
             failed = Some((error.kind(), error.to_string()));
         }
+
         for when_durable in group {
             when_durable(match &failed {
                 None => Ok(()),

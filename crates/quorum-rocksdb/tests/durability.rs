@@ -23,6 +23,7 @@ fn append(index: u64) -> Change {
         "entry {index} {}",
         "x".repeat(usize::try_from(index * 37 % 5000).unwrap())
     );
+
     Change {
         appended: vec![(index, Bytes::from(text))],
         ..Change::default()
@@ -41,6 +42,7 @@ fn entries(store: &RocksDbStore) -> u64 {
     for (index, entry) in (0..).zip(&entries) {
         assert_eq!(entry, &append(index).appended[0].1, "entry {index}");
     }
+
     let count = entries.len() as u64;
     assert_eq!(
         store.last_entry().unwrap(),
@@ -48,6 +50,7 @@ fn entries(store: &RocksDbStore) -> u64 {
             .checked_sub(1)
             .map(|last| append(last).appended[0].1.clone())
     );
+
     count
 }
 
@@ -59,6 +62,7 @@ fn write_ahead_log(folder: &Path) -> PathBuf {
         .into_iter()
         .filter(|entry| entry.name.ends_with(".log"));
     let logs = logs.map(|entry| folder.join(entry.name));
+
     logs.max_by_key(|path| LiveDisk.facts(path).unwrap().unwrap().size_bytes)
         .unwrap()
 }
@@ -70,6 +74,7 @@ fn written(folder: &Path) -> PathBuf {
         store.write(append(index)).unwrap();
         sync(&store).unwrap();
     }
+
     store.close();
     write_ahead_log(folder)
 }
@@ -88,14 +93,17 @@ async fn store_passes_the_conformance_tests() {
 fn a_database_without_its_current_file_is_refused_and_left_as_it_is() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path());
+
     let current = folder.path().join("CURRENT");
     let kept = folder.path().join("kept");
     LiveDisk.rename(&current, &kept).unwrap();
+
     let error = RocksDbStore::open(folder.path()).unwrap_err();
     assert!(
         error.kind() == ErrorKind::InvalidData && error.to_string().contains("CURRENT"),
         "{error}"
     );
+
     LiveDisk.rename(&kept, &current).unwrap();
     assert_eq!(entries(&RocksDbStore::open(folder.path()).unwrap()), 200);
 }
@@ -104,6 +112,7 @@ fn a_database_without_its_current_file_is_refused_and_left_as_it_is() {
 fn missing_manifest_counts_as_damage() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path());
+
     for entry in LiveDisk
         .list(folder.path())
         .unwrap()
@@ -114,6 +123,7 @@ fn missing_manifest_counts_as_damage() {
             .remove_file(&folder.path().join(&entry.name))
             .unwrap();
     }
+
     let error = RocksDbStore::open(folder.path()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidData, "{error}");
 }
@@ -122,10 +132,12 @@ fn missing_manifest_counts_as_damage() {
 fn entries_and_values_survive_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path());
+
     for _ in 0..5 {
         let store = RocksDbStore::open(folder.path()).unwrap();
         assert_eq!(entries(&store), 200);
     }
+
     let store = RocksDbStore::open(folder.path()).unwrap();
     let purged = (StoredValue::Purged, Bytes::from("49"));
     store
@@ -135,12 +147,14 @@ fn entries_and_values_survive_a_restart() {
             ..Change::default()
         })
         .unwrap();
+
     store
         .write(Change {
             removed: Some(150..u64::MAX),
             ..append(150)
         })
         .unwrap();
+
     store
         .write(Change {
             values: vec![(StoredValue::Vote, Bytes::from("a vote"))],
@@ -148,6 +162,7 @@ fn entries_and_values_survive_a_restart() {
         })
         .unwrap();
     drop(store);
+
     let store = RocksDbStore::open(folder.path()).unwrap();
     assert_eq!(
         store.entries(0..u64::MAX, usize::MAX).unwrap().len(),
@@ -167,16 +182,20 @@ fn entries_and_values_survive_a_restart() {
     assert_eq!(store.value(StoredValue::Vote).unwrap().unwrap(), "a vote");
     assert_eq!(store.value(StoredValue::Purged).unwrap().unwrap(), "49");
     assert_eq!(store.value(StoredValue::Committed).unwrap(), None);
+
     store
         .write(Change {
             removed: Some(0..151),
             ..Change::default()
         })
         .unwrap();
+
     assert_eq!(store.last_entry().unwrap(), None);
     drop(store);
+
     let store = RocksDbStore::open(folder.path()).unwrap();
     assert_eq!(store.last_entry().unwrap(), None);
+
     store.close();
     assert_eq!(
         store.last_entry().unwrap_err().kind(),
@@ -198,6 +217,7 @@ fn sync_callbacks_run_in_order() {
             sender.send((index, result.is_ok())).unwrap()
         }));
     }
+
     store.close();
     drop(sender);
     assert_eq!(
@@ -212,6 +232,7 @@ fn child_process_that_writes_until_killed() {
     let Ok(folder) = std::env::var(FOLDER_VARIABLE) else {
         return;
     };
+
     let store = RocksDbStore::open(Path::new(&folder)).unwrap();
     for index in entries(&store).. {
         store.write(append(index)).unwrap();
@@ -237,6 +258,7 @@ fn durable_entries_survive_a_killed_process() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let acknowledged = lines
             .map_while(Result::ok)
@@ -244,6 +266,7 @@ fn durable_entries_survive_a_killed_process() {
         durable = acknowledged.take(100 * round).last().unwrap();
         child.kill().unwrap();
         child.wait().unwrap();
+
         let store = RocksDbStore::open(folder.path()).unwrap();
         let found = entries(&store);
         assert!(
@@ -251,6 +274,7 @@ fn durable_entries_survive_a_killed_process() {
             "round {round}: {found} entries, but entry {durable} was durable"
         );
     }
+
     assert!(durable > 2000);
 }
 
@@ -262,12 +286,14 @@ fn torn_tail_is_cut_off() {
             .open(&written(folder.path()), OpenMode::ReadWrite)
             .unwrap();
         log.set_size(log.size_bytes().unwrap() - cut).unwrap();
+
         let store = RocksDbStore::open(folder.path()).unwrap();
         let found = entries(&store);
         assert!(
             (190..200).contains(&found),
             "{found} entries after {cut} bytes were torn off"
         );
+
         // The next write continues after the remaining entries.
         store.write(append(found)).unwrap();
         sync(&store).unwrap();
@@ -291,6 +317,7 @@ fn damage_before_the_end_is_rejected() {
         log.read_at(&mut byte, at).unwrap();
         log.write_vectored_at(&[std::io::IoSlice::new(&[byte[0] ^ 1])], at)
             .unwrap();
+
         let error = RocksDbStore::open(folder.path()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidData, "{error}");
     }

@@ -58,6 +58,7 @@ async fn register(quorum: &Quorum, incarnation: u8) -> BrokerRegistrationRespons
         log_dirs: vec![Uuid([7; 16])],
         ..Default::default()
     };
+
     quorum.controller().ask(request).await.unwrap()
 }
 
@@ -69,11 +70,13 @@ async fn decisions_survive_restarts() {
         let quorum = try_start(folder.path()).await.unwrap();
         let image = quorum.controller().image();
         assert_eq!(image.next_producer_id(), next_producer_id);
+
         let response = register(&quorum, life).await;
         assert_eq!(
             (response.error_code, response.broker_epoch),
             (0, i64::from(life) - 1)
         );
+
         for _ in 0..10 {
             let (first, count) = quorum
                 .controller()
@@ -81,8 +84,10 @@ async fn decisions_survive_restarts() {
                 .await
                 .unwrap();
             assert_eq!(first.0, next_producer_id);
+
             next_producer_id += i64::from(count);
         }
+
         quorum.shutdown().await;
     }
 }
@@ -92,6 +97,7 @@ async fn log_that_lost_synced_entries_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let quorum = try_start(folder.path()).await.unwrap();
     register(&quorum, 1).await;
+
     for _ in 0..50 {
         quorum
             .controller()
@@ -99,7 +105,9 @@ async fn log_that_lost_synced_entries_is_rejected() {
             .await
             .unwrap();
     }
+
     quorum.shutdown().await;
+
     // RocksDB accepts this as a torn tail.
     let store = folder.path().join("__cluster_metadata-0/quorum");
     let logs = LiveDisk
@@ -113,6 +121,7 @@ async fn log_that_lost_synced_entries_is_rejected() {
         .unwrap();
     let log = LiveDisk.open(&log, OpenMode::ReadWrite).unwrap();
     log.set_size(log.size_bytes().unwrap() * 3 / 4).unwrap();
+
     let error = try_start(folder.path()).await.unwrap_err();
     assert!(matches!(error, QuorumError::LogLost { .. }), "{error}");
 }

@@ -169,6 +169,7 @@ impl Quorum {
     async fn start_on_control_runtime(options: QuorumOptions) -> Result<Self, QuorumError> {
         let seed = options.environment.randomness.below(u64::MAX);
         let path = options.metadata_directory.clone();
+
         let runtime = options.environment.control_runtime.clone();
         match runtime
             .spawn(SeededRuntime::scope(seed, start(options)))
@@ -200,11 +201,13 @@ impl Quorum {
             failure = self.failed() => Err(QuorumError::Failed(failure)),
             active = active.wait_for(Option::is_some) => active.map(drop).map_err(|_| QuorumError::Stopped),
         }?;
+
         // The library publishes its metrics one after the other.
         let mut metrics = self.raft.metrics();
         while !self.metrics.leads() {
             metrics.changed().await.map_err(|_| QuorumError::Stopped)?;
         }
+
         Ok(())
     }
 
@@ -217,6 +220,7 @@ impl Quorum {
         if self.metrics.member_count() == 0 {
             return Ok(());
         }
+
         let mut metrics = self.raft.metrics();
         let known = async {
             while metrics.borrow_watched().current_leader.is_none() {
@@ -225,7 +229,9 @@ impl Quorum {
                 }
             }
         };
+
         tokio::pin!(known);
+
         if timeout(QUIET_START, &mut known).await.is_err() {
             let voters: Vec<i32> = self
                 .metrics
@@ -233,15 +239,18 @@ impl Quorum {
                 .iter()
                 .map(|voter| voter.id)
                 .collect();
+
             tracing::info!(
                 ?voters,
                 "waiting for the other controllers: a majority of the voters must be running"
             );
+
             tokio::select! {
                 () = known => {}
                 failure = self.failed() => return Err(QuorumError::Failed(failure)),
             }
         }
+
         Ok(())
     }
 
@@ -266,10 +275,13 @@ impl Quorum {
         let Some(successor) = self.metrics.successor() else {
             return;
         };
+
         tracing::info!(to = %successor, "handing over the active controller");
+
         let mut metrics = self.raft.metrics();
         let handed_over = async {
             self.raft.trigger().transfer_leader(successor).await.ok()?;
+
             while metrics
                 .borrow_watched()
                 .current_leader
@@ -277,8 +289,10 @@ impl Quorum {
             {
                 metrics.changed().await.ok()?;
             }
+
             Some(())
         };
+
         if timeout(
             HANDOVER_MAX + self.metrics.timeouts.lease(Instant::now()),
             handed_over,
@@ -329,6 +343,7 @@ impl Quorum {
 
     async fn close(&mut self) {
         std::mem::take(&mut self.tasks).end().await;
+
         // If no other voter has taken over, the controller has made decisions until now.
         if let Some(way_back) = self
             .service
@@ -338,12 +353,16 @@ impl Quorum {
         {
             way_back.settle(&self.raft, &self.metrics).await;
         }
+
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "the metadata quorum did not shut down cleanly");
         }
+
         self.publications.end();
+
         let store = Arc::clone(&self.store);
         self.environment.offload.run(move || store.close()).await;
+
         if let Err(error) = self.synced_end.store().await {
             tracing::warn!(%error, "cannot save how far the metadata log is durable");
         }
@@ -376,6 +395,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         publications,
         ..
     } = &startup;
+
     let (unsnapshotted, unsnapshotted_bytes) = watch::channel(0);
     let opened = startup
         .open(
@@ -384,6 +404,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
             options.open_store,
         )
         .await?;
+
     let StoredState {
         store,
         log,
@@ -396,6 +417,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         moved_voters,
         is_recovered,
     } = opened;
+
     let durable_end = DurableEnd {
         log: Arc::clone(&synced_end),
         snapshots: machine.snapshots(),
@@ -406,6 +428,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     } else {
         own_key(id, options.directory_id, &new_cluster)
     };
+
     let way_back = adopted
         .filter(|adopted| !adopted.is_finalized)
         .map(|adopted| Arc::new(WayBack::new(adopted)));
@@ -417,6 +440,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         reverted,
         machine.snapshots(),
     );
+
     let knows_cluster = options.has_partitions || is_recovered;
     let (raft, metrics) = match startup
         .start_raft(peers, log, machine, moved_voters, knows_cluster)
@@ -433,6 +457,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let (mailbox, operations) = mpsc::channel(MAILBOX_SIZE);
     let link = Arc::clone(&options.controllers);
     link.set_founding(OwnFounding(Arc::clone(publications)));
+
     let (active_sender, active_in) = watch::channel(None);
     let mut quorum = Quorum {
         raft: raft.clone(),
@@ -460,7 +485,9 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         stall_max: config.stall_timeout(),
         tasks: Tasks::default(),
     };
+
     disable_elections_if_entries_are_lost(&raft, &lost_entries);
+
     let is_alone =
         match take_part(&quorum.service, &*options.replicas, new_cluster.founders()).await {
             Ok(is_alone) => is_alone,
@@ -475,11 +502,14 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
             "this controller has no metadata although its cluster exists, so it founds none, and waits for a leader"
         );
     }
+
     if let Some(way_back) = way_back {
         let watch = startup.kafka_watch(way_back, metrics.clone(), Arc::clone(&options.replicas));
         quorum.tasks.0.push(tokio::spawn(watch.run()));
     }
+
     let founding = quorum.service().found_quorum(Arc::clone(&options.replicas));
+
     let actor = startup.controller_actor(
         &quorum,
         options.replicas,
@@ -487,12 +517,14 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         operations,
         active_sender,
     );
+
     let stalls = stalls::watch(
         progress,
         folder.clone(),
         quorum.stall_max,
         startup.failure.clone(),
     );
+
     let watched = watch_for_failure(raft.clone(), actor.run(), startup.failure.clone());
     quorum.tasks.0.extend([
         tokio::spawn(stalls),
@@ -523,10 +555,12 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         )),
         tokio::spawn(send_again(raft, reverted_replicas)),
     ]);
+
     if is_alone && let Err(error) = quorum.wait_until_active().await {
         quorum.shutdown().await;
         return Err(error);
     }
+
     let Startup {
         config, replaced, ..
     } = startup;
@@ -537,6 +571,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         config,
         replaced,
     };
+
     quorum.tasks.0.push(tokio::spawn(membership.run()));
     Ok(quorum)
 }
@@ -599,6 +634,7 @@ impl Startup {
                 )
                 .map_err(QuorumError::storage(&folder))?;
             }
+
             open(
                 &environment,
                 snapshot_work,
@@ -609,6 +645,7 @@ impl Startup {
                 open_store,
             )
         };
+
         let opened = self.environment.offload.run(opening).await?;
         if let Err(error) = regain_lost_entries(&opened.log, opened.end, &opened.lost_entries).await
         {
@@ -616,6 +653,7 @@ impl Startup {
             self.environment.offload.run(move || store.close()).await;
             return Err(QuorumError::storage(&self.folder)(error));
         }
+
         Ok(opened)
     }
 
@@ -659,6 +697,7 @@ impl Startup {
         };
         let timeouts = Arc::clone(&peers.timeouts);
         let members = Arc::clone(&peers.members);
+
         let config = raft_config(&timeouts, &self.cluster_id)
             .validate()
             .map_err(|error| failed(&error))?;
@@ -675,7 +714,9 @@ impl Startup {
             publications,
             knows_cluster,
         );
+
         metrics.on_answer(own_key, self.directory_id);
+
         let _ = members.set(metrics.clone());
         Ok((raft, metrics))
     }
@@ -717,6 +758,7 @@ impl Startup {
             publications: Arc::clone(&self.publications),
             failure: self.failure.clone(),
         };
+
         ReplicaService {
             raft: changes.raft.clone(),
             cluster_id: Arc::clone(&self.cluster_id),
@@ -791,6 +833,7 @@ fn disable_elections_if_entries_are_lost(raft: &Raft, lost_entries: &LostEntries
     let Some(end) = lost_entries.end() else {
         return;
     };
+
     raft.runtime_config().elect(false);
     tracing::warn!(
         missing_up_to = end.index,
@@ -819,8 +862,10 @@ fn open(
             disk.sync_directory(created).map_err(storage())?;
         }
     }
+
     // Before the store is opened, which may need the room.
     snapshot::delete_unfinished(&**disk, folder).map_err(storage())?;
+
     let store = open_store(&store_folder).map_err(QuorumError::opening(&store_folder))?;
     let offload = &environment.offload;
     let opened = (|| {
@@ -847,6 +892,7 @@ fn open(
                 expected,
             });
         }
+
         let disk = Arc::clone(disk);
         let offload = Arc::clone(offload);
         let mut lost_entries =
@@ -861,6 +907,7 @@ fn open(
             unsnapshotted,
         )
         .map_err(storage())?;
+
         let snapshot = machine.snapshots().current().map(|(meta, _)| meta);
         let snapshot_end = snapshot.as_ref().and_then(|meta| meta.last_log_id);
         if snapshot_end.map(|end| end.index) < purged.map(|purged| purged.index) {
@@ -877,11 +924,13 @@ fn open(
                     reason: reason.to_owned(),
                 });
             };
+
             tracing::warn!(
                 snapshot_end = snapshot_end.index + 1,
                 "the snapshot with the beginning of the metadata log is missing: this controller continues from an older one, and \
                  copies the rest from the others"
             );
+
             lost_entries.lose_at_start(end).map_err(storage())?;
             synced_end
                 .reset_at_start(position(&snapshot_end))
@@ -889,6 +938,7 @@ fn open(
             log.restart_after(snapshot_end).map_err(storage())?;
             end = Some(position(&snapshot_end));
         }
+
         let new_cluster = match NewCluster::read(&environment.disk, metadata_directory) {
             // An existing cluster does not need it.
             Err(error) if end.is_some() => {
@@ -897,10 +947,12 @@ fn open(
             }
             other => other.map_err(QuorumError::storage(metadata_directory))?,
         };
+
         let adopted = AdoptedVoter::read(&*environment.disk, folder).map_err(storage())?;
         let lost_entries = Arc::new(lost_entries);
         let moved_voters = MovedVoters::read(&*environment.disk, folder).map_err(storage())?;
         let is_recovered = last_recovery(&*environment.disk, folder).map_err(storage())? > 0;
+
         Ok(StoredState {
             store: Arc::clone(&store),
             log,
@@ -914,9 +966,11 @@ fn open(
             is_recovered,
         })
     })();
+
     if opened.is_err() {
         store.close();
     }
+
     opened
 }
 
@@ -991,6 +1045,7 @@ async fn take_part(
         folder,
         ..
     } = service;
+
     let replica = service.own_key;
     let failed = |reason: &dyn fmt::Display| QuorumError::Start {
         path: folder.to_owned(),
@@ -1014,18 +1069,22 @@ async fn take_part(
                 .map(|(key, endpoints)| (*key, endpoints.clone().into()))
                 .collect(),
         };
+
         if !voters.contains_key(&replica) {
             tracing::info!(%replica, "this controller is not a voter, and waits until it is added to a quorum");
             return Ok(false);
         }
+
         let is_alone = voters.len() == 1;
         if service.finds_cluster(link, &voters).await && is_alone {
             tracing::warn!(%replica, "this controller was formatted to found a cluster, but that exists: it waits until it is added");
             return Ok(false);
         }
+
         if !is_alone {
             raft.runtime_config().tick(true);
         }
+
         return match raft.initialize(voters).await {
             // Another founder has been faster.
             Err(_)
@@ -1039,9 +1098,11 @@ async fn take_part(
             founded => founded.map(|()| is_alone).map_err(|error| failed(&error)),
         };
     }
+
     let membership = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
     let membership = membership.await.map_err(|error| failed(&error))?;
     let voters: Vec<ReplicaKey> = membership.voter_ids().collect();
+
     // Observers are members, too.
     if membership.get_node(&replica).is_none() {
         // The only voter was this node with another directory, so that nothing could ever add this replica.
@@ -1054,6 +1115,7 @@ async fn take_part(
                 replica,
             });
         }
+
         if founders.is_none()
             && voters.contains(&ReplicaKey {
                 id: replica.id,
@@ -1066,10 +1128,12 @@ async fn take_part(
             );
             return Ok(false);
         }
+
         // An observer may have stopped before it had received the entry that names it.
         tracing::info!(%replica, "the metadata log does not name this controller yet, which waits for the rest of the log");
         return Ok(false);
     }
+
     if has_recorded_directories(membership.membership()) && !config.static_voters.is_empty() {
         tracing::warn!(
             "the metadata quorum has become dynamic, so controller.quorum.voters only serves to find it: replace it by \
@@ -1088,6 +1152,7 @@ async fn take_part(
             }
         );
     }
+
     if voters != [replica] {
         raft.runtime_config().tick(true);
         Ok(false)
@@ -1133,6 +1198,7 @@ async fn watch_for_failure(
             }
         }
     };
+
     let actor_ended = std::panic::AssertUnwindSafe(actor).catch_unwind();
     let reason = tokio::select! {
         reason = raft_ended => reason,
@@ -1142,6 +1208,7 @@ async fn watch_for_failure(
             Err(_) => "the controller panicked".to_owned(),
         },
     };
+
     tracing::error!(reason, "the metadata quorum has stopped");
     failure.send_replace(Some(QuorumFailure(reason)));
 }

@@ -110,6 +110,7 @@ pub type OpenStore =
 pub(crate) fn write_store(store: &dyn MetadataLogStore, change: Change) -> io::Result<()> {
     let (sender, durable) = channel();
     let written = store.write(change);
+
     // Closing the store calls back at the latest.
     store.sync(Box::new(move |result| drop(sender.send(result))));
     store.close();

@@ -102,10 +102,12 @@ impl Offload for Slow {
                 self.randomness
                     .below(u64::try_from(self.max.as_micros()).unwrap().max(1)),
             );
+
         let inner = Arc::clone(&self.inner);
         let is_alive = Arc::clone(&self.is_alive);
         tokio::spawn(async move {
             sleep(time).await;
+
             if is_alive.load(Ordering::Relaxed) {
                 inner.spawn(work);
             } else {
@@ -118,17 +120,20 @@ impl Offload for Slow {
     fn pool(&self, name: &'static str, threads_max: usize) -> Arc<dyn Offload> {
         let randomness = Arc::clone(&self.randomness);
         let is_alive = Arc::clone(&self.is_alive);
+
         // Only a sync of the store waits for the disk.
         let max = if name == crate::quorum::STORE_POOL {
             self.max / 100
         } else {
             self.max
         };
+
         let min = if name == crate::quorum::DECISIONS_POOL {
             self.decision_time
         } else {
             Duration::ZERO
         };
+
         Arc::new(Self {
             inner: self.inner.pool(name, threads_max),
             randomness,
@@ -148,8 +153,10 @@ impl Offload for Slow {
 fn copy_of(disk: &SimulatedDisk, seed: u64) -> Arc<SimulatedDisk> {
     fn copy(from: &SimulatedDisk, to: &SimulatedDisk, folder: &Path) {
         to.create_directories(folder).unwrap();
+
         for entry in from.list(folder).unwrap() {
             let path = folder.join(&entry.name);
+
             if entry.is_directory {
                 copy(from, to, &path);
             } else {
@@ -158,6 +165,7 @@ fn copy_of(disk: &SimulatedDisk, seed: u64) -> Arc<SimulatedDisk> {
             }
         }
     }
+
     let copied = SimulatedDisk::new(seed);
     copy(disk, &copied, Path::new("/data"));
     copied
@@ -241,13 +249,16 @@ impl Machine {
 
     async fn try_start(&mut self) -> Result<Quorum, QuorumError> {
         self.lives += 1;
+
         let mut environment = self.environment();
         let disk = Arc::clone(&environment.disk);
         let offload = Arc::clone(&environment.offload);
+
         if !self.work_max.is_zero() {
             let inner = Arc::clone(&offload);
             let randomness = Arc::clone(&environment.randomness);
             self.is_alive = Arc::new(AtomicBool::new(true));
+
             let is_alive = Arc::clone(&self.is_alive);
             let min = Duration::ZERO;
             let max = self.work_max;
@@ -261,11 +272,13 @@ impl Machine {
                 is_alive,
             });
         }
+
         let disk_hangs = Arc::clone(&self.disk_hangs);
         let open_store = move |folder: &Path| {
             let store = FileStore::open(&*disk, offload, folder)?;
             Ok(Arc::new(Hangable(store, disk_hangs)) as Arc<dyn MetadataLogStore>)
         };
+
         let line = || Line {
             from: u16::try_from(self.config.node_id.0).unwrap(),
             wire: Arc::clone(&self.wire),
@@ -275,6 +288,7 @@ impl Machine {
         } else {
             Arc::new(StandaloneLink)
         };
+
         Quorum::start(QuorumOptions {
             environment,
             config: Arc::new(self.config.clone()),
@@ -323,6 +337,7 @@ impl Machine {
             environment.randomness.uuid(),
             environment.clock.now_ms(),
         );
+
         recovery.unwrap().carry_out(&self.opener()).unwrap();
     }
 
@@ -357,12 +372,14 @@ fn registration(incarnation: u8) -> BrokerRegistrationRequest {
 async fn join(controller: &ControllerHandle, incarnation: u8) {
     let response = controller.ask(registration(incarnation)).await.unwrap();
     assert_eq!(response.error_code, 0);
+
     let heartbeat = BrokerHeartbeatRequest {
         broker_id: 1,
         broker_epoch: response.broker_epoch,
         current_metadata_offset: controller.image().metadata_offset(),
         ..Default::default()
     };
+
     let response = controller.ask(heartbeat).await.unwrap();
     assert_eq!((response.error_code, response.is_fenced), (0, false));
     assert!(
@@ -378,6 +395,7 @@ async fn create_topic(controller: &ControllerHandle, name: &str) -> Result<Error
         replication_factor: 1,
         ..Default::default()
     };
+
     let request = CreateTopicsRequest {
         topics: vec![topic],
         timeout_ms: 30_000,

@@ -65,6 +65,7 @@ impl QuotaKind {
     /// all.
     pub(crate) fn terms(self, QuotaWindow { samples, sample }: QuotaWindow) -> Enforcement {
         let burst = sample.saturating_mul((samples - 1).max(1));
+
         match self {
             Self::Produce | Self::Fetch => Enforcement {
                 burst,

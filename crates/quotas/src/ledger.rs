@@ -46,6 +46,7 @@ impl Usage {
             });
             used.truncate(REPORTED_MAX);
         }
+
         used
     }
 }
@@ -132,6 +133,7 @@ impl Ledger {
                 delay => (0.0, delay),
             }
         });
+
         if delay.is_zero() { Ok(()) } else { Err(delay) }
     }
 
@@ -149,12 +151,14 @@ impl Ledger {
     ) -> Result<(), Duration> {
         let delay = self.update(quota, now, |Account { bucket, queue, .. }, terms| {
             queue.forget_absent(now);
+
             let before = if amount > 0.0 {
                 queue.amount_before(connection, now)
             } else {
                 0.0
             };
             let room = bucket.room_for(amount, terms);
+
             // Others have taken the room of a late connection, and would do so each time. They pay for it with a debt.
             let needed = if before == 0.0 && queue.is_late(connection, now) {
                 0.0
@@ -167,11 +171,13 @@ impl Ledger {
                 bucket.fill(amount, terms);
                 return (amount, wait);
             }
+
             // Those before it may never return, and a client that is muted for too long gives up its connection.
             let delay = wait.min(bucket.wait_for(room, terms).max(terms.burst));
             queue.wait(connection, room, now + delay);
             (0.0, delay)
         });
+
         if delay.is_zero() { Ok(()) } else { Err(delay) }
     }
 
@@ -181,10 +187,12 @@ impl Ledger {
         let used = self.accounts.iter().filter_map(|(holder, account)| {
             let mut recent = account.recent;
             recent.advance(now);
+
             let rate = recent.rate(now);
             let delay = recent.delay();
             let kind = self.kind;
             let limit = account.bucket.limit();
+
             (rate > 0.0 || !delay.is_zero()).then(|| Usage {
                 kind,
                 holder: holder.clone(),
@@ -193,6 +201,7 @@ impl Ledger {
                 delay,
             })
         });
+
         Usage::closest_to_limits(used.collect())
     }
 
@@ -210,14 +219,18 @@ impl Ledger {
         };
         account.bucket.drain(quota.limit, now);
         account.recent.advance(now);
+
         let queue_bytes = account.queue.size_bytes();
         let (amount, delay) = change(account, &terms);
         account.recent.add(amount, delay);
+
         let growth_bytes = account.queue.size_bytes() - queue_bytes;
         self.size_bytes += growth_bytes;
+
         if self.size_bytes > self.size_max_bytes {
             self.forget_lightest(now);
         }
+
         delay
     }
 
@@ -225,7 +238,9 @@ impl Ledger {
         if self.size_bytes + size_bytes(&quota.holder) > self.size_max_bytes {
             self.forget_lightest(now);
         }
+
         self.size_bytes += size_bytes(&quota.holder);
+
         let account = Account {
             bucket: Bucket::new(quota.limit, now),
             queue: Queue::default(),
@@ -239,6 +254,7 @@ impl Ledger {
         let mut accounts: Vec<_> = std::mem::take(&mut self.accounts).into_iter().collect();
         // Numbers that are not negative have the order of their bits.
         accounts.sort_by_cached_key(|(_, account)| account.bucket.level(now).to_bits());
+
         for (holder, account) in accounts {
             if self.size_bytes > self.size_max_bytes / 2 {
                 self.size_bytes -= size_bytes(&holder) + account.queue.size_bytes();
@@ -257,6 +273,7 @@ fn size_bytes(holder: &QuotaOwner) -> usize {
         }
         QuotaOwner::Address(_) => 0,
     };
+
     2 * size_of::<(QuotaOwner, Account)>() + names
 }
 
@@ -348,12 +365,14 @@ mod tests {
             served[index] += if delay.is_none() { amount } else { 0.0 };
             next[index] = now + delay.unwrap_or_default() + Duration::from_millis(pause_ms);
         }
+
         served
     }
 
     #[test]
     fn connections_share_a_quota_whatever_their_sizes_and_pauses() {
         const SMALL: (f64, f64, u64) = (100.0, 10.0, 1);
+
         let many = [(5000.0, 10.0, 5); 50];
         let mixes: [&[_]; 5] = [
             &[SMALL, (5000.0, 10.0, 20)],
@@ -367,6 +386,7 @@ mod tests {
             ],
             &many,
         ];
+
         for consumers in mixes {
             let served = served(consumers);
             let total: f64 = served.iter().sum();
@@ -436,6 +456,7 @@ mod tests {
         let mut ledger = ledger(QuotaKind::Produce);
         let debtor = quota("debtor", 100.0);
         ledger.count(&debtor, 1500.0, START);
+
         for number in 0..20_000 {
             ledger.count(
                 &quota(&(number.to_string() + &"x".repeat(4000)), 100.0),
@@ -444,11 +465,13 @@ mod tests {
             );
             assert!(ledger.size_bytes <= SIZE_MAX_BYTES);
         }
+
         assert_eq!(
             ledger.accounts.keys().map(size_bytes).sum::<usize>(),
             ledger.size_bytes
         );
         assert_eq!(ledger.charge(&debtor, 0.0, START), seconds(5));
+
         let usage = ledger.usage(START);
         assert_eq!(usage.len(), REPORTED_MAX);
         assert!(usage.iter().any(|usage| usage.holder == debtor.holder));
@@ -462,6 +485,7 @@ mod tests {
         while now < seconds(100) {
             now += ledger.charge(&quota, 200.0, now);
         }
+
         let usage = &ledger.usage(now)[0];
         assert_eq!(
             (usage.rate, usage.limit, usage.delay),

@@ -44,6 +44,7 @@ impl Queue {
             .0
             .iter()
             .take_while(|place| place.connection != connection);
+
         before
             .filter(|place| place.is_expected(now))
             .map(|place| place.amount)
@@ -64,6 +65,7 @@ impl Queue {
             amount,
             due,
         };
+
         if let Some(known) = self
             .0
             .iter_mut()

@@ -67,6 +67,7 @@ impl<T: Clone + Default + PartialEq> ByName<T> {
             Some((_, Some(name))) => {
                 let mut value = self.named.get(name).cloned().unwrap_or_default();
                 change(&mut value);
+
                 if value == T::default() {
                     self.named.remove_mut(name);
                 } else {
@@ -103,6 +104,7 @@ impl QuotaTable {
         let consists_of = |types: &[&str]| {
             !entity.is_empty() && entity.iter().all(|(it, _)| types.contains(&&**it))
         };
+
         match QuotaKind::from_key(key) {
             Some(QuotaKind::Connection) if consists_of(&[IP]) => {
                 self.addresses.change(entity, IP, |it| *it = limit)
@@ -206,17 +208,20 @@ mod tests {
             (vec![part(CLIENT_ID, app)], None, app),
             (vec![part(CLIENT_ID, None)], None, app),
         ];
+
         let mut table = QuotaTable::default();
         let kind = QuotaKind::Produce;
         for (limit, (entity, ..)) in (1..).zip(&levels) {
             table.set(entity, kind.key(), Some(limit.into()));
         }
+
         assert_eq!(table.of_client(QuotaKind::Fetch, "alice", app), None);
         assert_eq!(
             table.of_client(kind, "bob", None).unwrap().limit,
             5.0,
             "a missing client id escapes no default"
         );
+
         for (limit, (entity, user, client_id)) in (1..).zip(levels) {
             let holder = QuotaOwner::Clients {
                 user: user.map(str::to_owned),
@@ -230,8 +235,10 @@ mod tests {
                     limit: limit.into()
                 })
             );
+
             table.set(&entity, kind.key(), None);
         }
+
         assert_eq!(table, QuotaTable::default());
     }
 
@@ -242,6 +249,7 @@ mod tests {
         let mut quotas = AddressQuotas::default();
         quotas.add(Some(plain), 7.0);
         quotas.add(None, 3.0);
+
         assert_eq!(
             quotas.of(mapped),
             Some(Quota {

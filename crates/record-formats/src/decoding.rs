@@ -71,21 +71,25 @@ pub fn decode(
             .saturating_mul(GROWTH_MAX)
             .saturating_add(TEXT_BYTES_FREE),
     );
+
     let decoding = Decoding {
         payload,
         bytes,
         schema,
         text_bytes_max,
     };
+
     let Some(wanted) = format.or_else(|| payload.announced_format()) else {
         return Some(decoding.detected());
     };
+
     Some(decoding.apply(wanted).unwrap_or_else(|error| {
         let fallback = if wanted == Format::Text {
             decoding.lossy_text()
         } else {
             decoding.detected()
         };
+
         // A large integer begins like the id of a schema. It is a common key, but a rare value.
         let may_be_integer = match schema {
             SchemaLookup::Found(_) => payload.part == Part::Key,
@@ -98,6 +102,7 @@ pub fn decode(
             && fallback.format == Format::Int64;
         let problem = (!is_integer)
             .then(|| format!("Cannot be read as {}: {error}.", decoding.label(wanted)));
+
         Decoded {
             problem,
             ..fallback
@@ -141,6 +146,7 @@ impl Decoding<'_> {
         );
         let label = self.label(format);
         let is_json = writes_json && !is_truncated;
+
         Decoded {
             text: output.into_text(),
             format,
@@ -208,6 +214,7 @@ impl Decoding<'_> {
             SchemaLookup::Skipped => "these records name too many schemas to look them all up",
             SchemaLookup::NoRegistry => "no schema registry is configured",
         };
+
         Err(FormatError::NoSchema(reason.to_owned()))
     }
 

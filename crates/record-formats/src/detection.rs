@@ -9,24 +9,29 @@ use crate::{json, protobuf};
 /// The most likely format. The bytes are valid in it, but may exceed its limits.
 pub(crate) fn detect(bytes: &[u8], part: Part) -> Format {
     let text = str::from_utf8(bytes).ok();
+
     if is_json_document(bytes) {
         return Format::Json;
     }
+
     if text.is_some_and(|text| {
         text.chars()
             .all(|it| !it.is_control() || matches!(it, '\t' | '\n' | '\r'))
     }) {
         return Format::Text;
     }
+
     let by_size = match bytes.len() {
         4 => Some(Format::Int32),
         8 => Some(Format::Int64),
         _ => is_uuid(bytes).then_some(Format::Uuid),
     };
+
     // Some numbers are valid Protobuf, too. Keys and headers are more often numbers, and values more often messages.
     if (by_size.is_none() || part == Part::Value) && protobuf::is_likely_message(bytes) {
         return Format::Protobuf;
     }
+
     // Logs have escape sequences, and some protocols separate their fields with control characters.
     let is_mostly_text =
         text.is_some_and(|text| text.matches(char::is_control).count() * 4 < text.len());

@@ -36,6 +36,7 @@ impl Format {
                     .split_whitespace()
                     .map(|word| word.strip_prefix("0x").unwrap_or(word))
                     .collect();
+
                 hex::decode(digits).map_err(|_| {
                     FormatError::Expected("pairs of hexadecimal digits, such as 00 ff 1a")
                 })?

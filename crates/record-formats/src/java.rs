@@ -14,6 +14,7 @@ pub fn double(value: f64) -> String {
             _ => format!("{value:?}"),
         };
     }
+
     let text = format!("{value:e}");
     let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let point = if digits.contains('.') { "" } else { ".0" };
@@ -43,6 +44,7 @@ mod tests {
             (0.5, "0.5"),
             (0.0001, "1.0E-4"),
         ];
+
         for (value, text) in cases {
             assert_eq!(double(value), text);
         }

@@ -72,6 +72,7 @@ fn next_token<'a>(rest: &mut &'a str) -> Option<(Token, &'a str)> {
             length_while(|byte| !is_punctuation(byte) && !byte.is_ascii_whitespace()),
         ),
     };
+
     *rest = &text[length..];
     Some((token, &text[..length]))
 }
@@ -89,6 +90,7 @@ fn string_length(bytes: &[u8]) -> usize {
             _ => index += 1,
         }
     }
+
     bytes.len()
 }
 
@@ -102,16 +104,21 @@ pub fn pretty(json: &str) -> String {
         let has_opened = matches!(previous, "{" | "[");
         let closes = matches!(piece, "}" | "]");
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
+
         if previous == "," || has_opened != closes {
             text.push('\n');
             text.extend(std::iter::repeat_n("  ", depth));
         }
+
         text.push_str(if piece == ":" { ": " } else { piece });
+
         if text.len() / INDENTED_GROWTH_MAX > json.len() {
             return json.to_owned();
         }
+
         previous = piece;
     }
+
     text
 }
 
@@ -131,6 +138,7 @@ pub fn select<'a>(json: &'a str, path: &[impl AsRef<str>]) -> Option<&'a str> {
             _ => return None,
         }
     }
+
     next_value(&mut rest)
 }
 
@@ -148,6 +156,7 @@ fn next_value<'a>(rest: &mut &'a str) -> Option<&'a str> {
             "}" | "]" => depth = depth.checked_sub(1)?,
             _ => {}
         }
+
         if depth == 0 {
             return Some(&start[..start.len() - rest.len()]);
         }
@@ -165,6 +174,7 @@ fn skip_to_member(rest: &mut &str, wanted: &str) -> Option<()> {
         let quoted = next_piece(rest)?;
         let name = quoted.strip_prefix('"')?.strip_suffix('"')?;
         next_piece(rest)?;
+
         if if name.contains('\\') {
             unquoted(quoted).as_deref() == Some(wanted)
         } else {
@@ -172,6 +182,7 @@ fn skip_to_member(rest: &mut &str, wanted: &str) -> Option<()> {
         } {
             return Some(());
         }
+
         skip_item(rest)?;
     }
 }
@@ -208,10 +219,12 @@ impl Number {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let exponent: i64 = exponent.parse().ok()?;
+
         let digits = [whole, fraction].concat();
         if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }
+
         let digits = digits.trim_start_matches('0');
         if digits.is_empty() {
             return Some(Self {
@@ -220,6 +233,7 @@ impl Number {
                 exponent: 0,
             });
         }
+
         let exponent = i128::from(exponent) + digits.len() as i128 - fraction.len() as i128;
         Some(Self {
             sign,
@@ -252,6 +266,7 @@ mod tests {
             r#"  "z": 0"#,
             "}",
         ];
+
         assert_eq!(pretty(ORDER), lines.join("\n"));
     }
 
@@ -272,6 +287,7 @@ mod tests {
                 .as_deref(),
             Some("x,]\\")
         );
+
         for missing in [
             &["c"][..],
             &["z", "0"],
@@ -297,6 +313,7 @@ mod tests {
             "9007199254740993",
             "1E400",
         ];
+
         for (index, left) in ascending.iter().enumerate() {
             for (other, right) in ascending.iter().enumerate() {
                 assert_eq!(
@@ -306,9 +323,11 @@ mod tests {
                 );
             }
         }
+
         for (left, right) in [("1.50", "15e-1"), ("-0.0", "0"), ("100", "1E+2")] {
             assert_eq!(compare_numbers(left, right), Some(Ordering::Equal));
         }
+
         for text in ["", "-", "1e", "0x1", "\"1\"", "NaN"] {
             assert_eq!(compare_numbers(text, "1"), None, "{text}");
         }

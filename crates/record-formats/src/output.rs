@@ -55,6 +55,7 @@ impl Output {
     pub(crate) fn push(&mut self, text: &str) -> Written {
         let end = text.floor_char_boundary(self.room());
         self.text.push_str(&text[..end]);
+
         if end == text.len() {
             Ok(())
         } else {
@@ -124,9 +125,11 @@ impl Output {
         if unscaled.len() > DECIMAL_BYTES_MAX {
             return Err(FormatError::Malformed("a decimal has more than 300 digits"));
         }
+
         let is_negative = unscaled.first().is_some_and(|byte| *byte >= 0x80);
         let sign = if is_negative { "-" } else { "" };
         let digits = magnitude_digits(unscaled, is_negative);
+
         match usize::try_from(scale) {
             Ok(0) => self.push(&format!("{sign}{digits}")),
             Ok(places @ ..=DECIMAL_PLACES_MAX) => {
@@ -148,14 +151,17 @@ fn magnitude_digits(bytes: &[u8], is_negative: bool) -> String {
             *digit = carry % 10;
             carry = carry / 10;
         }
+
         while carry > 0 {
             digits.push(carry % 10);
             carry /= 10;
         }
     };
+
     for &byte in bytes {
         multiply_and_add(256, u32::from(if is_negative { !byte } else { byte }));
     }
+
     multiply_and_add(1, u32::from(is_negative));
     digits
         .iter()
@@ -175,9 +181,11 @@ mod tests {
             output.decimal(unscaled, scale).unwrap();
             output.into_text()
         };
+
         for value in [0, 1, -1, 255, -256, i128::MAX, i128::MIN] {
             assert_eq!(text(&value.to_be_bytes(), 0), value.to_string());
         }
+
         assert_eq!(text(&[0xfb], 3), "-0.005");
         assert_eq!(text(&[0x30, 0x39], 2), "123.45");
         assert_eq!(text(&[7], -3), "7E3");

@@ -87,6 +87,7 @@ impl Schema {
                 "the schema cannot be used: {error}"
             ))),
         }?;
+
         Ok([&[0][..], &id.to_be_bytes(), &body].concat())
     }
 

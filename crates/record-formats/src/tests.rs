@@ -26,6 +26,7 @@ fn decoded(
         value: Some(&bytes),
         headers: &[],
     };
+
     decode(payload, format, schema, limit).unwrap()
 }
 
@@ -78,6 +79,7 @@ fn all_levels_of_a_message_share_the_limit_on_fields() {
         SchemaLookup::NoRegistry,
         100,
     );
+
     assert_eq!(decoded.format, Format::Hex);
     assert!(shown(decoded).contains("more than a million fields"));
 }
@@ -115,6 +117,7 @@ fn formats_are_detected() {
         ),
         (b"\xff\x00\x1a", Format::Hex, "ff 00 1a"),
     ];
+
     for (bytes, format, text) in cases {
         let decoded = plain(bytes, None);
         assert_eq!(
@@ -138,8 +141,10 @@ fn null_differs_from_empty() {
             value: None,
             headers: &headers,
         };
+
         decode(payload, None, SchemaLookup::NoRegistry, 10).map(|decoded| decoded.text)
     };
+
     assert_eq!(
         [Part::Key, Part::Header(0), Part::Header(1)].map(text),
         [None, None, Some(String::new())]
@@ -154,12 +159,14 @@ fn bytes_that_do_not_fit_come_back_with_the_reason() {
         shown(decoded),
         "Cannot be read as Int32: it takes 4 bytes, not 3."
     );
+
     let decoded = plain(b"a\xff", Some(Format::Text));
     assert_eq!(decoded.text, "a\u{fffd}");
     assert_eq!(
         shown(decoded),
         "Cannot be read as Text: byte 1 is not valid UTF-8."
     );
+
     let decoded = plain(b"\0\0\0\0\x07\x02", None);
     assert_eq!(decoded.text, "00 00 00 00 07 02");
     assert_eq!(
@@ -205,16 +212,19 @@ fn encoding_is_the_inverse_of_decoding() {
         "-Infinity",
         uuid,
     ];
+
     for (format, text) in Format::WRITABLE.into_iter().zip(texts) {
         assert_eq!(
             shown(plain(&format.encode(text).unwrap(), Some(format))),
             text
         );
     }
+
     assert_eq!(
         Format::Hex.encode(" 0x00FF\r\n1a ").unwrap(),
         [0, 0xff, 0x1a]
     );
+
     for (format, text) in [
         (Format::Json, "{"),
         (Format::Hex, "abc"),
@@ -228,6 +238,7 @@ fn encoding_is_the_inverse_of_decoding() {
 #[test]
 fn internal_topics_and_their_copies_are_decoded() {
     let key = Bytes::from_static(b"\0\x01\0\x01g\0\x01t\0\0\0\x02");
+
     let value = Bytes::from(
         [
             &[0, 3][..],
@@ -237,6 +248,7 @@ fn internal_topics_and_their_copies_are_decoded() {
         ]
         .concat(),
     );
+
     for (topic, format) in [
         ("__consumer_offsets", None),
         ("copy", Some(Format::Internal)),
@@ -249,13 +261,17 @@ fn internal_topics_and_their_copies_are_decoded() {
                 value: Some(&value),
                 headers: &[],
             };
+
             assert_eq!(payload.schema_id(format), None);
+
             shown(decode(payload, format, SchemaLookup::NoRegistry, 1000).unwrap())
         });
+
         assert_eq!(
             key,
             r#"{"type":"OffsetCommitKey","data":{"group":"g","topic":"t","partition":2}}"#
         );
+
         let data =
             r#"{"offset":9223372036854775807,"leaderEpoch":5,"metadata":"","commitTimestamp":9}"#;
         assert_eq!(
@@ -272,6 +288,7 @@ fn recorded_schema(registry: &Value, id: SchemaId, form: &str) -> Schema {
     } else {
         "guids"
     };
+
     let text = |entry: &Value| {
         entry
             .get(form)
@@ -280,6 +297,7 @@ fn recorded_schema(registry: &Value, id: SchemaId, form: &str) -> Schema {
             .unwrap()
             .to_owned()
     };
+
     let entry = &registry[format!("/schemas/{kind}/{id}")];
     let named_texts = entry["references"]
         .as_array()
@@ -292,11 +310,13 @@ fn recorded_schema(registry: &Value, id: SchemaId, form: &str) -> Schema {
                 text(&registry[format!("/subjects/{subject}/versions/1")]),
             )
         });
+
     let named_texts: Vec<_> = named_texts.collect();
     let references: Vec<_> = named_texts
         .iter()
         .map(|(name, text)| Reference { name, text })
         .collect();
+
     let schema_type = match entry["schemaType"].as_str() {
         None => SchemaType::Avro,
         Some("PROTOBUF") => SchemaType::Protobuf,
@@ -312,6 +332,7 @@ fn records_of_confluent_kafka_are_decoded() {
     let bytes = |text: &Value| Bytes::from(hex::decode(text.as_str().unwrap()).unwrap());
     let records = recording["records"].as_array().unwrap();
     assert!(!records.is_empty());
+
     for record in records {
         let headers: Vec<Header> = record["headers"]
             .as_object()
@@ -319,6 +340,7 @@ fn records_of_confluent_kafka_are_decoded() {
             .iter()
             .map(|(name, it)| (name.clone(), Some(bytes(it))))
             .collect();
+
         let value = bytes(&record["value"]);
         let payload = Payload {
             part: Part::Value,
@@ -327,6 +349,7 @@ fn records_of_confluent_kafka_are_decoded() {
             value: Some(&value),
             headers: &headers,
         };
+
         for form in ["schema", "descriptor"] {
             let schema = recorded_schema(
                 &recording["registry"],
@@ -355,6 +378,7 @@ fn the_text_of_a_record_of_confluent_kafka_is_encoded_to_its_bytes() {
             .iter()
             .find(|it| it["name"] == name)
             .unwrap();
+
         let bytes = hex::decode(record["value"].as_str().unwrap()).unwrap();
         let id = u32::from_be_bytes(bytes[1..5].try_into().unwrap());
         let schema = recorded_schema(&recording["registry"], SchemaId::Id(id), "schema");
@@ -388,16 +412,19 @@ fn a_json_schema_checks_what_is_encoded() {
         &[],
     )
     .unwrap();
+
     assert_eq!(
         schema.encode(1, r#"{ "price": 1.10 }"#, None).unwrap(),
         [PREFIX, br#"{"price":1.10}"#].concat()
     );
+
     let error = |text, message_name| {
         schema
             .encode(1, text, message_name)
             .unwrap_err()
             .to_string()
     };
+
     assert!(error(r#"{"price":"1"}"#, None).contains("price"));
     assert_eq!(
         error("[", None),
@@ -412,6 +439,7 @@ fn a_json_schema_checks_what_is_encoded() {
 #[test]
 fn a_broken_json_schema_shows_its_records_and_encodes_none() {
     assert_eq!(shown(with_schema(SchemaType::Json, "{", b"[1]")), "[1]");
+
     let error = Schema::parse(SchemaType::Json, "{", &[])
         .unwrap()
         .encode(1, "[1]", None)
@@ -454,9 +482,11 @@ fn avro_follows_its_specification() {
             "Cannot be read as Avro, schema 1: bytes are left after the value: 1.",
         ),
     ];
+
     for (schema, body, text) in cases {
         assert_eq!(shown(with_schema(SchemaType::Avro, schema, body)), text);
     }
+
     let missing = Schema::parse(SchemaType::Avro, r#"["null","Order"]"#, &[]).unwrap_err();
     assert_eq!(
         missing.to_string(),
@@ -484,6 +514,7 @@ fn nesting_has_a_limit() {
         |decoded| shown(decoded).ends_with("values are nested more than 100 levels deep.");
     let endless = r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R"}]}"#;
     assert!(too_deep(with_schema(SchemaType::Avro, endless, b"")));
+
     let message = [&[0][..], &nested_protobuf(3000)].concat();
     assert!(too_deep(with_schema(
         SchemaType::Protobuf,
@@ -498,6 +529,7 @@ fn nesting_has_a_limit() {
             .count(),
         101
     );
+
     for (schema_type, level) in [
         (SchemaType::Avro, "["),
         (SchemaType::Protobuf, "message M {"),
@@ -519,6 +551,7 @@ fn protobuf_follows_its_specification() {
           confluent.type.Decimal price = 9;
           extensions 100 to max;
         }"#;
+
     let cases: [(&[u8], &str); 9] = [
         (
             b"\0\x0a\0",
@@ -554,6 +587,7 @@ fn protobuf_follows_its_specification() {
             "Cannot be read as Protobuf, schema 1: the schema has no message with this index.",
         ),
     ];
+
     for (body, text) in cases {
         assert_eq!(shown(with_schema(SchemaType::Protobuf, schema, body)), text);
     }
@@ -567,10 +601,12 @@ fn protobuf_has_the_defaults_that_its_serializers_leave_out() {
           bool paid = 1; Status status = 2; optional int32 stock = 3; Order next = 4; oneof o { string a = 5; }
           google.protobuf.Any detail = 6;
         }"#;
+
     assert_eq!(
         shown(with_schema(SchemaType::Protobuf, schema, b"\0")),
         r#"{"paid":false,"status":"NEW"}"#
     );
+
     let of_unknown_type = shown(with_schema(
         SchemaType::Protobuf,
         schema,

@@ -121,6 +121,7 @@ impl Clocks {
             .lock()
             .and_then(|last| last.others)
             .map(Reading::now_ms);
+
         let majority_ms = self
             .majority
             .load()
@@ -142,11 +143,13 @@ impl Clocks {
         if self.majority.load().is_some() {
             return self.corrected(now_ms);
         }
+
         let others = self.last.lock().and_then(|last| last.others);
         let times_ms = others
             .into_iter()
             .chain(self.first.get().copied())
             .map(Reading::now_ms);
+
         times_ms
             .filter(|time_ms| far_later(*time_ms, now_ms).is_some())
             .max()
@@ -210,11 +213,13 @@ impl ReplicaManager {
         let clocks = &self.shared().clocks;
         let clock = &self.environment().clock;
         let _comparing = clocks.comparing.lock().await;
+
         let last = *clocks.last.lock();
         let is_outdated = clocks.is_outdated.swap(false, Ordering::Relaxed);
         if !is_outdated && last.is_some_and(|last| last.is_current(clock.now_ms())) {
             return;
         }
+
         let image = self.newest_image();
         let own = self.node_id();
         let mut others: Vec<BrokerId> = image
@@ -224,9 +229,12 @@ impl ReplicaManager {
             .collect();
         let is_alone = others.is_empty();
         others.retain(|id| image.is_active(*id));
+
         let are_all_down = !is_alone && others.is_empty();
+
         // Beginning with the next id, so that not all brokers ask the same ones.
         others.sort_by_key(|id| (*id < own, *id));
+
         let deadline = Instant::now() + ANSWER_MAX;
         let asked_count = others.len().min(ASKED_MAX);
         let asked = others
@@ -240,16 +248,19 @@ impl ReplicaManager {
             .filter(|_| !is_alone);
         let own = Reading::of(clock.now_ms());
         times_ms.push(own.time_ms);
+
         let majority = majority_of(&times_ms);
         if majority.is_some() || is_alone {
             clocks
                 .majority
                 .store(majority.map(|time_ms| Arc::new(Reading::of(time_ms))));
         }
+
         if majority.is_none() && times_ms.len() < asked_count + 1 {
             // One that is still starting may tip the balance.
             clocks.is_outdated.store(true, Ordering::Relaxed);
         }
+
         let awaits_others = are_all_down && others.is_none();
         let said = last.map_or(Verdict::Right, |last| last.verdict);
         *clocks.last.lock() = Some(Comparison {
@@ -258,6 +269,7 @@ impl ReplicaManager {
             awaits_others,
             verdict: said,
         });
+
         // When a whole cluster starts, one broker is the first.
         let has_waited = clocks
             .first
@@ -265,6 +277,7 @@ impl ReplicaManager {
             .at
             .elapsed()
             >= COMPARISON_CHECK;
+
         let verdict = self.report_clock(said, awaits_others && has_waited);
         *clocks.last.lock() = Some(Comparison {
             own,
@@ -305,6 +318,7 @@ impl ReplicaManager {
                 Duration::ZERO,
             ),
         };
+
         match verdict {
             _ if verdict == said => {}
             Verdict::Right => tracing::info!("this broker's clock is in doubt no longer"),
@@ -327,6 +341,7 @@ impl ReplicaManager {
                  timestamps, and records expire that much later"
             ),
         }
+
         verdict
     }
 
@@ -405,6 +420,7 @@ mod tests {
     fn state_expires_by_the_earliest_time_that_may_be_right() {
         const EARLY: i64 = 1_000_000;
         const LATE: i64 = EARLY + SKEW_MAX_MS + 1;
+
         let cases = [
             // This clock, the others, the majority, and the result.
             (LATE, None, None, Some(LATE)),
@@ -415,6 +431,7 @@ mod tests {
             (LATE, Some(EARLY), Some(LATE), Some(EARLY)),
             (LATE, Some(EARLY), None, None),
         ];
+
         for (own, others, majority, expected) in cases {
             assert_eq!(
                 expiry_time_of(own, others, majority),

@@ -165,6 +165,7 @@ impl Partition {
             .read()
             .follower()
             .map(|it| (it.followed, it.resync.clone(), it.compares_last_batch))?;
+
         // Once tiering is off, the leader must not send consumers here for what was in the bucket.
         let reader = self.reader();
         let is_off = self.reader().was_tiered() && !self.config().remote_storage_enable;
@@ -181,6 +182,7 @@ impl Partition {
             unflushed_offset: self.reader().unflushed_offset(),
             destination: Destination::Log,
         };
+
         if compares_last_batch {
             let offset = position.offset.plus(-1);
             return Some(FollowerPosition {
@@ -190,6 +192,7 @@ impl Partition {
                 ..position
             });
         }
+
         Some(resync.map_or(position, |resync| {
             resync.position(position, self.directory().recent_space().usable_bytes)
         }))
@@ -207,6 +210,7 @@ impl Partition {
         act: impl FnOnce(&mut LockedLog<'_>) -> Result<T, FollowingError>,
     ) -> Result<T, FollowingError> {
         let mut log = self.lock_log();
+
         // The log's lock keeps this replica from leading or following another leader until `act` has finished.
         if self
             .role
@@ -216,11 +220,14 @@ impl Partition {
         {
             return Err(FollowingError::Overtaken);
         }
+
         let result = act(&mut log);
         self.mark();
+
         if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
             self.fail(error);
         }
+
         result
     }
 
@@ -237,12 +244,14 @@ impl Partition {
             bounds,
             ..
         } = *fetched;
+
         let now_ms = self.environment.clock.now_ms();
         self.as_follower(leader_epoch, |log| {
             // A response without records usually writes nothing, and must not pass for progress of the disk.
             let _operation = (!records.is_empty()).then(|| self.directory().operation());
             let start = self.reader().log_end_offset();
             self.check_against_leader_start(log, bounds.log_start_offset)?;
+
             if self.may_lack_start_of_leader(bounds.log_start_offset) {
                 self.lags.store(true, Ordering::Relaxed);
                 self.begin_resync(
@@ -252,12 +261,15 @@ impl Partition {
                 );
                 return Ok(());
             }
+
             let has_gap = has_gap(records, start);
             let may_append = self.may_append(fetched, has_gap);
+
             if has_gap && !self.is_known_as_compacted(records) {
                 self.warn_of_unexplained_gap();
             } else if !may_append {
                 self.lags.store(true, Ordering::Relaxed);
+
                 let offsets = bounds.log_start_offset..start.plus(1);
                 self.begin_resync(
                     log,
@@ -266,6 +278,7 @@ impl Partition {
                 );
                 return Ok(());
             }
+
             if bounds.high_watermark > start && self.has_uncommitted_compacted_end() {
                 // A leader that has copied a compacted log takes an epoch to begin at its first remaining batch. So it
                 // does not notice a log that has diverged within the gap before that batch.
@@ -281,26 +294,34 @@ impl Partition {
                     Some(_) => {}
                 }
             }
+
             let appended = self.append_fetched(log, fetched, now_ms);
+
             // Also if some of them were refused.
             self.reader().confirm();
+
             let needs_flush = log.needs_flush(now_ms);
             if needs_flush {
                 self.flushes
                     .end_writing(Some(start..self.reader().log_end_offset()));
             }
+
             if log.take_rolled() || needs_flush || self.reader().unflushed_offset().is_some() {
                 self.flush_in_background();
             }
+
             if appended.is_err() {
                 // An empty log may have moved back to its first batch, which then did not fit on the disk.
                 log.fit_high_watermark();
             }
+
             appended?;
+
             // Otherwise the next fetch is out of range, and what this log then gives up is set aside.
             if bounds.log_start_offset <= self.reader().log_end_offset() {
                 self.follow_start(log, bounds.log_start_offset)?;
             }
+
             self.follow_high_watermark(log, bounds.high_watermark);
             Ok(())
         })
@@ -320,9 +341,11 @@ impl Partition {
         // A resync sets its old log aside as a whole.
         let frees_segment = log.would_lose_segment_at(start) && !self.is_resyncing();
         log.remove(Removal::LeaderStart { start })?;
+
         if frees_segment {
             self.apply_retention_in_background();
         }
+
         Ok(())
     }
 
@@ -333,6 +356,7 @@ impl Partition {
     ) -> Result<(), FollowingError> {
         let leader_epoch = fetched.leader_epoch;
         let start = fetched.bounds.log_start_offset;
+
         match self
             .environment
             .workers
@@ -359,6 +383,7 @@ impl Partition {
         if fetched.records.is_empty() {
             return Ok(());
         }
+
         let appended = log.append_as_follower(&fetched.records, fetched.leader_epoch, now_ms);
         log.limit_followed_producers(fetched.offset, fetched.bounds.high_watermark, now_ms);
         appended.inspect(|()| {
@@ -409,16 +434,20 @@ impl Partition {
         {
             return Ok(());
         }
+
         if let Role::Follower(follower) = &mut *self.role.write() {
             if self.has_uncomparable_end(follower, leader_start) {
                 return Err(FollowingError::UncomparableEnd);
             }
+
             // The start of a tiered log follows the bucket.
             if log.would_lose_segment_at(leader_start) && !self.reader().was_tiered() {
                 return Err(FollowingError::UnexplainedStart);
             }
+
             follower.is_start_checked = true;
         }
+
         Ok(())
     }
 
@@ -430,6 +459,7 @@ impl Partition {
             // This is the path of every follower that is in sync.
             return true;
         }
+
         let has_open_transaction = reader.last_stable_offset(Offset(i64::MAX)) <= end;
         let is_empty = reader.local_log_start_offset() == end
             && (!has_open_transaction || reader.has_remote_records());
@@ -437,12 +467,14 @@ impl Partition {
         let Role::Follower(follower) = &mut *role else {
             return !has_gap;
         };
+
         let round = self.round(follower.followed, fetched);
         follower.lease = if is_empty && follower.followed.retains_deletes {
             GapLease::begin(round)
         } else {
             follower.lease.after(round)
         };
+
         // A leader compacts only committed records. Later ones have gaps if it is a mirror, and has checked them.
         let is_uncommitted = follower.followed.was_in_sync && fetched.bounds.high_watermark <= end;
         !has_gap || is_empty || is_uncommitted || follower.lease.is_valid()
@@ -465,6 +497,7 @@ impl Partition {
         let Role::Follower(follower) = &mut *self.role.write() else {
             return;
         };
+
         if !std::mem::replace(&mut follower.has_warned_of_gap, true) {
             tracing::warn!(
                 topic_partition = %self.topic_partition(),
@@ -515,10 +548,12 @@ impl Partition {
         let Some(leaders) = batch_headers(&fetched.records).next() else {
             return Ok(());
         };
+
         self.as_follower(fetched.leader_epoch, |log| {
             let end = self.reader().log_end_offset();
             let last_offset = end.plus(-1);
             self.set_compares_last_batch(false);
+
             // Only one leader writes in an epoch, so an offset and an epoch identify a batch.
             let has_same_offset = Offset(leaders.last_offset()) == last_offset;
             let has_same_epoch = self.reader().leader_epoch_at(last_offset)
@@ -533,6 +568,7 @@ impl Partition {
                     "the leader has compacted the last batch of this log, or never had it",
                 );
             }
+
             Ok(())
         })
     }
@@ -546,6 +582,7 @@ impl Partition {
     ) -> Result<(), FollowingError> {
         let reader = self.reader();
         let before = reader.log_end_offset();
+
         self.truncate_as_follower(leader_epoch, || {
             let common_end = match reader.end_offset_for_epoch(epoch) {
                 Some((own_epoch, own_end)) if own_epoch == epoch => end.min(own_end),
@@ -570,6 +607,7 @@ impl Partition {
                 common_end
             }
         })?;
+
         // The divergence may begin before the leader's start. This cannot wait for the next response, because Apache
         // Kafka leaves an idle partition out of it.
         let after = self.reader().log_end_offset();
@@ -579,9 +617,11 @@ impl Partition {
             .read()
             .follower()
             .is_some_and(|it| self.has_uncomparable_end(it, leader_start));
+
         if has_only_deleted_records || is_uncomparable {
             self.restart_as_follower(leader_epoch, leader_start)?;
         }
+
         Ok(())
     }
 
@@ -596,6 +636,7 @@ impl Partition {
             let was_compacted = end < self.reader().cleaned_end();
             self.set_compares_last_batch(false);
             log.remove(Removal::Divergence { end })?;
+
             let start = self.reader().log_start_offset();
             if was_compacted && start < self.reader().log_end_offset() {
                 self.begin_resync(
@@ -604,6 +645,7 @@ impl Partition {
                     "truncated records had replaced earlier ones",
                 );
             }
+
             Ok(())
         })
     }
@@ -626,6 +668,7 @@ impl Partition {
                 to = start.0,
                 "the leader has deleted records that this log may lack; restarting at the start of the leader's log"
             );
+
             Ok(())
         })
     }

@@ -148,6 +148,7 @@ impl ReplicaManager {
     pub(crate) async fn host_all(self: &Arc<Self>, image: &Arc<Image>) -> Result<(), StartError> {
         self.note_rebuild(image);
         self.hosting().state.lock().newest = Arc::clone(image);
+
         let mut placed = Vec::new();
         for (topic, index, partition) in image.partitions() {
             if partition.replicas.contains(&self.node_id()) {
@@ -162,9 +163,12 @@ impl ReplicaManager {
                 });
             }
         }
+
         self.begin(placed).await.recv().await;
+
         let mut state = self.hosting().state.lock();
         state.phase = Phase::Running;
+
         // Such partitions stay offline, and must not keep the others from being served.
         let is_tolerated = |failure: &StartError| {
             matches!(
@@ -172,6 +176,7 @@ impl ReplicaManager {
                 StartError::NoDirectory(_) | StartError::FolderTaken { .. }
             )
         };
+
         let refusal = state
             .failures
             .drain(..)
@@ -187,6 +192,7 @@ impl ReplicaManager {
     /// partition that takes longer is completed in the background, see [`Self::late_topics`]. Problems are logged.
     pub async fn apply(self: &Arc<Self>, delta: &Delta, publish: impl FnOnce()) {
         self.note_rebuild(&delta.to);
+
         // Changes that end from now on compare their partition with this image.
         let before = std::mem::replace(
             &mut self.hosting().state.lock().newest,
@@ -199,6 +205,7 @@ impl ReplicaManager {
         {
             self.compare_clocks_anew();
         }
+
         let gone_brokers = delta
             .touched
             .brokers()
@@ -208,6 +215,7 @@ impl ReplicaManager {
                 partition.on_broker_gone(broker);
             }
         }
+
         let mut now = Vec::new();
         let mut after_publishing = Vec::new();
         let mut gone = Vec::new();
@@ -216,6 +224,7 @@ impl ReplicaManager {
             let hosted = self.topic_by_id(id);
             let topic = delta.to.topic_by_id(id);
             let known = before.topic_by_id(id);
+
             let is_placed =
                 |partition: &PartitionImage| partition.replicas.contains(&self.node_id());
             for partition in hosted.iter().flat_map(|hosted| hosted.partitions()) {
@@ -226,6 +235,7 @@ impl ReplicaManager {
                     gone.push(Arc::clone(partition));
                 }
             }
+
             let tries_again = self.hosting().state.lock().unopened.remove(&id);
             let Some(topic) = topic else { continue };
             let partitions: Vec<_> = if tries_again {
@@ -233,28 +243,35 @@ impl ReplicaManager {
             } else {
                 delta.touched.partitions_of(topic).collect()
             };
+
             for (index, partition) in partitions {
                 done += 1;
+
                 if done % PARTITIONS_AT_ONCE == 0 {
                     tokio::task::yield_now().await;
                 }
+
                 let known = known.and_then(|topic| topic.partition(index));
                 let hosted = hosted.as_ref().and_then(|hosted| hosted.partition(index));
                 if !is_placed(partition) || (hosted.is_some() && known == Some(partition)) {
                     continue;
                 }
+
                 let topic_partition = TopicPartition {
                     topic: topic.name.clone(),
                     partition: index,
                 };
+
                 if hosted.is_some_and(|hosted| self.follow_at_once(hosted, partition)) {
                     continue;
                 }
+
                 let affected = AffectedPartition {
                     topic_partition,
                     is_new: !known.is_some_and(is_placed),
                     leaving: None,
                 };
+
                 let gives_up = hosted.is_some_and(|hosted| self.gives_up(hosted, partition));
                 let when = if gives_up {
                     &mut after_publishing
@@ -264,6 +281,7 @@ impl ReplicaManager {
                 when.push(affected);
             }
         }
+
         for partition in self.with_other_config(delta).await {
             let topic = delta.to.topic_by_id(partition.topic_id());
             let image = topic.and_then(|topic| topic.partition(partition.index()));
@@ -276,7 +294,9 @@ impl ReplicaManager {
                 });
             }
         }
+
         self.stop_serving(&gone);
+
         let leaving = gone.into_iter().map(|partition| AffectedPartition {
             topic_partition: partition.topic_partition().clone(),
             is_new: false,
@@ -319,14 +339,17 @@ impl ReplicaManager {
                 .filter_map(|name| self.topic(&name))
                 .collect()
         };
+
         let mut affected = Vec::new();
         for (number, hosted) in topics.iter().enumerate() {
             if number % PARTITIONS_AT_ONCE == PARTITIONS_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
             }
+
             let Some(topic) = delta.to.topic_by_id(hosted.id) else {
                 continue;
             };
+
             let config = self.config_of(&delta.to, topic);
             affected.extend(
                 hosted
@@ -335,6 +358,7 @@ impl ReplicaManager {
                     .cloned(),
             );
         }
+
         affected
     }
 
@@ -369,6 +393,7 @@ impl ReplicaManager {
         self.change_hosted(&self.hosting().state.lock(), gone.to_vec(), |slot, _| {
             *slot = None
         });
+
         for partition in gone {
             partition.close(CloseReason::NotHosted);
             self.fetchers().lock().assign(partition, None);
@@ -393,6 +418,7 @@ impl ReplicaManager {
         if affected.is_empty() {
             return;
         }
+
         let is_behind = self
             .hosting()
             .state
@@ -400,11 +426,13 @@ impl ReplicaManager {
             .changing
             .values()
             .any(|change| change.is_late);
+
         let patience = if is_behind {
             PATIENCE_WHEN_BEHIND
         } else {
             PATIENCE
         };
+
         let mut ended = self.begin(affected).await;
         if timeout(patience, ended.recv()).await.is_err() {
             let mut state = self.hosting().state.lock();
@@ -415,7 +443,9 @@ impl ReplicaManager {
                     late += 1;
                 }
             }
+
             drop(state);
+
             if !is_behind {
                 tracing::warn!(
                     partitions = late,
@@ -445,10 +475,12 @@ impl ReplicaManager {
             if number % PARTITIONS_AT_ONCE == PARTITIONS_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
             }
+
             let mut state = self.hosting().state.lock();
             if state.phase == Phase::Stopped {
                 break;
             }
+
             let change = state
                 .changing
                 .entry(topic_partition.clone())
@@ -460,11 +492,13 @@ impl ReplicaManager {
                         ..Change::default()
                     }
                 });
+
             if leaving.is_some() {
                 assert!(change.leaving.is_none(), "a partition is hosted once");
                 change.leaving = leaving;
             }
         }
+
         drop(awaited);
         self.advance(begun).await;
         ended
@@ -483,10 +517,12 @@ impl ReplicaManager {
                     &mut configs,
                     &mut steps,
                 );
+
                 if reached.peek().is_some() {
                     tokio::task::yield_now().await;
                 }
             }
+
             manager.begin_steps(steps);
         })
     }
@@ -502,16 +538,20 @@ impl ReplicaManager {
         let position = |partition: &Arc<Partition>| {
             position_of(self.shared_directories(), partition.directory())
         };
+
         let mut late = Vec::new();
         for (topic_partition, done) in reached {
             let wanted = self.wanted(&state.newest, &topic_partition, configs);
+
             // After a stop, there is none.
             let Some(change) = state.changing.get_mut(&topic_partition) else {
                 continue;
             };
+
             if done.is_some() {
                 change.done = done;
             }
+
             match next_step(change, wanted, hosted.partition(&topic_partition)) {
                 Some(Step::SetAside(partition)) => {
                     steps
@@ -536,7 +576,9 @@ impl ReplicaManager {
                 }
             }
         }
+
         drop(state);
+
         if !late.is_empty() {
             late.iter()
                 .for_each(|topic| self.moves().note_directory(*topic));
@@ -557,17 +599,20 @@ impl ReplicaManager {
         if !partition.replicas.contains(&self.node_id()) {
             return None;
         }
+
         if !Arc::ptr_eq(&configs.image, image) {
             *configs = Configs {
                 image: Arc::clone(image),
                 resolved: BTreeMap::new(),
             };
         }
+
         let config = configs
             .resolved
             .entry(topic.id)
             .or_insert_with(|| Arc::new(self.config_of(image, topic)));
         let leader = partition.leader.and_then(|leader| image.broker(leader));
+
         Some(Placement {
             is_new: false,
             topic_partition: wanted.clone(),
@@ -614,10 +659,12 @@ impl ReplicaManager {
                 && other.topic != of.topic
                 && other.topic.eq_ignore_ascii_case(&of.topic)
         };
+
         let known = state
             .changing
             .keys()
             .chain(hosted.iter().map(|partition| partition.topic_partition()));
+
         known
             .filter(|other| is_twin(other))
             .any(|twin| state.newest.topic(twin.topic.as_str()).is_none())
@@ -630,6 +677,7 @@ impl ReplicaManager {
             topic: TopicName::from(topic),
             partition: index,
         };
+
         self.hosting()
             .state
             .lock()
@@ -662,6 +710,7 @@ fn next_step(
         change.done = None;
         return Some(Step::SetAside(partition));
     }
+
     let wanted = Placement {
         is_new: change.is_new,
         ..wanted?
@@ -673,6 +722,7 @@ fn next_step(
     {
         return None;
     }
+
     match hosted {
         Some(partition) if partition.topic_id() == wanted.topic.id => {
             Some(Step::Follow(Arc::clone(partition), wanted))

@@ -141,6 +141,7 @@ pub(crate) fn start(
         every(Job::IsrShrinking, manager.replica_lag_max() / 2),
         every(Job::Samples, SAMPLE_INTERVAL),
     ];
+
     let mut tasks = JoinSet::new();
     let runtime = manager.environment().control_runtime.clone();
     for (job, delay, interval) in jobs
@@ -152,6 +153,7 @@ pub(crate) fn start(
         } else {
             1
         };
+
         for position in 0..tasks_of_job {
             let run = run(
                 Arc::downgrade(manager),
@@ -160,11 +162,14 @@ pub(crate) fn start(
                 delay,
                 interval.max(INTERVAL_MIN),
             );
+
             tasks.spawn_on(run, &runtime);
         }
     }
+
     tasks.spawn_on(compaction::run(Arc::downgrade(manager)), &runtime);
     tasks.spawn_on(clocks::run(Arc::downgrade(manager)), &runtime);
+
     for position in 0..manager.directories().len() {
         tasks.spawn_on(
             disk_reserve::watch(Arc::downgrade(manager), position),
@@ -175,25 +180,30 @@ pub(crate) fn start(
             &runtime,
         );
     }
+
     let repair_limit = manager.shared().repairs.limit(intervals.repair);
     tasks.spawn_on(
         checking::run_requested(Arc::downgrade(manager), Arc::clone(&repair_limit)),
         &runtime,
     );
+
     tasks.spawn_on(
         mending::run(Arc::downgrade(manager), repair_limit),
         &runtime,
     );
     tasks.spawn_on(manager.check_for_stalls(1), &runtime);
+
     let workers = Arc::clone(&manager.environment().workers);
     tasks.spawn_on(
         replace_blocked_fetchers(Arc::downgrade(manager), workers),
         &runtime,
     );
+
     tasks.spawn_on(
         close_failed_directories(Arc::downgrade(manager), failures),
         &runtime,
     );
+
     tasks
 }
 
@@ -210,8 +220,10 @@ async fn run(
     interval: Duration,
 ) {
     tokio::time::sleep(delay).await;
+
     while let Some(manager) = manager.upgrade() {
         let directory = &manager.directories()[position];
+
         match job {
             Job::FlushCheck => manager.flush_what_is_due(directory).await,
             Job::Checkpoint(checkpoint) => {
@@ -228,6 +240,7 @@ async fn run(
                 manager.note_traffic();
             }
         }
+
         drop(manager);
         tokio::time::sleep(interval).await;
     }
@@ -242,6 +255,7 @@ async fn close_failed_directories(
         let Some(manager) = manager.upgrade() else {
             return;
         };
+
         for directory in manager.directories() {
             if let Some(reason) = directory.failure() {
                 for partition in manager.partitions_in(directory) {
@@ -271,6 +285,7 @@ impl ReplicaManager {
         async move {
             loop {
                 tokio::time::sleep(interval).await;
+
                 for directory in directories
                     .upgrade()
                     .iter()
@@ -297,6 +312,7 @@ impl ReplicaManager {
                 }
             }
         };
+
         directory.pools().flushes.run(flush).await;
     }
 
@@ -306,22 +322,26 @@ impl ReplicaManager {
         truncated: TruncatedRetention,
     ) {
         self.compare_clocks().await;
+
         let manager = Arc::clone(self);
         let at = Arc::clone(directory);
         let delete = move || {
             for partition in manager.partitions_in(&at) {
                 partition.apply_retention();
             }
+
             if at.truncated_bytes() > 0 && at.failure().is_none() {
                 manager.delete_obsolete_copies(&at, &BTreeSet::new());
                 at.delete_truncated(manager.environment(), truncated, manager.expiry_time_ms());
             }
         };
+
         directory.pools().upkeep.run(delete).await;
     }
 
     async fn expire_producers(self: &Arc<Self>, directory: &Arc<HostedDirectory>) {
         self.compare_clocks().await;
+
         let manager = Arc::clone(self);
         let at = Arc::clone(directory);
         let expire = move || {
@@ -331,6 +351,7 @@ impl ReplicaManager {
                 }
             }
         };
+
         directory.pools().upkeep.run(expire).await;
     }
 
@@ -340,7 +361,9 @@ impl ReplicaManager {
         let Some(budget) = self.producer_budget() else {
             return;
         };
+
         let now_ms = self.environment().clock.now_ms();
+
         if budget.needs_rounds() {
             let manager = Arc::clone(self);
             let at = Arc::clone(directory);
@@ -349,18 +372,23 @@ impl ReplicaManager {
                 let mut partitions = manager.partitions_in(&at);
                 let mut idle = IdleProducers::default();
                 partitions.retain(|partition| !partition.keeps_producers_waiting());
+
                 for partition in &partitions {
                     partition.with_open_log(|log| log.age_producers(&mut idle, now_ms));
                 }
+
                 let Some(rounds) = budget.rounds_to_expire(&idle) else {
                     return;
                 };
+
                 for partition in &partitions {
                     partition.with_open_log(|log| log.expire_producers_early(rounds));
                 }
             };
+
             directory.pools().upkeep.run(expire).await;
         }
+
         budget.warn(now_ms);
     }
 }

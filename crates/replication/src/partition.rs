@@ -213,6 +213,7 @@ impl Partition {
             all: directories,
             at,
         } = directory.into();
+
         Arc::new_cyclic(|weak| Self {
             this: weak.clone(),
             topic_partition,
@@ -356,6 +357,7 @@ impl Partition {
             }
             Role::Follower(_) | Role::Restoring(_) | Role::Idle => None,
         };
+
         self.check_epoch(current, requested)
     }
 
@@ -370,6 +372,7 @@ impl Partition {
         let Some(current) = current else {
             return Err(self.why_not_leading());
         };
+
         match requested {
             Some(requested) if requested < current => {
                 Err(PartitionError::FencedLeaderEpoch { requested, current })
@@ -405,6 +408,7 @@ impl Partition {
             // A disk that hangs may keep the log locked for ever.
             return;
         }
+
         let dismissed = {
             let mut log = self.lock_log();
             let next = if self.must_restore(&state) {
@@ -414,12 +418,16 @@ impl Partition {
                 self.begin_epoch(&mut log, &mut state);
                 Role::Leader(state)
             };
+
             let mut role = self.role.write();
+
             if self.is_closed() {
                 return;
             }
+
             self.change_role(&mut role, next)
         };
+
         self.on_role_changed(dismissed);
         self.advance_high_watermark();
     }
@@ -427,23 +435,29 @@ impl Partition {
     /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
     pub(crate) fn begin_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
         self.has_had_role.store(true, Ordering::Relaxed);
+
         // The other replicas take the last batch as it is.
         self.take_unconfirmed_batch();
         self.begin_mirror_epoch(log, state);
+
         // A mirror copies the same records again.
         let noted = if state.source == RecordSource::Mirror {
             log.forget_lost_end()
         } else {
             log.reuse_lost_end()
         };
+
         if let Err(error) = noted {
             self.directory().fail(&error);
         }
+
         let end = self.reader().log_end_offset();
         state.begin_at(end);
+
         if state.source != RecordSource::Mirror {
             log.assign_leader_epoch(state.leader_epoch(), end);
         }
+
         self.reader().confirm();
     }
 
@@ -453,6 +467,7 @@ impl Partition {
             // As for a leader.
             return;
         }
+
         let dismissed = {
             // Under the log's lock, so that no append as leader is still running when the role changes.
             let mut log = self.lock_log();
@@ -460,17 +475,22 @@ impl Partition {
             if let Err(error) = log.end_restoring() {
                 self.fail(&error);
             }
+
             let mut role = self.role.write();
+
             if self.is_closed() {
                 return;
             }
+
             if following.leader_epoch.0 == 0 && following.was_in_sync {
                 self.reader().confirm();
             }
+
             self.has_had_role.store(true, Ordering::Relaxed);
             self.lags.store(true, Ordering::Relaxed);
             self.change_role(&mut role, Role::Follower(FollowerState::new(following)))
         };
+
         self.on_role_changed(dismissed);
         self.give_up_unconfirmed_batch(following);
     }
@@ -486,11 +506,14 @@ impl Partition {
         let dismissed = {
             // Under the lock, so that a closed partition can never become leader.
             let mut role = self.role.write();
+
             if self.closed.load().is_none() {
                 self.closed.store(Some(Arc::new(reason)));
             }
+
             self.change_role(&mut role, Role::Idle)
         };
+
         // Also if it did not lead: consumers may wait for a follower.
         self.dismiss(dismissed.unwrap_or_default());
     }
@@ -502,8 +525,10 @@ impl Partition {
         if let (Some(before), Some(next)) = (before, next.leader_mut()) {
             next.continue_after(before);
         }
+
         let before = before.map(LeaderState::leading_since);
         let after = next.leader().map(LeaderState::leading_since);
+
         if let Role::Follower(FollowerState {
             resync: Some(resync),
             ..
@@ -511,9 +536,11 @@ impl Partition {
         {
             self.remove_copy_in_background(resync);
         }
+
         if before == after {
             return None;
         }
+
         // The queue learns of it under the same lock, so that nothing can be added to a leadership that has ended.
         let dismissed = self.appends.change_leadership(after);
         before.map(|_| dismissed)
@@ -554,6 +581,7 @@ impl Partition {
         if matches!(self.closed.load().as_deref(), Some(CloseReason::NotHosted)) {
             return;
         }
+
         match Fault::of(error) {
             Fault::Shortage => return self.directory().fail(error),
             Fault::Disk => self.directory().fail(error),
@@ -564,7 +592,9 @@ impl Partition {
                 "the files of a log are missing or damaged; the partition is offline until the node is restarted"
             ),
         }
+
         self.close(CloseReason::Offline(error.to_string().into()));
+
         // Another replica can lead if the controller knows that this one is gone.
         self.directory().notify();
     }
@@ -587,6 +617,7 @@ impl Partition {
         self.reader().end_offset_for_epoch(epoch).or_else(|| {
             // The own epoch of a mirror counts as beginning at the end of the log, which may have grown just now.
             self.mirror_epoch().filter(|own| epoch <= *own)?;
+
             let end = self.reader().log_end_offset();
             let latest = self.reader().latest_epoch();
             self.reader()
@@ -613,6 +644,7 @@ impl Partition {
                     .1,
             )
         };
+
         self.mirror_epoch_start()
             .or_else(logged)
             .is_some_and(|start| self.high_watermark() < start)
@@ -628,6 +660,7 @@ impl Partition {
             // Its files may have been removed.
             return self.why_not_leading();
         }
+
         if let Some(former) =
             current_directory::other_with(&self.directories, self.directory(), path)
         {
@@ -637,12 +670,15 @@ impl Partition {
             }
             return error.into();
         }
+
         if Fault::of(source) != Fault::Shortage {
             self.directory().report_unreadable(self, path, source);
         }
+
         if Fault::of(source) != Fault::File {
             self.fail(source);
         }
+
         error.into()
     }
 
@@ -651,12 +687,14 @@ impl Partition {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.set_min_insync_replicas(config.min_insync_replicas);
         }
+
         if self.config.swap(Arc::clone(&config)).remote_storage_enable
             != config.remote_storage_enable
         {
             // A follower now reports another start.
             self.mark();
         }
+
         self.with_open_log(|log| log.update_config(config));
         self.advance_high_watermark();
     }

@@ -167,6 +167,7 @@ impl LockedLog<'_> {
         if partition.is_closed() {
             return Err(RemovalError::Outdated);
         }
+
         let disposal = match rules::decide(&removal, &Replica::of(self, &removal)) {
             Ok(disposal) => disposal,
             Err(Refusal::Outdated) => return Err(RemovalError::Outdated),
@@ -175,6 +176,7 @@ impl LockedLog<'_> {
                 return Err(violation.into());
             }
         };
+
         let report = Report::begin(partition, &removal);
         let before = partition.offsets.current();
         let operation = partition.directory().operation();
@@ -182,19 +184,25 @@ impl LockedLog<'_> {
         let applied = remover.apply(self, removal);
         let kept = remover.finish();
         drop(operation);
+
         if let Err(RemovalError::Storage(error)) = &applied {
             partition.fail(error);
         }
+
         // A removal that has failed may have moved the bounds, too.
         self.fit_high_watermark();
+
         let after = partition.offsets.current();
         if after.log_start < before.log_start || after.log_end < before.log_end {
             self.note_gone_back();
         }
+
         report.end(applied.is_ok(), kept);
+
         if self.take_rolled() {
             partition.flush_in_background();
         }
+
         applied
     }
 }
@@ -209,12 +217,14 @@ impl Partition {
         choose: impl FnOnce() -> Option<Removal<'a>>,
     ) -> Result<(), PartitionError> {
         let mut log = self.lock_log();
+
         if self.is_closed() {
             return Err(self.why_not_leading());
         }
         let Some(removal) = choose() else {
             return Ok(());
         };
+
         match log.remove(removal) {
             Ok(()) | Err(RemovalError::Outdated) => Ok(()),
             Err(error) => Err(PartitionError::Offline(error.to_string().into())),

@@ -116,6 +116,7 @@ impl Partition {
                 && other.offsets.start <= offsets.start
                 && offsets.end <= other.offsets.end
         };
+
         // The first one may have passed the damage already.
         if !requested.iter().skip(1).any(includes) {
             requested.push_back(CheckRequest {
@@ -173,6 +174,7 @@ impl Partition {
         if !self.reader().has_unreadable_records() {
             return Vec::new();
         }
+
         self.diagnosis()
             .better_leaders
             .into_iter()

@@ -248,6 +248,7 @@ impl ReplicaManager {
                 &*environment.offload,
             )
         };
+
         let directories: Directories =
             Arc::new(options.directories.into_iter().map(host).collect());
         let offload = Arc::clone(&environment.offload);
@@ -296,12 +297,14 @@ impl ReplicaManager {
             has_other_defaults: AtomicBool::new(false),
             maintenance: Mutex::new(None),
         });
+
         let FoundFolders {
             strays,
             deleted_topics,
             unsigned,
             replaced,
         } = manager.explain_folders(image).await?;
+
         manager.forget_clean_shutdowns().await?;
         manager.hosting.note_strays(
             strays
@@ -309,7 +312,9 @@ impl ReplicaManager {
                 .map(|(_, topic_partition)| topic_partition.clone())
                 .collect(),
         );
+
         manager.set_strays_aside(strays).await?;
+
         let interrupted = manager.finish_interrupted_moves(replaced, image).await?;
         manager.host_all(image).await?;
         manager.vouch_for_segments();
@@ -318,12 +323,14 @@ impl ReplicaManager {
         manager.remove_leftovers_in_background();
         manager.delete_copies_in_background(deleted_topics);
         manager.repeat_moves(interrupted);
+
         let mut jobs = maintenance::start(&manager, &options.maintenance, failed);
         jobs.spawn_on(
             Arc::clone(&manager.isr_changes).run(peers),
             &manager.environment.control_runtime,
         );
         *manager.maintenance.lock() = Some(jobs);
+
         Ok(manager)
     }
 
@@ -461,6 +468,7 @@ impl ReplicaManager {
         {
             return;
         }
+
         for directory in self.directories() {
             let manager = Arc::clone(self);
             let at = Arc::clone(directory);

@@ -74,6 +74,7 @@ pub(crate) fn seeded_fixture(seed: u64, config: TopicConfig) -> Fixture {
         directory_id: DirectoryId(Uuid([7; 16])),
     };
     LogDirectory::format(&*disk, Path::new(DIRECTORY), &meta).unwrap();
+
     open(disk, environment, config)
 }
 
@@ -106,7 +107,9 @@ pub(crate) fn open(
         now_ms: environment.clock.now_ms(),
     })
     .unwrap();
+
     let high_watermark = log_directory.high_watermark(&topic_partition());
+
     let directory = HostedDirectory::new(
         log_directory,
         u64::MAX,
@@ -114,6 +117,7 @@ pub(crate) fn open(
         Arc::default(),
         &*environment.offload,
     );
+
     let partition = Partition::new(
         topic_partition(),
         config,
@@ -123,7 +127,9 @@ pub(crate) fn open(
         Arc::new(TopicTraffic::new(TopicId(Uuid([9; 16])))),
         Arc::new(environment.clone()),
     );
+
     lead(&partition, &[1], &[1], 0);
+
     Fixture {
         disk,
         environment,

@@ -121,6 +121,7 @@ impl Traffic {
     ) -> TrafficTotals {
         let mut topics = self.0.lock();
         let Topics { hosted, gone } = &mut *topics;
+
         // Partitions get their counts under the same lock, so that nobody can add to counts that are removed here.
         hosted.retain(|_, (_, traffic)| {
             let is_hosted = Arc::strong_count(traffic) > 1;
@@ -129,12 +130,14 @@ impl Traffic {
             }
             is_hosted
         });
+
         let mut sum = *gone;
         for (name, traffic) in hosted.values() {
             let counts = traffic.load();
             sum.add(&counts);
             visit(traffic.topic_id, name, &counts);
         }
+
         sum
     }
 }
@@ -154,6 +157,7 @@ mod tests {
         of(1, "kept").add(TopicCount::BytesIn, 10);
         kept.add(TopicCount::BytesIn, 1);
         deleted.add(TopicCount::BytesIn, 100);
+
         let bytes_in = || {
             let (topics, sum) = traffic.load();
             let of_topics: Vec<_> = topics
@@ -162,9 +166,11 @@ mod tests {
                 .collect();
             (of_topics, sum.get(TopicCount::BytesIn))
         };
+
         assert_eq!(bytes_in(), (vec![100, 11], 111));
         drop(deleted);
         assert_eq!(bytes_in(), (vec![11], 111));
+
         of(3, "deleted").add(TopicCount::BytesIn, 5);
         assert_eq!(bytes_in().1, 116);
     }

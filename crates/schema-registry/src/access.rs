@@ -102,6 +102,7 @@ impl Slot {
         let Verdict::Accepted(login) = self.verdict.get() else {
             return None;
         };
+
         let has_expired = login
             .expiry_ms
             .is_some_and(|time| time <= LiveClock.now_ms());
@@ -114,6 +115,7 @@ impl Slot {
         {
             return Some(Err(refused_login()));
         }
+
         self.known_login()
             .filter(|login| login.tried.elapsed() < LOGIN_LIFETIME)
             .map(|login| Ok(login.mechanism))
@@ -171,6 +173,7 @@ impl Access {
                 Ok(Caller::Anonymous)
             };
         };
+
         let credentials = Credentials::parse(header).ok_or_else(no_credentials)?;
         // Also the right password, or the difference would tell it from the wrong ones.
         let lockout = self
@@ -178,9 +181,11 @@ impl Access {
             .borrow()
             .get(&(peer, credentials.guessed_name()))
             .copied();
+
         if lockout.is_some_and(|time| time.elapsed() < LOCKOUT) {
             return Err(too_many_logins());
         }
+
         let slot = self.slot(digest(header));
         let check = || Rc::clone(self).check(peer, credentials.clone(), Rc::clone(&slot));
         let mechanism = match (slot.recent_outcome(), slot.known_login()) {
@@ -191,6 +196,7 @@ impl Access {
             },
             (None, None) => check().await?,
         };
+
         Ok(Caller::User(credentials, mechanism, slot))
     }
 
@@ -202,20 +208,25 @@ impl Access {
         slot: Rc<Slot>,
     ) -> Result<SaslMechanism, ApiError> {
         let asking = Arc::clone(&slot.asking).lock_owned().await;
+
         if let Some(outcome) = slot.recent_outcome() {
             return outcome;
         }
+
         let turn = Arc::clone(&self.turns).acquire_owned().await;
+
         // Only new credentials can be a guess. An application that repeats its old password locks nobody out.
         let guess =
             matches!(slot.verdict.get(), Verdict::Unknown).then(|| credentials.guessed_name());
         if let Some(name) = &guess {
             self.admit(peer, name)?;
         }
+
         // It goes on if the caller hangs up, so that only the brokers' answer decides whether it counts as a failure.
         let login = spawn_local(async move {
             let _held = (asking, turn);
             let outcome = self.log_in(&credentials, &slot).await;
+
             match guess {
                 // The name is left out, because people type passwords into the wrong field.
                 Some(_) if matches!(slot.verdict.get(), Verdict::Refused(_)) => {
@@ -224,8 +235,10 @@ impl Access {
                 Some(name) => self.attempts.borrow_mut().succeeded(peer, &name),
                 None => {}
             }
+
             outcome
         });
+
         login.await.expect("a login does not panic")
     }
 
@@ -234,13 +247,16 @@ impl Access {
         if self.attempts.borrow_mut().admit(Instant::now(), peer, name) {
             return Ok(());
         }
+
         let mut lockouts = self.lockouts.borrow_mut();
         if lockouts.len() >= LOGINS_MAX {
             lockouts.retain(|_, time| time.elapsed() < LOCKOUT);
         }
+
         if lockouts.len() < LOGINS_MAX {
             lockouts.insert((peer, name.to_owned()), Instant::now());
         }
+
         Err(too_many_logins())
     }
 
@@ -255,6 +271,7 @@ impl Access {
                 });
             }
         }
+
         Rc::clone(logins.entry(key).or_default())
     }
 
@@ -277,6 +294,7 @@ impl Access {
                     other => other,
                 }
             };
+
             let failure = tokio::select! {
                 biased;
                 opened = opened => match opened {
@@ -287,6 +305,7 @@ impl Access {
                 },
                 error = self.outage() => Some(error),
             };
+
             let now = Instant::now();
             let login = match (failure, slot.known_login()) {
                 (None, _) => Login {
@@ -305,9 +324,11 @@ impl Access {
                     );
                 }
             };
+
             slot.verdict.set(Verdict::Accepted(login));
             return Ok(login.mechanism);
         }
+
         Err(slot.refuse())
     }
 
@@ -326,6 +347,7 @@ impl Access {
         if matches!(credentials, Credentials::Token(_)) {
             return vec![SaslMechanism::OAuthBearer];
         }
+
         let has_password =
             |it: &SaslMechanism| *it == SaslMechanism::Plain || it.scram_hash().is_some();
         let mut mechanisms: Vec<_> = SaslMechanism::ALL
@@ -333,6 +355,7 @@ impl Access {
             .filter(has_password)
             .collect();
         mechanisms.sort_by_key(|it| self.properties.get("sasl.mechanism") != Some(it.name()));
+
         mechanisms
     }
 
@@ -343,6 +366,7 @@ impl Access {
         mechanism: SaslMechanism,
     ) -> Result<Cluster, ApiError> {
         let mut properties = self.properties.clone();
+
         match credentials.clone() {
             Credentials::Password { user, password } => {
                 properties.set_account(Account {
@@ -355,8 +379,10 @@ impl Access {
                 .set_bearer_token(&token)
                 .map_err(|_| refused_login())?,
         }
+
         let cluster = Cluster::new(&properties, CLIENT_ID, |_| {})
             .map_err(|error| Code::StoreFailed.because(error.message()))?;
+
         // The bootstrap broker may be down, or cut off with accounts and rights that have been removed since.
         cluster.learn_from(&self.own_cluster);
         Ok(cluster)
@@ -374,6 +400,7 @@ impl Access {
                 {
                     return Ok(());
                 }
+
                 return Err(Code::Forbidden.because(
                     "The cluster has ACLs, and callers of this registry cannot log in. Let it connect with SASL, or \
                      set registry.anonymous.access=write, which gives every caller the rights of User:ANONYMOUS.",
@@ -386,6 +413,7 @@ impl Access {
                 );
             }
         };
+
         let (operation, resource) = match right {
             Right::Topic(operation, topic) => (*operation, format!("the topic {topic}")),
             Right::Cluster => (Operation::AlterConfigs, "the cluster".to_owned()),
@@ -399,9 +427,11 @@ impl Access {
             }
             (other, _) => other?,
         };
+
         if operations & (1 << operation.code()) != 0 {
             return Ok(());
         }
+
         let operation = operation_name(operation);
         tracing::info!(
             user = caller.name(),
@@ -409,6 +439,7 @@ impl Access {
             resource,
             "the schema registry has denied a change"
         );
+
         // Brokers tell the rights only to those with Describe.
         Err(Code::Forbidden.because(format!(
             "This change needs the rights Describe and {operation} on {resource}."
@@ -438,6 +469,7 @@ async fn authorized_operations(cluster: &Cluster, right: &Right) -> Result<i32, 
                 include_topic_authorized_operations: true,
                 ..Default::default()
             };
+
             let topics = cluster.call(Route::Any, &request).await?.topics;
             let described = topics
                 .first()
@@ -451,6 +483,7 @@ async fn authorized_operations(cluster: &Cluster, right: &Right) -> Result<i32, 
             };
             let described = cluster.call(Route::Any, &request).await?;
             ClientError::check(described.error_code, described.error_message.as_deref())?;
+
             Ok(described.cluster_authorized_operations)
         }
     }

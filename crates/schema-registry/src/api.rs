@@ -95,6 +95,7 @@ pub(crate) enum Freshness {
 
 pub(crate) fn freshness(state: &State, request: &ApiRequest) -> Freshness {
     let is_number = |version: &str| version.parse().is_ok_and(|number: i32| number > 0);
+
     match (request.method.as_str(), &request.segments()[..]) {
         ("GET", ["schemas", "ids", _]) if request.text("fetchMaxId").is_some() => {
             Freshness::LatestIfAvailable
@@ -128,6 +129,7 @@ pub(crate) fn decide_in_former(
         ["schemas", "guids", guid] => reading::find_guid(former, request, guid).ok()?,
         _ => return None,
     };
+
     former
         .has_same_references(entry, present)
         .then(|| decide(former, None, request).ok())?
@@ -138,11 +140,14 @@ pub(crate) fn decide(state: &State, cluster_id: Option<&str>, request: &ApiReque
     if let ["subjects", name, ..] = request.segments()[..] {
         settings::check_no_alias(state, &Subject::within(&request.context, name))?;
     }
+
     let mut decision = route(state, cluster_id, request)?;
     if let Some(change) = &mut decision.change {
         change.records.splice(..0, state.id_notes());
     }
+
     let is_take_over = request.segments() == ["dohle", "take-over"];
+
     match state.foreign_offset() {
         Some(offset) if decision.change.is_some() && !is_take_over => Err(Code::NotPermitted.because(format!(
             "The registry is read-only, because another registry has written to its topic, last at offset {offset}. \
@@ -155,6 +160,7 @@ pub(crate) fn decide(state: &State, cluster_id: Option<&str>, request: &ApiReque
 fn route(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decided {
     let subject = |name: &str| Subject::within(&request.context, name);
     let scope = |name: &[&str]| subject(name.first().unwrap_or(&""));
+
     match (request.method.as_str(), &request.segments()[..]) {
         ("GET" | "POST", []) => Ok(json!({}).into()),
         ("GET", ["contexts"]) => reading::contexts(state, request),

@@ -53,6 +53,7 @@ impl Bodies {
             .try_acquire_many_owned(u32::try_from(size_bytes).unwrap_or(u32::MAX));
         let share = share
             .map_err(|_| Code::TooManyRequests.because("Too many long lists are under way."))?;
+
         Ok(Bytes::from_owner(List {
             text,
             _share: share,
@@ -82,13 +83,16 @@ impl Bodies {
                     Code::TooLarge.because(format!("The body has more than {BYTES_MAX} bytes."))
                 );
             }
+
             let Some(frame) = body.frame().await else {
                 return Ok((bytes.into(), share));
             };
+
             let frame = frame.map_err(|_| Code::BadRequest.because("The body is incomplete."))?;
             let Ok(part) = frame.into_data() else {
                 continue;
             };
+
             share.merge(self.take(
                 (bytes.len() + part.len()).saturating_sub(OWN_BYTES) - share.num_permits(),
             )?);
@@ -127,6 +131,7 @@ mod tests {
                 .map_err(|error| error.code)
         };
         let longest = hold(COMMON_BYTES + 2 * OWN_BYTES).unwrap();
+
         assert_eq!(hold(OWN_BYTES + 1).err(), Some(Code::TooManyRequests));
         assert!(hold(OWN_BYTES).is_ok());
         drop(longest);
@@ -141,20 +146,24 @@ mod tests {
                 .read(&mut Full::new(Bytes::from(vec![b' '; size_bytes])))
                 .await
         };
+
         let mut held = Vec::new();
         for _ in 0..16 {
             held.push(read(BYTES_MAX).await.unwrap());
         }
+
         held.push(
             read(OWN_BYTES + bodies.requests.available_permits())
                 .await
                 .unwrap(),
         );
+
         assert_eq!(
             read(OWN_BYTES + 1).await.unwrap_err().code,
             Code::TooManyRequests
         );
         assert_eq!(read(OWN_BYTES).await.unwrap().0.len(), OWN_BYTES);
+
         held.pop();
         assert!(read(OWN_BYTES + 1).await.is_ok());
     }

@@ -73,23 +73,29 @@ impl Content {
     pub(crate) fn guid(&self) -> Uuid {
         let mut hash = Md5::new();
         hash.update(&self.text);
+
         for reference in &self.references {
             hash.update(&reference.name);
             hash.update(&reference.subject);
             hash.update(reference.version.to_be_bytes());
         }
+
         if let Some(metadata) = &self.metadata {
             hash.update([1]);
+
             for (path, tags) in &metadata.tags {
                 hash.update(path);
                 tags.iter().for_each(|tag| hash.update(tag));
             }
+
             for (name, value) in &metadata.properties {
                 hash.update(name);
                 hash.update(value);
             }
+
             metadata.sensitive.iter().for_each(|name| hash.update(name));
         }
+
         Uuid::from_bytes(hash.finalize().into())
     }
 
@@ -109,6 +115,7 @@ impl Content {
             ("metadata", self.metadata.as_ref().map(|it| json!(it))),
             ("ruleSet", self.rule_set.as_deref().cloned()),
         ];
+
         members
             .into_iter()
             .filter_map(|(name, value)| Some((name.to_owned(), value?)))

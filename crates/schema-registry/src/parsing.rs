@@ -31,6 +31,7 @@ impl<'a> Dependencies<'a> {
             seen: HashSet::new(),
         };
         dependencies.add(subject, content)?;
+
         Ok(dependencies)
     }
 
@@ -45,6 +46,7 @@ impl<'a> Dependencies<'a> {
             {
                 continue;
             }
+
             // This also limits the recursion.
             if self.seen.len() > REFERENCES_MAX {
                 let unit = "direct and indirect references";
@@ -54,6 +56,7 @@ impl<'a> Dependencies<'a> {
                 }
                 .into());
             }
+
             let used = &entry.version.schema.content;
             self.add(entry.subject, used)?;
             self.references.push(Reference {
@@ -61,6 +64,7 @@ impl<'a> Dependencies<'a> {
                 text: &used.text,
             });
         }
+
         Ok(())
     }
 
@@ -89,6 +93,7 @@ impl<'a> Dependencies<'a> {
                 format!("Invalid schema type {type_name:.50}: it must be AVRO, PROTOBUF or JSON.");
             Code::InvalidSchema.because(message)
         })?;
+
         Ok(Schema::parse(
             schema_type,
             text,

@@ -65,6 +65,7 @@ impl Key {
             ("NOOP", Some("end")) => Self::End,
             _ => Self::Other,
         };
+
         Some((key, members.seq))
     }
 
@@ -96,6 +97,7 @@ impl Key {
             Self::End => ("NOOP", String::new(), 0, Some(r#""end""#.to_owned())),
             Self::Other => ("NOOP", String::new(), 0, None),
         };
+
         let note = note
             .map(|note| format!(r#","dohle":{note}"#))
             .unwrap_or_default();
@@ -157,6 +159,7 @@ impl SchemaValue {
             metadata: members.metadata,
             rule_set: members.rule_set,
         };
+
         let is_unknown =
             |(name, _): &(String, Value)| !matches!(name.as_str(), "subject" | "version");
         let unknown = members.unknown.into_iter().filter(is_unknown).collect();
@@ -175,6 +178,7 @@ impl SchemaValue {
             .get("md5")
             .and_then(Value::as_str)
             .and_then(|text| STANDARD.decode(text).ok());
+
         stored
             .and_then(|bytes| Uuid::from_slice(&bytes).ok())
             .unwrap_or_else(|| self.content.guid())
@@ -187,6 +191,7 @@ impl SchemaValue {
         members.insert("version".to_owned(), json!(version));
         members.insert("id".to_owned(), json!(self.id));
         members.insert("deleted".to_owned(), json!(self.is_deleted));
+
         Key::Schema(subject.clone(), version).with(&members.into())
     }
 }

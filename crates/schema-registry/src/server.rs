@@ -61,20 +61,24 @@ impl Registry {
         TIMES
             .iter()
             .for_each(|(name, value)| properties.set_default(name, value));
+
         let Client {
             cluster,
             has_logins,
             anonymous,
         } = Client::new(&settings, &properties, |text| tracing::warn!("{text}"))?;
+
         let listener = server::bind("schema registry", settings.address, settings.takes_any_port);
         let listener = listener.map_err(|error| StartError::Listen(settings.address, error))?;
         let mut address = listener.local_addr()?;
         if !address.ip().is_loopback() {
             warn_of_exposure(&settings, has_logins, anonymous);
         }
+
         if address.ip().is_unspecified() {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
+
         let url = format!(
             "{}://{address}",
             if settings.tls.is_some() {
@@ -83,6 +87,7 @@ impl Registry {
                 "http"
             }
         );
+
         let options = ServerOptions {
             name: "schema registry",
             tls: settings.tls,
@@ -90,6 +95,7 @@ impl Registry {
             head_time_max: Duration::from_secs(30),
             single_request_time_max: None,
         };
+
         let thread =
             ServerThread::start("dohle-registry", listener, async move |listener, stop| {
                 let topic =
@@ -107,6 +113,7 @@ impl Registry {
                     never = service.record_lost_ids() => match never {},
                 }
             })?;
+
         Ok(Self {
             url,
             client_tls: settings.client_tls,
@@ -169,10 +176,12 @@ impl Client {
             .trim()
             .to_ascii_uppercase();
         let has_logins = protocol.starts_with("SASL_");
+
         let has_certificate = protocol == "SSL"
             && CERTIFICATES
                 .iter()
                 .any(|name| properties.get(name).is_some());
+
         Ok(Self {
             cluster,
             has_logins,
@@ -201,9 +210,11 @@ fn anonymous_access(
 
 fn warn_of_exposure(settings: &Settings, has_logins: bool, anonymous: Anonymous) {
     let address = settings.address;
+
     if has_logins && settings.tls.is_none() {
         tracing::warn!(%address, "passwords reach the schema registry unencrypted: set registry.ssl.keystore.location");
     }
+
     if matches!(anonymous, Anonymous::Write | Anonymous::WriteWithoutAcls) {
         tracing::warn!(%address, "whoever reaches the schema registry can change it without a login");
     }

@@ -71,9 +71,11 @@ impl Service {
                 Answer::Json(value) => Ok(value.to_string().into()),
                 Answer::Text(text) => Ok(text.into()),
             });
+
         if !asks_first {
             body::discard(&mut body).await;
         }
+
         let (status, body) = match answer {
             Ok(bytes) => (200, bytes),
             Err(ApiError { code, message }) => (
@@ -83,6 +85,7 @@ impl Service {
                     .into(),
             ),
         };
+
         let mut response = Response::new(Full::new(body));
         *response.status_mut() =
             StatusCode::from_u16(status).expect("all codes begin with a status");
@@ -92,12 +95,14 @@ impl Service {
         response
             .headers_mut()
             .insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+
         if response.status() == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(
                 WWW_AUTHENTICATE,
                 HeaderValue::from_static("Basic realm=\"Dohle\""),
             );
         }
+
         response
     }
 
@@ -113,6 +118,7 @@ impl Service {
                 "The registry refuses requests of web pages, which have the header Origin.",
             ));
         }
+
         let caller = self
             .access
             .authenticate(
@@ -120,6 +126,7 @@ impl Service {
                 head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes),
             )
             .await?;
+
         let (body, _share) = self.bodies.read(body).await?;
         let request = ApiRequest::new(head.method, &head.uri, body)?;
         let mut answer = self
@@ -130,6 +137,7 @@ impl Service {
         {
             api::remove_newer_members(&request, value);
         }
+
         Ok(answer)
     }
 
@@ -144,15 +152,20 @@ impl Service {
         let Some(change) = decision.change else {
             return Ok(decision.answer);
         };
+
         self.access.authorize(caller, &change.right).await?;
+
         let method = &request.method;
         let user = caller.name();
+
         // It is logged first, because a caller who hangs up ends this future, perhaps after the commit.
         tracing::info!(user, %peer, %method, path, "the schema registry makes a change");
+
         let answer = self.change(request, caller, change.right).await;
         if let Err(error) = &answer {
             tracing::warn!(user, %method, path, error = ?error.message, "a change of the schema registry has failed");
         }
+
         answer
     }
 
@@ -162,12 +175,14 @@ impl Service {
         let mut has_warned = false;
         loop {
             let _ = timeout(RECORD_AGAIN, self.topic.reloaded()).await;
+
             if !self.topic.exists()
                 || !self.topic.state().is_own()
                 || self.topic.state().id_notes().is_empty()
             {
                 continue;
             }
+
             let _turn = self.turn.lock().await;
             let result = self.commit_id_notes().await;
             if let Err(Failure::Transient(error) | Failure::Lasting(error)) = &result
@@ -175,6 +190,7 @@ impl Service {
             {
                 tracing::warn!(%error, "only this schema registry knows the highest ids, and cannot write them down yet");
             }
+
             has_warned = result.is_err();
         }
     }
@@ -182,6 +198,7 @@ impl Service {
     async fn commit_id_notes(&self) -> Result<(), Failure> {
         let transaction = Transaction::begin(&self.topic).await?;
         let revision = self.topic.state().revision();
+
         let notes = self.topic.state().id_notes();
         if notes.is_empty() {
             Ok(())
@@ -206,26 +223,31 @@ impl Service {
                 .ok()
                 .filter(|decision| decision.change.is_none())
         };
+
         let may_be_old = match freshness {
             Freshness::Any => true,
             Freshness::LatestIfAvailable => self.topic.is_away(),
             Freshness::Latest => false,
         };
+
         if let Some(decision) = may_be_old.then(known).flatten() {
             return Ok(decision);
         }
+
         let of_former_topic = || {
             self.topic
                 .former_states()
                 .iter()
                 .find_map(|it| api::decide_in_former(it, &self.topic.state(), request))
         };
+
         if let Some(decision) = (freshness == Freshness::Any)
             .then(of_former_topic)
             .flatten()
         {
             return Ok(decision);
         }
+
         let deadline = Instant::now() + FAILOVER_TIME_MAX;
         loop {
             let Err(error) = self.topic.catch_up().await else {
@@ -237,6 +259,7 @@ impl Service {
             if !error.is_temporary() || Instant::now() >= deadline {
                 return Err(error);
             }
+
             sleep(Duration::from_millis(100)).await;
         }
     }
@@ -254,6 +277,7 @@ impl Service {
         let _turn = timeout(CHANGE_TIME_MAX, self.turn.lock())
             .await
             .map_err(busy)?;
+
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let mut unsure = None;
         loop {
@@ -280,17 +304,21 @@ impl Service {
         unsure: &mut Option<(Transaction<'a>, Answer)>,
     ) -> Result<Answer, Failure> {
         let transaction = Transaction::begin(&self.topic).await?;
+
         if let Some((_, answer)) = unsure.take().filter(|(earlier, _)| earlier.is_committed()) {
             return Ok(answer);
         }
+
         let revision = self.topic.state().revision();
         let Decision { answer, change } = self.decide(request)?;
         let Some(change) = change else {
             return Ok(answer);
         };
+
         if change.right != *granted {
             self.access.authorize(caller, &change.right).await?;
         }
+
         let committed = transaction.commit(&change.records, revision).await;
         *unsure = Some((transaction, answer.clone()));
         committed.map(|()| answer)

@@ -70,12 +70,14 @@ impl Settings {
         let listener = listener
             .transpose()
             .map_err(|reason| invalid("listener", reason))?;
+
         let topic = text("topic").unwrap_or_else(|| DEFAULT_TOPIC.to_owned());
         for name in [&topic, &guard_name(&topic)] {
             TopicName::from(name.as_str())
                 .validate()
                 .map_err(|error| invalid("topic", error))?;
         }
+
         let replication_factor = match text("topic.replication.factor").map(|value| value.parse()) {
             None => DEFAULT_REPLICATION_FACTOR,
             Some(Ok(count @ 1..)) => count,
@@ -86,6 +88,7 @@ impl Settings {
                 ));
             }
         };
+
         let anonymous = match text("anonymous.access")
             .map(|value| value.to_ascii_lowercase())
             .as_deref()
@@ -101,6 +104,7 @@ impl Settings {
                 ));
             }
         };
+
         Ok(Self {
             address: listener.map_or(DEFAULT_LISTENER, |listener| listener.address),
             takes_any_port: false,

@@ -107,6 +107,7 @@ impl State {
                 },
             )
         };
+
         let contexts = self
             .contexts
             .keys()
@@ -114,6 +115,7 @@ impl State {
             .chain([DEFAULT_CONTEXT])
             .map(emptied)
             .collect();
+
         let was_foreign = self.was_foreign || self.foreign_offset().is_some();
         let ambiguous_ids = self.ambiguous_ids.clone();
         Self {
@@ -163,11 +165,13 @@ impl State {
         let Some(holder) = self.holders(subject.context(), id).next() else {
             return false;
         };
+
         let known = &holder.version.schema.content;
         let says_the_same = || {
             let text = normalized_text(self, holder.subject, known);
             text.is_some() && text == normalized_text(state, subject, content)
         };
+
         known.type_name != content.type_name
             || named_targets(subject, known) != named_targets(subject, content)
             || (known.text != content.text && !says_the_same())
@@ -197,6 +201,7 @@ impl State {
                 }
             }
         }
+
         true
     }
 
@@ -206,21 +211,26 @@ impl State {
         if matches!(decoded, Some((Key::End, _))) {
             return;
         }
+
         self.revision += 1;
         self.end_offset = offset + 1;
         self.was_foreign &= origin != Origin::Own;
+
         if origin == Origin::Foreign {
             self.last_foreign_offset = Some(offset);
         }
+
         // Redpanda takes an empty value for a tombstone.
         let value = record.value.as_ref().filter(|value| !value.is_empty());
         let applied = decoded.and_then(|(key, valid_at)| match value {
             Some(value) => {
                 let value: Value = serde_json::from_slice(value).ok()?;
                 self.note_id(&key, &value, origin);
+
                 if origin == Origin::Aborted {
                     return Some(());
                 }
+
                 self.note_spelling(&key, record);
                 valid_at
                     .is_none_or(|expected| expected == offset)
@@ -233,6 +243,7 @@ impl State {
                 Some(())
             }
         });
+
         if applied.is_none() {
             self.skipped_records += 1;
             self.first_skipped_offset.get_or_insert(offset);
@@ -246,12 +257,14 @@ impl State {
             Key::HighestId(context) => context,
             _ => return,
         };
+
         let id = value["id"]
             .as_i64()
             .and_then(|id| i32::try_from(id).ok())
             .unwrap_or(0);
         let context = self.contexts.entry(context.to_owned()).or_default();
         context.highest_id = context.highest_id.max(id);
+
         // An aborted schema has no id that anybody must remember, but an aborted note has recorded nothing.
         if origin != Origin::Aborted || matches!(key, Key::Schema(..)) {
             context.recorded_id = context.recorded_id.max(id);
@@ -262,7 +275,9 @@ impl State {
         if *key == Key::Other || key.encode() == record.key {
             return;
         }
+
         let spellings = self.spellings.entry(key.clone()).or_default();
+
         if record.value.is_some() {
             // The key is part of a whole response.
             spellings.insert(Bytes::copy_from_slice(&record.key));
@@ -314,6 +329,7 @@ impl State {
             Key::Guard => self.matches_guard = true,
             Key::TakeOver | Key::HighestId(_) | Key::End | Key::Other => {}
         }
+
         Some(())
     }
 
@@ -337,7 +353,9 @@ impl State {
             self.ambiguous_ids
                 .insert((name.0.context().to_owned(), value.id));
         }
+
         self.remove_version(&name);
+
         let guid = value.guid();
         let SchemaValue {
             id,
@@ -345,6 +363,7 @@ impl State {
             content,
             unknown,
         } = value;
+
         let known = self
             .holders(name.0.context(), id)
             .next()
@@ -357,18 +376,21 @@ impl State {
                 lookup_digests: Default::default(),
             }),
         };
+
         for target in targets(&name.0, &schema.content) {
             self.referrers
                 .entry(target)
                 .or_default()
                 .insert(name.clone());
         }
+
         let context = self
             .contexts
             .entry(name.0.context().to_owned())
             .or_default();
         context.holders.insert((id, offset), name.clone());
         context.ids.insert((schema.guid, id));
+
         let unknown = (!unknown.is_empty()).then(|| Box::new(unknown));
         self.subjects.entry(name.0).or_default().insert(
             name.1,
@@ -390,9 +412,11 @@ impl State {
         let Some(version) = versions.remove(number) else {
             return;
         };
+
         if versions.is_empty() {
             self.subjects.remove(subject);
         }
+
         for target in targets(subject, &version.schema.content) {
             let referrers = self.referrers.entry(target.clone()).or_default();
             referrers.remove(name);
@@ -400,11 +424,13 @@ impl State {
                 self.referrers.remove(&target);
             }
         }
+
         let context = self
             .contexts
             .entry(subject.context().to_owned())
             .or_default();
         context.holders.remove(&(version.id, version.offset));
+
         if context
             .holders
             .range((version.id, 0)..=(version.id, i64::MAX))
@@ -470,6 +496,7 @@ impl State {
             .get(context)
             .into_iter()
             .flat_map(move |it| it.holders.range((id, 0)..=(id, i64::MAX)));
+
         names
             .rev()
             .filter_map(|(_, (subject, number))| self.version(subject, *number))
@@ -493,6 +520,7 @@ impl State {
             .get(context)
             .into_iter()
             .flat_map(move |it| it.ids.range((guid, 0)..=(guid, i32::MAX)));
+
         ids.filter_map(|(_, id)| self.by_id(context, *id))
             .filter(move |entry| entry.version.schema.guid == guid)
     }

@@ -83,6 +83,7 @@ impl Subject {
         } else {
             return Ok(());
         };
+
         Err(Code::InvalidSubject.because(format!("The name of the subject {problem}.")))
     }
 
@@ -93,6 +94,7 @@ impl Subject {
             .strip_suffix("-key")
             .or_else(|| name.strip_suffix("-value"))
             .filter(|it| !it.is_empty());
+
         let legal = |it: char| {
             if it.is_ascii_alphanumeric() || matches!(it, '.' | '-') {
                 it
@@ -100,6 +102,7 @@ impl Subject {
                 '_'
             }
         };
+
         topic
             .unwrap_or(name)
             .chars()
@@ -155,6 +158,7 @@ mod tests {
             "acme/money.proto",
             "-key",
         ];
+
         let topics = topics.map(|it| Subject::new(it).topic());
         assert_eq!(
             topics,

@@ -129,6 +129,7 @@ impl Topic {
             }
         };
         drop(latest);
+
         self.wait_for(end?).await
     }
 
@@ -141,6 +142,7 @@ impl Topic {
                 Ok(Some(reader)) => only(reader.end_offsets(&[0], level).await),
                 Err(error) => Err(error),
             };
+
             match listed {
                 // An election takes a moment.
                 Err(error) if error.is_transient() => cluster.wait_after(&error).await?,
@@ -157,6 +159,7 @@ impl Topic {
             }
             opened => opened?,
         };
+
         let count = reader.partitions().len();
         if count > 1 {
             let text = format!(
@@ -168,6 +171,7 @@ impl Topic {
                 Some(&text),
             ));
         }
+
         Ok(Some(reader))
     }
 
@@ -178,7 +182,9 @@ impl Topic {
         if has_arrived(&self.progress.borrow()) {
             return Ok(());
         }
+
         self.demand.notify_one();
+
         let mut progress = self.progress.subscribe();
         if timeout(CATCH_UP_MAX, progress.wait_for(has_arrived))
             .await
@@ -186,10 +192,12 @@ impl Topic {
         {
             return Ok(());
         }
+
         let late = format!(
             "The registry has not yet read the topic {} up to offset {offset}.",
             self.name
         );
+
         Err(self
             .progress
             .borrow()

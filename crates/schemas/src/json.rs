@@ -34,6 +34,7 @@ impl Json {
         let mut parser = Parser { text, position: 0 };
         let value = parser.value(0)?;
         parser.skip_space()?;
+
         if parser.rest().is_empty() {
             Ok(value)
         } else {
@@ -125,6 +126,7 @@ impl From<&str> for Json {
 impl fmt::Display for Json {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let separator = |index| if index == 0 { "" } else { "," };
+
         match self {
             Self::Null => f.write_str("null"),
             Self::Bool(value) => write!(f, "{value}"),
@@ -155,6 +157,7 @@ pub struct Quoted<'a>(pub &'a str);
 impl fmt::Display for Quoted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_char('"')?;
+
         for character in self.0.chars() {
             match character {
                 '"' => f.write_str("\\\""),
@@ -168,6 +171,7 @@ impl fmt::Display for Quoted<'_> {
                 _ => f.write_char(character),
             }?;
         }
+
         f.write_char('"')
     }
 }
@@ -204,6 +208,7 @@ impl<'a> Parser<'a> {
     fn skip_space(&mut self) -> Result<(), SchemaError> {
         loop {
             self.take_while(|it| matches!(it, ' ' | '\t' | '\n' | '\r'));
+
             if self.take("//") {
                 self.take_while(|it| !matches!(it, '\n' | '\r'));
             } else if self.take("/*") {
@@ -225,7 +230,9 @@ impl<'a> Parser<'a> {
                 unit: "levels of nesting",
             });
         }
+
         self.skip_space()?;
+
         if self.take("{") {
             self.members(depth + 1).map(Json::Object)
         } else if self.take("[") {
@@ -251,9 +258,11 @@ impl<'a> Parser<'a> {
         expected: &'static str,
     ) -> Result<bool, SchemaError> {
         self.skip_space()?;
+
         if self.take(end) {
             return Ok(false);
         }
+
         if is_first || self.take(",") {
             Ok(true)
         } else {
@@ -275,6 +284,7 @@ impl<'a> Parser<'a> {
         while self.continues(members.is_empty(), "}", "a comma or }")? {
             let name = self.name()?;
             let value = self.value(depth)?;
+
             match places.entry(name.clone()) {
                 Entry::Occupied(place) => members[*place.get()].1 = value,
                 Entry::Vacant(place) => {
@@ -283,17 +293,21 @@ impl<'a> Parser<'a> {
                 }
             }
         }
+
         Ok(members)
     }
 
     /// Reads the name of a member, and its colon.
     fn name(&mut self) -> Result<String, SchemaError> {
         self.skip_space()?;
+
         if !self.take("\"") {
             return Err(self.error("a name in double quotes"));
         }
+
         let name = self.string()?;
         self.skip_space()?;
+
         if self.take(":") {
             Ok(name)
         } else {
@@ -306,12 +320,14 @@ impl<'a> Parser<'a> {
         let mut text = String::new();
         loop {
             text.push_str(self.take_while(|it| it >= ' ' && !matches!(it, '"' | '\\')));
+
             if self.take("\"") {
                 return Ok(text);
             }
             if !self.take("\\") {
                 return Err(self.error("the double quote that ends the string"));
             }
+
             text.push(
                 self.escape()
                     .ok_or_else(|| self.error("a valid escape sequence"))?,
@@ -322,6 +338,7 @@ impl<'a> Parser<'a> {
     fn escape(&mut self) -> Option<char> {
         let letter = self.rest().chars().next()?;
         self.position += letter.len_utf8();
+
         Some(match letter {
             '"' | '\\' | '/' => letter,
             'b' => '\u{8}',
@@ -337,6 +354,7 @@ impl<'a> Parser<'a> {
                 } else {
                     None
                 };
+
                 char::decode_utf16([first].into_iter().chain(second))
                     .next()?
                     .ok()?
@@ -358,18 +376,23 @@ impl<'a> Parser<'a> {
         let start = self.position;
         let digits = |parser: &mut Self| parser.take_while(|it| it.is_ascii_digit());
         self.take("-");
+
         let whole = digits(self);
         let mut is_valid = whole == "0" || whole.starts_with(|it| it != '0');
+
         if self.take(".") {
             is_valid &= !digits(self).is_empty();
         }
+
         if self.take("e") || self.take("E") {
             let _has_sign = self.take("+") || self.take("-");
             is_valid &= !digits(self).is_empty();
         }
+
         if !is_valid {
             return Err(SchemaError::syntax("a JSON value", self.text, start));
         }
+
         Ok(Json::Number(self.text[start..self.position].to_owned()))
     }
 }
@@ -399,6 +422,7 @@ mod tests {
             error(&"[".repeat(100_000)),
             "the schema has more than 200 levels of nesting"
         );
+
         for text in [
             "",
             "01",

@@ -43,12 +43,14 @@ impl Schema {
             })?;
             referenced.push((*name, parsed));
         }
+
         let model = loader::load(&document, &referenced, strictness)?;
         let mut lines: Vec<_> = referenced
             .iter()
             .map(|(name, it)| format!("\n{}:{it}", Quoted(name)))
             .collect();
         lines.sort();
+
         Ok(Self {
             document,
             reference_lines: lines.concat(),

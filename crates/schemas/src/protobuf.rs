@@ -44,11 +44,14 @@ impl Schema {
         if text.trim().is_empty() && strictness == Strictness::New {
             return Err(SchemaError::Invalid("the schema is empty".to_owned()));
         }
+
         let schema = linker::link(text, references, strictness)?;
+
         if strictness == Strictness::New {
             validation::check(&schema)?;
             schema.check_printed_texts()?;
         }
+
         Ok(schema)
     }
 
@@ -62,10 +65,12 @@ impl Schema {
                     unit: "bytes when it is printed",
                 });
             }
+
             source::parse(&mut Self::default(), &text).map_err(|error| {
                 SchemaError::Invalid(format!("the schema cannot be printed as text: {error}"))
             })?;
         }
+
         Ok(())
     }
 
@@ -84,6 +89,7 @@ impl Schema {
             .filter(is_referenced)
             .collect();
         references.sort_by_key(|file| &self.files[*file].name);
+
         let texts = [OWN_FILE]
             .into_iter()
             .chain(references)

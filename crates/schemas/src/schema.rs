@@ -78,6 +78,7 @@ impl Schema {
         strictness: Strictness,
     ) -> Result<Self, SchemaError> {
         check_size(text, references)?;
+
         // Some editors begin a file with a byte order mark.
         let text = text.trim_start_matches('\u{feff}');
         Ok(match schema_type {
@@ -169,17 +170,20 @@ fn check_size(text: &str, references: &[Reference<'_>]) -> Result<(), SchemaErro
             unit: "bytes",
         });
     }
+
     if references.len() > REFERENCES_MAX {
         return Err(SchemaError::TooLarge {
             limit: REFERENCES_MAX,
             unit: "direct and indirect references",
         });
     }
+
     if text.len() + references.iter().map(|it| it.text.len()).sum::<usize>() > TOTAL_BYTES_MAX {
         return Err(SchemaError::TooLarge {
             limit: TOTAL_BYTES_MAX,
             unit: "bytes with its references",
         });
     }
+
     Ok(())
 }

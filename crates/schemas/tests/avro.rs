@@ -82,6 +82,7 @@ fn a_lookup_ignores_the_order_of_properties_and_where_a_type_is_defined() {
             &format!("{{'name':'a','type':{it}}},{{'name':'b','type':'F'}}"),
         )
     };
+
     let inlined = new(
         &with_type("{'type':'fixed','name':'F','size':1,'x':1,'y':2}"),
         &[],
@@ -167,11 +168,13 @@ fn only_a_new_schema_must_keep_all_rules() {
             "the type F is not defined",
         ),
     ];
+
     for (text, problem) in cases {
         let error = parse(&text, &[], Strictness::New).unwrap_err().to_string();
         assert!(error.contains(problem), "{error}");
         assert!(parse(&text, &[], Strictness::Stored).is_ok(), "{text}");
     }
+
     let error = parse("'int'", &["'Missing'"], Strictness::New)
         .unwrap_err()
         .to_string();
@@ -213,6 +216,7 @@ fn namespaces_and_the_scale_of_a_decimal_are_ignored() {
             ),
         )
     };
+
     assert_eq!(faults(&price("old.R", 2), &price("new.R", 3)), [""; 0]);
 }
 
@@ -232,6 +236,7 @@ fn each_fault_has_its_kind_and_its_path() {
         faults("['null','long']", "['int','string']"),
         ["MISSING_UNION_BRANCH union"]
     );
+
     let order = |fields| {
         let items = format!(
             "{{'type':'array','items':['null',{}]}}",
@@ -239,6 +244,7 @@ fn each_fault_has_its_kind_and_its_path() {
         );
         record("shop.Order", &format!("{{'name':'items','type':{items}}}"))
     };
+
     assert_eq!(
         faults(&order("{'name':'price','type':'int'}"), &order("")),
         [
@@ -257,6 +263,7 @@ fn a_field_must_match_only_one_of_the_writer() {
             &format!("{{'name':'a','type':'int','aliases':['{alias}']}}"),
         )
     };
+
     assert_eq!(faults(&reader("b"), &writer), ["AMBIGUOUS_FIELD_ALIAS R.a"]);
     assert_eq!(faults(&reader("a"), &writer), [""; 0]);
 }
@@ -268,6 +275,7 @@ fn a_fault_that_one_union_avoids_is_reported_where_it_matters() {
         fixed("x.F", 1),
         fixed("y.F", 2)
     );
+
     let writer = format!(
         "{{'name':'a','type':{}}},{{'name':'b','type':'F'}}",
         fixed("F", 2)
@@ -286,6 +294,7 @@ fn long_unions_take_linear_effort_and_few_faults_are_listed() {
             Vec::from_iter((0..5000).map(|it| fixed(&format!("F{it}"), size))).join(",")
         )
     };
+
     assert_eq!(faults(&union(1), &union(1)), [""; 0]);
     assert_eq!(faults(&union(1), &union(2)).len(), 20);
 }
@@ -298,6 +307,7 @@ fn a_long_chain_of_types_needs_no_deep_stack() {
             &format!("{{'name':'a','type':'R{index}'}}"),
         )
     };
+
     let chain = format!(
         "[{},{}]",
         record("R0", ""),
@@ -315,6 +325,7 @@ fn the_deepest_nesting_fits_into_the_stack() {
         "{'type':'array','items':".repeat(195),
         "}".repeat(195)
     );
+
     let default = format!("{}1{}", "[".repeat(195), "]".repeat(195));
     let schema = new(
         &record(
@@ -323,6 +334,7 @@ fn the_deepest_nesting_fits_into_the_stack() {
         ),
         &[],
     );
+
     assert_eq!(schema.normalized_text(), schema.canonical_text());
     assert_eq!(compare(&schema, &schema), Ok(Vec::new()));
 }
@@ -335,8 +347,10 @@ fn costly_schemas_are_refused() {
             Err(SchemaError::TooLarge { .. })
         )
     };
+
     assert!(is_too_large(&fixed(&"n".repeat(513), 1)));
     assert!(is_too_large(&format!("[{}'int']", "'int',".repeat(50_000))));
+
     // Each level of this default fits two records, until the innermost value fits none.
     let inner = record("B", "{'name':'a','type':['A','B']}");
     let outer = record("A", &format!("{{'name':'a','type':['A',{inner}]}}"));

@@ -80,6 +80,7 @@ mod tests {
             pauses,
             [(1, false), (2, false), (4, false), (5, true), (5, true)]
         );
+
         backoff.reset();
         assert_eq!(
             (backoff.has_reached_max(), backoff.next_pause()),

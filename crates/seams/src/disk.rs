@@ -69,6 +69,7 @@ impl Fault {
         {
             return Self::Shortage;
         }
+
         match error.kind() {
             io::ErrorKind::OutOfMemory
             | io::ErrorKind::StorageFull
@@ -267,6 +268,7 @@ pub trait Disk: Send + Sync + Debug {
         let mut bytes = vec![0; size];
         let read = file.read_at(&mut bytes, 0)?;
         bytes.truncate(read);
+
         Ok(bytes)
     }
 
@@ -278,6 +280,7 @@ pub trait Disk: Send + Sync + Debug {
     fn replace_file(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut name = path.as_os_str().to_owned();
         name.push(".tmp");
+
         let temporary = Path::new(&name);
         let file = self.open(temporary, OpenMode::CreateOrOpen)?;
         file.set_size(0)?;
@@ -285,6 +288,7 @@ pub trait Disk: Send + Sync + Debug {
         file.sync()?;
         drop(file);
         self.rename(temporary, path)?;
+
         match path.parent() {
             Some(parent) => self.sync_directory(parent),
             None => Ok(()),

@@ -54,6 +54,7 @@ impl DiskProgress {
             self.checks_without_progress.store(0, Ordering::Relaxed);
             return 0;
         }
+
         self.checks_without_progress.fetch_add(1, Ordering::Relaxed) + 1
     }
 }
@@ -70,6 +71,7 @@ mod tests {
             [0, 0, 0],
             "an idle disk"
         );
+
         let stuck = Operation::begin(&progress);
         drop(Operation::begin(&progress));
         assert_eq!(
@@ -77,11 +79,13 @@ mod tests {
             [0, 1, 2]
         );
         drop(Operation::begin(&progress));
+
         assert_eq!(
             [(); 2].map(|()| progress.intervals_without_progress()),
             [0, 1],
             "others still finish"
         );
+
         stuck.advance();
         assert_eq!(
             [(); 2].map(|()| progress.intervals_without_progress()),
@@ -89,6 +93,7 @@ mod tests {
             "one of its steps has finished"
         );
         drop(stuck);
+
         assert_eq!(
             [(); 2].map(|()| progress.intervals_without_progress()),
             [0, 0]

@@ -90,6 +90,7 @@ impl DiskFile for LiveFile {
         for chunk in parts.chunks(1024) {
             let total: usize = chunk.iter().map(|part| part.len()).sum();
             let mut written = retry(|| rustix::io::pwritev(&self.0, chunk, position))?;
+
             // After a short write, write the remaining parts one by one.
             if written < total {
                 let mut before = 0;
@@ -100,11 +101,14 @@ impl DiskFile for LiveFile {
                             .write_all_at(&part[skip..], position + (before + skip) as u64)?;
                         written = before + part.len();
                     }
+
                     before += part.len();
                 }
             }
+
             position += total as u64;
         }
+
         Ok(())
     }
 
@@ -123,6 +127,7 @@ impl DiskFile for LiveFile {
                 Err(error) => return Err(error.into()),
             }
         }
+
         // The allocation may be larger than requested.
         bytes.truncate(size_bytes);
         Ok(bytes)
@@ -162,6 +167,7 @@ impl DiskFile for LiveFile {
         if facts.len() == size_bytes && !has_spare_blocks {
             return Ok(());
         }
+
         self.0.set_len(size_bytes)
     }
 
@@ -181,10 +187,12 @@ impl DiskFile for LiveFile {
         let ask = |at: u64| os::read_ahead(&self.0, at, PROBE_BYTES as u64);
         let ahead = LOADED_AHEAD * PROBE_BYTES as u64;
         (0..LOADED_AHEAD).for_each(|piece| ask(position + piece * PROBE_BYTES as u64));
+
         for at in probes(position, size_bytes) {
             ask(at + ahead);
             self.0.read_exact_at(&mut [0], at)?;
         }
+
         Ok(())
     }
 
@@ -196,11 +204,13 @@ impl DiskFile for LiveFile {
 /// Reads whole pages into aligned memory, as `O_DIRECT` demands, and copies the requested part.
 fn read_aligned(file: &fs::File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     const PAGE_BYTES: usize = 4096;
+
     let skipped = (position % PAGE_BYTES as u64) as usize;
     let size = (skipped + buffer.len()).next_multiple_of(PAGE_BYTES);
     let mut memory = vec![0; size + PAGE_BYTES];
     let start = memory.as_ptr().align_offset(PAGE_BYTES);
     let pages = &mut memory[start..start + size];
+
     // Only the end of the file interrupts a read within a page.
     let read_pages = |rest: &mut [u8], at: u64| {
         if at.is_multiple_of(PAGE_BYTES as u64) {
@@ -209,6 +219,7 @@ fn read_aligned(file: &fs::File, buffer: &mut [u8], position: u64) -> io::Result
             Ok(0)
         }
     };
+
     let read = read_fully(pages, position - skipped as u64, read_pages)?;
     let count = read.saturating_sub(skipped).min(buffer.len());
     buffer[..count].copy_from_slice(&pages[skipped..skipped + count]);
@@ -230,6 +241,7 @@ fn read_fully(
             Err(error) => return Err(error),
         }
     }
+
     Ok(read)
 }
 
@@ -265,6 +277,7 @@ impl Disk for LiveDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = fs::OpenOptions::new();
         options.read(true);
+
         match mode {
             OpenMode::Read => {}
             OpenMode::ReadWrite => {
@@ -277,6 +290,7 @@ impl Disk for LiveDisk {
                 options.write(true).create_new(true);
             }
         }
+
         Ok(Arc::new(LiveFile(options.open(path)?)))
     }
 
@@ -307,6 +321,7 @@ impl Disk for LiveDisk {
                 });
             }
         }
+
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
@@ -352,12 +367,14 @@ impl Disk for LiveDisk {
         if fs::metadata(path).is_ok_and(|facts| locked.contains(&id(facts))) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         let file = fs::OpenOptions::new()
             .read(true)
             .write(true)
             .create(true)
             .truncate(false)
             .open(path)?;
+
         lock_file(&file)?;
         let id = id(file.metadata()?);
         locked.insert(id);
@@ -407,12 +424,14 @@ mod tests {
         let directory =
             std::env::temp_dir().join(format!("dohle-seams-load-{}", std::process::id()));
         LiveDisk.create_directories(&directory).unwrap();
+
         let file = LiveDisk
             .open(&directory.join("file"), OpenMode::CreateOrOpen)
             .unwrap();
         file.write_vectored_at(&[IoSlice::new(&vec![7; 3 * PROBE_BYTES])], 0)
             .unwrap();
         file.sync().unwrap();
+
         rustix::fs::fadvise(
             file.region_fd().unwrap(),
             0,
@@ -420,23 +439,28 @@ mod tests {
             rustix::fs::Advice::DontNeed,
         )
         .unwrap();
+
         file.load(100, 3 * PROBE_BYTES - 100).unwrap();
         assert!(file.is_in_memory(100, 3 * PROBE_BYTES - 100));
+
         let beyond = file.load(3 * PROBE_BYTES as u64 - 1, 1000).unwrap_err();
         assert_eq!(beyond.kind(), io::ErrorKind::UnexpectedEof);
         assert!(file.is_in_memory(3 * PROBE_BYTES as u64 - 1, 1000));
         assert!(file.is_in_memory(0, 0));
+
         let mut bytes = [0; 1000];
         assert_eq!(
             file.read_in_memory(&mut bytes, 3 * PROBE_BYTES as u64 - 10)
                 .unwrap(),
             10
         );
+
         // A read that must not wait still starts loading, and a virtual disk may deliver a few pages before the read
         // gives up.
         let mut large = vec![7; 32 << 20];
         file.write_vectored_at(&[IoSlice::new(&large)], 0).unwrap();
         file.sync().unwrap();
+
         let refusal = (0..10).find_map(|_| {
             rustix::fs::fadvise(
                 file.region_fd().unwrap(),
@@ -445,12 +469,15 @@ mod tests {
                 rustix::fs::Advice::DontNeed,
             )
             .unwrap();
+
             file.read_in_memory(&mut large, 0).err()
         });
+
         assert_eq!(
             refusal.map(|error| error.kind()),
             Some(io::ErrorKind::WouldBlock)
         );
+
         LiveDisk.remove_directory_all(&directory).unwrap();
     }
 
@@ -460,12 +487,15 @@ mod tests {
         let file = LiveDisk.open(&path, OpenMode::CreateOrOpen).unwrap();
         file.write_vectored_at(&[IoSlice::new(&[7; 5000])], 0)
             .unwrap();
+
         let room = || fs::metadata(&path).unwrap().blocks() * BLOCK_BYTES;
         file.reserve(5000, 1 << 20).unwrap();
         assert_eq!(file.size_bytes().unwrap(), 5000);
         assert!(room() >= 1 << 20, "{}", room());
+
         file.set_size(5000).unwrap();
         assert!(room() < SPARE_BYTES_MAX, "{}", room());
+
         LiveDisk.remove_file(&path).unwrap();
     }
 
@@ -481,6 +511,7 @@ mod tests {
             .map(|fields| fields[1].to_owned())
             .collect();
         kinds.sort();
+
         kinds
     }
 
@@ -508,6 +539,7 @@ mod tests {
     fn vectored_write_keeps_order() {
         let directory = std::env::temp_dir().join(format!("dohle-seams-{}", std::process::id()));
         LiveDisk.create_directories(&directory).unwrap();
+
         let path = directory.join("file");
         let file = LiveDisk.open(&path, OpenMode::CreateOrOpen).unwrap();
         file.write_vectored_at(
@@ -516,6 +548,7 @@ mod tests {
         )
         .unwrap();
         assert_eq!(LiveDisk.read_to_end(&path).unwrap(), b"\0abcd");
+
         LiveDisk.remove_directory_all(&directory).unwrap();
         assert_eq!(LiveDisk.facts(&path).unwrap(), None);
     }

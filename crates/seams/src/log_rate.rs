@@ -56,10 +56,12 @@ impl LogBudget {
         } else {
             counted + INTERVAL * passed
         });
+
         if self.owed == BURST {
             self.held_back += 1;
             return None;
         }
+
         self.owed += 1;
         Some(std::mem::take(&mut self.held_back))
     }
@@ -76,9 +78,11 @@ mod tests {
         for _ in 0..BURST {
             assert_eq!(allowance.take(start), Some(0));
         }
+
         for _ in 0..1000 {
             assert_eq!(allowance.take(start), None);
         }
+
         assert_eq!(allowance.take(start + INTERVAL / 2), None);
         assert_eq!(
             allowance.take(start + INTERVAL),
@@ -92,6 +96,7 @@ mod tests {
             Some(0),
             "fractions of an interval are not lost"
         );
+
         let later = start + INTERVAL * 1000;
         for _ in 0..BURST {
             assert_eq!(
@@ -100,6 +105,7 @@ mod tests {
                 "a quiet period allows one burst, no more"
             );
         }
+
         assert_eq!(allowance.take(later), None);
     }
 }

@@ -20,6 +20,7 @@ struct FileError {
 impl fmt::Display for FileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.path.display();
+
         match &self.target {
             Some(target) => write!(
                 f,
@@ -216,6 +217,7 @@ mod tests {
         let simulated = SimulatedDisk::new(1);
         let disk = NamingDisk(simulated.clone());
         disk.create_directories(Path::new("/data")).unwrap();
+
         let file = disk
             .open(Path::new("/data/0.log"), OpenMode::CreateNew)
             .unwrap();

@@ -37,6 +37,7 @@ pub trait OffloadExt: Offload {
             // If the receiver is gone, nobody needs the result.
             let _ = sender.send(work());
         }));
+
         async move { receiver.await.expect("offloaded work runs to completion") }
     }
 }

@@ -74,12 +74,15 @@ impl Worker {
         if number.is_multiple_of(2) {
             return None;
         }
+
         // Stored before the flags are read: either the watchdog sees this call, or this thread sees what the watchdog
         // has set.
         self.calls.store(number, Ordering::SeqCst);
+
         if self.all.is_watchdog_asleep.load(Ordering::SeqCst) {
             self.all.wake_watchdog();
         }
+
         Some(Call {
             worker: self,
             number,

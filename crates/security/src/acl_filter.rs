@@ -37,6 +37,7 @@ impl AclBindingFilter {
         let names = |filter: &Option<String>, value: &str| {
             filter.as_deref().is_none_or(|name| name == value)
         };
+
         is(self.resource, acl.resource.code())
             && self.selects_name(acl)
             && names(&self.principal, &acl.principal)
@@ -53,6 +54,7 @@ impl AclBindingFilter {
         if self.pattern != MATCHING {
             return *name == acl.name;
         }
+
         match acl.pattern {
             PatternType::Literal => *name == acl.name || acl.name == ANY,
             PatternType::Prefixed => name.starts_with(&acl.name),
@@ -76,6 +78,7 @@ mod tests {
             operation: Operation::Read,
             permission: Permission::Allow,
         };
+
         let acls = [
             acl(PatternType::Literal, "orders"),
             acl(PatternType::Literal, "*"),
@@ -83,6 +86,7 @@ mod tests {
             acl(PatternType::Prefixed, "orders"),
             acl(PatternType::Literal, "ord"),
         ];
+
         let every = AclBindingFilter {
             resource: EVERY,
             name: None,
@@ -92,16 +96,19 @@ mod tests {
             operation: EVERY,
             permission: EVERY,
         };
+
         let selected = |filter: AclBindingFilter| -> Vec<usize> {
             (0..acls.len())
                 .filter(|number| filter.matches(&acls[*number]))
                 .collect()
         };
+
         let named = |pattern| AclBindingFilter {
             name: Some("orders".to_owned()),
             pattern,
             ..every.clone()
         };
+
         assert_eq!(selected(every.clone()), [0, 1, 2, 3, 4]);
         assert_eq!(selected(named(EVERY)), [0, 3]);
         assert_eq!(selected(named(MATCHING)), [0, 1, 2, 3]);

@@ -71,13 +71,16 @@ impl Acls {
         if self.by_id.contains_key(&id) {
             return false;
         }
+
         let acl = Arc::new(acl);
         self.change_acls_like(&acl, |acls| acls.insert(&acl));
+
         match Host::of(&acl) {
             Host::Other(_) => self.without_address.insert_mut(id),
             Host::Network(_) => self.for_networks.insert_mut(id),
             Host::Any | Host::Address(_) => {}
         }
+
         self.by_id.insert_mut(id, acl);
         true
     }
@@ -195,6 +198,7 @@ impl Acls {
                 .flatten()
                 .filter_map(|name| names.literal.get(name))
         });
+
         let prefixed = names.into_iter().flat_map(move |names| Prefixes {
             names: &names.prefixed,
             rest: Some(name),
@@ -228,8 +232,10 @@ impl<'a> Iterator for Prefixes<'a> {
                     .map(|(last, _)| &common[..last]);
                 return Some(acls);
             }
+
             self.rest = Some(common);
         }
+
         None
     }
 }
@@ -282,6 +288,7 @@ mod tests {
     #[test]
     fn acls_are_found_by_name_and_prefix() {
         use PatternType::{Literal, Prefixed};
+
         let acls = acls(&[
             (Literal, "*"),
             (Literal, "orders"),
@@ -294,11 +301,13 @@ mod tests {
             (Prefixed, "orders-"),
             (Prefixed, "a"),
         ]);
+
         let found = |name| {
             read(&acls, name)
                 .map(|acl| format!("{}:{}", acl.pattern, acl.name))
                 .collect::<Vec<_>>()
         };
+
         let expected = [
             "LITERAL:orders",
             "LITERAL:*",
@@ -306,6 +315,7 @@ mod tests {
             "PREFIXED:ord",
             "PREFIXED:o",
         ];
+
         assert_eq!(found("orders"), expected);
         assert_eq!(found("zebra"), ["LITERAL:*"]);
         assert_eq!(found("*"), ["LITERAL:*", "PREFIXED:*"]);
@@ -325,6 +335,7 @@ mod tests {
                     .collect()
             })
             .collect();
+
         for seed in 0..50_usize {
             let chosen: Vec<_> = names
                 .iter()
@@ -332,6 +343,7 @@ mod tests {
                 .step_by(seed % 7 + 3)
                 .filter(|name| !name.is_empty())
                 .collect();
+
             let chosen: Vec<_> = chosen
                 .iter()
                 .map(|name| (PatternType::Prefixed, name.as_str()))
@@ -364,6 +376,7 @@ mod tests {
             acls.contains(&acl(PatternType::Literal, "a"))
                 && !acls.contains(&acl(PatternType::Prefixed, "a"))
         );
+
         acls.remove(Uuid([1; 16]));
         assert_eq!(acls, Acls::default());
     }
@@ -375,6 +388,7 @@ mod tests {
             principal: format!("User:device-{number}"),
             ..own.clone()
         };
+
         let of_host = |number| Acl {
             host: format!("10.0.0.{number}"),
             ..own.clone()
@@ -385,6 +399,7 @@ mod tests {
             ..own.clone()
         };
         let mut acls = Acls::default();
+
         let of_network = |number| Acl {
             host: format!("{number}.0.0.0/8"),
             ..own.clone()
@@ -397,6 +412,7 @@ mod tests {
         for (number, acl) in all.enumerate() {
             assert!(acls.insert(Uuid([number as u8; 16]), acl));
         }
+
         assert_eq!(
             read(&acls, "telemetry-1").collect::<Vec<_>>(),
             [&own, &of_network(127), &for_all]
@@ -416,13 +432,16 @@ mod tests {
                 .map(|acl| acl.host.clone())
                 .collect()
         };
+
         let mut first = Acls::default();
         for (number, host) in ["*", "127.0.0.0/8", "::1", ""].into_iter().enumerate() {
             first.insert(Uuid([number as u8; 16]), from(host));
         }
+
         assert_eq!(named(&first, &Acls::default()), ["127.0.0.0/8", ""]);
         assert!(first.enable_networks(true) && !first.enable_networks(true));
         assert_eq!(named(&first, &Acls::default()), [""]);
+
         let mut second = first.clone();
         second.insert(Uuid([9; 16]), from("localhost"));
         second.remove(Uuid([1; 16]));

@@ -51,11 +51,13 @@ impl Authorizer {
                 reason: Reason::SuperUser,
             };
         }
+
         let mut allowing = None;
         let mut is_mentioned = false;
         let matching = acls
             .matching(resource, name)
             .inspect(|_| is_mentioned = true);
+
         let with_networks = acls.has_effective_networks();
         for acl in matching.flat_map(|acls| acls.of_client((principal, host), with_networks)) {
             match acl.permission {
@@ -71,6 +73,7 @@ impl Authorizer {
                 Permission::Deny | Permission::Allow => {}
             }
         }
+
         match allowing {
             Some(acl) => AuthorizationResult {
                 is_allowed: true,
@@ -94,16 +97,19 @@ impl Authorizer {
     ) -> bool {
         /// A name that only ACLs for all resources match, as in Kafka.
         const UNUSED_NAME: &str = "hardcode";
+
         if self
             .authorize(acls, client, operation, (resource, UNUSED_NAME))
             .is_allowed
         {
             return true;
         }
+
         let with_networks = acls.has_effective_networks();
         let of_client = acls
             .of_type(resource)
             .flat_map(|acls| acls.of_client(client, with_networks));
+
         let concerned = |acl: &&Acl| acl.operation == operation || acl.operation == Operation::All;
         let (denying, allowing): (Vec<_>, Vec<_>) = of_client
             .filter(concerned)
@@ -112,6 +118,7 @@ impl Authorizer {
         if denying.iter().any(is_any) {
             return false;
         }
+
         let is_denied = |allowing: &Acl| {
             denying.iter().any(|denying| match denying.pattern {
                 PatternType::Prefixed => allowing.name.starts_with(&denying.name),
@@ -120,6 +127,7 @@ impl Authorizer {
                 }
             })
         };
+
         allowing.iter().any(|acl| is_any(acl) || !is_denied(acl))
     }
 }
@@ -157,6 +165,7 @@ mod tests {
             else {
                 panic!("{line}")
             };
+
             let prefix = name.strip_suffix('*').filter(|prefix| !prefix.is_empty());
             let operation = (0..16)
                 .filter_map(Operation::from_code)
@@ -178,8 +187,10 @@ mod tests {
                     Permission::Allow
                 },
             };
+
             assert!(acls.insert(Uuid([number as u8; 16]), acl));
         }
+
         acls
     }
 
@@ -207,6 +218,7 @@ mod tests {
             "deny Team:alice from * to READ on orders",
             "deny User:alice from 10.0.0.1 to READ on orders",
         ]);
+
         assert!(may(&acls, Operation::Write, "orders") && may(&acls, Operation::Read, "payments"));
         assert!(!may(&acls, Operation::Write, "payments"));
         assert!(
@@ -228,6 +240,7 @@ mod tests {
             !may(&allowed, Operation::DescribeConfigs, "a")
                 && !may(&allowed, Operation::Describe, "b")
         );
+
         let denied = acls(&[
             "allow User:alice from * to ALL on a",
             "deny User:alice from * to READ on a",
@@ -252,6 +265,7 @@ mod tests {
                 )
                 .is_allowed
         };
+
         assert!(may(Ipv6Addr::LOCALHOST.into(), "a") && !may(HERE, "a"));
         assert!(may(Ipv4Addr::LOCALHOST.to_ipv6_mapped().into(), "b"));
     }
@@ -266,14 +280,18 @@ mod tests {
             "allow User:alice from 192.0.2.7/32 to READ on a",
             "allow User:alice from ::/0 to READ on b",
         ]);
+
         let may = |acls: &Acls, host: &str, topic| {
             let client = (&alice(), host.parse().unwrap());
             Authorizer::default()
                 .authorize(acls, client, Operation::Read, (ResourceType::Topic, topic))
                 .is_allowed
         };
+
         assert!(!may(&acls, "10.0.0.1", "a") && may(&acls, "10.1.0.1", "a"));
+
         acls.enable_networks(true);
+
         for host in [
             "10.0.0.0",
             "10.255.255.255",
@@ -283,6 +301,7 @@ mod tests {
         ] {
             assert!(may(&acls, host, "a"), "{host}");
         }
+
         for host in [
             "9.255.255.255",
             "11.0.0.0",
@@ -293,7 +312,9 @@ mod tests {
         ] {
             assert!(!may(&acls, host, "a"), "{host}");
         }
+
         assert!(may(&acls, "::1", "b") && !may(&acls, "10.0.0.1", "b"));
+
         let client = (&alice(), "10.0.0.1".parse().unwrap());
         assert!(Authorizer::default().authorize_by_resource_type(
             &acls,
@@ -310,6 +331,7 @@ mod tests {
             allow_everyone_if_no_acl_found: true,
             ..Default::default()
         };
+
         let topic = |name| (ResourceType::Topic, name);
         assert!(
             open.authorize(&acls, (&alice(), HERE), Operation::Read, topic("b"))
@@ -322,6 +344,7 @@ mod tests {
             "an ACL mentions it"
         );
         assert!(!may(&acls, Operation::Read, "b"));
+
         let trusting = Authorizer {
             super_users: BTreeSet::from([alice()]),
             ..Default::default()
@@ -347,6 +370,7 @@ mod tests {
                 ResourceType::Topic,
             )
         };
+
         assert!(!may(&[]) && !may(&["allow User:alice from * to READ on a"]));
         assert!(
             may(&["allow User:alice from * to WRITE on a"])

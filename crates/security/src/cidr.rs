@@ -29,6 +29,7 @@ impl Cidr {
                 Ipv6Addr::from_bits(address.to_bits() & mask).into()
             }
         };
+
         Some(Self { prefix_bits, first })
     }
 
@@ -74,6 +75,7 @@ impl FromStr for Cidr {
         let Some((address, prefix)) = text.split_once('/') else {
             return Err(CidrError::Malformed(text.to_owned()));
         };
+
         if text.contains(':') {
             ipv6(address, prefix, text)
         } else {
@@ -93,6 +95,7 @@ fn ipv4(address: &str, prefix: &str, text: &str) -> Result<Cidr, CidrError> {
     let (Some(&[a, b, c, d]), Some(prefix)) = (parts.as_deref(), number(prefix, 2)) else {
         return Err(CidrError::Malformed(text.to_owned()));
     };
+
     let too_large = |value: u16, max: u8| CidrError::OutOfRange { value, max };
     let byte = |value: u16| u8::try_from(value).map_err(|_| too_large(value, u8::MAX));
     let address = Ipv4Addr::new(byte(a)?, byte(b)?, byte(c)?, byte(d)?);
@@ -105,6 +108,7 @@ fn ipv6(address: &str, prefix: &str, text: &str) -> Result<Cidr, CidrError> {
         .map_err(|_| CidrError::MalformedPrefix(text.to_owned()))?;
     let too_long = || CidrError::PrefixOutOfRange(text.to_owned());
     let prefix = u8::try_from(prefix).map_err(|_| too_long())?;
+
     let plain = address
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
@@ -112,10 +116,12 @@ fn ipv6(address: &str, prefix: &str, text: &str) -> Result<Cidr, CidrError> {
     let parsed: Ipv6Addr = plain
         .parse()
         .map_err(|_| CidrError::Malformed(address.to_owned()))?;
+
     // Clients with such addresses count as IPv4 clients, so the network would match none.
     if parsed.to_ipv4_mapped().is_some() {
         return Err(CidrError::Ipv4Mapped(address.to_owned()));
     }
+
     Cidr::around(parsed.into(), prefix).ok_or_else(too_long)
 }
 
@@ -133,6 +139,7 @@ mod tests {
         ] {
             assert_eq!(first.parse::<Cidr>().unwrap(), other.parse().unwrap());
         }
+
         assert_ne!("10.0.0.1/32".parse::<Cidr>(), "10.0.0.0/32".parse());
         assert_ne!("::1/128".parse::<Cidr>(), "::/128".parse());
     }

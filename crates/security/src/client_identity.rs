@@ -46,6 +46,7 @@ impl TryFrom<ForwardedClient> for ClientIdentity {
             .parse()
             .map_err(|_| InvalidIdentity(client.address))?;
         let principal = Principal::new(&client.principal_kind, &client.principal_name);
+
         Ok(Self {
             principal,
             address,
@@ -74,8 +75,10 @@ mod tests {
                 client_id: Some("console".to_owned()),
                 knows_quota_errors: true,
             };
+
             let forwarded = ForwardedClient::from(&client);
             assert_eq!(ClientIdentity::try_from(forwarded.clone()), Ok(client));
+
             let elsewhere = ForwardedClient {
                 address: "nowhere".to_owned(),
                 ..forwarded

@@ -99,6 +99,7 @@ mod tests {
             (hmac.len(), &hmac[..8]),
             (64, &[0x16, 0x4b, 0x7a, 0x7b, 0xfc, 0xf8, 0x19, 0xe2][..])
         );
+
         let password = password(&hmac);
         assert_eq!(hmac_of(&password), Some(hmac.clone()));
         assert_eq!(hmac_of(password.trim_end_matches('=')), Some(hmac));

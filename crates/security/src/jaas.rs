@@ -85,6 +85,7 @@ impl LoginModule {
             .options
             .iter()
             .map(|(name, value)| format!(" {}={}", as_word(name), quoted(value)));
+
         format!(
             "{} required{};",
             as_word(&self.class),
@@ -162,6 +163,7 @@ impl<'a> JavaOptions<'a> {
                 .strip_prefix(name)?
                 .strip_prefix('=')
         };
+
         // Compose files leave their quotes in the value.
         self.0
             .split_whitespace()
@@ -202,8 +204,10 @@ impl<'a> JavaOptions<'a> {
                 text.extend([before, found]);
                 rest = after;
             }
+
             *value = text + rest;
         }
+
         Ok(expanded)
     }
 }
@@ -233,6 +237,7 @@ pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Jaas
             .count();
         JaasError::AtLine(line, Box::new(reason))
     };
+
     let mut tokens = Tokens::of(text).map_err(at_line)?;
     let is_undecoded = |token: &Token| matches!(token, Token::Word(word) if word.contains(char::REPLACEMENT_CHARACTER));
     if let Some((position, _)) = tokens
@@ -243,6 +248,7 @@ pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Jaas
     {
         return Err(at_line((*position, JaasError::NotUtf8)));
     }
+
     sections(&mut tokens).map_err(|reason| at_line((tokens.position, reason)))
 }
 
@@ -255,6 +261,7 @@ fn sections(tokens: &mut Tokens) -> Result<BTreeMap<String, Vec<LoginModule>>, J
         if !tokens.take_mark('{') {
             return Err(JaasError::UnopenedSection(name));
         }
+
         let mut modules = Vec::new();
         while !tokens.take_mark('}') {
             modules.push(
@@ -262,11 +269,14 @@ fn sections(tokens: &mut Tokens) -> Result<BTreeMap<String, Vec<LoginModule>>, J
                     .map_err(|error| JaasError::InSection(name.clone(), Box::new(error)))?,
             );
         }
+
         if !tokens.take_mark(';') {
             return Err(JaasError::UnterminatedSection(name));
         }
+
         sections.insert(name, modules);
     }
+
     Ok(sections)
 }
 
@@ -317,6 +327,7 @@ impl Tokens {
                     {
                         last = next;
                     }
+
                     continue;
                 }
                 first => {
@@ -327,11 +338,14 @@ impl Tokens {
                     while let Some((_, next)) = rest.next_if(is_part) {
                         word.push(next);
                     }
+
                     Token::Word(word)
                 }
             };
+
             tokens.push((position, token));
         }
+
         Ok(Self {
             rest: tokens.into_iter(),
             position: 0,
@@ -370,6 +384,7 @@ fn up_to_quote(rest: &mut Peekable<CharIndices<'_>>, quote: char) -> Option<Stri
 /// client.
 fn escaped(rest: &mut Peekable<CharIndices<'_>>) -> Option<char> {
     const OCTAL: u32 = 8;
+
     let (_, first) = rest.next()?;
     let Some(mut code) = first.to_digit(OCTAL) else {
         let controls = [
@@ -381,6 +396,7 @@ fn escaped(rest: &mut Peekable<CharIndices<'_>>) -> Option<char> {
             ('t', '\t'),
             ('v', '\x0b'),
         ];
+
         return Some(
             controls
                 .into_iter()
@@ -388,6 +404,7 @@ fn escaped(rest: &mut Peekable<CharIndices<'_>>) -> Option<char> {
                 .map_or(first, |(_, control)| control),
         );
     };
+
     // The code fits into a byte.
     for _ in 0..if code < 4 { 2 } else { 1 } {
         let Some((_, digit)) = rest.next_if(|(_, next)| next.is_digit(OCTAL)) else {
@@ -395,18 +412,22 @@ fn escaped(rest: &mut Peekable<CharIndices<'_>>) -> Option<char> {
         };
         code = code * OCTAL + digit.to_digit(OCTAL)?;
     }
+
     char::from_u32(code)
 }
 
 fn module(tokens: &mut Tokens) -> Result<LoginModule, JaasError> {
     const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
+
     let Some(Token::Word(class)) = tokens.next() else {
         return Err(JaasError::MissingClass);
     };
+
     match tokens.next() {
         Some(Token::Word(flag)) if FLAGS.iter().any(|known| flag.eq_ignore_ascii_case(known)) => {}
         _ => return Err(JaasError::MissingFlag),
     }
+
     let mut options = BTreeMap::new();
     loop {
         match tokens.next() {
@@ -470,6 +491,7 @@ mod tests {
             );
             assert_eq!(JavaOptions(&options).jaas_file(), Some("/a"), "{option}");
         }
+
         assert_eq!(
             JavaOptions("\"-Djava.security.auth.login.config=/a\"").jaas_file(),
             Some("/a")
@@ -501,6 +523,7 @@ mod tests {
                 .map(LoginModule::kind)
                 .collect::<Vec<_>>()
         };
+
         assert_eq!(
             (kinds("KafkaServer"), kinds("Client")),
             (vec!["B", "D"], vec!["F"])

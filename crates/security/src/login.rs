@@ -46,6 +46,7 @@ impl Account {
                 awaited: ExpectedMessage::Success,
             };
         };
+
         let (client, token) = ScramClient::begin(hash, &self.user, &self.password, nonce);
         Exchange {
             token,
@@ -59,6 +60,7 @@ impl Account {
         let Some(hash) = self.hash else {
             return self.begin(nonce);
         };
+
         let (client, token) =
             ScramClient::begin_with_token(hash, &self.user, &self.password, nonce);
         Exchange {
@@ -198,6 +200,7 @@ mod tests {
             b"salt",
             ITERATIONS_MIN,
         );
+
         let first = || account(Some(hash)).begin("nonce");
         let (server, challenge) =
             ScramServer::begin(hash, &first().token(), "n", b"s", |_| Some(keys)).unwrap();

@@ -99,6 +99,7 @@ impl ResourceAcls {
                 .then(|| of_networks(by_host, address))
                 .into_iter()
                 .flatten();
+
             [
                 by_host.get(&Host::Address(address)),
                 by_host.get(&Host::Any),
@@ -107,6 +108,7 @@ impl ResourceAcls {
             .flatten()
             .chain(of_networks)
         };
+
         let of_principal = [self.0.get(principal), self.0.get(&*ALL_USERS)]
             .into_iter()
             .flatten();
@@ -124,6 +126,7 @@ fn of_networks(by_host: &ByHost, address: IpAddr) -> impl Iterator<Item = &Vec<A
         Some((Host::Network(network), _)) => Some(network.prefix_bits),
         _ => None,
     };
+
     let lengths = std::iter::successors(length_from(0), move |prefix_bits| {
         length_from(prefix_bits + 1)
     });
@@ -140,6 +143,7 @@ pub(crate) fn change<K: Clone + Ord, V: Clone + Default + PartialEq>(
 ) {
     let mut value = map.get(key).cloned().unwrap_or_default();
     edit(&mut value);
+
     if value == V::default() {
         map.remove_mut(key);
     } else {

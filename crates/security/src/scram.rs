@@ -101,6 +101,7 @@ impl ScramHash {
             Self::Sha256 => hmac::HMAC_SHA256,
             Self::Sha512 => hmac::HMAC_SHA512,
         };
+
         hmac::sign(&hmac::Key::new(algorithm, key), text)
             .as_ref()
             .to_vec()
@@ -130,6 +131,7 @@ impl ScramHash {
             password.as_bytes(),
             &mut salted,
         );
+
         salted
     }
 
@@ -153,6 +155,7 @@ impl ScramHash {
             stored_key,
             ..
         } = keys;
+
         [Vec::new(), self.salted_password("", salt, *iterations)]
             .iter()
             .any(|salted| self.keys(salted, salt, *iterations).stored_key == *stored_key)
@@ -228,15 +231,18 @@ impl ScramServer {
             .ok_or(ScramError::Malformed("the name is missing"))?;
         let user = attribute(bare, 'n').ok_or(ScramError::Malformed("the name is missing"))?;
         let user = user.replace("=2C", ",").replace("=3D", "=");
+
         let client_nonce = attribute(bare, 'r')
             .filter(|nonce| !nonce.is_empty())
             .ok_or(ScramError::Malformed("the nonce is missing"))?;
+
         let acts_for = authorization_id.strip_prefix("a=").unwrap_or_default();
         if !acts_for.is_empty() && acts_for.replace("=2C", ",").replace("=3D", "=") != user {
             return Err(ScramError::Malformed(
                 "the client wants to act for another user",
             ));
         }
+
         let known = keys_of(&user).filter(|keys| keys.iterations >= ITERATIONS_MIN);
         let is_known = known.is_some();
         let keys = known.unwrap_or_else(|| ScramKeys::decoy(hash, secret, &user, &[]));
@@ -247,6 +253,7 @@ impl ScramServer {
             keys.iterations
         );
         let signed = format!("{bare},{response}");
+
         Ok((
             Self {
                 hash,
@@ -278,6 +285,7 @@ impl ScramServer {
         if attribute(bare, 'r') != Some(&self.nonce) {
             return Err(ScramError::Malformed("the nonce is another one"));
         }
+
         let proof = BASE64
             .decode(proof)
             .map_err(|_| ScramError::Malformed("the proof is not in base64"))?;
@@ -286,6 +294,7 @@ impl ScramServer {
         if proof.len() != signature.len() {
             return Err(ScramError::InvalidCredentials);
         }
+
         let client_key: Vec<u8> = proof
             .iter()
             .zip(&signature)
@@ -295,6 +304,7 @@ impl ScramServer {
         if !self.is_known || !are_equal(&found, &self.keys.stored_key) {
             return Err(ScramError::InvalidCredentials);
         }
+
         let response = format!(
             "v={}",
             BASE64.encode(self.hash.hmac(&self.keys.server_key, signed.as_bytes()))
@@ -356,6 +366,7 @@ impl ScramClient {
             user.replace('=', "=3D").replace(',', "=2C")
         );
         let message = format!("{GS2_HEADER},{bare}").into_bytes();
+
         let client = Self {
             hash,
             password: password.to_owned(),
@@ -363,6 +374,7 @@ impl ScramClient {
             bare,
             expected: Vec::new(),
         };
+
         (client, message)
     }
 
@@ -383,6 +395,7 @@ impl ScramClient {
                 "the number of iterations is not acceptable",
             ))?;
         let salted = self.hash.salted_password(&self.password, &salt, iterations);
+
         let client_key = self.hash.hmac(&salted, b"Client Key");
         let last = format!("c={},r={nonce}", BASE64.encode(format!("{GS2_HEADER},")));
         let signed = format!("{},{text},{last}", self.bare);
@@ -392,6 +405,7 @@ impl ScramClient {
         self.expected = self
             .hash
             .hmac(&self.hash.hmac(&salted, b"Server Key"), signed.as_bytes());
+
         let proof: Vec<u8> = client_key
             .iter()
             .zip(&signature)
@@ -414,6 +428,7 @@ impl ScramClient {
                 attribute(text, 'e').unwrap_or("wrong signature").to_owned(),
             ));
         }
+
         Ok(())
     }
 }
@@ -434,12 +449,14 @@ mod tests {
             salt,
             ITERATIONS_MIN,
         );
+
         let (mut client, first) = ScramClient::begin(hash, user, typed, "client-nonce");
         let keys_of = |name: &str| (name == "a=b,c").then_some(keys);
         let (server, challenge) =
             ScramServer::begin(hash, &first, "server-nonce", b"secret", keys_of)?;
         let (user, last) = server.finish(&client.prove(&challenge)?)?;
         client.verify(&last)?;
+
         Ok(user)
     }
 
@@ -470,6 +487,7 @@ mod tests {
             names_delegation_token(&first)
                 && names_delegation_token(b"n,,n=id,r=x,a=b,tokenauth=TRUE")
         );
+
         let (_, of_user) =
             ScramClient::begin(ScramHash::Sha256, "a,tokenauth=true", "password", "nonce");
         assert!(
@@ -496,11 +514,13 @@ mod tests {
         let (mut client, first) =
             ScramClient::begin(ScramHash::Sha256, "user", "pencil", "rOprNGfwEbeRWgbNEkqO");
         assert_eq!(first, b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
+
         let challenge = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
         let proof = client.prove(challenge).unwrap();
         let expected = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                         p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
         assert_eq!(String::from_utf8(proof).unwrap(), expected);
+
         client
             .verify(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=")
             .unwrap();
@@ -516,6 +536,7 @@ mod tests {
             let text = String::from_utf8(challenge).unwrap();
             attribute(&text, 's').unwrap().to_owned()
         };
+
         assert_eq!(begin("alice", "1"), begin("alice", "2"));
         assert_ne!(begin("alice", "1"), begin("bob", "1"));
     }
@@ -538,6 +559,7 @@ mod tests {
             ScramServer::begin(ScramHash::Sha256, message, "n", b"s", |_| None).is_ok()
         };
         assert!(begin(b"n,,n=a,r=x") && begin(b"n,a=a,n=a,r=x"));
+
         for message in [
             &b""[..],
             b"y,,n=a,r=x",

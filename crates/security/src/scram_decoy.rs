@@ -19,6 +19,7 @@ impl ScramKeys {
             }
             _ => salt_of_java(random),
         };
+
         let iterations = model.map_or(ITERATIONS_MIN, |(_, iterations)| *iterations);
         Self {
             salt,
@@ -33,6 +34,7 @@ impl ScramKeys {
 fn salt_of_java(random: impl Iterator<Item = u8>) -> Vec<u8> {
     let mut number: Vec<usize> = random.take(17).map(usize::from).collect();
     number[0] &= 0b11;
+
     let mut digits = Vec::new();
     while number.iter().any(|byte| *byte > 0) {
         let mut rest = 0;
@@ -41,8 +43,10 @@ fn salt_of_java(random: impl Iterator<Item = u8>) -> Vec<u8> {
             *byte = part / DIGITS.len();
             rest = part % DIGITS.len();
         }
+
         digits.push(DIGITS[rest]);
     }
+
     digits.reverse();
     digits
 }
@@ -65,6 +69,7 @@ mod tests {
                 keys.iterations,
             )
         };
+
         let mut forms: BTreeSet<_> = (0..50).map(form).collect();
         // One of Java's salts in 60 is shorter.
         forms.remove(&(true, 24, 4096));

@@ -31,6 +31,7 @@ impl ArchivingRecords {
             Err(ReplayError::UnknownType(_)) => {}
             Err(ReplayError::Malformed(error)) => return Err(error),
         }
+
         Ok(())
     }
 
@@ -43,6 +44,7 @@ impl ArchivingRecords {
                 .iter()
                 .any(|batch| batch.delivery_state == ARCHIVING)
         };
+
         self.states
             .iter()
             .filter(move |(_, state)| is_archiving(state))

@@ -52,13 +52,16 @@ impl StateBatches {
                 let mut sorted = batches;
                 // In this order, most batches are added near the end, which moves few others.
                 sorted.sort_unstable_by_key(|batch| batch.first_offset);
+
                 let mut combined = Self::default();
                 sorted
                     .into_iter()
                     .filter(|batch| !batch.is_empty())
                     .for_each(|batch| combined.add(batch));
+
                 combined
             };
+
         combined.remove_below(start_offset);
         combined
     }
@@ -93,6 +96,7 @@ impl StateBatches {
                 .abs_diff(batch.first_offset)
                 .saturating_add(1)
         });
+
         i32::try_from(counts.fold(0, u64::saturating_add)).unwrap_or(i32::MAX)
     }
 
@@ -101,6 +105,7 @@ impl StateBatches {
             .0
             .partition_point(|batch| batch.last_offset < start_offset);
         self.0.drain(..below);
+
         if let Some(first) = self.0.first_mut() {
             first.first_offset = first.first_offset.max(start_offset);
         }
@@ -112,14 +117,17 @@ impl StateBatches {
             .0
             .partition_point(|batch| batch.last_offset < new.first_offset);
         let mut first_offset = new.first_offset;
+
         // Each round settles the offsets from `first_offset` to the next boundary. `index` is the first batch that ends
         // there or later.
         loop {
             let last_offset = match self.0.get(index).copied() {
                 Some(old) if old.first_offset <= first_offset => {
                     let last_offset = old.last_offset.min(new.last_offset);
+
                     if old.rank() < new.rank() {
                         index = self.cut_out(index, first_offset, last_offset);
+
                         index = self.insert(
                             index,
                             StateBatch {
@@ -129,6 +137,7 @@ impl StateBatches {
                             },
                         );
                     }
+
                     last_offset
                 }
                 next => {
@@ -143,13 +152,17 @@ impl StateBatches {
                             ..new
                         },
                     );
+
                     last_offset
                 }
             };
+
             if last_offset == new.last_offset {
                 return;
             }
+
             first_offset = last_offset + 1;
+
             if self.0[index].last_offset < first_offset {
                 index += 1;
             }
@@ -163,12 +176,14 @@ impl StateBatches {
             last_offset: first_offset - 1,
             ..old
         });
+
         let after = (last_offset < old.last_offset).then(|| StateBatch {
             first_offset: last_offset + 1,
             ..old
         });
         self.0
             .splice(index..=index, before.into_iter().chain(after));
+
         index + usize::from(before.is_some())
     }
 
@@ -182,6 +197,7 @@ impl StateBatches {
         {
             batch.last_offset = self.0.remove(index).last_offset;
         }
+
         match index
             .checked_sub(1)
             .filter(|previous| self.0[*previous].is_continued_by(batch))

@@ -32,6 +32,7 @@ impl SharePartitionKey {
             partition,
             group_id: group_id.into(),
         };
+
         Self {
             hash: key_hash(&key.to_string()),
             ..key
@@ -44,6 +45,7 @@ impl SharePartitionKey {
         // Java's `split`, which Kafka uses, drops empty parts at the end.
         let (rest, partition) = text.trim_end_matches(':').rsplit_once(':')?;
         let (group_id, topic_id) = rest.rsplit_once(':')?;
+
         // Java's decoder accepts base64 with its padding, too.
         let topic_id = topic_id.strip_suffix("==").unwrap_or(topic_id);
         let topic_id = TopicId(topic_id.parse().ok()?);

@@ -89,11 +89,13 @@ impl ShareState {
         {
             return None;
         }
+
         let mut batches =
             StateBatches::combined(std::mem::take(&mut self.state_batches), self.start_offset);
         batches.remove_from(end);
         self.start_offset = self.start_offset.min(end);
         self.state_batches = batches.as_slice().to_vec();
+
         Some(batches.complete_count())
     }
 }
@@ -193,6 +195,7 @@ impl ShareStateError {
             }
             CoordinatorError::Refused(_) => "The log has refused the record.",
         };
+
         Self {
             code: error.error_code(),
             message: format!("Unable to {action}: {cause}").into(),

@@ -85,11 +85,13 @@ impl ShareRecord {
             RecordValue::Snapshot(_) | RecordValue::Tombstone => ShareSnapshotKey::TYPE,
             RecordValue::Update(_) => ShareUpdateKey::TYPE,
         });
+
         // The generated keys would need a copy of the group id.
         key.string(self.key.group_id(), false);
         key.uuid(self.key.topic_id().0);
         key.int32(self.key.partition().0);
         value.int16(VERSION);
+
         match &self.value {
             RecordValue::Snapshot(snapshot) => ShareSnapshotValue {
                 snapshot_epoch: snapshot.snapshot_epoch,
@@ -120,6 +122,7 @@ impl ShareRecord {
             .encode(value, VERSION),
             RecordValue::Tombstone => return false,
         }
+
         true
     }
 
@@ -136,6 +139,7 @@ impl ShareRecord {
             }
             (kind, _) => return Err(ReplayError::UnknownType(kind)),
         };
+
         // Both types of keys have the same fields.
         let key = ShareSnapshotKey::decode(&mut reader, VERSION)?;
         let key = SharePartitionKey::new(

@@ -62,11 +62,13 @@ impl ShareCoordinator {
             load_buffer_bytes: config.load_buffer_bytes,
             budget: config.budget.clone(),
         };
+
         let shard_config = Arc::clone(&config);
         let shard_topics = Arc::clone(&topics);
         let new_shard =
             move |_| ShareShard::new(Arc::clone(&shard_config), Arc::clone(&shard_topics));
         let runtime = CoordinatorRuntime::new(runtime_config, logs, environment, new_shard);
+
         Self(Arc::new(Shared {
             config,
             runtime,
@@ -108,6 +110,7 @@ impl ShareCoordinator {
                 .filter(|count| *count > 0)?;
             Some(*shared.partition_count.get_or_init(|| count))
         });
+
         key.state_partition(count.unwrap_or(shared.config.topic_partitions.max(1)))
     }
 
@@ -160,6 +163,7 @@ impl ShareCoordinator {
             .runtime
             .request_all(ShareRequest::RemoveDeletedTopics)
             .await;
+
         for error in replies.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, "the share state of deleted topics will be removed later");
         }
@@ -184,6 +188,7 @@ impl ShareCoordinator {
         let reply = self.0.runtime.request(partition, |responder| {
             ShareRequest::Operate(key, operation(responder))
         });
+
         StateFuture {
             reply,
             action,

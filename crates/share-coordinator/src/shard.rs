@@ -109,6 +109,7 @@ impl ShareShard {
         effects: &mut Effects<Self>,
     ) {
         let is_initialization = matches!(operation, Operation::Initialize(..));
+
         let value = match operation {
             Operation::Initialize(state, responder) => answer(
                 self.initialize(&key, state, now_ms, &mut effects.memory),
@@ -130,6 +131,7 @@ impl ShareShard {
                 answer(self.read_summary(&key), responder, effects)
             }
         };
+
         if let Some(value) = value {
             // If a power cut takes any other record, jobs are only repeated. Without one of these, the group would skip
             // jobs: those that a reset has brought back, or all that wait, by `share.auto.offset.reset`.
@@ -138,6 +140,7 @@ impl ShareShard {
                 self.flush_count += 1;
                 self.unflushed.insert(key.clone(), self.flush_count);
             }
+
             self.unapplied.insert(key.clone());
             effects.append(ShareRecord {
                 key: key.clone(),
@@ -168,15 +171,18 @@ impl ShareShard {
     ) -> Decision<()> {
         not_negative(key.partition().0, ShareStateError::NEGATIVE_PARTITION)?;
         not_negative(state.state_epoch, ShareStateError::NEGATIVE_STATE_EPOCH)?;
+
         let earlier = self.states.get(key);
         earlier.map_or(Ok(()), |earlier| {
             earlier.check_state_epoch(state.state_epoch)
         })?;
         self.check_exists(key)?;
+
         // The group exists by now. Its own coordinator refuses new ones.
         if earlier.is_none() && !memory.try_take(Growth::Joining, key_bytes(key)) {
             return Err(ShareStateError::NO_MEMORY);
         }
+
         let snapshot =
             StoredState::initial_snapshot(earlier, state, self.leader_epoch(key), now_ms);
         Ok(((), Some(RecordValue::Snapshot(snapshot))))
@@ -190,12 +196,14 @@ impl ShareShard {
     ) -> Decision<ShareState> {
         not_negative(key.partition().0, ShareStateError::NEGATIVE_PARTITION)?;
         not_negative(leader_epoch.0, ShareStateError::NEGATIVE_LEADER_EPOCH)?;
+
         let state = self
             .states
             .get(key)
             .ok_or(ShareStateError::READ_UNINITIALIZED)?;
         state.check_leader_epoch(leader_epoch)?;
         self.check_exists(key)?;
+
         let value = state
             .update_for_read(leader_epoch)
             .map(|update| self.record_for(state, update, now_ms));
@@ -209,6 +217,7 @@ impl ShareShard {
             ShareStateError::NEGATIVE_LEADER_EPOCH,
         )?;
         not_negative(update.state_epoch, ShareStateError::NEGATIVE_STATE_EPOCH)?;
+
         let state = self
             .states
             .get(key)
@@ -217,9 +226,11 @@ impl ShareShard {
         state.check_state_epoch(update.state_epoch)?;
         state.check_offsets_epoch(&update)?;
         self.check_exists(key)?;
+
         if update.state_batches.iter().any(|batch| batch.is_empty()) {
             return Err(ShareStateError::EMPTY_BATCH);
         }
+
         Ok((
             (),
             Some(self.record_for(
@@ -272,6 +283,7 @@ impl ShareShard {
 
     fn remove_deleted_topics(&self, effects: &mut Effects<Self>) {
         effects.allow_split();
+
         for key in self
             .states
             .keys()
@@ -304,6 +316,7 @@ impl ShareShard {
                     .max(snapshot.leader_epoch);
                 self.unapplied.insert(key.clone());
                 effects.allow_split();
+
                 effects.append(ShareRecord {
                     key: key.clone(),
                     value: RecordValue::Snapshot(snapshot),
@@ -319,7 +332,9 @@ impl ShareShard {
         if self.states.values().all(StoredState::has_cold_snapshot) {
             return;
         }
+
         effects.allow_split();
+
         for (key, state) in &self.states {
             if state.snapshot_age(now_ms) >= self.config.cold_snapshot_interval {
                 let value = RecordValue::Snapshot(state.cold_snapshot(now_ms));
@@ -339,6 +354,7 @@ impl ShareShard {
             .map(StoredState::snapshot_offset)
             .min()
             .unwrap_or(self.end_offset);
+
         if first_needed > 0 {
             effects.delete_records_before(first_needed);
         }
@@ -456,6 +472,7 @@ impl Coordinator for ShareShard {
                 self.unflushed
                     .retain(|key, _| self.states.contains_key(key));
                 self.prune(effects);
+
                 // The tombstones may have failed when the topics were deleted.
                 self.remove_deleted_topics(effects);
                 self.set_timer(ShareTimer::Pruning, now, effects);

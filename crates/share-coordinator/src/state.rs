@@ -77,6 +77,7 @@ impl StoredState {
             offsets_epoch,
             ..
         } = self.current;
+
         ShareState {
             state_epoch,
             start_offset,
@@ -94,6 +95,7 @@ impl StoredState {
             offsets_epoch,
             ..
         } = self.current;
+
         StateSummary {
             state_epoch,
             leader_epoch,
@@ -217,11 +219,13 @@ impl StoredState {
         if self.updates_since_snapshot < updates_per_snapshot {
             return RecordValue::Update(update);
         }
+
         let mut snapshot = ShareSnapshot {
             create_timestamp_ms: now_ms,
             ..self.cold_snapshot(now_ms)
         };
         merge(&mut snapshot, &update);
+
         RecordValue::Snapshot(snapshot)
     }
 
@@ -264,9 +268,11 @@ impl StoredState {
         };
         snapshot.start_offset = snapshot.start_offset.min(end);
         snapshot.state_batches.remove_from(end);
+
         if snapshot.start_offset != UNINITIALIZED_START_OFFSET {
             snapshot.delivery_complete_count = snapshot.state_batches.complete_count();
         }
+
         Some(snapshot)
     }
 
@@ -283,6 +289,7 @@ pub(crate) fn apply(
 ) {
     let ShareRecord { key, value } = record;
     let empty = || StoredState::empty(offset);
+
     match value {
         RecordValue::Snapshot(snapshot) => states
             .entry(key)
@@ -304,9 +311,11 @@ fn merge(snapshot: &mut ShareSnapshot, update: &ShareUpdate) {
     if update.start_offset != UNINITIALIZED_START_OFFSET {
         snapshot.start_offset = update.start_offset;
     }
+
     if update.leader_epoch != NO_LEADER_EPOCH {
         snapshot.leader_epoch = update.leader_epoch;
     }
+
     snapshot.delivery_complete_count = update.delivery_complete_count;
     snapshot.offsets_epoch = update.offsets_epoch;
     snapshot

@@ -58,6 +58,7 @@ impl AcknowledgementBatch {
                 start + (run.len() as i64 - 1)
             };
             next = end.saturating_add(1);
+
             Some((start..next, AcknowledgeType::from_code(run[0])?))
         })
     }
@@ -86,6 +87,7 @@ impl Acknowledgements {
         } else {
             AcknowledgeType::Reject
         } as i8;
+
         let mut previous = Offset(-1);
         for AcknowledgementBatch {
             first_offset,
@@ -102,8 +104,10 @@ impl Acknowledgements {
             {
                 return Err(MalformedAcknowledgements);
             }
+
             previous = *last_offset;
         }
+
         Ok(Self(batches))
     }
 

@@ -149,6 +149,7 @@ impl ShareSession {
                 }
             });
         }
+
         for cached in forgotten
             .into_iter()
             .filter_map(|partition| self.partitions.remove(&partition))
@@ -177,6 +178,7 @@ impl ShareSession {
             .partitions
             .get(&partition)
             .filter(|cached| !cached.must_respond && is_idle());
+
         cached
             .and_then(|cached| self.active.remove(&cached.turn))
             .is_some()
@@ -194,6 +196,7 @@ impl ShareSession {
         let Some(cached) = self.partitions.get_mut(&partition) else {
             return true;
         };
+
         if outcome == FetchOutcome::Records {
             self.last_turn += 1;
             if let Some(active) = self.active.remove(&cached.turn) {
@@ -201,6 +204,7 @@ impl ShareSession {
             }
             cached.turn = self.last_turn;
         }
+
         std::mem::replace(&mut cached.must_respond, outcome == FetchOutcome::Failed)
             || outcome != FetchOutcome::Empty
     }
@@ -251,10 +255,12 @@ impl<S> ShareSessionCache<S> {
         if !self.close(key) && self.sessions.len() >= sessions_max {
             return Err(SessionError::LimitReached);
         }
+
         self.connections
             .entry(connection)
             .or_default()
             .insert(key.clone());
+
         let life = Arc::new(());
         let session = new(SessionMember {
             id: Arc::clone(&key.member_id),
@@ -266,6 +272,7 @@ impl<S> ShareSessionCache<S> {
             connection,
             weight: 0,
         };
+
         Ok(&self.sessions.entry(key.clone()).or_insert(cached).session)
     }
 
@@ -277,6 +284,7 @@ impl<S> ShareSessionCache<S> {
         if epoch == INITIAL_EPOCH {
             return Err(SessionError::InvalidEpoch);
         }
+
         self.sessions
             .get(key)
             .map(|cached| &cached.session)
@@ -297,11 +305,13 @@ impl<S> ShareSessionCache<S> {
         let Some(cached) = self.sessions.get_mut(key) else {
             return Ok(());
         };
+
         let weight = size(&cached.session) + key.group_id.len() / BYTES_PER_PARTITION;
         let total = self.weight - cached.weight + weight;
         if weight > cached.weight.max(FREE_WEIGHT) && total > partitions_max {
             return Err(SessionError::NoRoom);
         }
+
         cached.weight = weight;
         self.weight = total;
         Ok(())
@@ -312,10 +322,13 @@ impl<S> ShareSessionCache<S> {
         let Some(session) = self.sessions.remove(key) else {
             return false;
         };
+
         self.weight -= session.weight;
+
         if let Some(opened) = self.connections.get_mut(&session.connection) {
             opened.remove(key);
         }
+
         true
     }
 
@@ -328,6 +341,7 @@ impl<S> ShareSessionCache<S> {
                 .remove(key)
                 .map_or(0, |session| session.weight);
         }
+
         opened
     }
 
@@ -351,6 +365,7 @@ impl<S> ShareSessionCache<S> {
             group_id: Arc::clone(group_id),
             member_id: Arc::default(),
         };
+
         self.sessions
             .range(first..)
             .next()

@@ -178,6 +178,7 @@ impl Spans {
                     .last()
                     .is_none_or(|last| last.offsets.end == span.offsets.start)
         );
+
         self.0.push(span);
     }
 
@@ -193,6 +194,7 @@ impl Spans {
         } else {
             offsets.end
         };
+
         self[self.position(offsets.start)..]
             .iter()
             .take_while(move |span| span.offsets.start < end)
@@ -208,12 +210,14 @@ impl Spans {
         else {
             return at;
         };
+
         let rest = Span {
             offsets: offset..span.offsets.end,
             ..span.clone()
         };
         span.offsets.end = offset;
         self.0.insert(at + 1, rest);
+
         at + 1
     }
 
@@ -268,14 +272,17 @@ impl Spans {
             if !kept.is_finished() || !next.is_finished() {
                 return false;
             }
+
             if !kept.is_like(next) {
                 kept.persistence = Persistence::Deferred;
                 kept.delivery_count = kept.delivery_count.max(next.delivery_count);
+
                 // A member may yet acknowledge a marker.
                 if kept.state == RecordState::Acknowledged || next.state == RecordState::Marker {
                     kept.state = next.state.clone();
                 }
             }
+
             kept.offsets.end = next.offsets.end;
             true
         });

@@ -42,10 +42,12 @@ fn read(log: &[LogBatch], plan: FetchPlan) -> &[LogBatch] {
     let Some(first) = rest.first() else {
         return rest;
     };
+
     let last_wanted = first
         .base_offset
         .max(plan.fetch_offset)
         .plus(plan.count - 1);
+
     &rest[..rest
         .len()
         .min(rest.partition_point(|batch| batch.last_offset < last_wanted) + 1)]

@@ -182,6 +182,7 @@ impl Window {
             self.start = last.offsets.end;
             self.spans.remove_below(self.start);
         }
+
         self.spans.merge();
     }
 
@@ -224,6 +225,7 @@ impl Window {
                 .map(|span| span.count().unsigned_abs())
                 .sum()
         };
+
         WindowSummary {
             start_offset: self.start_offset(),
             in_flight: self.end().abs_diff(self.start),
@@ -250,6 +252,7 @@ impl Window {
             RecordState::Acquired(_) | RecordState::InTransition(..) => span.count(),
             _ => 1,
         };
+
         usize::try_from(self.spans.iter().map(parts).fold(0, i64::saturating_add))
             .unwrap_or(usize::MAX)
     }

@@ -70,12 +70,15 @@ impl HttpCollector {
             .expect("the URL has been parsed");
         let headers = head.headers_mut();
         headers.clone_from(&settings.headers);
+
         let protobuf = HeaderValue::from_static("application/x-protobuf");
         headers.insert(ACCEPT, protobuf.clone());
         headers.insert(CONTENT_TYPE, protobuf);
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+
         // Every server of OTLP must accept it.
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+
         let client =
             ClientSettings::new(&settings.url, &|name| settings.tls(name), CONNECT_TIMEOUT)?;
         let client = HttpClient::new(client, network, Arc::clone(&environment.offload));
@@ -97,6 +100,7 @@ impl Collector for HttpCollector {
                 .await
                 .map_err(transient)?,
         );
+
         // `exchange` would repeat some requests at once, and some that OTLP forbids to repeat.
         let response = self.client.send(self.head.clone().map(|()| body));
         let deadline = Instant::now() + EXPORT_TIMEOUT;
@@ -104,6 +108,7 @@ impl Collector for HttpCollector {
             .await
             .map_err(|_| transient("timed out"))?;
         let (head, body) = response.map_err(transient)?.into_parts();
+
         // The status has said what has become of the request, even if the body is endless or breaks off.
         let body = timeout_at(deadline, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
         let body = body.ok().and_then(Result::ok).map(Collected::to_bytes);
@@ -131,6 +136,7 @@ fn outcome(response: &Response<Option<Bytes>>, now_ms: i64) -> Result<(), Export
             .and_then(|it| it.to_str().ok())
             .unwrap_or_default()
     };
+
     let status = response.status();
     let kind = header(CONTENT_TYPE).to_ascii_lowercase();
     let body = response.body().as_deref().unwrap_or_default();
@@ -143,10 +149,12 @@ fn outcome(response: &Response<Option<Bytes>>, now_ms: i64) -> Result<(), Export
                 .is_none()
                 .then(|| (0, "its response is too long or breaks off".to_owned()))
         };
+
         let Some((rejected_data_points, reason)) = otlp::partial_success(body).or_else(unread)
         else {
             return Ok(());
         };
+
         return Err(ExportError::Partial {
             rejected_data_points,
             reason,
@@ -160,6 +168,7 @@ fn outcome(response: &Response<Option<Bytes>>, now_ms: i64) -> Result<(), Export
                 .unwrap_or_default()
                 .as_bytes(),
         );
+
         format!("if {target} is the collector, name it in telemetry.otlp.endpoint")
     } else if kind.starts_with("text/plain") || kind.starts_with("application/json") {
         // OTLP asks for a `Status` in Protobuf, but Prometheus and many gateways explain their errors in text.
@@ -167,6 +176,7 @@ fn outcome(response: &Response<Option<Bytes>>, now_ms: i64) -> Result<(), Export
     } else {
         otlp::status_message(body)
     };
+
     let reason = match explanation.as_str() {
         "" => format!("it answers {status}"),
         text if text.contains("temporality") => {
@@ -174,6 +184,7 @@ fn outcome(response: &Response<Option<Bytes>>, now_ms: i64) -> Result<(), Export
         }
         text => format!("it answers {status}: {text}"),
     };
+
     Err(match status {
         StatusCode::TOO_MANY_REQUESTS
         | StatusCode::BAD_GATEWAY
@@ -235,11 +246,13 @@ mod tests {
                     Err(ExportError::Transient { .. })
                 )
             };
+
             assert_eq!(
                 (200..600).filter(is_repeated).collect::<Vec<_>>(),
                 [429, 502, 503, 504]
             );
         }
+
         assert!(matches!(
             answer(413, ("a", "b"), None),
             Err(ExportError::TooLarge(_))
@@ -250,6 +263,7 @@ mod tests {
     fn success_may_have_reservations() {
         let success = |body| answer(200, ("content-type", "application/x-protobuf"), body);
         assert_eq!(success(Some(b"")), Ok(()));
+
         let partial = ExportError::Partial {
             rejected_data_points: 3,
             reason: "old".to_owned(),
@@ -262,6 +276,7 @@ mod tests {
                 ..
             })
         ));
+
         let page = answer(
             200,
             ("content-type", "text/html; charset=utf-8"),

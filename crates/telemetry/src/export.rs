@@ -80,6 +80,7 @@ impl ExportQueue {
             outcomes: Arc::clone(&outcomes),
             last_warnings: BTreeMap::new(),
         };
+
         (
             Self {
                 sender,
@@ -104,11 +105,13 @@ impl ExportQueue {
             self.outcomes.overflowed.fetch_add(1, Ordering::Relaxed);
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         };
+
         let push = QueuedPush {
             metrics: metrics.into(),
             has_clock_skew,
             _room: room,
         };
+
         self.sender
             .send(push)
             .map_err(|_| ErrorCode::ThrottlingQuotaExceeded)
@@ -156,6 +159,7 @@ impl<C: Collector> Exporter<C> {
             size_bytes += push.metrics.len();
             batch.push(push);
         }
+
         Some(batch)
     }
 
@@ -171,6 +175,7 @@ impl<C: Collector> Exporter<C> {
                 .concat();
             let result = self.collector.export(request).await;
             self.warn_of_overflow();
+
             let Err(ExportError::Transient {
                 reason,
                 retry_after,
@@ -179,30 +184,37 @@ impl<C: Collector> Exporter<C> {
             else {
                 break result;
             };
+
             if self.is_warning_due(Problem::Outage) {
                 tracing::warn!(
                     reason,
                     "cannot export client metrics to the collector; trying again"
                 );
             }
+
             let pause = backoff.next_pause();
             sleep(retry_after.clamp(pause, RETRY_AFTER_MAX) + jitter(pause / 2, &*self.randomness))
                 .await;
+
             // After the pause, because the collector has asked it of the next request, too.
             over_limit += usize::from(is_over_limit);
+
             if over_limit == OVER_LIMIT_MAX {
                 break Err(ExportError::Permanent(reason));
             }
         };
+
         if matches!(result, Err(ExportError::TooLarge(_))) && count > 1 {
             self.batch_bytes = self
                 .batch_bytes
                 .min(batch.iter().map(|push| push.metrics.len()).sum())
                 / 2;
         }
+
         match result {
             Ok(()) => {
                 self.outcomes.exported.fetch_add(count, Ordering::Relaxed);
+
                 // It counts as a recovery once the warning is old. Otherwise, one faulty client would fill the log.
                 if self
                     .last_warnings
@@ -219,6 +231,7 @@ impl<C: Collector> Exporter<C> {
                 reason,
             }) => {
                 self.outcomes.exported.fetch_add(count, Ordering::Relaxed);
+
                 if self.is_warning_due(Problem::Objection) {
                     tracing::warn!(
                         rejected_data_points,
@@ -233,6 +246,7 @@ impl<C: Collector> Exporter<C> {
                 | ExportError::Transient { reason, .. },
             ) => {
                 self.outcomes.dropped.fetch_add(count, Ordering::Relaxed);
+
                 if self.is_warning_due(Problem::Rejection) {
                     tracing::warn!(
                         reason,
@@ -264,6 +278,7 @@ impl<C: Collector> Exporter<C> {
         if is_due {
             self.last_warnings.insert(problem, Instant::now());
         }
+
         is_due
     }
 }
@@ -314,6 +329,7 @@ mod tests {
         };
         let (queue, exporter) = ExportQueue::new(bytes_max, recorder.clone(), Arc::new(Dice(0)));
         tokio::spawn(exporter.run());
+
         (queue, recorder)
     }
 
@@ -326,7 +342,9 @@ mod tests {
         for push in pushes {
             queue.add(push.as_bytes().to_vec(), false).unwrap();
         }
+
         queue.drain().await;
+
         let Outcomes {
             exported, dropped, ..
         } = &*queue.outcomes;
@@ -363,6 +381,7 @@ mod tests {
                 Ok(())
             }
         });
+
         queue.add("!".into(), true).unwrap();
         assert_eq!(
             export(&queue, &recorder, &["a", "b"]).await,
@@ -379,6 +398,7 @@ mod tests {
                 Ok(())
             }
         });
+
         queue.add("abc".into(), false).unwrap();
         sleep(Duration::from_secs(1)).await;
         assert_eq!(
@@ -389,6 +409,7 @@ mod tests {
             queue.add("large".into(), false),
             Err(ErrorCode::TelemetryTooLarge)
         );
+
         let found = export(&queue, &recorder, &["f"]).await;
         assert_eq!(
             found,
@@ -421,8 +442,10 @@ mod tests {
             _ if time < Duration::from_hours(1) => Err(transient(0)),
             _ => Ok(()),
         });
+
         queue.add("a".into(), false).unwrap();
         sleep(Duration::from_secs(1)).await;
+
         let (requests, exported, dropped) = export(&queue, &recorder, &["b"]).await;
         assert_eq!(
             (requests.matches('a').count(), exported, dropped),
@@ -439,6 +462,7 @@ mod tests {
                 Ok(())
             }
         };
+
         let recorder = Recorder {
             answer,
             started: Instant::now(),
@@ -446,6 +470,7 @@ mod tests {
         };
         let (queue, exporter) = ExportQueue::new(1, recorder.clone(), Arc::new(Dice(800)));
         tokio::spawn(exporter.run());
+
         assert_eq!(
             export(&queue, &recorder, &["a"]).await,
             ("a@200 a@900 a@2300".to_owned(), 1, 0)
@@ -461,8 +486,10 @@ mod tests {
                 Ok(())
             }
         });
+
         export(&queue, &recorder, &["one"]).await;
         export(&queue, &recorder, &["a", "b", "c", "d"]).await;
+
         let found = export(&queue, &recorder, &["e", "f", "g", "h"]).await;
         assert_eq!(found, ("one@200 abcd@400 ef@400 gh@400".to_owned(), 4, 5));
     }
@@ -478,6 +505,7 @@ mod tests {
             "b" => Err(ExportError::Permanent(String::new())),
             _ => Ok(()),
         };
+
         let recorder = Recorder {
             answer,
             started: Instant::now(),
@@ -491,10 +519,12 @@ mod tests {
                 queue.add("x".into(), false),
                 Err(ErrorCode::ThrottlingQuotaExceeded)
             );
+
             let batch = exporter.next_batch().await.unwrap();
             exporter.export(batch).await;
             warnings.push(exporter.last_warnings.clone());
         }
+
         assert_eq!(warnings[0].keys().collect::<Vec<_>>(), [&Problem::Overflow]);
         assert_eq!((warnings[2].len(), &warnings[2]), (4, &warnings[3]));
         assert_eq!(queue.outcomes.exported.load(Ordering::Relaxed), 3);

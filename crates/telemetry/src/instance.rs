@@ -57,9 +57,11 @@ impl Instance {
             }
             None => true,
         };
+
         if !is_due && !self.needs_subscription {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
+
         self.last_request = Some(LastRequest::GetSubscription(now));
         self.needs_subscription = false;
         Ok(())
@@ -73,25 +75,32 @@ impl Instance {
         now: Instant,
     ) -> Result<Compression, ErrorCode> {
         self.needs_subscription = false;
+
         if self.has_terminated {
             return Err(ErrorCode::InvalidRequest);
         }
+
         // Clients shorten the interval before their first push at random, so only later ones can be early.
         let is_early = matches!(self.last_request, Some(LastRequest::Push(last)) if now < last + self.interval);
         if is_early && !request.terminating {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
+
         self.last_request = Some(LastRequest::Push(now));
+
         let compression = if request.subscription_id == self.subscription_id {
             Compression::from_code(request.compression_type.into())
                 .ok_or(ErrorCode::UnsupportedCompressionType)
         } else {
             Err(ErrorCode::UnknownSubscriptionId)
         };
+
         self.needs_subscription = compression.is_err();
+
         if compression.is_ok() && request.metrics.len() > size_bytes_max {
             return Err(ErrorCode::TelemetryTooLarge);
         }
+
         // After a refusal, the client may send its last push again (KAFKA-20898).
         self.has_terminated = request.terminating && compression.is_ok();
         compression
@@ -118,6 +127,7 @@ mod tests {
             };
             let mut timeline = Self(Instance::new(Uuid([7; 16]), &subscription), Instant::now());
             timeline.get(0).unwrap();
+
             timeline
         }
 
@@ -135,6 +145,7 @@ mod tests {
                 ..Default::default()
             };
             change(&mut request);
+
             self.0
                 .admit_push(&request, 3, self.1 + Duration::from_millis(ms))
                 .map(drop)
@@ -189,6 +200,7 @@ mod tests {
             Err(ErrorCode::UnknownSubscriptionId)
         );
         assert_eq!((timeline.get(2), timeline.get(3)), (Ok(()), Err(THROTTLED)));
+
         let refusal = timeline.push(4, |request| request.compression_type = 5);
         assert_eq!(refusal, Err(ErrorCode::UnsupportedCompressionType));
         assert_eq!(
@@ -204,6 +216,7 @@ mod tests {
             timeline.push(0, |request| request.metrics = Bytes::from("abc")),
             Ok(())
         );
+
         let refusal = timeline.push(1000, |request| request.metrics = Bytes::from("abcd"));
         assert_eq!(
             (refusal, timeline.get(1001)),

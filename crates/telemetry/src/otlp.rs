@@ -47,6 +47,7 @@ pub fn add_labels(
 ) -> Result<Vec<u8>, LabelError> {
     let mut result = Vec::new();
     let mut pending = None::<ResourceMetrics<'_>>;
+
     let mut write = |finished: Option<ResourceMetrics<'_>>| -> Result<(), LabelError> {
         if let Some(finished) = finished {
             put(
@@ -55,14 +56,17 @@ pub fn add_labels(
                 &finished.encode(labels)?,
             );
         }
+
         if result.len() > size_bytes_max {
             Err(LabelError::TooLarge)
         } else {
             Ok(())
         }
     };
+
     for bytes in values_of(metrics, METRICS_DATA_RESOURCE_METRICS)? {
         let next = ResourceMetrics::decode(bytes)?;
+
         match &mut pending {
             Some(last) if last.resource == next.resource && last.schema_url == next.schema_url => {
                 last.scope_metrics.extend(next.scope_metrics);
@@ -70,6 +74,7 @@ pub fn add_labels(
             _ => write(pending.replace(next))?,
         }
     }
+
     write(pending)?;
     Ok(result)
 }
@@ -95,16 +100,20 @@ impl<'a> ResourceMetrics<'a> {
         for part in &self.resource {
             copy_without_labels(part, labels, &mut resource)?;
         }
+
         for (name, value) in labels {
             put(&mut resource, RESOURCE_ATTRIBUTES, &attribute(name, value));
         }
+
         let mut encoded = field(RESOURCE_METRICS_RESOURCE, &resource);
         for scope_metrics in &self.scope_metrics {
             put(&mut encoded, RESOURCE_METRICS_SCOPE_METRICS, scope_metrics);
         }
+
         if let Some(schema_url) = self.schema_url {
             put(&mut encoded, RESOURCE_METRICS_SCHEMA_URL, schema_url);
         }
+
         Ok(encoded)
     }
 }
@@ -132,6 +141,7 @@ fn copy_without_labels(
             _ => return Err(WRONG_TYPE),
         }
     }
+
     Ok(())
 }
 
@@ -146,10 +156,12 @@ pub(crate) fn partial_success(response: &[u8]) -> Option<(u64, String)> {
             (PARTIAL_SUCCESS_REJECTED_DATA_POINTS, ProtobufValue::Varint(count)) => Some(count),
             _ => None,
         });
+
     let reservation = (
         rejected.unwrap_or(0),
         text_of(partial, PARTIAL_SUCCESS_ERROR_MESSAGE),
     );
+
     // Collectors also send the field when it is empty.
     Some(reservation).filter(|(rejected, message)| *rejected > 0 || !message.is_empty())
 }
@@ -201,6 +213,7 @@ fn attribute(name: &str, value: &str) -> Vec<u8> {
         KEY_VALUE_VALUE,
         &field(ANY_VALUE_STRING, value.as_bytes()),
     );
+
     encoded
 }
 
@@ -234,6 +247,7 @@ mod tests {
             .flat_map(|(name, value)| field(1, &attribute(name, value)))
             .collect();
         let scopes = scopes.iter().flat_map(|scope| field(2, scope.as_bytes()));
+
         field(
             1,
             &field(1, &resource)
@@ -276,6 +290,7 @@ mod tests {
             resource_metrics(&[a], &["2"]),
             resource_metrics(&[b], &["3"]),
         ];
+
         let expected = [
             resource_metrics(&[a, label], &["1", "2"]),
             resource_metrics(&[b, label], &["3"]),

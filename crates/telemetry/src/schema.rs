@@ -107,6 +107,7 @@ fn fits(message: &[u8], fields: &Fields, times_ms: &RangeInclusive<i64>, depth: 
         else {
             return true;
         };
+
         match (kind, value) {
             (Message(fields), ProtobufValue::Bytes(bytes)) => {
                 fits(bytes, fields, times_ms, depth + 1)
@@ -121,6 +122,7 @@ fn fits(message: &[u8], fields: &Fields, times_ms: &RangeInclusive<i64>, depth: 
             _ => false,
         }
     };
+
     depth < DEPTH_MAX && protobuf_fields(message).is_ok_and(|found| found.into_iter().all(is_valid))
 }
 
@@ -163,6 +165,7 @@ mod tests {
     #[test]
     fn point_that_is_minutes_from_the_brokers_clock_is_noticed() {
         const NOW_MS: i64 = 1_800_000_000_000;
+
         for kind in [5, 7, 9] {
             let skews = [-6, -4, 0, 4, 6].map(|minutes: i64| {
                 let time = [
@@ -172,6 +175,7 @@ mod tests {
                 .concat();
                 has_clock_skew(&nested(&[1, 2, 2, kind, 1], &time), NOW_MS)
             });
+
             assert_eq!(skews, [true, false, false, false, true]);
         }
     }

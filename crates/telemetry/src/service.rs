@@ -86,6 +86,7 @@ impl ClientTelemetry {
         let Some(settings) = Settings::read(config.static_values())? else {
             return Ok(None);
         };
+
         let collector = HttpCollector::new(&settings, network, environment)?;
         let (queue, exporter) = ExportQueue::new(
             settings.queue_bytes_max,
@@ -94,6 +95,7 @@ impl ClientTelemetry {
         );
         let mut task = JoinSet::new();
         task.spawn_on(exporter.run(), &environment.control_runtime);
+
         Ok(Some(Self {
             subscriptions: ArcSwap::default(),
             instances: Mutex::default(),
@@ -124,6 +126,7 @@ impl ClientTelemetry {
                 )
                 .ok()
         });
+
         self.subscriptions.store(Arc::new(usable.collect()));
     }
 
@@ -147,9 +150,11 @@ impl ClientTelemetry {
             id,
             &client.selectors(id),
         );
+
         self.with_instance(client, id, &subscription, |instance| {
             instance.admit_get(Instant::now())
         })?;
+
         Ok(GetTelemetrySubscriptionsResponse {
             client_instance_id: id,
             subscription_id: subscription.id,
@@ -183,6 +188,7 @@ impl ClientTelemetry {
         if [Uuid::ZERO, Uuid::ONE].contains(&id) {
             return Err(ErrorCode::InvalidRequest);
         }
+
         let selectors = client.selectors(id);
         let subscription =
             ClientSubscription::new(&self.subscriptions.load(), self.temporality, id, &selectors);
@@ -190,10 +196,12 @@ impl ClientTelemetry {
             instance.admit_push(request, self.push_bytes_max, Instant::now())
         };
         let compression = self.with_instance(client, id, &subscription, admit)?;
+
         // Clients without a matching metric name their codec, but send no byte.
         if request.metrics.is_empty() {
             return Ok(());
         }
+
         // Clients never push again after INVALID_RECORD, so metrics that are only too many get another error.
         let plain =
             decompress(compression, &request.metrics, self.push_bytes_max).map_err(|error| {
@@ -204,9 +212,11 @@ impl ClientTelemetry {
                     ErrorCode::InvalidRecord
                 }
             })?;
+
         if !is_metrics_data(&plain) {
             return Err(ErrorCode::InvalidRecord);
         }
+
         let labels = selectors
             .into_iter()
             .chain([("principal", client.principal.clone())]);
@@ -269,6 +279,7 @@ impl ClientTelemetry {
         let Some(slot) = instances.get_mut(&client.connection) else {
             return decide(&mut Instance::new(id, subscription));
         };
+
         slot.take_if(|instance| !instance.is(id, subscription));
         decide(slot.get_or_insert_with(|| Instance::new(id, subscription)))
     }

@@ -61,13 +61,16 @@ impl<'a> Settings<'a> {
             }
             return Ok(None);
         };
+
         let url = parse_url(endpoint).ok_or(SettingsError::InvalidEndpoint)?;
         if url.scheme_str() == Some("http")
             && let Some(name) = values.keys().find(|name| name.starts_with("ssl."))
         {
             return Err(SettingsError::TlsWithoutHttps(format!("{PREFIX}{name}")));
         }
+
         let headers = parse_headers(values.get("headers").copied().unwrap_or_default())?;
+
         // The configuration has checked the number.
         let queue_bytes_max = values
             .get("queue.max.bytes")
@@ -75,10 +78,12 @@ impl<'a> Settings<'a> {
         let queue_bytes_max = queue_bytes_max
             .or_else(default_queue_bytes)
             .expect("the property has a default");
+
         let temporality = match values.get("temporality") {
             Some(&"cumulative") => Temporality::Cumulative,
             _ => Temporality::Delta,
         };
+
         Ok(Some(Self {
             url,
             headers,
@@ -109,15 +114,18 @@ fn parse_url(text: &str) -> Option<Uri> {
         .filter(|scheme| matches!(*scheme, "http" | "https"))?;
     let address = url.authority()?.as_str();
     let host = url.host()?;
+
     // The parser takes a URL with an invalid port for one without a port.
     if host.is_empty() || address.contains('@') || (host != address && url.port().is_none()) {
         return None;
     }
+
     let path = if url.path() == "/" {
         DEFAULT_PATH
     } else {
         url.path()
     };
+
     let query = url
         .query()
         .map(|query| format!("?{query}"))
@@ -133,10 +141,12 @@ fn parse_headers(text: &str) -> Result<HeaderMap, SettingsError> {
             HeaderValue::from_bytes(&percent_decode_str(value.trim()).collect::<Vec<_>>()).ok()?;
         Some((name.trim().parse::<HeaderName>().ok()?, value))
     };
+
     let entries = text
         .split(',')
         .zip(1..)
         .filter(|(entry, _)| !entry.trim().is_empty());
+
     entries
         .map(|(entry, position)| header(entry).ok_or(SettingsError::InvalidHeader(position)))
         .collect()
@@ -158,6 +168,7 @@ mod tests {
         ] {
             assert_eq!(parse_url(text).unwrap().to_string(), expected);
         }
+
         for text in [
             "collector:4318",
             "grpc://collector:4317",
@@ -175,6 +186,7 @@ mod tests {
             parse_headers("Authorization=Basic%20YTpi==, X-Scope-OrgID = a%2Cb c,").unwrap();
         assert_eq!(headers["authorization"], "Basic YTpi==");
         assert_eq!(headers["x-scope-orgid"], "a,b c");
+
         for text in ["a=b,Authorization: secret", "a=b,c=secret%0Aline"] {
             let message = parse_headers(text).unwrap_err().to_string();
             assert!(

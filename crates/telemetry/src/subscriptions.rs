@@ -44,6 +44,7 @@ impl Subscription {
                 .map_err(SubscriptionError::InvalidValue),
             _ => Ok(Value::Null),
         };
+
         let list = |name: &str| {
             value(name).map(|value| {
                 if let Value::List(list) = value {
@@ -53,6 +54,7 @@ impl Subscription {
                 }
             })
         };
+
         let pattern =
             |text: String| parse_pattern(&text).ok_or(SubscriptionError::UnsupportedPattern(text));
         Ok(Self {
@@ -117,10 +119,13 @@ impl ClientSubscription {
             prefixes.extend(subscription.prefixes.iter().map(String::as_str));
             interval_ms = interval_ms.min(subscription.interval_ms);
         }
+
         if prefixes.contains(ALL_METRICS) {
             prefixes = BTreeSet::from([ALL_METRICS]);
         }
+
         let prefixes: Vec<String> = prefixes.into_iter().map(str::to_owned).collect();
+
         // Running clients learn of another temporality only through another id.
         let mark = if temporality == Temporality::Cumulative {
             "cumulative,"
@@ -130,6 +135,7 @@ impl ClientSubscription {
         let id = crc32c::crc32c(
             format!("{mark}{instance_id},{interval_ms},{}", prefixes.join(",")).as_bytes(),
         );
+
         Self {
             id: id.cast_signed(),
             prefixes,
@@ -163,6 +169,7 @@ mod tests {
             .iter()
             .map(|settings| subscription(settings).unwrap())
             .collect();
+
         ClientSubscription::new(
             &all,
             Temporality::Delta,
@@ -182,6 +189,7 @@ mod tests {
                 ("match", "client_id=payments"),
             ],
         ]);
+
         assert_eq!(
             (found.prefixes.join(" ").as_str(), found.interval_ms),
             ("a b c", 1000)

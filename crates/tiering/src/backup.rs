@@ -90,6 +90,7 @@ impl Backup {
         let generation = decoder.number()?;
         let position = decoder.number()?;
         let taken_at_ms = decoder.number()?;
+
         Some(Self {
             generation,
             position,
@@ -108,6 +109,7 @@ impl Backup {
         let Some(object) = store.bucket().get(&key).await? else {
             return Ok(());
         };
+
         if let Some(stored) =
             Self::decode(subject, &object.bytes).filter(|it| it.generation < generation)
         {
@@ -117,12 +119,14 @@ impl Backup {
                 ..stored
             }
             .encode(subject);
+
             store
                 .writable()
                 .await?
                 .put_if(&key, bytes, Some(&object.version))
                 .await?;
         }
+
         Ok(())
     }
 
@@ -185,11 +189,13 @@ impl BackupWriter {
     pub async fn write(&mut self, store: &Store, backup: &Backup) -> Result<(), TieringError> {
         let mut hasher = DefaultHasher::new();
         hasher.write(&backup.content);
+
         let hash = hasher.finish();
         let former_doubt_count = std::mem::replace(&mut self.doubt_count, store.doubt_count());
         self.written.take_if(|(.., at)| {
             at.elapsed() >= REFRESH_INTERVAL || former_doubt_count != self.doubt_count
         });
+
         if self
             .written
             .as_ref()
@@ -197,6 +203,7 @@ impl BackupWriter {
         {
             return Ok(());
         }
+
         let former = match self.written.take() {
             Some((_, version, _)) => Some(version),
             None => self.replaceable(store, backup).await?,
@@ -211,6 +218,7 @@ impl BackupWriter {
         self.written = Some((hash, version, Instant::now()));
         self.behind = None;
         self.is_after_start = false;
+
         Ok(())
     }
 
@@ -225,6 +233,7 @@ impl BackupWriter {
         let Some(object) = store.bucket().get(&key).await? else {
             return Ok(None);
         };
+
         let stored = match Backup::decode(self.subject, &object.bytes) {
             Some(stored) if stored.generation > backup.generation => {
                 return Err(TieringError::TakenOver);
@@ -232,6 +241,7 @@ impl BackupWriter {
             Some(stored) if stored.generation == backup.generation => stored,
             _ => return Ok(Some(object.version)),
         };
+
         let is_ahead = stored.position > backup.position;
         let wants_copy = match self.behind {
             Some((since, is_kept)) => !is_kept && (!is_ahead || since.elapsed() >= LAG_MAX),
@@ -240,6 +250,7 @@ impl BackupWriter {
                     || (self.is_after_start && stored.content != backup.content)
             }
         };
+
         if wants_copy {
             let stem = store.key(&format!("kept/{}.", self.subject.name()));
             let copy = format!("{stem}{}", stored.taken_at_ms);
@@ -248,14 +259,18 @@ impl BackupWriter {
                 copy,
                 "kept the former backup, in case the disks of this cluster are older"
             );
+
             if let Err(error) = prune_kept(store, &stem, backup.taken_at_ms).await {
                 tracing::warn!(%error, "cannot delete old copies of a backup");
             }
+
             self.behind = Some((Instant::now(), true));
         }
+
         if !is_ahead {
             return Ok(Some(object.version));
         }
+
         self.behind.get_or_insert((Instant::now(), false));
         Err(TieringError::Local(format!(
             "{key} is newer than what this broker has; if that lasts, the disks are older than the bucket: go on \
@@ -275,10 +290,12 @@ async fn prune_kept(store: &Store, stem: &str, now_ms: i64) -> Result<(), Tierin
         .filter(|time_ms| *time_ms < now_ms - KEPT_FOR_MS)
         .collect();
     old.pop_last();
+
     for time_ms in old {
         store
             .remove(BucketRemoval::old_backup(format!("{stem}{time_ms}")))
             .await?;
     }
+
     Ok(())
 }

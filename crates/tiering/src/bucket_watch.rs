@@ -86,6 +86,7 @@ impl BucketWatch {
             let Some(manager) = manager.upgrade() else {
                 return;
             };
+
             let mut interval = services
                 .config()
                 .task_interval
@@ -95,22 +96,28 @@ impl BucketWatch {
             if awaits_renewal || self.awaits_others() {
                 interval = LOOK_INTERVAL_MIN;
             }
+
             let pause = if result.is_ok() {
                 interval
             } else {
                 backoff.next_pause().min(interval)
             };
+
             if result.is_ok() || services.store.get().is_none() {
                 backoff.reset();
             }
+
             manager.note_mismatch(self.mismatch().filter(|_| result.is_ok()));
+
             if awaits_renewal {
                 manager.note_wait(self.renewal_problem());
             } else {
                 manager.note_look(result);
             }
+
             drop(manager);
             services.downloads.tidy_indexes();
+
             let _ = timeout(pause, services.look_again.notified()).await;
         }
     }
@@ -140,11 +147,14 @@ impl BucketWatch {
         let services = Arc::clone(&self.services);
         let store = services.store.get().ok_or(TieringError::NotReady)?;
         store.owner().await?;
+
         if store.claim().is_read_only {
             return Ok(());
         }
+
         let bucket = store.writable().await?;
         let probes = store.key(&format!("probes/{}", self.services.node_id));
+
         if !services.is_checked.load(Ordering::Acquire) {
             // A new name each time, because the writes of a failed check may still arrive.
             self.has_probed = true;
@@ -153,6 +163,7 @@ impl BucketWatch {
             services.is_checked.store(true, Ordering::Release);
         } else if self.has_probed {
             store.remove(BucketRemoval::probes(probes)).await?;
+
             let folder = epoch_folder(store, self.services.node_id);
             let names = store.bucket().list(&folder).await?.objects;
             for epoch in names
@@ -168,13 +179,16 @@ impl BucketWatch {
                     )))
                     .await?;
             }
+
             self.has_probed = false;
         }
+
         if !self.has_written_epoch {
             let key = epoch_key(store, self.services.node_id, self.broker_epoch);
             store.writable().await?.put(&key, "\n".into()).await?;
             self.has_written_epoch = true;
         }
+
         self.look_for_others(store).await
     }
 
@@ -195,11 +209,13 @@ impl BucketWatch {
             {
                 sighting = Some(Sighting::Seen);
             }
+
             sightings.insert(
                 (broker.id, broker.epoch),
                 sighting.unwrap_or(Sighting::MissingSince(Instant::now())),
             );
         }
+
         self.others = sightings;
         Ok(())
     }

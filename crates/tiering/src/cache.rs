@@ -78,6 +78,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         let entry = self.entries.get_mut(&key)?;
         entry.used = Instant::now();
         entry.is_passed = false;
+
         match &entry.content {
             Err(RemoteError::Unavailable(_)) if entry.arrived.elapsed() >= RETRY_PAUSE => None,
             Err(RemoteError::Damaged(_)) if entry.arrived.elapsed() >= DAMAGE_PAUSE => None,
@@ -116,6 +117,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
                 .filter(|entry| !entry.is_passed)
                 .map(|entry| entry.size_bytes)
         };
+
         needed().sum::<u64>() + size_bytes <= self.size_bytes_max / 2
             && needed().count() < self.count_max / 2
     }
@@ -123,6 +125,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     /// Makes room for a download, and returns whether it may begin. [`Self::finish`] then has to follow.
     pub(crate) fn begin(&mut self, key: K, expected_bytes: u64) -> bool {
         self.remove(key);
+
         let has_room = self.make_room(expected_bytes);
         if has_room {
             self.set(
@@ -132,6 +135,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
                 PROTECTION,
             );
         }
+
         has_room
     }
 
@@ -142,6 +146,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
             self.remove(key);
             self.make_room(size_bytes);
             self.set(key, content, size_bytes, PROTECTION);
+
             if is_awaited {
                 self.note_awaited(key);
             }
@@ -195,6 +200,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     ) {
         let now = Instant::now();
         self.size_bytes += size_bytes;
+
         let entry = Entry {
             content,
             size_bytes,
@@ -204,6 +210,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
             is_passed: false,
             is_awaited: false,
         };
+
         self.entries.insert(key, entry);
     }
 
@@ -218,6 +225,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         if self.has_room(size_bytes, 1) {
             return true;
         }
+
         let evictable = self
             .entries
             .iter()
@@ -226,6 +234,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
             .map(|(key, entry)| (!entry.is_passed, entry.used, *key))
             .collect();
         by_use.sort_unstable();
+
         for (.., key) in by_use {
             // A little more than is needed, so that not every download has to sort.
             if self.has_room(
@@ -234,8 +243,10 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
             ) {
                 break;
             }
+
             self.remove(key);
         }
+
         self.has_room(size_bytes, 1)
     }
 }
@@ -254,13 +265,16 @@ mod tests {
             assert_eq!(cache.get(key), Some(Err(RemoteError::Downloading)));
             cache.finish(key, Ok(key), 10);
         }
+
         assert!(!cache.begin(3, 10));
         assert_eq!(cache.pass(2), Some(2));
         assert!(cache.begin(3, 10));
         assert_eq!((cache.get(1), cache.get(2)), (Some(Ok(1)), None));
+
         advance(PROTECTION).await;
         assert!(cache.begin(4, 10));
         assert_eq!((cache.get(1), cache.size_bytes()), (None, 20));
+
         cache.finish(3, Ok(3), 10);
         cache.note_served(3);
         advance(RETURN_TIME).await;
@@ -272,8 +286,10 @@ mod tests {
         let mut cache = Cache::<i32, ()>::new(20, 10);
         let error = RemoteError::Unavailable("down".into());
         assert!(cache.begin(1, 100) && !cache.begin(2, 1));
+
         cache.finish(1, Err(error.clone()), 0);
         assert_eq!(cache.get(1), Some(Err(error)));
+
         advance(RETRY_PAUSE).await;
         assert_eq!(cache.get(1), None);
     }

@@ -92,6 +92,7 @@ impl Downloads {
             .disk
             .open_files_max()
             .map_or(4096, |all| (all / 16).clamp(1, 4096));
+
         Self {
             manifests: Mutex::new(Cache::new(indexes_bytes / 4 * 3, usize::MAX / 2)),
             indexes: Mutex::new(Cache::new(indexes_bytes / 4, usize::MAX / 2)),
@@ -109,9 +110,11 @@ impl Downloads {
     ) -> SemaphorePermit<'_> {
         loop {
             let permit = self.lookups.acquire().await.expect("never closed");
+
             if cache.lock().make_room(0) {
                 return permit;
             }
+
             // Those that fill this cache may need the other one before they are done.
             drop(permit);
             sleep(RETRY_PAUSE).await;
@@ -126,6 +129,7 @@ impl Downloads {
                 .is_none_or(|at| at.failure().is_some() || !has_room(at.recent_space(), 0)),
             None => cached.arrived.elapsed() >= MEMORY_CHUNK_TIME,
         };
+
         let mut chunks = self.chunks.lock();
         chunks.remove_where(is_in_the_way);
         chunks.remove_idle(CHUNK_IDLE_MAX);
@@ -155,13 +159,16 @@ impl TieredReplica {
         if let Some(content) = entries.get(key) {
             return content;
         }
+
         if entries.begin(key, ENTRY_BYTES + expected_bytes) {
             drop(entries);
+
             let this = Arc::clone(self);
             let download = download(Arc::clone(self));
             self.services.spawn(async move {
                 let result = download.await;
                 this.note_download(end, result.as_ref().map(drop));
+
                 let size_bytes = ENTRY_BYTES
                     + result
                         .as_ref()
@@ -172,11 +179,13 @@ impl TieredReplica {
                 cache(&this.services.downloads)
                     .lock()
                     .finish(key, content, size_bytes);
+
                 this.partition
                     .upgrade()
                     .inspect(|partition| partition.wake_watchers());
             });
         }
+
         Err(RemoteError::Downloading)
     }
 
@@ -186,6 +195,7 @@ impl TieredReplica {
             RemoteCount::FetchErrors,
             &result,
         );
+
         match result {
             Ok(()) => drop(
                 self.damage
@@ -214,6 +224,7 @@ impl TieredReplica {
                 size_bytes,
             ))
         };
+
         self.cached(
             |all| &all.manifests,
             self.key,
@@ -229,6 +240,7 @@ impl TieredReplica {
             .downloads
             .lookup(&self.services.downloads.manifests)
             .await;
+
         remote
             .manifest()
             .await?
@@ -248,6 +260,7 @@ impl TieredReplica {
             .manifests
             .lock()
             .replace(self.key, Arc::clone(&cached), size_bytes);
+
         cached
     }
 
@@ -269,6 +282,7 @@ impl TieredReplica {
                 return Err(TieringError::Outdated);
             }
         }
+
         result
     }
 
@@ -284,10 +298,12 @@ impl TieredReplica {
                 .await;
             let index = this.remote()?.index(&segment).await;
             drop(permit);
+
             let index = this.unless_deleted(segment.id, index).await?;
             let size_bytes = index.memory_bytes();
             Ok((index, size_bytes))
         };
+
         let key = (self.key, segment.id);
         self.cached(
             |all| &all.indexes,
@@ -321,10 +337,12 @@ impl TieredReplica {
         let downloads = &self.services.downloads;
         let size_bytes = entry.size_bytes as usize;
         downloads.quota.take(size_bytes).await;
+
         let permit = downloads.memory.take(size_bytes).await;
         let key = remote.chunk_key(segment, entry.offsets.start);
         let bytes = self.unless_deleted(segment, remote.get(&key).await).await?;
         self.count(RemoteCount::FetchBytes, bytes.len());
+
         let offline = || TieringError::Local("the replica is offline".to_owned());
         let partition = self.partition.upgrade().ok_or_else(offline)?;
         let directory = Arc::clone(partition.directory());
@@ -334,11 +352,13 @@ impl TieredReplica {
             if content.len() != size_bytes || checksum(&content) != entry.checksum {
                 return Err(TieringError::Damaged(key));
             }
+
             Ok(
                 write_unnamed(&this.services.environment, &partition, &content)
                     .map(|file| Chunk::new(&content, file)),
             )
         };
+
         // The permit stays here, so that a disk that hangs does not keep it.
         let stored = directory
             .unless_failed(directory.pools().fetches.run(store))
@@ -354,6 +374,7 @@ impl TieredReplica {
             ),
             Err(error) => {
                 tracing::debug!(%error, "keeping downloaded records in memory");
+
                 (
                     Chunk::new(
                         &bytes,
@@ -366,6 +387,7 @@ impl TieredReplica {
                 )
             }
         };
+
         Ok((
             CachedChunk {
                 chunk: Arc::new(chunk),
@@ -388,9 +410,11 @@ fn write_unnamed(
     } = environment;
     let directory = partition.directory();
     let _reading = directory.reading();
+
     if !has_room(directory.read_space(&**disk)?, bytes.len() as u64) {
         return Err(io::ErrorKind::StorageFull.into());
     }
+
     // A start removes files with this suffix.
     let path = partition
         .reader()
@@ -399,5 +423,6 @@ fn write_unnamed(
     let file = disk.open(&path, OpenMode::CreateNew)?;
     disk.remove_file(&path)?;
     file.write_vectored_at(&[IoSlice::new(bytes)], 0)?;
+
     Ok(file)
 }

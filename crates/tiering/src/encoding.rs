@@ -38,6 +38,7 @@ impl Encoder {
                 self.0.push(rest as u8 | 0x80);
                 rest >>= 7;
             }
+
             self.0.push(rest as u8);
         }
     }
@@ -71,6 +72,7 @@ impl<'a> Decoder<'a> {
             .iter()
             .rev()
             .fold(0_u64, |bits, byte| bits << 7 | u64::from(byte & 0x7f));
+
         ((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed())
             .try_into()
             .ok()

@@ -78,6 +78,7 @@ impl RemoteLogManager {
     pub fn start(options: RemoteLogManagerOptions) -> Arc<Self> {
         let services = Arc::new(Services::new(&options));
         let watch = BucketWatch::new(Arc::clone(&services), options.broker_epoch);
+
         let manager = Arc::new(Self {
             bucket: options.bucket,
             cluster_id: options.cluster_id,
@@ -87,6 +88,7 @@ impl RemoteLogManager {
             is_waiting: AtomicBool::new(false),
             mismatch: Mutex::new(None),
         });
+
         let image = options.image.load();
         manager.follow(&image, image.topics().map(|topic| topic.id));
         services.spawn(watch.run(Arc::downgrade(&manager)));
@@ -95,17 +97,20 @@ impl RemoteLogManager {
             Arc::downgrade(&manager),
             Arc::clone(&services),
         ));
+
         services.spawn(keep_collecting(
             Arc::downgrade(&manager),
             Arc::clone(&services),
         ));
         services.spawn(keep_gathering(Arc::clone(&services)));
+
         manager.services.spawn(async move {
             loop {
                 sleep(TIDY_INTERVAL).await;
                 services.downloads.tidy_chunks();
             }
         });
+
         manager
     }
 
@@ -124,6 +129,7 @@ impl RemoteLogManager {
             .quota
             .0
             .set(config.fetch_bytes_per_second);
+
         if services.store.get().is_none()
             && let Some(claim) = image.bucket_claim(&self.cluster_id)
         {
@@ -131,9 +137,11 @@ impl RemoteLogManager {
                 Store::of_broker(Arc::clone(&self.bucket), claim, image.bucket_tokens())
             });
         }
+
         if let Some(tokens) = services.store.get().and_then(|store| store.tokens.as_ref()) {
             tokens.set(image.bucket_tokens());
         }
+
         self.add_replicas(topics, |partition| {
             is_or_was_tiered(partition) || partition.may_have_backup()
         });
@@ -155,6 +163,7 @@ impl RemoteLogManager {
         let Some(replicas) = self.services.replicas.upgrade() else {
             return;
         };
+
         for topic in topics {
             let of_topic = (topic, PartitionIndex(0))..=(topic, PartitionIndex(i32::MAX));
             let mut tiered = self.tiered.lock();
@@ -167,7 +176,9 @@ impl RemoteLogManager {
                     .upgrade()
                     .is_none_or(|partition| partition.is_closed())
             });
+
             closed.for_each(drop);
+
             for partition in replicas
                 .topic_by_id(topic)
                 .iter()
@@ -196,9 +207,11 @@ impl RemoteLogManager {
             progress: Mutex::default(),
             damage: Mutex::default(),
         });
+
         partition
             .reader()
             .set_remote_log(Arc::new(RemoteReader(Arc::clone(&replica))));
+
         self.services.spawn(
             ReplicaTask {
                 replica: Arc::clone(&replica),
@@ -206,6 +219,7 @@ impl RemoteLogManager {
             }
             .run(),
         );
+
         replica
     }
 
@@ -228,12 +242,14 @@ impl RemoteLogManager {
                 .lock()
                 .clone()
                 .filter(|_| !self.is_waiting.load(Ordering::Relaxed));
+
             if is_replaced {
                 Some(TieringError::TakenOver)
             } else {
                 problem
             }
         });
+
         let tails = self.services.tails.lock();
         BucketStatus {
             tail_upload_problem: tails.upload_problem.as_ref().map(TieringError::to_string),
@@ -264,6 +280,7 @@ impl RemoteLogManager {
             .replicas
             .upgrade()
             .and_then(|replicas| replicas.expiry_time_ms());
+
         match self.services.delete_delay_ms() {
             0 => i64::MAX,
             delay_ms => now_ms.map_or(i64::MIN, |now_ms| now_ms.saturating_sub(delay_ms)),
@@ -342,6 +359,7 @@ impl RemoteLogManager {
                 )
             })
         };
+
         (
             self.replicas().into_iter().filter_map(of_topic).collect(),
             &self.services.totals,
@@ -356,11 +374,13 @@ impl RemoteLogManager {
 
     pub(crate) fn note_look(&self, result: Result<(), TieringError>) {
         self.is_waiting.store(false, Ordering::Relaxed);
+
         let bucket = &self.bucket;
         let before = std::mem::replace(&mut *self.problem.lock(), result.clone().err());
         let is_news = |error: &TieringError| {
             matches!(before, None | Some(TieringError::NotReady)) || error.needs_operator()
         };
+
         match &result {
             Ok(()) if before.is_some() => {
                 let claim = self.services.store.get().map(|store| store.claim());
@@ -391,6 +411,7 @@ impl TieredReplica {
         let progress = self.progress.lock();
         let progress = Some(&*progress).filter(|progress| progress.epoch == epoch);
         let remote = progress.and_then(|progress| progress.remote.clone());
+
         let is_readable =
             |end: Offset| reader.has_remote_records() && end > reader.log_start_offset();
         let damage = self
@@ -399,6 +420,7 @@ impl TieredReplica {
             .clone()
             .filter(|(end, _)| is_readable(*end))
             .map(|(_, error)| error);
+
         let gap = remote
             .as_ref()
             .and_then(|remote| remote.gap.clone())
@@ -406,12 +428,14 @@ impl TieredReplica {
         let problem = gap
             .map(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))
             .or(damage);
+
         let config = partition.config();
         let is_forgotten = !config.remote_storage_enable
             && !config.remote_log_delete_on_disable
             && reader.has_remote_records();
         let problem =
             problem.or((is_forgotten && epoch.is_some()).then_some(TieringError::NotTiered));
+
         let (delete_lag_segments, delete_lag_bytes) =
             progress.map_or((0, 0), |progress| progress.delete_lag);
         let now_ms = self.services.environment.clock.now_ms();

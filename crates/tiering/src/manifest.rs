@@ -132,11 +132,13 @@ impl LocalLog {
                 .get(at + 1)
                 .map_or(end, |it| it.1)
                 .min(self.epochs.get(own + 1).map_or(self.end, |it| it.1));
+
             // Nodes that come back from a backup use epochs a second time, from other offsets on.
             let floor = comparable_from.max(self.local_base);
             (own_start.max(floor) == floor.max(*start) && own_start.max(*start) < end)
                 .then_some(end)
         };
+
         // Records whose epochs one side has forgotten are deleted, or were compared earlier.
         epochs
             .iter()
@@ -157,6 +159,7 @@ pub(crate) fn epochs_in(epochs: &Epochs, offsets: &Range<Offset>) -> Epochs {
     let entries = epochs[first..]
         .iter()
         .map(|(epoch, start)| (*epoch, offsets.start.max(*start)));
+
     entries
         .take_while(|(_, start)| *start < offsets.end)
         .collect()
@@ -187,6 +190,7 @@ fn note_cleared(
             .entry(epoch)
             .and_modify(|known| *known = end.max(*known))
             .or_insert(end);
+
         if cleared.len() > CLEARED_EPOCHS_MAX {
             cleared.pop_first();
         }
@@ -298,12 +302,14 @@ impl Manifest {
             .partition_point(|segment| segment.offsets.end <= offsets.start);
         let mut rest = self.segments[first..].iter().peekable();
         let mut next = offsets.start;
+
         std::iter::from_fn(move || {
             let from = Some(next).filter(|next| *next < offsets.end)?;
             if let Some(segment) = rest.next_if(|segment| segment.offsets.start <= from) {
                 next = segment.offsets.end;
                 return Some(Ok(segment));
             }
+
             next = rest
                 .peek()
                 .map_or(offsets.end, |segment| segment.offsets.start);
@@ -373,6 +379,7 @@ impl Manifest {
         if self.is_backup {
             return log.local_base;
         }
+
         let local = log.local_base.max(log.start)..self.common_end(log);
         self.segments_in(local.clone())
             .find_map(Result::err)
@@ -390,12 +397,14 @@ impl Manifest {
         self.offsets.end = uploaded_end;
         self.raise_start(start);
         self.take_back(log);
+
         // Records that were deleted on purpose leave no gap, although other leaders still had these offsets.
         if let Some(cleared_end) = self.cleared_end(log).filter(|end| self.offsets.end < *end) {
             self.adopt_epochs(log);
             self.raise_start(cleared_end);
             self.take_back(log);
         }
+
         // Whatever else is missing before the local records can no longer be uploaded.
         self.offsets.end = self.offsets.end.max(log.local_base);
         self.leader_epoch = leader_epoch;
@@ -431,12 +440,14 @@ impl Manifest {
     fn cleared_end(&self, log: &LocalLog) -> Option<Offset> {
         let known = epoch_ends(&log.epochs, log.end)
             .filter_map(|(epoch, end)| Some(end.min(*self.cleared.get(&epoch)?)));
+
         // A log forgets the epochs of the records that it deletes.
         let forgotten = self
             .cleared
             .values()
             .max()
             .map(|end| log.epochs.first().map_or(*end, |first| first.1.min(*end)));
+
         known
             .chain(forgotten)
             .max()
@@ -448,9 +459,11 @@ impl Manifest {
     pub(crate) fn distrust(&mut self, log: &LocalLog) {
         self.offsets.start = self.offsets.start.min(log.start.max(log.local_base));
         self.forget_cleared();
+
         let trusted_end = log.local_base.clamp(self.offsets.start, self.offsets.end);
         self.set_aside_from(trusted_end);
         self.offsets.end = trusted_end;
+
         for (segment, epochs) in self
             .set_aside
             .iter_mut()
@@ -472,9 +485,11 @@ impl Manifest {
                     ..segment.clone()
                 });
             }
+
             let epochs = epochs_in(&self.epochs, &segment.offsets);
             self.set_aside.push((segment, epochs));
         }
+
         self.epochs.retain(|(_, start)| *start < end);
     }
 
@@ -484,6 +499,7 @@ impl Manifest {
         let end = &mut self.offsets.end;
         self.set_aside
             .sort_by_key(|(segment, _)| segment.offsets.start);
+
         self.set_aside.retain(|(segment, epochs)| {
             let common_end = log
                 .common_end(epochs, segment.offsets.end)
@@ -491,11 +507,13 @@ impl Manifest {
             if !(segment.offsets.start..common_end).contains(end) {
                 return true;
             }
+
             self.segments.push(RemoteSegment {
                 offsets: *end..common_end,
                 ..segment.clone()
             });
             *end = common_end;
+
             common_end < segment.offsets.end
         });
     }
@@ -527,14 +545,18 @@ impl Manifest {
             if segment.offsets.end > start && !retention.expires(segment) {
                 break;
             }
+
             retention.excess_bytes = retention
                 .excess_bytes
                 .and_then(|it| it.checked_sub(segment.size_bytes()));
             start = start.max(segment.offsets.end);
         }
+
         self.raise_start(start.max(self.offsets.start));
+
         // These records may never have been uploaded.
         note_cleared(&mut self.cleared, &[(self.leader_epoch, start)], start);
+
         // They expire from the front, too, in case their leader returns.
         let mut front = self
             .cleared
@@ -548,6 +570,7 @@ impl Manifest {
             } else {
                 Offset(0)
             });
+
             expires
         });
     }
@@ -575,6 +598,7 @@ impl Manifest {
         let is_deleted = self.offsets.end <= log.start;
         let has_same_end =
             own_end.epoch.is_none() || own_end == LogEnd::of(self.offsets.end, &log.epochs);
+
         self.offsets.start <= log.start
             && self.offsets.end <= log.end
             && (is_deleted || has_same_end)
@@ -590,6 +614,7 @@ impl Manifest {
         if !self.is_backup_of(log) || offsets.end < self.offsets.end {
             self.set_aside_from(self.offsets.start);
         }
+
         self.offsets = offsets;
         self.segments = segments;
         self.is_backup = true;
@@ -602,6 +627,7 @@ impl Manifest {
         self.raise_start(self.offsets.end);
         self.remove_set_aside(|_| true);
         self.offsets = start..start;
+
         if std::mem::take(&mut self.is_backup) {
             // The log has deleted none of these records.
             self.cleared.clear();

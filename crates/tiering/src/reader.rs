@@ -57,6 +57,7 @@ impl RemoteReader {
             .ok_or(TieringError::Outdated)?
             .reader()
             .leader_epoch_at(last);
+
         let cached = replica.manifest()?;
         // An operator may have mended the manifest.
         let has_old_gap = cached.arrived.elapsed() >= DAMAGE_PAUSE
@@ -64,12 +65,14 @@ impl RemoteReader {
                 .manifest
                 .segments_in(offset..offset.plus(1))
                 .any(|it| it.is_err());
+
         if cached.manifest.offsets.start <= offset
             && cached.manifest.agrees_at(last, epoch)
             && !has_old_gap
         {
             return Ok(cached);
         }
+
         if cached.arrived.elapsed() >= RETRY_PAUSE {
             replica
                 .services
@@ -77,8 +80,10 @@ impl RemoteReader {
                 .manifests
                 .lock()
                 .remove(replica.key);
+
             replica.manifest()?;
         }
+
         Err(TieringError::Outdated.into())
     }
 
@@ -89,14 +94,17 @@ impl RemoteReader {
             if cached.arrived.elapsed() < RETRY_PAUSE {
                 return Ok(None);
             }
+
             self.0
                 .services
                 .downloads
                 .manifests
                 .lock()
                 .remove(self.0.key);
+
             return self.0.manifest().and(Err(RemoteError::Downloading));
         };
+
         let index = self.0.index(segment)?;
         let entry = index
             .chunks_in(offset..offset.plus(1))
@@ -123,6 +131,7 @@ impl RemoteReader {
     fn pass(&self, key: ChunkKey) -> bool {
         let mut chunks = self.0.services.downloads.chunks.lock();
         let passed = chunks.pass(key);
+
         // The next download may need its memory.
         if passed
             .as_ref()
@@ -131,6 +140,7 @@ impl RemoteReader {
             chunks.remove(key);
             return false;
         }
+
         passed.is_some_and(|cached| cached.arrived.elapsed() < QUICK_READER_TIME)
     }
 
@@ -141,13 +151,16 @@ impl RemoteReader {
             if count == 0 {
                 return;
             }
+
             let Ok(index) = self.0.index(segment) else {
                 // The chunks of later segments are too far ahead, unless this one is small.
                 count = count.saturating_sub(1 + (segment.stored_bytes >> 22) as usize);
                 continue;
             };
+
             for entry in index.chunks_in(offsets).take(count) {
                 count -= 1;
+
                 if downloads
                     .chunks
                     .lock()
@@ -155,6 +168,7 @@ impl RemoteReader {
                 {
                     continue;
                 }
+
                 let is_busy = !downloads.memory.has_room(entry.size_bytes as usize)
                     || downloads.quota.0.blocked_until().is_some();
                 if is_busy
@@ -165,6 +179,7 @@ impl RemoteReader {
                 {
                     return;
                 }
+
                 // Whoever needs it learns of an error.
                 drop(self.0.chunk(segment.id, entry));
             }
@@ -188,15 +203,18 @@ impl RemoteLog for RemoteReader {
             .next()
             .expect("an index covers its segment");
         let end = entry.offsets.end.min(offsets.end);
+
         // A reader within a chunk has not just arrived there, and may not be the one that has read the chunk before.
         let before = self
             .key_before(manifest, offset)
             .filter(|_| offset == entry.offsets.start);
         let reads_on = before.is_some_and(|before| self.pass(before));
         let cached = self.0.chunk(segment.id, entry);
+
         if reads_on {
             self.read_ahead(manifest, end..local_base, AHEAD_MAX);
         }
+
         let key = (self.0.key, segment.id, entry.offsets.end);
         let chunks = &self.0.services.downloads.chunks;
         let chunk = Arc::clone(
@@ -205,6 +223,7 @@ impl RemoteLog for RemoteReader {
                 .chunk,
         );
         chunks.lock().note_served(key);
+
         Ok((chunk, end))
     }
 
@@ -243,10 +262,12 @@ impl RemoteLog for RemoteReader {
                     return Ok(true);
                 }
             }
+
             if offsets.end == segment.stored_end && index.last_stable_offset >= range.end {
                 return Ok(true);
             }
         }
+
         Ok(false)
     }
 
@@ -269,6 +290,7 @@ impl RemoteLog for RemoteReader {
                 return Ok(Some(chunk.offsets.start.max(offsets.start)));
             }
         }
+
         Ok(None)
     }
 
@@ -285,6 +307,7 @@ impl RemoteLog for RemoteReader {
         if let Some(known) = self.0.progress.lock().next_data.get(offset, local_base) {
             return known;
         }
+
         let found = self.search_data(offset, local_base);
         if found == Err(RemoteError::Downloading) {
             self.0
@@ -296,6 +319,7 @@ impl RemoteLog for RemoteReader {
                 .services
                 .spawn(Self(Arc::clone(&self.0)).await_data(offset, local_base));
         }
+
         found
     }
 }
@@ -356,6 +380,7 @@ impl RemoteReader {
                 }
             }
         }
+
         Ok(None)
     }
 
@@ -369,7 +394,9 @@ impl RemoteReader {
                 found => break found,
             }
         };
+
         let known = &mut self.0.progress.lock().next_data;
+
         match found {
             Ok(found) => known.set(offset, local_base, Some(found)),
             Err(_) => known.forget(offset),

@@ -57,6 +57,7 @@ impl ManifestChange {
     /// Whether it may unlist `segment`, given the manifest after the change.
     fn may_unlist(&self, segment: &RemoteSegment, changed: &Manifest) -> bool {
         let is_before_start = segment.offsets.end <= changed.offsets.start;
+
         match self {
             Self::Upload(_) | Self::BackupClaim(_) | Self::Sweep => false,
             Self::NewBackup(..) => segment.offsets.end <= changed.offsets.end,
@@ -87,12 +88,14 @@ impl UnlistedSegments {
         else {
             return;
         };
+
         let end = self
             .segments
             .iter()
             .map(|segment| segment.offsets.end)
             .max()
             .unwrap_or(start);
+
         tracing::info!(
             %topic_partition,
             reason = %self.reason,
@@ -115,6 +118,7 @@ pub(crate) fn change_manifest(
 ) -> Result<UnlistedSegments, TieringError> {
     let reason = change.reason();
     let mut segments: Vec<RemoteSegment> = manifest.listed().cloned().collect();
+
     match &change {
         ManifestChange::Claim(epoch) => manifest.fit(log, *epoch),
         ManifestChange::ClaimAfterBackup(epoch) => {
@@ -141,8 +145,10 @@ pub(crate) fn change_manifest(
         ManifestChange::RemoteStorageDisabled => manifest.clear(log.start),
         ManifestChange::Sweep => {}
     }
+
     let still_listed: HashSet<SegmentId> = manifest.listed().map(|segment| segment.id).collect();
     segments.retain(|segment| !still_listed.contains(&segment.id));
+
     if let Some(segment) = segments
         .iter()
         .find(|segment| !change.may_unlist(segment, manifest))
@@ -152,6 +158,7 @@ pub(crate) fn change_manifest(
             segment.id
         )));
     }
+
     Ok(UnlistedSegments { reason, segments })
 }
 
@@ -188,6 +195,7 @@ impl BucketRemoval {
                 "a manifest lists {segment}, or may still do so"
             )));
         }
+
         Ok(Self(Objects::UnlistedSegment(
             partition.segment_folder(segment),
         )))
@@ -256,6 +264,7 @@ impl Store {
                             .await?
                     }
                 }
+
                 tracing::debug!(reason = %"obsolete-tails", key, "deleted temporary copies from the bucket");
             }
             // The token is still the other cluster's.
@@ -263,6 +272,7 @@ impl Store {
                 let Some(object) = self.bucket().get(&key).await? else {
                     return Ok(());
                 };
+
                 let kept = self.key(&format!("kept/{}", key.trim_start_matches(&self.key(""))));
                 self.bucket().put(&kept, object.bytes).await?;
                 self.bucket().delete(std::slice::from_ref(&key)).await?;
@@ -278,6 +288,7 @@ impl Store {
             Objects::Probes(folder) => self.delete_objects_in(&folder).await?,
             Objects::FormerEpoch(key) => self.writable().await?.delete(&[key]).await?,
         }
+
         Ok(())
     }
 
@@ -289,6 +300,7 @@ impl Store {
             // The manifest goes first, so that it does not list what is gone. If the store refuses to delete it, the
             // records still go.
             result = result.and(self.delete_objects_in(partition).await);
+
             let segments = stream::iter(self.bucket().list(partition).await?.folders);
             let delete = |name: String| async move {
                 self.delete_objects_in(&format!("{partition}/{name}")).await
@@ -298,6 +310,7 @@ impl Store {
                 result = result.and(deleted);
             }
         }
+
         result
     }
 
@@ -311,6 +324,7 @@ impl Store {
         if !keys.is_empty() {
             self.writable().await?.delete(&keys).await?;
         }
+
         Ok(())
     }
 }

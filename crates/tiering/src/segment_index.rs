@@ -65,6 +65,7 @@ impl SegmentIndex {
             self.last_stable_offset.0,
             self.offsets().map_or(0, |offsets| offsets.start.0),
         ]);
+
         out.list(&self.chunks, |out, it| {
             out.numbers([
                 it.offsets.end.0,
@@ -74,6 +75,7 @@ impl SegmentIndex {
                 it.checksum.into(),
             ]);
         });
+
         out.list(&self.aborted, |out, it| {
             out.numbers([
                 it.producer_id.0,
@@ -82,6 +84,7 @@ impl SegmentIndex {
                 it.last_stable_offset.0,
             ]);
         });
+
         seal(Self::KIND, &out.0)
     }
 
@@ -95,6 +98,7 @@ impl SegmentIndex {
             let offsets =
                 Some(end..Offset(from.number()?)).filter(|offsets| !offsets.is_empty())?;
             end = offsets.end;
+
             Some(ChunkEntry {
                 offsets,
                 data_end: Offset(from.number()?),
@@ -103,6 +107,7 @@ impl SegmentIndex {
                 checksum: from.number()?,
             })
         })?;
+
         let aborted = from.list(|from| {
             Some(AbortedTransaction {
                 producer_id: ProducerId(from.number()?),
@@ -111,6 +116,7 @@ impl SegmentIndex {
                 last_stable_offset: Offset(from.number()?),
             })
         })?;
+
         from.0.is_empty().then_some(Self {
             chunks,
             aborted,

@@ -98,6 +98,7 @@ impl Services {
         let manifests = budget
             .map_or(usize::MAX, |it| it.remote_indexes_bytes / MANIFEST_BYTES)
             .clamp(2, 32);
+
         Self {
             node_id: options.replicas.node_id(),
             downloads: Downloads::new(&config, &environment, manifests),
@@ -141,6 +142,7 @@ impl Services {
         if !self.guards_bucket() {
             return false;
         }
+
         let config = self.effective.load_full();
         let mut selection = self.selection.lock();
         if !Arc::ptr_eq(&selection.config, &config) {
@@ -149,6 +151,7 @@ impl Services {
                 config,
             };
         }
+
         selection
             .patterns
             .as_ref()
@@ -283,7 +286,9 @@ impl TieredReplica {
         else {
             return;
         };
+
         let topic_partition = partition.topic_partition();
+
         if *error == TieringError::NotReady
             || warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL)
         {

@@ -39,6 +39,7 @@ pub(crate) async fn retrying<T, F: Future<Output = Result<T, TieringError>>>(
         }
         sleep(pause).await;
     }
+
     attempt().await
 }
 
@@ -113,6 +114,7 @@ impl Store {
         if self.claim.is_read_only {
             return Err(TieringError::ReadOnly);
         }
+
         let is_known = || {
             self.owner
                 .lock()
@@ -122,15 +124,19 @@ impl Store {
         if !is_recent && !self.is_taken_over() {
             let asked_at = Instant::now();
             let (_, objection) = try_join(self.owner(), self.check_token()).await?;
+
             // A broker that waits for a renewal must not miss it.
             if objection == Some(TieringError::NotReady) && !self.is_taken_over() {
                 return Err(TieringError::NotReady);
             }
+
             *self.token_check.lock() = Some((asked_at, objection));
         }
+
         if self.is_taken_over() {
             return Err(TieringError::TakenOver);
         }
+
         match self.recent_token_check().filter(|_| is_known()) {
             Some(None) => Ok(&*self.bucket),
             Some(Some(objection)) => Err(objection),
@@ -199,16 +205,19 @@ impl Store {
                 format!("{OWNER} with the text {}", self.claim.generation),
             )
         };
+
         if !is_own {
             let bucket = &self.bucket;
             let key = self.key(&expected);
             let remedy = "use the rsm.config settings with which the cluster was restored, or put the object back";
             return Err(BucketError::Unsuitable(format!("{bucket} lacks {key}: {remedy}")).into());
         }
+
         let mut owner = self.owner.lock();
         *owner = (*owner)
             .filter(|(_, known)| *known > generation)
             .or(Some((asked_at, generation)));
+
         Ok((generation, object.map(|object| object.version)))
     }
 
@@ -335,6 +344,7 @@ impl RemotePartition {
         let Some(object) = self.store.bucket.get(&key).await? else {
             return Ok(None);
         };
+
         Ok(Some((
             Manifest::decode(&object.bytes).ok_or(TieringError::Damaged(key))?,
             object.version,
@@ -353,12 +363,14 @@ impl RemotePartition {
         if manifest.generation > self.store.claim.generation {
             return Err(TieringError::TakenOver);
         }
+
         if !manifest.is_ordered() {
             // Nobody could read it again.
             return Err(TieringError::Forbidden(
                 "the segments of the new manifest are out of order".to_owned(),
             ));
         }
+
         manifest.generation = self.store.claim.generation;
         manifest.write_count = manifest.write_count.wrapping_add(1);
         Ok(self
@@ -408,6 +420,7 @@ impl RemotePartition {
             epochs,
             producer_snapshot: Bytes::new(),
         };
+
         let mut damage = None;
         for (skipped_count, segment) in manifest
             .restorable()
@@ -417,22 +430,27 @@ impl RemotePartition {
             if let Some(damage) = damage.take_if(|_| skipped_count > SKIPPED_SEGMENTS_MAX) {
                 return Err(damage);
             }
+
             let key = self.snapshot_key(segment.id);
             let Some(object) = self.store.bucket.get(&key).await? else {
                 damage.get_or_insert(TieringError::Missing(key));
                 continue;
             };
+
             let found = LogState {
                 offset: segment.stored_end,
                 producer_snapshot: object.bytes,
                 ..state.clone()
             };
+
             if !found.producer_snapshot.is_empty() && found.is_valid() {
                 state = found;
                 break;
             }
+
             damage.get_or_insert(TieringError::Damaged(key));
         }
+
         match damage {
             Some(damage) if state.offset == log_start_offset => Err(damage),
             damage => Ok((state, damage)),
@@ -448,10 +466,12 @@ impl RemotePartition {
             let Some((folder, name)) = key.split_once('/') else {
                 return;
             };
+
             if let Some(id) = SegmentId::parse(folder) {
                 segments.entry(id).or_default().add(name, size_bytes);
             }
         };
+
         self.store.bucket.walk(&self.folder, &mut note).await?;
         Ok(segments)
     }
@@ -467,6 +487,7 @@ impl RemotePartition {
             .bucket
             .walk(&self.segment_folder(segment), &mut note)
             .await?;
+
         Ok(objects)
     }
 

@@ -94,6 +94,7 @@ pub(crate) fn continuation(tails: &[Tail], mut end: LogEnd) -> Vec<&Tail> {
         let Some(next) = fitting.max_by_key(|tail| (tail.leader_epoch, tail.offsets.end)) else {
             return chosen;
         };
+
         end = LogEnd::of(next.offsets.end, &next.epochs);
         chosen.push(next);
     }
@@ -109,6 +110,7 @@ pub(crate) fn batches_in(batches: &Bytes, offsets: &Range<Offset>) -> Bytes {
             start = end;
         }
     }
+
     batches.slice(start..end)
 }
 

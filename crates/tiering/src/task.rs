@@ -60,11 +60,14 @@ impl ReplicaTask {
         let mut failures = 0;
         while !self.partition.is_closed() {
             let before = self.circumstances();
+
             // Boxed, so that a task that waits is small.
             let result = Box::pin(self.round(&mut leadership, &mut restoring)).await;
+
             if self.circumstances() != before {
                 continue;
             }
+
             // A round or two may fail around each change of the leader.
             if let (Err(error), 2..) = (&result, failures) {
                 let message = match self.partition.restoring_epoch() {
@@ -74,13 +77,17 @@ impl ReplicaTask {
                     }
                     None => "cannot upload or delete segments; retrying",
                 };
+
                 self.replica.warn(error, message);
             }
+
             failures = if result.is_err() { failures + 1 } else { 0 };
+
             let has_more = result == Ok(Backlog::More);
             self.replica.progress.lock().problem = result
                 .err()
                 .filter(|error| *error != TieringError::NotReady);
+
             let until = Instant::now() + self.pause(failures);
             // Any change of a topic wakes all of its tasks.
             while !has_more
@@ -118,11 +125,13 @@ impl ReplicaTask {
                 .copy_max_age
                 .map_or(Duration::from_hours(24), |age| age / 8),
         );
+
         let may_restore = self.partition.reader().is_unconfirmed()
             && self.partition.config().remote_storage_enable;
         if may_restore || self.partition.restoring_epoch().is_some() {
             pause = pause.min(RESTORING_PAUSE_MAX);
         }
+
         // Partitions that have started together drift apart.
         pause - jitter(pause / 10, &*services.environment.randomness)
     }
@@ -142,6 +151,7 @@ impl ReplicaTask {
             .store
             .get()
             .map_or(0, |store| store.doubt_count());
+
         let known = leadership
             .as_ref()
             .map(|it| (it.epoch(), it.duty, it.doubt_count));
@@ -149,6 +159,7 @@ impl ReplicaTask {
             *leadership = epoch.map(|epoch| Leadership::new(epoch, duty, doubt_count));
             *self.replica.progress.lock() = Progress::of(epoch);
         }
+
         if let Some(epoch) = self.partition.restoring_epoch() {
             let restored = self.restore(epoch, restoring).await;
             self.replica.count_attempt(
@@ -158,6 +169,7 @@ impl ReplicaTask {
             );
             return restored.map(|()| Backlog::None);
         }
+
         if duty != Duty::Tiering {
             return match leadership {
                 Some(leadership) if !self.replica.services.only_reads() => {
@@ -169,17 +181,21 @@ impl ReplicaTask {
                 }
             };
         }
+
         if config.remote_storage_enable && !reader.was_tiered() && !reader.is_unconfirmed() {
             self.on_disk(|partition| partition.change_log(|log| log.begin_tiering()))
                 .await?;
         }
+
         if config.remote_storage_enable && reader.lacks_first_snapshot() {
             self.restore_first_snapshot().await?;
         }
+
         // The local start of a follower may be higher, and must not outlast a return to tiering.
         if epoch.is_some() && self.partition.gives_up_remote_records() {
             self.give_up_remote_records().await?;
         }
+
         match leadership {
             Some(leadership) if self.replica.services.only_reads() => {
                 self.follow_owner(leadership.epoch()).await?
@@ -187,13 +203,16 @@ impl ReplicaTask {
             Some(leadership) => return self.use_bucket(leadership).await,
             None => self.follow().await?,
         }
+
         Ok(Backlog::None)
     }
 
     /// The round of a leader in a cluster that owns the bucket.
     async fn use_bucket(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
         self.note_log_end();
+
         let is_checked = self.replica.services.is_checked.load(Ordering::Acquire);
+
         match leadership.duty {
             Duty::None => Ok(Backlog::None),
             _ if !is_checked => Err(TieringError::NotReady),
@@ -238,6 +257,7 @@ impl ReplicaTask {
         if start <= self.partition.reader().log_start_offset() {
             return Ok(());
         }
+
         self.remove_records(move |partition| {
             let is_current = partition.leader_epoch() == Some(epoch);
             is_current.then(|| Removal::RemoteRetention {
@@ -245,6 +265,7 @@ impl ReplicaTask {
             })
         })
         .await?;
+
         self.partition.wake_watchers();
         Ok(())
     }
@@ -257,12 +278,14 @@ impl ReplicaTask {
                 .await?;
             self.partition.wake_watchers();
         }
+
         Ok(())
     }
 
     /// Follows the retention of the cluster that owns the bucket.
     async fn follow_owner(&self, epoch: LeaderEpoch) -> Result<(), TieringError> {
         let permit = self.replica.services.manifests.acquire().await;
+
         let mut manifest = self
             .replica
             .remote()?
@@ -270,8 +293,10 @@ impl ReplicaTask {
             .await?
             .map(|(manifest, _)| manifest)
             .unwrap_or_default();
+
         let reader = self.partition.reader();
         manifest.fit(&LocalLog::of(reader), epoch);
+
         let start = manifest.offsets.start.min(reader.first_base_offset());
         self.replica.progress.lock().remote = Some(manifest.summary());
         drop((manifest, permit));

@@ -103,6 +103,7 @@ impl Store {
         let key = self.key(TOKEN);
         let before = known.get();
         let object = self.bucket().get(&key).await?;
+
         let parse = |bytes: &[u8]| {
             let mut words = str::from_utf8(bytes).ok()?.split_whitespace();
             let generation = words.next()?.parse::<u32>().ok()?;
@@ -113,6 +114,7 @@ impl Store {
                 words.next().map(str::parse::<i64>).transpose().ok()?,
             ))
         };
+
         let parsed = object.as_ref().map(|object| parse(&object.bytes));
         let current = parsed
             .flatten()
@@ -126,6 +128,7 @@ impl Store {
             (claimed_ms.is_some() && !was_claimed).into(),
             Ordering::AcqRel,
         );
+
         let mut newest = known.newest.subscribe();
         let is_explained = before.explain(token)
             || timeout(
@@ -134,12 +137,14 @@ impl Store {
             )
             .await
             .is_ok();
+
         let objection = match token {
             _ if parsed == Some(None) => Some(TieringError::ForeignToken(key)),
             _ if is_explained => None,
             Some(_) => Some(TieringError::ForeignToken(key)),
             None => Some(TieringError::MissingToken(key)),
         };
+
         known
             .doubt_count
             .fetch_add(objection.is_some().into(), Ordering::AcqRel);
@@ -187,6 +192,7 @@ impl Store {
         let Some(known) = &self.tokens else {
             return Ok(None);
         };
+
         let stored = self.read_token(known).await?;
         let is_old = known.is_inherited() && known.at_start.explain(stored.token);
         Ok(stored
@@ -205,14 +211,18 @@ impl Services {
         is_claim: bool,
     ) -> Result<(), TieringError> {
         store.owner().await?;
+
         if store.is_taken_over() {
             return Err(TieringError::TakenOver);
         }
+
         let stored = store.read_token(known).await?;
         let tokens = known.get();
+
         if let Some(objection) = stored.objection.clone().filter(|_| !is_claim) {
             return Err(objection);
         }
+
         let token = match tokens.current {
             // Another token would disown a write of this one that is still under way.
             Some(current) if stored.objection.is_none() && stored.token != tokens.current => {
@@ -231,14 +241,17 @@ impl Services {
                     .renew(request)
                     .await
                     .map_err(TieringError::Local)?;
+
                 new_token
             }
         };
+
         let now_ms = self.environment.clock.now_ms();
         let distrust = self
             .config()
             .retry_backoff_max
             .saturating_mul(DISTRUST_PAUSES);
+
         // The cluster may have been stopped since, in order to rebuild its quorum.
         let time_for_leaders =
             |ms: i64| Duration::from_millis(now_ms.abs_diff(ms)).min(known.started.elapsed());
@@ -248,6 +261,7 @@ impl Services {
         store
             .write_token(token, claimed_ms, stored.version.as_ref())
             .await?;
+
         store.forget_token_check();
         self.look_again.notify_one();
         Ok(())
@@ -263,22 +277,27 @@ impl Services {
         let known = store.tokens.as_ref().ok_or(TieringError::ReadOnly)?;
         let stored = store.read_token(known).await?;
         let is_foreign = matches!(stored.objection, Some(TieringError::ForeignToken(_)));
+
         // No rebuild of the quorum helps a cluster that was taken over.
         if is_foreign && !store.is_taken_over() {
             check_claim(self, replicas).await?;
         }
+
         if stored.objection.is_none() || only_validates {
             return Ok(stored.objection);
         }
+
         if is_foreign {
             self.distrust_uploads(store, &stored).await?;
         }
+
         // Another broker may complete the renewal first.
         if let Err(error) = self.renew_token(store, known, true).await
             && store.read_token(known).await?.objection.is_some()
         {
             return Err(error);
         }
+
         tracing::warn!("an operator has claimed the bucket for this cluster");
         Ok(stored.objection)
     }
@@ -290,12 +309,15 @@ impl Services {
         stored: &StoredToken,
     ) -> Result<(), TieringError> {
         store.owner().await?;
+
         if store.is_taken_over() {
             return Err(TieringError::TakenOver);
         }
+
         for key in store.tail_keys().await? {
             store.remove(BucketRemoval::foreign_tails(key)).await?;
         }
+
         let token = stored
             .token
             .unwrap_or_else(|| self.environment.randomness.uuid());
@@ -320,6 +342,7 @@ pub(crate) async fn keep_renewing(services: Arc<Services>) {
             sleep(interval.min(Duration::from_secs(1))).await;
             continue;
         };
+
         let pause = match std::mem::take(&mut is_first) {
             true if known.is_inherited() => 2 * interval,
             true => Duration::ZERO,
@@ -332,11 +355,13 @@ pub(crate) async fn keep_renewing(services: Arc<Services>) {
         {
             continue;
         }
+
         // The look at the bucket reports what lasts, and two brokers may well try at once.
         let renewed = services.renew_token(store, known, false).await;
         if let Err(error) = &renewed {
             tracing::debug!(%error, "cannot renew the token of the bucket");
         }
+
         *services.renewal_problem.lock() = renewed.err();
     }
 }

@@ -24,12 +24,14 @@ pub(crate) fn to_der(bytes: &[u8], data: Data) -> Option<Vec<u8>> {
 
 fn rewritten(element: Any<'_>, data: Data, depth_left: usize) -> Option<Vec<u8>> {
     let depth_left = depth_left.checked_sub(1)?;
+
     if element.header.is_primitive() {
         return element.to_der_vec().ok();
     }
     if is_octet_string(&element) {
         return as_primitive(&element, &joined(&element, depth_left)?);
     }
+
     let content = match children(&element)?.as_slice() {
         [kind, content] if is_data(kind) && data == Data::Rewritten => {
             let inner = rewritten(
@@ -40,6 +42,7 @@ fn rewritten(element: Any<'_>, data: Data, depth_left: usize) -> Option<Vec<u8>>
             let string = Any::from_tag_and_data(Tag::OctetString, &inner)
                 .to_der_vec()
                 .ok()?;
+
             [
                 kind.to_der_vec().ok()?,
                 Any::new(content.header.clone(), &string)
@@ -65,6 +68,7 @@ fn rewritten(element: Any<'_>, data: Data, depth_left: usize) -> Option<Vec<u8>>
             children.collect::<Option<Vec<_>>>()?.concat()
         }
     };
+
     Any::new(element.header, &content).to_der_vec().ok()
 }
 
@@ -76,6 +80,7 @@ pub(crate) fn children<'a>(element: &Any<'a>) -> Option<Vec<Any<'a>>> {
         (rest, child) = Any::from_ber(rest).ok()?;
         children.push(child);
     }
+
     Some(children)
 }
 
@@ -84,6 +89,7 @@ fn joined(string: &Any<'_>, depth_left: usize) -> Option<Vec<u8>> {
     if string.header.is_primitive() {
         return Some(string.data.to_vec());
     }
+
     let mut bytes = Vec::new();
     for piece in children(string)? {
         bytes.extend(joined(
@@ -91,6 +97,7 @@ fn joined(string: &Any<'_>, depth_left: usize) -> Option<Vec<u8>> {
             depth_left.checked_sub(1)?,
         )?);
     }
+
     Some(bytes)
 }
 

@@ -29,6 +29,7 @@ impl CertifiedHosts {
             hosts.names.extend(host_name::names(&certificate));
             hosts.addresses.extend(host_name::addresses(&certificate));
         }
+
         Ok(hosts)
     }
 

@@ -38,10 +38,12 @@ impl CertifiedKeys {
         let Some(store) = &options.keys else {
             return Ok(None);
         };
+
         let keys = stores::keys(store, options.key_password.as_deref())?.into_iter();
         let certified = keys
             .map(|entry| certify(entry, provider).map(Arc::new))
             .collect::<Result<_, _>>();
+
         certified
             .map(|keys| Some(Self(keys)))
             .map_err(|reason| stores::bad(store, reason))
@@ -58,12 +60,14 @@ impl CertifiedKeys {
         if allowed.distinguished && allowed.alternative {
             return Ok(());
         }
+
         if self.0.len() != newer.0.len() {
             return Err(TlsError::NameChange(NameChangeError::KeyCount {
                 old: self.0.len(),
                 new: newer.0.len(),
             }));
         }
+
         for (old, new) in self.own().zip(newer.own()) {
             let [old_name, new_name] =
                 [&old, &new].map(|certificate| distinguished_name::text(certificate.subject()));
@@ -73,6 +77,7 @@ impl CertifiedKeys {
                     new: new_name,
                 }));
             }
+
             let names = host_name::alternatives(&new);
             let missing = host_name::alternatives(&old)
                 .iter()
@@ -83,6 +88,7 @@ impl CertifiedKeys {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -100,9 +106,11 @@ impl CertifiedKeys {
             .0
             .iter()
             .filter(|key| key.key.choose_scheme(schemes).is_some());
+
         if self.0.len() == 1 {
             return supported.next().cloned();
         }
+
         let flaws = |key: &&Arc<CertifiedKey>| {
             let chain: Vec<_> = key
                 .cert
@@ -115,6 +123,7 @@ impl CertifiedKeys {
             let is_valid = chain.first().is_some_and(|own| is_valid_at(own, now));
             (!permits_purpose, !is_valid, !is_asked_for(&chain))
         };
+
         supported.min_by_key(flaws).cloned()
     }
 }
@@ -169,6 +178,7 @@ fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, S
         let content = trust::parse(certificate).map_err(|_| StoreError::MalformedCertificate)?;
         parsed.push((certificate, content));
     }
+
     // The library does not say why it refuses a key.
     let key = load(
         &entry.key,
@@ -182,10 +192,12 @@ fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, S
                 .map(|(_, content)| signatures::describe_key(content.public_key())),
         )
     })?;
+
     let own_key = key.public_key().ok_or(StoreError::UnknownKey)?;
     let own = parsed
         .iter()
         .find(|(_, content)| content.public_key().raw == own_key.as_ref());
+
     let mut last = own.ok_or(StoreError::KeyWithoutCertificate)?;
     let mut chain: Vec<CertificateDer<'static>> = vec![last.0.clone()];
     let now = UnixTime::now();
@@ -195,6 +207,7 @@ fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, S
         let named = parsed.iter().filter(|(it, content)| {
             !chain.contains(it) && CanonicalName::of(content.subject()) == name
         });
+
         // A renewed CA has the name of its predecessor. Only the signature tells them apart, or the dates if the key
         // has stayed.
         let issuers = named.filter_map(|issuer| {
@@ -204,17 +217,21 @@ fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, S
                 &provider.signature_verification_algorithms,
             );
             let flaws = (verified.is_err(), !is_valid_at(&issuer.1, now));
+
             // A root needs no issuer, but another CA may vouch for it, too.
             let is_useless =
                 verified == Err(SignatureError::Invalid) || is_root && flaws != (false, false);
             (!is_useless).then_some((flaws, issuer))
         });
+
         let Some((_, issuer)) = issuers.min_by_key(|(flaws, _)| *flaws) else {
             break;
         };
+
         chain.push(issuer.0.clone());
         last = issuer;
     }
+
     Ok(CertifiedKey::new(chain, key))
 }
 
@@ -230,6 +247,7 @@ fn load<'a>(
         let PrivateKeyDer::Pkcs8(key) = key else {
             return Err(error);
         };
+
         // A foreign public half is refused.
         let found = certificates.find_map(|certificate| {
             let public = &certificate.public_key().subject_public_key.data;
@@ -253,6 +271,7 @@ fn with_public_half(key: &[u8], public: &[u8]) -> Option<Vec<u8>> {
     }
     .to_der()
     .ok()?;
+
     PrivateKeyInfoRef::new(key.algorithm, OctetStringRef::new(&complete).ok()?)
         .to_der()
         .ok()

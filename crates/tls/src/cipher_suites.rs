@@ -65,6 +65,7 @@ fn cryptography() -> CryptoProvider {
         ring::kx_group::SECP256R1,
         ring::kx_group::SECP384R1,
     ];
+
     CryptoProvider {
         kx_groups,
         ..ring::default_provider()
@@ -74,13 +75,16 @@ fn cryptography() -> CryptoProvider {
 /// The cryptography with the given cipher suites in the given order; with all if there are none.
 pub(crate) fn provider(names: &[String]) -> Result<CryptoProvider, TlsError> {
     let all = cryptography();
+
     if names.is_empty() {
         return Ok(all);
     }
+
     let cipher_suites = names
         .iter()
         .map(|name| suite(&all, name.trim()))
         .collect::<Result<_, _>>()?;
+
     Ok(CryptoProvider {
         cipher_suites,
         ..all
@@ -97,6 +101,7 @@ fn suite(provider: &CryptoProvider, name: &str) -> Result<SupportedCipherSuite, 
             .iter()
             .find(|suite| suite.suite() == *wanted)
     });
+
     suite.copied().ok_or_else(|| {
         let supported: Vec<_> = NAMES.iter().map(|(_, java, _)| *java).collect();
         TlsError::CipherSuite(name.to_owned(), supported.join(", "))
@@ -111,6 +116,7 @@ pub(crate) fn versions(
     if names.is_empty() {
         return Ok(rustls::ALL_VERSIONS.to_vec());
     }
+
     let mut versions = Vec::new();
     for name in names {
         match name.trim() {
@@ -120,6 +126,7 @@ pub(crate) fn versions(
             other => return Err(TlsError::Protocol(other.to_owned())),
         }
     }
+
     if versions.is_empty() {
         Err(TlsError::Protocol(names.join(",")))
     } else {
@@ -139,6 +146,7 @@ mod tests {
     fn every_suite_has_a_name() {
         let suites = cryptography().cipher_suites;
         assert_eq!(suites.len(), NAMES.len());
+
         for (suite, java, openssl) in NAMES {
             for name in [java, openssl] {
                 assert_eq!(

@@ -24,6 +24,7 @@ impl TlsOptions {
                 password: text(&format!("{kind}.password")),
             })
         };
+
         let keys = match text("ssl.keystore.certificate.chain") {
             Some(certificates) => Some(Store::Pem {
                 certificates,
@@ -31,6 +32,7 @@ impl TlsOptions {
             }),
             None => file("ssl.keystore"),
         };
+
         let trust = match text("ssl.truststore.certificates") {
             Some(certificates) => Some(Store::Pem {
                 certificates,
@@ -38,6 +40,7 @@ impl TlsOptions {
             }),
             None => file("ssl.truststore"),
         };
+
         let list = |name| {
             setting(name)
                 .unwrap_or_default()
@@ -47,9 +50,11 @@ impl TlsOptions {
                 .map(str::to_owned)
                 .collect()
         };
+
         if trust.is_none() && system_roots()?.is_empty() {
             return Err(TlsError::NoSystemRoots);
         }
+
         Ok(Self {
             keys,
             key_password: text("ssl.key.password"),

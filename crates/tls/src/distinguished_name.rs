@@ -36,8 +36,10 @@ pub(crate) fn text(name: &X509Name<'_>) -> String {
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let id = attribute.attr_type().to_id_string();
     let value = attribute.attr_value();
+
     // No kind of value has a larger one.
     let tag = u8::try_from(value.tag().0).unwrap_or_default();
+
     match KEYWORDS.iter().find(|(known, _)| *known == id) {
         // Java decodes all of them as UTF-8, also those that are not.
         Some((_, keyword)) if TEXT_TAGS.contains(&tag) => {
@@ -68,6 +70,7 @@ pub(crate) fn decoded(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
                 .0
                 .iter()
                 .map(|unit| u16::from_be_bytes(*unit));
+
             char::decode_utf16(units).collect::<Result<_, _>>().ok()
         }
         Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),
@@ -104,13 +107,16 @@ impl CanonicalName {
                     text: decoded(attribute).map(|text| normalized(&text)),
                 },
             };
+
             (attribute.attr_type().as_bytes().to_vec(), value)
         };
+
         let mut parts: Vec<Vec<_>> = name
             .iter_rdn()
             .map(|part| part.iter().map(canonical).collect())
             .collect();
         parts.iter_mut().for_each(|part| part.sort());
+
         Self(parts)
     }
 
@@ -121,6 +127,7 @@ impl CanonicalName {
         if self.0.starts_with(&base.0) {
             return Some(true);
         }
+
         let mut parts = self.0.iter().zip(&base.0);
         let differs = parts.any(|(own, base)| {
             ascii_texts(own)
@@ -142,8 +149,10 @@ fn ascii_texts(part: &[(Vec<u8>, CanonicalValue)]) -> Option<BTreeSet<(&[u8], &s
         if text.contains(|character| !(' '..='~').contains(&character)) {
             return None;
         }
+
         texts.insert((id.as_slice(), text.as_str()));
     }
+
     Some(texts)
 }
 
@@ -169,5 +178,6 @@ fn escaped(value: &str) -> String {
             _ => text.push(character),
         }
     }
+
     text
 }

@@ -136,10 +136,13 @@ impl ServerSettings {
                 builder.with_client_cert_verifier(Arc::new(ClientVerifier { trust, client_auth }))
             }
         };
+
         let mut config =
             builder.with_cert_resolver(Arc::clone(&keys) as Arc<dyn ResolvesServerCert>);
+
         // As with Java, the server chooses the cipher suite.
         config.ignore_client_order = true;
+
         let config = Arc::new(config);
         ServerConnection::new(Arc::clone(&config))?;
         Ok(Self { config, keys })
@@ -200,6 +203,7 @@ pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), Tls
         ..client.clone()
     })?;
     let mut sender = Connection::from(ClientConnection::new(client, Ipv4Addr::LOCALHOST.into())?);
+
     let mut receiver =
         Connection::from(ServerConnection::new(ServerSettings::new(server)?.config)?);
     let failed = |error: std::io::Error| {
@@ -210,6 +214,7 @@ pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), Tls
         while sender.wants_write() {
             sender.write_tls(&mut flight).map_err(failed)?;
         }
+
         let mut rest = &flight[..];
         while !rest.is_empty() {
             receiver.read_tls(&mut rest).map_err(failed)?;
@@ -217,8 +222,10 @@ pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), Tls
                 .process_new_packets()
                 .map_err(TlsError::Handshake)?;
         }
+
         std::mem::swap(&mut sender, &mut receiver);
     }
+
     Ok(())
 }
 
@@ -242,6 +249,7 @@ pub fn check_server_certificate(
             servers.verify_server_cert(&chain[0], &chain[1..], &server_name(host)?, &[], now);
         verified.map_err(TlsError::Handshake)?;
     }
+
     Ok(())
 }
 
@@ -259,6 +267,7 @@ pub fn check_client_certificate(
     let now = UnixTime::since_unix_epoch(time);
     let trust = TrustStore::load(server.trust.as_ref(), &provider)?;
     let chain = chain(client, &provider, Purpose::Client, now)?;
+
     trust
         .check(&chain[0], &chain[1..], now, Purpose::Client, None)
         .map_err(TlsError::Handshake)
@@ -275,6 +284,7 @@ fn chain(
     let schemes = provider
         .signature_verification_algorithms
         .supported_schemes();
+
     Ok(keys
         .choose(&schemes, purpose, now, |_| true)
         .ok_or(TlsError::NoKeys)?
@@ -295,6 +305,7 @@ fn servers(options: &TlsOptions, provider: &CryptoProvider) -> Result<ServerVeri
         Some(store) => TrustStore::load(Some(store), provider)?,
         None => TrustStore::of_system(provider)?,
     };
+
     Ok(ServerVerifier {
         trust,
         checks_host_name: options.checks_host_name,

@@ -33,6 +33,7 @@ pub(crate) fn check(
         }
         _ => (false, Vec::new()),
     };
+
     if is_named { Ok(()) } else { Err(presented) }
 }
 
@@ -45,11 +46,13 @@ pub(crate) fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
             _ => None,
         })
         .collect();
+
     if names.is_empty() {
         // The most specific one.
         let common_name = certificate.subject().iter_common_name().last();
         names.extend(common_name.and_then(distinguished_name::decoded));
     }
+
     names
 }
 
@@ -73,6 +76,7 @@ fn address_of(name: &GeneralName<'_>) -> Option<IpAddr> {
     let GeneralName::IPAddress(bytes) = name else {
         return None;
     };
+
     <[u8; 4]>::try_from(*bytes)
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from))
@@ -85,6 +89,7 @@ pub(crate) fn covers(pattern: &str, host: &str) -> bool {
     let pattern = pattern.to_ascii_lowercase();
     let host = host.to_ascii_lowercase();
     let host = host.strip_suffix('.').unwrap_or(&host);
+
     if pattern
         .rsplit('.')
         .next()
@@ -92,6 +97,7 @@ pub(crate) fn covers(pattern: &str, host: &str) -> bool {
     {
         return false;
     }
+
     let patterns: Vec<_> = pattern.split('.').collect();
     let labels: Vec<_> = host.split('.').collect();
     patterns.len() == labels.len()
@@ -118,6 +124,7 @@ fn covers_label(pattern: &str, label: &str) -> bool {
     let Some(mut label) = label.strip_prefix(start) else {
         return false;
     };
+
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
     for part in middle.split('*') {
         match label.split_once(part) {
@@ -125,6 +132,7 @@ fn covers_label(pattern: &str, label: &str) -> bool {
             None => return false,
         }
     }
+
     label.ends_with(end)
 }
 

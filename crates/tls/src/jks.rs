@@ -67,6 +67,7 @@ impl<'a> Input<'a> {
                 ));
             }
         }
+
         self.block()
     }
 }
@@ -76,28 +77,34 @@ fn entries<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>
     let (content, digest) = bytes
         .split_last_chunk::<DIGEST_BYTES>()
         .ok_or(JksError::Truncated)?;
+
     if let Some(password) = password {
         let expected = Sha1::new()
             .chain_update(encoded(password))
             .chain_update(DIGEST_INPUT)
             .chain_update(content)
             .finalize();
+
         if expected[..] != digest[..] {
             return Err(StoreError::WrongPassword);
         }
     }
+
     let mut input = Input(content);
     input.bytes(MAGIC.len())?;
+
     let version = input.number()?;
     if !matches!(version, 1 | 2) {
         return Err(JksError::UnknownVersion(version).into());
     }
+
     let count = input.number()?;
     let mut entries = Vec::new();
     for _ in 0..count {
         let tag = input.number()?;
         let _alias = input.text()?;
         let _created = input.bytes(8)?;
+
         entries.push(match tag {
             1 => {
                 let protected = input.block()?;
@@ -111,6 +118,7 @@ fn entries<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>
             _ => return Err(JksError::UnknownEntry(tag).into()),
         });
     }
+
     Ok(entries)
 }
 
@@ -135,6 +143,7 @@ pub(crate) fn keys(
             });
         }
     }
+
     Ok(keys)
 }
 
@@ -149,6 +158,7 @@ pub(crate) fn trusted(
             Entry::Certificate(bytes) => Some(bytes),
             Entry::Key { chain, .. } => chain.first().copied(),
         });
+
     Ok(certificates
         .map(|bytes| CertificateDer::from(bytes.to_vec()))
         .collect())
@@ -165,6 +175,7 @@ fn decrypt(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, J
     if protected.encryption_algorithm.oid != KEY_PROTECTION {
         return Err(JksError::UnknownKeyProtection);
     }
+
     let encrypted = protected.encrypted_data.as_bytes();
     let (salt, encrypted) = encrypted
         .split_first_chunk::<DIGEST_BYTES>()
@@ -172,6 +183,7 @@ fn decrypt(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, J
     let (encrypted, digest) = encrypted
         .split_last_chunk::<DIGEST_BYTES>()
         .ok_or(JksError::MalformedKey)?;
+
     let password = encoded(password);
     let mut last: [u8; DIGEST_BYTES] = *salt;
     let mut key = Vec::with_capacity(encrypted.len());
@@ -183,6 +195,7 @@ fn decrypt(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, J
             .into();
         key.extend(block.iter().zip(last).map(|(byte, mask)| byte ^ mask));
     }
+
     if Sha1::new()
         .chain_update(&password)
         .chain_update(&key)
@@ -191,5 +204,6 @@ fn decrypt(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, J
     {
         return Err(JksError::WrongKeyPassword);
     }
+
     Ok(PrivatePkcs8KeyDer::from(key).into())
 }

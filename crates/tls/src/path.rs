@@ -92,6 +92,7 @@ impl TrustAnchor {
         let is_authority = (content.version().0 < X509Version::V3.0
             && content.extensions().is_empty())
             || content.is_ca();
+
         (is_authority && extensions::may_sign_certificates(&content)).then(|| Self {
             subject: CanonicalName::of(content.subject()),
             certificate: certificate.clone(),
@@ -176,6 +177,7 @@ impl PathValidator<'_> {
             comparisons_left: COMPARISONS_MAX,
             error: PathError::UnknownIssuer,
         };
+
         if search.completes(&[0]) {
             Ok(())
         } else {
@@ -199,13 +201,16 @@ impl PathValidator<'_> {
             if is_end_entity {
                 self.check_end_entity_validity(certificate)?;
             }
+
             let mut check = || {
                 extensions::check_understood(certificate)?;
+
                 match below.split_last() {
                     None => check_end_entity_usage(certificate, self.purpose)?,
                     Some((_, authorities)) => {
                         check_encoding(certificate)?;
                         self.check_authority_validity(certificate)?;
+
                         let count = authorities
                             .iter()
                             .filter(|other| !other.is_self_issued())
@@ -213,6 +218,7 @@ impl PathValidator<'_> {
                         extensions::check_authority(certificate, self.purpose, count)?;
                     }
                 }
+
                 if is_end_entity || !candidate.is_self_issued() {
                     let (of_anchor, of_others) = if is_end_entity && self.expects_dns_name {
                         (CommonName::OfServer, CommonName::OfServer)
@@ -220,6 +226,7 @@ impl PathValidator<'_> {
                         (CommonName::Ignored, CommonName::Strict)
                     };
                     name_constraints::check(anchor, certificate, of_anchor, comparisons_left)?;
+
                     for issuer in &path[..position] {
                         name_constraints::check(
                             &issuer.content,
@@ -229,10 +236,13 @@ impl PathValidator<'_> {
                         )?;
                     }
                 }
+
                 policies.process(certificate, candidate.is_self_issued(), is_end_entity)
             };
+
             check().map_err(PathError::violated_by(certificate))?;
         }
+
         Ok(())
     }
 
@@ -252,6 +262,7 @@ impl PathValidator<'_> {
         if is_valid_at(certificate, self.now) {
             return Ok(());
         }
+
         let validity = certificate.validity();
         Err(Violation::AuthorityNotValid {
             not_before: validity.not_before,
@@ -268,12 +279,14 @@ impl Search<'_> {
         let Some(issuer) = chain.last().map(|last| &candidates[*last].issuer) else {
             return false;
         };
+
         for anchor in (0..anchors.len()).filter(|anchor| anchors[*anchor].subject == *issuer) {
             match self.check(anchor, chain) {
                 Ok(()) => return true,
                 Err(error) => self.note(error),
             }
         }
+
         for next in (0..candidates.len())
             .filter(|next| candidates[*next].subject == *issuer && !chain.contains(next))
         {
@@ -281,11 +294,14 @@ impl Search<'_> {
                 self.note(PathError::TooManyIssuers);
                 return false;
             };
+
             self.issuers_left = left;
+
             if self.completes(&[chain, &[next]].concat()) {
                 return true;
             }
         }
+
         false
     }
 
@@ -301,11 +317,13 @@ impl Search<'_> {
             self.verify(issuer, index)?;
             issuer = (IssuerIndex::Candidate(index), &candidates[index].content);
         }
+
         let path: Vec<_> = chain
             .iter()
             .rev()
             .map(|index| &candidates[*index])
             .collect();
+
         self.validator
             .check_rules(&anchor, &path, &mut self.comparisons_left)
     }
@@ -327,6 +345,7 @@ impl Search<'_> {
                 self.validator.algorithms,
             )),
         };
+
         result.clone().map_err(|error| match error {
             SignatureError::Invalid => PathError::UnknownIssuer,
             SignatureError::Unsupported(reason) => PathError::UnsupportedSignature {

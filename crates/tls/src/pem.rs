@@ -27,6 +27,7 @@ impl Section<'_> {
         if self.body.contains("Proc-Type:") {
             return Err(PemError::OldEncryption);
         }
+
         let text: String = self.body.split_whitespace().collect();
         STANDARD
             .decode(text)
@@ -54,6 +55,7 @@ fn sections(text: &str) -> Result<Vec<Section<'_>>, PemError> {
         sections.push(Section { label, body });
         rest = after;
     }
+
     Ok(sections)
 }
 
@@ -66,6 +68,7 @@ pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, P
     let certificates: Vec<_> = certificates
         .map(|section| section.bytes().map(CertificateDer::from))
         .collect::<Result<_, _>>()?;
+
     if sections
         .iter()
         .any(|section| section.label == "TRUSTED CERTIFICATE")
@@ -73,11 +76,13 @@ pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, P
         if certificates.is_empty() {
             return Err(PemError::TrustSettings);
         }
+
         tracing::warn!(
             "a PEM store has certificates that are left out, because {}",
             PemError::TrustSettings
         );
     }
+
     Ok(certificates)
 }
 
@@ -97,24 +102,29 @@ pub(crate) fn keys(
             "ENCRYPTED PRIVATE KEY" => decrypt(&section.bytes()?, password)?,
             _ => continue,
         };
+
         entries.push(KeyEntry {
             key,
             certificates: certificates.clone(),
         });
     }
+
     Ok(entries)
 }
 
 fn decrypt(bytes: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, PemError> {
     let password = password.ok_or(PemError::NoPassword)?;
+
     if pkcs12::has_encrypted(bytes) {
         return pkcs12::decrypt_key(bytes, password);
     }
+
     let encrypted = EncryptedPrivateKeyInfoRef::try_from(bytes)
         .map_err(|error| PemError::MalformedKey(error.into()))?;
     if encrypted.encryption_algorithm.pbes2().is_none() {
         return Err(PemError::OldEncryption);
     }
+
     let key = encrypted
         .decrypt(password)
         .map_err(|error| PemError::Decryption(error.into()))?;
@@ -163,6 +173,7 @@ mod tests {
                 "{text}"
             );
         }
+
         let old = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAQID\n-----END RSA PRIVATE KEY-----";
         assert!(
             keys(old, "", None)

@@ -48,6 +48,7 @@ fn read(bytes: &[u8], password: &str, key_password: Option<&str>) -> Result<Pkcs
         ) if Pfx::from_der(&store).is_ok() && BmpString::from_utf8(password).is_ok() => {}
         result => return result,
     }
+
     let store = Pfx::from_der(&ber::to_der(&store, Data::Rewritten).ok_or(Error::InvalidData)?)?;
     let mut archive = Pkcs12Archive::default();
     for part in Vec::<ContentInfo>::from_der(store.auth_safe.content.value())? {
@@ -65,9 +66,11 @@ fn read(bytes: &[u8], password: &str, key_password: Option<&str>) -> Result<Pkcs
                 }
                 error => error,
             })?;
+
         archive.keys.extend(part.keys);
         archive.certs.extend(part.certs);
     }
+
     Ok(archive)
 }
 
@@ -105,11 +108,13 @@ pub(crate) fn keys(
             .certs
             .iter()
             .partition(|bag| id.is_some() && bag.local_key_id.as_deref() == id);
+
         KeyEntry {
             key: PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into(),
             certificates: own.into_iter().chain(others).map(certificate).collect(),
         }
     };
+
     Ok(archive.keys.iter().map(entry).collect())
 }
 
@@ -125,19 +130,23 @@ pub(crate) fn trusted(
             .keys
             .iter()
             .filter_map(|key| key.local_key_id.as_ref());
+
         bag.local_key_id
             .as_deref()
             .is_some_and(|id| ids.any(|key| key.as_ref() == id))
     };
+
     let marked: Vec<_> = archive
         .certs
         .iter()
         .filter(|bag| bag.trusted || is_own(bag))
         .map(certificate)
         .collect();
+
     if marked.is_empty() && archive.keys.is_empty() {
         return Ok(archive.certs.iter().map(certificate).collect());
     }
+
     Ok(marked)
 }
 

@@ -83,10 +83,12 @@ impl PrincipalRules {
                 };
                 let rule = Replacement::new(pattern, replacement, case).map_err(invalid)?;
                 parsed.push(Rule::Replace(Box::new(rule)));
+
                 after
             } else {
                 return Err(invalid(MappingRuleError::UnknownKeyword));
             };
+
             let after = after.trim_start();
             rest = match after.strip_prefix(',') {
                 Some(next) => next.trim_start(),
@@ -94,6 +96,7 @@ impl PrincipalRules {
                 None => return Err(invalid(MappingRuleError::MissingComma)),
             };
         }
+
         Ok(Self(parsed))
     }
 
@@ -105,11 +108,13 @@ impl PrincipalRules {
             let Rule::Replace(replacement) = rule else {
                 return Some(distinguished_name.to_owned());
             };
+
             // A pattern that takes too long might have matched. So no later rule may decide.
             if replacement.filter.matches_whole(distinguished_name)? {
                 return replacement.apply(distinguished_name);
             }
         }
+
         None
     }
 }

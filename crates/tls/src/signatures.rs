@@ -40,11 +40,14 @@ pub(crate) fn verify(
 ) -> Result<(), SignatureError> {
     let algorithm = &certificate.tbs_certificate.signature;
     let key = issuer.public_key();
+
     if *algorithm != certificate.signature_algorithm {
         return Err(SignatureError::Invalid);
     }
+
     let message = certificate.tbs_certificate.as_ref();
     let signature = &*certificate.signature_value.data;
+
     let unsupported = || {
         SignatureError::Unsupported(format!(
             "{} with {} is not supported",
@@ -52,9 +55,11 @@ pub(crate) fn verify(
             describe_key(key)
         ))
     };
+
     if has_unsupported_size(key) {
         return Err(unsupported());
     }
+
     let key_id = encoded(&key.algorithm);
     let signature_id = encoded(algorithm);
     let usual = algorithms.all.iter().find(|usual| {
@@ -75,6 +80,7 @@ pub(crate) fn verify(
         }
         None => None,
     };
+
     if is_valid.ok_or_else(unsupported)? {
         Ok(())
     } else {
@@ -90,6 +96,7 @@ fn encoded(algorithm: &AlgorithmIdentifier<'_>) -> Option<Vec<u8>> {
         .map(ToDer::to_der_vec)
         .transpose()
         .ok()?;
+
     Some(
         [
             algorithm.algorithm.to_der_vec().ok()?,
@@ -119,6 +126,7 @@ fn is_ecdsa_sha512(
     } else {
         return None;
     };
+
     Some(verified.is_ok())
 }
 
@@ -140,7 +148,9 @@ fn is_rsa_pss(
             .and_then(|it| key.verify_prehash(&D::digest(message), &it))
             .is_ok()
     }
+
     let (digest, salt_bytes) = pss_parameters(algorithm)?;
+
     // A key that is only for PSS may prescribe the digest, and the least length of the salt.
     if key.algorithm.algorithm == ids::OID_PKCS1_RSASSAPSS && key.algorithm.parameters.is_some() {
         let (prescribed, salt_bytes_min) = pss_parameters(&key.algorithm)?;
@@ -148,10 +158,12 @@ fn is_rsa_pss(
             return Some(false);
         }
     }
+
     let numbers = rsa_numbers(key)?;
     let [modulus, exponent] = [numbers.modulus, numbers.exponent]
         .map(|number| BoxedUint::from_be_slice_vartime(significant(number)));
     let key = rsa::PublicKey::new(modulus, exponent).ok()?;
+
     let verifiers = [
         (
             ids::OID_NIST_HASH_SHA256,
@@ -160,6 +172,7 @@ fn is_rsa_pss(
         (ids::OID_NIST_HASH_SHA384, with::<Sha384>),
         (ids::OID_NIST_HASH_SHA512, with::<Sha512>),
     ];
+
     let (_, verifier) = verifiers.iter().find(|(id, _)| *id == digest)?;
     Some(salt_bytes < signature.len() && verifier(key, salt_bytes, message, signature))
 }
@@ -167,6 +180,7 @@ fn is_rsa_pss(
 /// The digest, and the length of the salt in bytes. `None` unless the mask is made with the same digest.
 fn pss_parameters(algorithm: &AlgorithmIdentifier<'_>) -> Option<(Oid<'static>, usize)> {
     const MGF1: &str = "1.2.840.113549.1.1.8";
+
     let parameters = RsaSsaPssParams::try_from(algorithm.parameters.as_ref()?).ok()?;
     let digest = parameters.hash_algorithm_oid().to_owned();
     let mask = parameters.mask_gen_algorithm().ok()?;
@@ -216,6 +230,7 @@ pub(crate) fn has_unsupported_size(key: &SubjectPublicKeyInfo<'_>) -> bool {
 /// Names the kind of a key, with an article.
 pub(crate) fn describe_key(key: &SubjectPublicKeyInfo<'_>) -> String {
     let kind = &key.algorithm.algorithm;
+
     match (rsa_bits(key), curve(key)) {
         (Some(bits), _) if *kind == ids::OID_PKCS1_RSASSAPSS => {
             format!("an RSASSA-PSS key with {bits} bits")

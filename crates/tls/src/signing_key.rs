@@ -55,6 +55,7 @@ impl SigningKey {
         let first = pem::keys(framed.as_deref().unwrap_or(text), "", password)?
             .into_iter()
             .next();
+
         first
             .map(|entry| Self(entry.key))
             .ok_or(SigningError::NoKey)
@@ -99,6 +100,7 @@ impl SigningKey {
             }
             _ => return None,
         };
+
         p256::ecdsa::SigningKey::from_slice(key.private_key)
             .ok()
             .filter(|_| curve == P_256)

@@ -28,8 +28,10 @@ impl Format {
     fn of(bytes: &[u8]) -> Result<Self, StoreError> {
         /// Java's format for secret keys.
         const JCEKS_MAGIC: [u8; 4] = [0xCE; 4];
+
         /// The tag of a sequence, with which everything in DER begins.
         const SEQUENCE: u8 = 0x30;
+
         if bytes.starts_with(&jks::MAGIC) {
             Ok(Self::Jks)
         } else if bytes.starts_with(&JCEKS_MAGIC) {
@@ -51,6 +53,7 @@ impl Format {
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     /// A dynamic setting can name any file, also one without an end. A system's certificates take 200 KB.
     const BYTES_MAX: u64 = 16 << 20;
+
     let mut bytes = Vec::new();
     let error = match std::fs::File::open(path)
         .and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes))
@@ -59,6 +62,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
         Ok(_) => ErrorKind::FileTooLarge.into(),
         Err(error) => error,
     };
+
     Err(TlsError::Unreadable {
         path: path.to_owned(),
         error,
@@ -94,6 +98,7 @@ pub(crate) fn keys(store: &Store, key_password: Option<&str>) -> Result<Vec<KeyE
                 read(&path.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
             };
             let [key, certificates] = Store::FILES_IN_FOLDER.map(text);
+
             pem::keys(&key?, &certificates?, key_password.or(password.as_deref()))
                 .map_err(StoreError::Pem)
         }
@@ -115,6 +120,7 @@ pub(crate) fn keys(store: &Store, key_password: Option<&str>) -> Result<Vec<KeyE
         )
         .map_err(StoreError::Pem),
     };
+
     non_empty(store, keys, StoreError::NoPrivateKey)
 }
 
@@ -132,6 +138,7 @@ pub(crate) fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, Tls
         }
         Store::Pem { certificates, .. } => pem::certificates(certificates).map_err(StoreError::Pem),
     };
+
     non_empty(store, certificates, StoreError::NoTrustedCertificate)
 }
 

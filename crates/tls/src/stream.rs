@@ -109,6 +109,7 @@ impl Read for EmptyReader {
 impl TlsStream {
     pub(crate) fn new(stream: Box<dyn ByteStream>, mut connection: Connection) -> Self {
         connection.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
+
         Self {
             stream,
             connection,
@@ -135,6 +136,7 @@ impl TlsStream {
         let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
         let certificate = trust::parse(certificate).map_err(|error| invalid(error.to_string()))?;
         let name = distinguished_name::text(certificate.subject());
+
         match &self.rules {
             None => Ok(name),
             Some(rules) => rules.apply(&name).ok_or_else(|| {
@@ -162,6 +164,7 @@ impl TlsStream {
                 context,
                 following,
             };
+
             match self.connection.write_tls(&mut sending) {
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Ok(_) => {}
@@ -169,6 +172,7 @@ impl TlsStream {
                 Err(error) => return Poll::Ready(Err(error)),
             }
         }
+
         Poll::Ready(Ok(()))
     }
 
@@ -190,10 +194,12 @@ impl TlsStream {
             .saturating_add(OVERHEAD_BYTES)
             .clamp(RECEIVED_BYTES_MIN, RECEIVED_BYTES_MAX);
         self.received.reserve(limit);
+
         let result = self.stream.poll_read(context, &mut self.received, limit);
         if result.is_pending() && self.received.is_empty() {
             self.release();
         }
+
         result
     }
 
@@ -211,6 +217,7 @@ impl TlsStream {
         while self.received.has_remaining() && self.decrypted_bytes == 0 && !self.is_ended {
             let taken = self.connection.read_tls(&mut &self.received[..])?;
             self.received.advance(taken);
+
             let state = self
                 .connection
                 .process_new_packets()
@@ -218,6 +225,7 @@ impl TlsStream {
             self.decrypted_bytes = state.plaintext_bytes_to_read();
             self.is_ended = state.peer_has_closed();
         }
+
         Ok(())
     }
 
@@ -233,15 +241,18 @@ impl TlsStream {
             taken += count;
             self.decrypted_bytes -= count;
         }
+
         Ok(taken)
     }
 
     fn poll_handshake(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             ready!(self.poll_flush(context, WriteHint::Flush))?;
+
             if !self.connection.is_handshaking() {
                 return Poll::Ready(Ok(()));
             }
+
             if self.received.is_empty() && ready!(self.poll_receive(context, 0))? == 0 {
                 return Poll::Ready(Err(if self.has_received {
                     io::Error::new(
@@ -252,6 +263,7 @@ impl TlsStream {
                     io::ErrorKind::ConnectionReset.into()
                 }));
             }
+
             if !self.has_received
                 && !self
                     .received
@@ -264,11 +276,14 @@ impl TlsStream {
                     "the peer does not speak TLS",
                 )));
             }
+
             self.has_received = true;
+
             if let Err(error) = self.decrypt() {
                 self.send_own(context);
                 return Poll::Ready(Err(error));
             }
+
             // With TLS 1.3, the client sends the last message.
             let is_complete = !self.connection.is_handshaking();
             let is_tls13 = self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_3);
@@ -290,6 +305,7 @@ impl TlsStream {
             IoSlice::advance_slices(&mut rest, skipped);
             writer.write_vectored(rest)?
         };
+
         if encrypted_bytes == 0 {
             Err(io::ErrorKind::WriteZero.into())
         } else {
@@ -332,6 +348,7 @@ impl ByteStream for TlsStream {
                 )));
             }
         }
+
         let mut result = ready!(self.poll_handshake(context));
         if result.is_ok()
             && let Some(certificate) = self.connection.peer_certificates().and_then(<[_]>::first)
@@ -341,10 +358,12 @@ impl ByteStream for TlsStream {
                 Err(error) => result = Err(error),
             }
         }
+
         match &result {
             Ok(()) => self.stage = Stage::Open,
             Err(error) => self.fail(error),
         }
+
         Poll::Ready(result)
     }
 
@@ -368,6 +387,7 @@ impl ByteStream for TlsStream {
         limit: usize,
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_established(context))?;
+
         let mut count = 0;
         while count < limit {
             if self.decrypted_bytes > 0 {
@@ -377,6 +397,7 @@ impl ByteStream for TlsStream {
             if self.is_ended {
                 break;
             }
+
             if self.received.is_empty() {
                 match self.poll_receive(context, limit - count) {
                     // Kafka's frames show whether something is missing, so an end without notice does no harm.
@@ -386,19 +407,24 @@ impl ByteStream for TlsStream {
                     other => return other,
                 }
             }
+
             let decrypted = self.decrypt();
             // An alert does not wait.
             self.holds_tickets &= decrypted.is_ok();
             self.send_own(context);
+
             if let Err(error) = decrypted {
                 self.fail(&error);
+
                 // The bytes decrypted so far are good. The next read reports the error.
                 if count == 0 {
                     return Poll::Ready(Err(error));
                 }
+
                 break;
             }
         }
+
         Poll::Ready(Ok(count))
     }
 
@@ -433,15 +459,18 @@ impl ByteStream for TlsStream {
         following: WriteHint,
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_established(context))?;
+
         let total: usize = parts.iter().map(|part| part.len()).sum();
         debug_assert!(
             self.encrypted_bytes <= total,
             "a pending write is repeated with the same bytes"
         );
+
         // The tickets leave in the same write as these bytes.
         if total > 0 && std::mem::take(&mut self.holds_tickets) {
             self.encrypted_bytes = self.encrypt(parts, 0)?;
         }
+
         let mut written = 0;
         loop {
             let is_last = written + self.encrypted_bytes >= total;
@@ -451,9 +480,11 @@ impl ByteStream for TlsStream {
                 Poll::Pending if written > 0 => return Poll::Ready(Ok(written)),
                 Poll::Pending => return Poll::Pending,
             }
+
             if written >= total {
                 return Poll::Ready(Ok(written));
             }
+
             self.encrypted_bytes = self.encrypt(parts, written)?;
         }
     }
@@ -465,7 +496,9 @@ impl Drop for TlsStream {
         if self.stage != Stage::Open || self.is_abandoned {
             return;
         }
+
         self.connection.send_close_notify();
+
         // One attempt: a peer that reads nothing need not know. It must not depend on the task's remaining budget.
         let sending = tokio::task::unconstrained(poll_fn(|context| {
             self.poll_flush(context, WriteHint::Flush)

@@ -49,6 +49,7 @@ async fn write_all(stream: &mut Stream, mut bytes: &[u8]) -> io::Result<()> {
                 .await?;
         bytes = &bytes[count..];
     }
+
     Ok(())
 }
 
@@ -67,6 +68,7 @@ async fn read_exactly(stream: &mut Stream, count: usize) -> io::Result<Vec<u8>> 
             more => bytes.extend(more),
         }
     }
+
     Ok(bytes)
 }
 
@@ -91,6 +93,7 @@ impl Meeting {
         let (client_end, server_end) = plain_pair(1).await;
         let client = client.connect(host, client_end).unwrap();
         let server = server.accept(server_end);
+
         let exchange = |mut stream: Stream| async move {
             established(&mut stream)
                 .await
@@ -98,6 +101,7 @@ impl Meeting {
             write_all(&mut stream, b"x")
                 .await
                 .map_err(|error| error.to_string())?;
+
             match read(&mut stream, 1)
                 .await
                 .map_err(|error| error.to_string())?
@@ -107,6 +111,7 @@ impl Meeting {
                 _ => Err("closed".to_owned()),
             }
         };
+
         let (client, server) = tokio::join!(exchange(client), exchange(server));
         Self { client, server }
     }
@@ -119,6 +124,7 @@ impl Meeting {
             client.peer_certificate_name().is_some(),
             "a server always has a certificate"
         );
+
         server.peer_certificate_name().map(str::to_owned)
     }
 

@@ -37,6 +37,7 @@ impl TrustStore {
         let Some(store) = store else {
             return Ok(Self::new(Vec::new(), provider));
         };
+
         let certificates = stores::trusted(store)?;
         if certificates
             .iter()
@@ -44,6 +45,7 @@ impl TrustStore {
         {
             return Err(stores::bad(store, StoreError::MalformedCertificate));
         }
+
         Ok(Self::new(certificates, provider))
     }
 
@@ -81,9 +83,11 @@ impl TrustStore {
                 Violation::UnsupportedKey(signatures::describe_key(content.public_key()));
             return Err(refused(PathError::violated_by(&content)(violation), now));
         }
+
         // A certificate in the store needs this, too, because its subject becomes the principal.
         check_encoding(&content)
             .map_err(|violation| refused(PathError::violated_by(&content)(violation), now))?;
+
         if self
             .certificates
             .iter()
@@ -91,6 +95,7 @@ impl TrustStore {
         {
             return Ok(());
         }
+
         let expects_dns_name = matches!(host, Some(ServerName::DnsName(_)));
         let validator = PathValidator {
             anchors: &self.anchors,
@@ -99,6 +104,7 @@ impl TrustStore {
             expects_dns_name,
             now,
         };
+
         validator
             .validate(content, intermediates)
             .map_err(|error| refused(error, now))
@@ -114,6 +120,7 @@ impl TrustStore {
     ) -> Result<HandshakeSignatureValid, Error> {
         let certificate = parse(certificate)?;
         let public_key = SubjectPublicKeyInfoDer::from(certificate.public_key().raw);
+
         if is_tls13 {
             return verify_tls13_signature_with_raw_key(
                 message,
@@ -122,6 +129,7 @@ impl TrustStore {
                 &self.algorithms,
             );
         }
+
         let algorithms = self
             .algorithms
             .mapping
@@ -129,6 +137,7 @@ impl TrustStore {
             .find(|(scheme, _)| *scheme == proof.scheme);
         let (_, algorithms) =
             algorithms.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+
         let entity =
             RawPublicKeyEntity::try_from(&public_key).map_err(|_| CertificateError::BadEncoding)?;
         let is_proven = algorithms.iter().any(|algorithm| {
@@ -136,6 +145,7 @@ impl TrustStore {
                 .verify_signature(*algorithm, message, proof.signature())
                 .is_ok()
         });
+
         if is_proven {
             Ok(HandshakeSignatureValid::assertion())
         } else {

@@ -83,6 +83,7 @@ impl ServerCertVerifier for ServerVerifier {
         let host = self.checks_host_name.then_some(server_name);
         self.trust
             .check(end_entity, intermediates, now, Purpose::Server, host)?;
+
         if self.checks_host_name {
             host_name::check(&parse(end_entity)?, server_name).map_err(|presented| {
                 CertificateError::NotValidForNameContext {
@@ -91,6 +92,7 @@ impl ServerCertVerifier for ServerVerifier {
                 }
             })?;
         }
+
         Ok(ServerCertVerified::assertion())
     }
 

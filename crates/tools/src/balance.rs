@@ -48,6 +48,7 @@ pub fn rebalance(options: &RebalanceOptions) -> ExitCode {
         draining: BTreeSet::new(),
         timeout: Duration::from_secs(options.timeout.into()),
     };
+
     finish(block_on(async {
         let admin = &options.common.cluster.connect(CLIENT_ID).await?;
         let common = &options.common;
@@ -68,6 +69,7 @@ pub fn drain(options: &DrainOptions) -> ExitCode {
         draining: options.ids.iter().copied().collect(),
         timeout,
     };
+
     finish(block_on(async {
         let admin = &options.common.cluster.connect(CLIENT_ID).await?;
         let is_dry_run = options.common.dry_run;
@@ -81,6 +83,7 @@ pub fn drain(options: &DrainOptions) -> ExitCode {
         } else {
             return task.perform(admin, &options.common).await;
         }
+
         Ok(ExitCode::SUCCESS)
     }))
 }
@@ -100,6 +103,7 @@ fn finish(ended: Ended) -> ExitCode {
         Failure::Client(error) => Failure::text(error.message()),
         other => other,
     });
+
     end(
         ended,
         &mut Output {
@@ -146,6 +150,7 @@ async fn cancel(admin: &Admin, task: &Task, is_dry_run: bool) -> Ended {
         }
         None => say("There is no run to cancel."),
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -164,6 +169,7 @@ impl Task {
             let reasons = [plan.refusals, plan.remarks].concat().join("\n");
             return Err(Failure::text(format!("{reasons}\nNothing was changed.")));
         }
+
         // A remark names such a broker. Draining it would succeed, although its id is probably mistyped.
         if plan
             .survey
@@ -176,15 +182,19 @@ impl Task {
                 plan.remarks.join("\n")
             )));
         }
+
         if options.json {
             print_json(&report::as_json(&plan), &mut std::io::stdout())?;
             return Ok(ExitCode::SUCCESS);
         }
+
         report::show_plan(&plan, options)?;
+
         if !options.yes {
             report::show_next_step(admin, &plan, self.goal).await?;
             return Ok(ExitCode::SUCCESS);
         }
+
         // From the first change on, a signal has to lead to the cleanup.
         let signal = tokio::spawn(interrupted());
         let mut run = Run::take_over(admin, &self.draining, self.timeout).await?;
@@ -195,6 +205,7 @@ impl Task {
                 Some(Halt::Interrupted(code))
             }
         };
+
         // A second signal ends the process at once, and leaves the rest to a later run.
         tokio::select! {
             ended = self.clean_up(run, halt) => ended,
@@ -210,6 +221,7 @@ impl Task {
         options: &Common,
     ) -> Result<(), Halt> {
         cordons::set(admin, &self.draining, &plan.survey).await?;
+
         let needed = &plan.survey.paths.keys().copied().collect() - &self.draining;
         let mut idle_since = Instant::now();
         let mut has_said_why = false;
@@ -217,6 +229,7 @@ impl Task {
         loop {
             let was_idle = plan.moves.is_empty() && run.is_idle();
             let is_outdated = run.carry_out(&plan.moves, options).await?;
+
             if self.goal != Goal::Drain && !run.lost_brokers().is_empty() {
                 let lost = listed(run.lost_brokers(), ", ");
                 let text = format!(
@@ -224,6 +237,7 @@ impl Task {
                 );
                 return Err(Halt::Failed(Failure::text(text)));
             }
+
             if self.goal != Goal::Drain && !is_outdated {
                 let moved: BTreeSet<_> = plan.moves.iter().map(|it| &it.partition).collect();
                 let unmoved = plan
@@ -233,43 +247,51 @@ impl Task {
                     .filter(|it| !moved.contains(it))
                     .cloned()
                     .collect();
+
                 if plan.deferred > 0 {
                     say(
                         "Run the command again for the moves that had no room, once the brokers have deleted the \
                          replicas that left them. That takes about a minute.",
                     );
                 }
+
                 return Ok(run::elect(admin, &unmoved).await?);
             }
+
             // Topics may have been created or moved meanwhile, so only a new look says whether a drain is complete.
             let earlier = std::mem::replace(&mut plan, self.plan_again(admin, run, &needed).await?);
             plan.remarks
                 .iter()
                 .filter(|remark| !earlier.remarks.contains(remark))
                 .for_each(say);
+
             if !plan.moves.is_empty() {
                 say(format!(
                     "A new plan for the rest changes {}.",
                     counted(plan.moves.len(), "partition")
                 ));
             }
+
             let left: usize = self
                 .draining
                 .iter()
                 .filter_map(|id| plan.survey.held.get(id))
                 .sum();
+
             if self.goal == Goal::Drain && left == 0 && plan.survey.unlisted_topics.is_empty() {
                 return Ok(());
             }
             if !plan.refusals.is_empty() {
                 return Err(Halt::Failed(Failure::text(plan.refusals.join("\n"))));
             }
+
             if !was_idle {
                 idle_since = Instant::now();
             } else if plan.moves.is_empty() && self.goal == Goal::Drain {
                 if self.may_be_emptied_by_others(&plan) {
                     idle_since = Instant::now();
                     self.watch_others(admin, &plan, &mut others).await?;
+
                     if !std::mem::replace(&mut has_said_why, true) {
                         say(format!(
                             "Waiting for moves that others have started: {}.",
@@ -279,6 +301,7 @@ impl Task {
                 } else if idle_since.elapsed() > PROPAGATION_MAX {
                     return Err(Halt::Failed(incomplete(&plan, left)));
                 }
+
                 sleep(POLL * 4).await;
             }
         }
@@ -293,12 +316,14 @@ impl Task {
     ) -> Result<BalancePlan, Halt> {
         loop {
             run.check_ownership().await?;
+
             let survey = admin.survey(&self.draining).await?;
             let is_drained = self.goal == Goal::Drain
                 && self.draining.iter().all(|id| !survey.held.contains_key(id));
             if is_drained || !run.waits_for(needed, survey.paths.keys().copied().collect()) {
                 return Ok(BalancePlan::new(survey, self.goal));
             }
+
             sleep(POLL * 4).await;
         }
     }
@@ -308,6 +333,7 @@ impl Task {
         let survey = &plan.survey;
         let moving = survey.pins.iter().filter(|(_, pin)| **pin == Pin::Moving);
         let mut targets = moving.flat_map(|(at, _)| &survey.cluster.partitions[*at].replicas);
+
         let is_leaving = plan.loads.iter().any(|(id, [load, _])| {
             self.draining.contains(&id.0)
                 && survey
@@ -315,6 +341,7 @@ impl Task {
                     .get(&id.0)
                     .is_some_and(|held| *held > load.replicas)
         });
+
         is_leaving || targets.any(|replica| self.draining.contains(&replica.broker.0))
     }
 
@@ -330,11 +357,13 @@ impl Task {
             .pins
             .iter()
             .filter(|(_, pin)| **pin == Pin::Moving);
+
         let held = |at: usize| {
             plan.survey.cluster.partitions[at]
                 .brokers()
                 .any(|id| self.draining.contains(&id.0))
         };
+
         let watched: BTreeSet<_> = moving
             .filter(|(at, _)| held(**at))
             .map(|(at, _)| plan.survey.names[*at].clone())
@@ -354,6 +383,7 @@ impl Task {
 
     async fn clean_up(&self, run: Run<'_>, halt: Option<Halt>) -> Ended {
         let ids = listed(&self.draining, " ");
+
         // A run that was suspended may not have noticed yet. It must not undo what its successor has set up.
         let halt = match halt {
             None | Some(Halt::Interrupted(_)) => run.check_ownership().await.err().or(halt),
@@ -362,6 +392,7 @@ impl Task {
         let ended = match halt {
             None => {
                 run.close().await?;
+
                 match self.goal {
                     Goal::Drain => self
                         .draining
@@ -369,6 +400,7 @@ impl Task {
                         .for_each(|id| say(format!("Broker {id} holds no replicas."))),
                     Goal::Balance { .. } => say("The plan is carried out."),
                 }
+
                 return Ok(ExitCode::SUCCESS);
             }
             Some(Halt::Superseded) => {
@@ -390,12 +422,15 @@ impl Task {
             Some(Halt::Failed(failure)) => Err(failure),
             Some(Halt::Interrupted(code)) => Ok(code),
         };
+
         let cancelled = run.cancel().await;
+
         if self.goal == Goal::Drain {
             say(format!(
                 "The same command resumes the drain. `dohle drain {ids} --cancel` lifts its cordons."
             ));
         }
+
         match (ended, cancelled) {
             (Err(failure), Err(also)) => {
                 if also.message() != failure.message() {
@@ -415,9 +450,11 @@ fn incomplete(plan: &BalancePlan, left: usize) -> Failure {
     lines.extend(unlisted.map(|topic| {
         format!("The disks still hold topics that the metadata does not list, such as {topic}.")
     }));
+
     lines.push(format!(
         "The drain is not complete, with {} left.",
         counted(left, "replica")
     ));
+
     Failure::text(lines.join("\n"))
 }

@@ -47,12 +47,14 @@ async fn claim(
         )?;
         return Ok(ExitCode::SUCCESS);
     };
+
     admin.check_bucket_claim().await?;
     writeln!(out, "This cluster does not write to its bucket: {problem}.")?;
     writeln!(
         out,
         "After the claim, it does, and any other cluster that uses the same folder no longer can."
     )?;
+
     writeln!(
         out,
         "Its leaders will set aside remote records that differ from their own, and apply their retention to the rest."
@@ -61,17 +63,21 @@ async fn claim(
         out,
         "If another cluster has written there, they will also upload their local records again."
     )?;
+
     writeln!(
         out,
         "If this cluster is a copy for a test, do not go on: give it a copy of the bucket instead."
     )?;
+
     if options.dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(ExitCode::SUCCESS);
     }
+
     if !options.yes {
         confirm(input, out)?;
     }
+
     admin.claim_bucket(false).await?;
     writeln!(out, "The bucket belongs to this cluster.")?;
     Ok(ExitCode::SUCCESS)

@@ -30,6 +30,7 @@ impl Target {
     /// Prepares to connect.
     pub(crate) fn admin(&self, client_id: &str) -> Result<Admin, Failure> {
         let mut properties = optional_properties(self.command_config.as_deref())?;
+
         match (&self.bootstrap_server, &self.bootstrap_controller) {
             (Some(servers), None) => properties.set("bootstrap.servers", servers),
             (None, Some(controllers)) => properties.set("bootstrap.controllers", controllers),
@@ -39,6 +40,7 @@ impl Target {
                 ));
             }
         }
+
         prepare(&properties, client_id).map(Admin::new)
     }
 }

@@ -29,11 +29,13 @@ pub fn completion_script(shell: Shell, binary: Command) -> Vec<u8> {
         "dohle",
         &mut script,
     );
+
     if shell == Shell::Bash {
         let names = TOOLS.iter().map(|tool| format!(" {0} {0}.sh", tool.name));
         script.extend(format!("{BASH_TOOLS}{}\n", names.collect::<String>()).bytes());
         return script;
     }
+
     for tool in TOOLS {
         for ending in ["", ".sh"] {
             generate(
@@ -44,6 +46,7 @@ pub fn completion_script(shell: Shell, binary: Command) -> Vec<u8> {
             );
         }
     }
+
     script
 }
 
@@ -58,6 +61,7 @@ fn command(tool: &Tool) -> Command {
 
 fn option((name, takes, help): &Spec) -> Arg {
     let option = Arg::new(name).long(name).help(help);
+
     match takes {
         Takes::Nothing => option.action(ArgAction::SetTrue),
         Takes::Value(value) | Takes::MaybeValue(value) => {

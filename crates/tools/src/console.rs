@@ -29,12 +29,14 @@ pub(crate) fn properties_and_group(
         (former_config, "command-config"),
         ("property", "formatter-property"),
     ];
+
     for (old, new) in renamed {
         if options.has(old) && options.has(new) {
             return Err(options.usage(&format!(
                 "Options --{old} and --{new} cannot be specified together."
             )));
         }
+
         if options.has(old) {
             writeln!(
                 out,
@@ -42,8 +44,10 @@ pub(crate) fn properties_and_group(
             )?;
         }
     }
+
     let mut properties = merged(options, &["command-config", former_config], &[])?;
     let of_line = merged(options, &[], &["command-property", "consumer-property"])?;
+
     let group_of = |properties: &Properties| {
         properties
             .clone()
@@ -51,13 +55,16 @@ pub(crate) fn properties_and_group(
             .get("group.id")
             .map(str::to_owned)
     };
+
     let mut groups: BTreeSet<String> = [&properties, &of_line]
         .into_iter()
         .filter_map(group_of)
         .collect();
     properties.extend(of_line);
+
     let mut properties = properties.resolved();
     groups.extend(options.value("group")?.map(str::to_owned));
+
     if groups.len() > 1 {
         let groups = java::hash_order(groups.into_iter().collect(), |group| group);
         let named: Vec<_> = groups.iter().map(|group| format!("'{group}'")).collect();
@@ -67,6 +74,7 @@ pub(crate) fn properties_and_group(
             named.join(", ")
         )));
     }
+
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
     Ok((properties, groups.into_iter().next()))
 }
@@ -94,6 +102,7 @@ fn formatter_properties(options: &Options) -> Result<Properties, Failure> {
             properties.set(property, class);
         }
     }
+
     properties.extend(merged(options, &[], &["formatter-property", "property"])?);
     Ok(properties)
 }
@@ -169,11 +178,13 @@ impl Printing {
         if self.ends.is_none() {
             self.ends = Some(self.begin(records));
         }
+
         // A refused record is taken only once it is reported.
         if self.has_refused {
             standard_error::flush().await;
             self.has_refused = false;
         }
+
         let (written, error) = self.out.outcome().await;
         let ends = self.ends.take().unwrap_or_default().into_iter();
         let taken: Vec<_> = ends
@@ -181,8 +192,10 @@ impl Printing {
             .map(|(_, outcome)| outcome)
             .collect();
         self.count += taken.len() as u64;
+
         let Some(error) = error else { return taken };
         standard_error::write_line("Unable to write to standard out, closing consumer.".to_owned());
+
         // The reader of a closed pipe has seen enough.
         self.is_closed = error.kind() == ErrorKind::BrokenPipe;
         self.failure = (!self.is_closed).then(|| error.into());
@@ -206,6 +219,7 @@ impl Printing {
                     PrintOutcome::Refused
                 },
             ));
+
             if let Err(error) = formatted {
                 let failure = Failure::text(format!(
                     "org.apache.kafka.common.errors.SerializationException: {error}"
@@ -214,6 +228,7 @@ impl Printing {
                     self.failure = Some(failure);
                     break;
                 };
+
                 report(
                     &format!("Error processing message, {verb} this message:"),
                     &failure,
@@ -221,6 +236,7 @@ impl Printing {
                 self.has_refused = true;
             }
         }
+
         self.out.begin(text);
         ends
     }
@@ -242,10 +258,13 @@ impl Printing {
                 failure,
             );
         }
+
         standard_error::write_line(format!("Processed a total of {} messages", self.count));
+
         if let Some(failure) = &self.failure {
             report("Unknown error when running consumer:", failure);
         }
+
         ended.unwrap_or(ExitCode::SUCCESS)
     }
 }

@@ -33,6 +33,7 @@ pub(crate) fn subscription(options: &Options) -> Result<Subscription, Failure> {
     let Some(text) = options.value("include")? else {
         return Ok(Subscription::Topic(options.text("topic")?.to_owned()));
     };
+
     let filter = TopicFilter::new(text)?;
     Ok(Subscription::Matching(Box::new(move |topic| {
         filter.matches(topic)
@@ -56,9 +57,11 @@ pub(crate) async fn consume(
         Ok(ReadOutcome::TimedOut) => sink.time_out(),
         Err(error) => Err(error.into()),
     });
+
     if ended.is_err() {
         within_grace(consumer.finish_delivery(sink)).await;
     }
+
     let is_closed = tokio::select! {
         () = consumer.close(if ended.is_err() { GRACE } else { Consumer::CLOSE_TIMEOUT }) => true,
         _ = interrupted() => false,
@@ -68,5 +71,6 @@ pub(crate) async fn consume(
             "The consumer has not left its group, whose next member may read the last records again",
         );
     }
+
     ended.unwrap_or_else(Ok)
 }

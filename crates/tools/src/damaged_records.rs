@@ -105,6 +105,7 @@ impl Selection {
         let replicas: BTreeMap<_, _> = selected
             .map(|partition| (partition.index, partition.replicas))
             .collect();
+
         match self.partition {
             Some(index) if replicas.is_empty() => Err(Failure::text(format!(
                 "The topic {topic} has no partition {index}."
@@ -136,19 +137,23 @@ async fn check(
     let mut begun = admin
         .check_replicas(&options.topic, options.partition)
         .await?;
+
     let mut reported_at = Instant::now();
     let mut checked_at = Instant::now();
     let damage = loop {
         let damage = options.damage(&admin).await?;
         // A broker that restarts forgets its checks.
         begun.retain(|broker, _| damage.brokers.contains_key(broker));
+
         let pending: usize = damage.brokers.values().map(|checks| checks.pending).sum();
         let is_settled = damage.records.iter().all(|records| records.is_lost);
+
         if pending > 0 {
             checked_at = Instant::now();
         } else if is_settled || checked_at.elapsed() >= REPAIR_PATIENCE {
             break damage;
         }
+
         if pending > 0 && reported_at.elapsed() >= PROGRESS_INTERVAL {
             writeln!(
                 std::io::stderr(),
@@ -157,14 +162,17 @@ async fn check(
             )?;
             reported_at = Instant::now();
         }
+
         sleep(POLL_INTERVAL).await;
     };
+
     let checked: usize = begun.values().map(Vec::len).sum();
     let is_unchecked = |(index, broker): &(i32, i32)| {
         begun
             .get(broker)
             .is_none_or(|indexes| !indexes.contains(index))
     };
+
     let all = replicas
         .iter()
         .flat_map(|(index, brokers)| brokers.iter().map(|broker| (*index, *broker)));
@@ -172,6 +180,7 @@ async fn check(
     let repaired = damage
         .repaired_segments()
         .saturating_sub(before.repaired_segments());
+
     let is_well = damage.records.is_empty() && damage.omitted == 0 && unchecked.is_empty();
     let topic = &options.topic;
     let status = if is_well {
@@ -179,6 +188,7 @@ async fn check(
     } else {
         ExitCode::FAILURE
     };
+
     if *json {
         let unchecked = unchecked
             .iter()
@@ -191,16 +201,20 @@ async fn check(
             "damage": Value::from_iter(damage.records.iter().map(as_json)),
             "omitted": damage.omitted,
         });
+
         print_json(&result, out)?;
         return Ok(status);
     }
+
     writeln!(out, "Checked {} of {topic}.", counted(checked, "replica"))?;
+
     for (index, broker) in unchecked {
         writeln!(
             out,
             "Not checked: {topic}-{index} on broker {broker}, which is offline or runs another program."
         )?;
     }
+
     if repaired > 0 {
         writeln!(
             out,
@@ -208,6 +222,7 @@ async fn check(
             counted(repaired, "segment")
         )?;
     }
+
     for records in &damage.records {
         writeln!(
             out,
@@ -219,6 +234,7 @@ async fn check(
             }
         )?;
     }
+
     if damage.omitted > 0 {
         writeln!(
             out,
@@ -226,9 +242,11 @@ async fn check(
             counted(damage.omitted, "more damaged place")
         )?;
     }
+
     if is_well {
         writeln!(out, "No damage remains.")?;
     }
+
     Ok(status)
 }
 
@@ -249,6 +267,7 @@ async fn accept(
 ) -> Ended {
     let admin = options.selection.cluster.connect(CLIENT_ID).await?;
     options.selection.replicas(&admin).await?;
+
     let damage = options.selection.damage(&admin).await?;
     let is_given_up = |records: &&DamagedRecords| {
         records.is_lost_everywhere() || (records.is_lost && options.ignore_absent)
@@ -257,6 +276,7 @@ async fn accept(
     for records in &kept {
         writeln!(out, "Another replica may provide {records}.")?;
     }
+
     let awaits_absent = kept.iter().any(|records| records.is_lost);
     if awaits_absent {
         writeln!(
@@ -264,11 +284,13 @@ async fn accept(
             "Start the brokers that do not answer. If they are gone for good, add --ignore-absent."
         )?;
     }
+
     let status = if awaits_absent {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS
     };
+
     if lost.is_empty() {
         writeln!(
             out,
@@ -277,10 +299,13 @@ async fn accept(
         )?;
         return Ok(status);
     }
+
     writeln!(out, "These records will be given up:")?;
+
     for records in &lost {
         writeln!(out, "  {records}")?;
     }
+
     if lost.iter().all(|records| records.is_reused) {
         writeln!(
             out,
@@ -296,6 +321,7 @@ async fn accept(
             "If markers were among them, their transactions may hang, or count as committed."
         )?;
     }
+
     if lost
         .iter()
         .any(|records| !records.absent_brokers.is_empty())
@@ -305,13 +331,16 @@ async fn accept(
             "If a broker that does not answer returns with them, the other replicas do not get them back."
         )?;
     }
+
     if options.dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(status);
     }
+
     if !options.yes {
         confirm(input, out)?;
     }
+
     for records in &lost {
         match admin.accept_loss(records, options.ignore_absent).await {
             Ok(()) => {}
@@ -326,7 +355,9 @@ async fn accept(
             }
         }
     }
+
     writeln!(out, "Gave them up.")?;
+
     if damage.omitted > 0 {
         writeln!(
             out,
@@ -335,6 +366,7 @@ async fn accept(
         )?;
         return Ok(ExitCode::FAILURE);
     }
+
     Ok(status)
 }
 
@@ -347,5 +379,6 @@ fn overlaps_any(records: &DamagedRecords, damage: &ClusterDamage) -> bool {
             && other.offsets.start < records.offsets.end
             && records.offsets.start < other.offsets.end
     };
+
     !damage.brokers.contains_key(&records.broker) || damage.records.iter().any(overlaps)
 }

@@ -100,6 +100,7 @@ pub fn dead_letters(options: &DeadLettersOptions) -> ExitCode {
         Failure::Client(error) => Failure::text(error.message()),
         other => other,
     });
+
     end(ended, output)
 }
 
@@ -114,6 +115,7 @@ async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
             ))
         })?,
     };
+
     let mut listed = admin.list_dead_letters(group, &topic, LIMITS).await?;
     if listed.other_record_count > 0 {
         writeln!(
@@ -122,6 +124,7 @@ async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
             counted(listed.other_record_count, "record")
         )?;
     }
+
     let unknown = |name| {
         Failure::text(format!(
             "The group {group} has no letter for {name} in {topic}."
@@ -134,38 +137,47 @@ async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
         .filter(|letter| is_unsent(letter))
         .cloned()
         .collect();
+
     if options.resend {
         for warning in listed.warnings(&unsent).await {
             writeln!(output.err, "Warning: {}", escaped(warning.as_bytes()))?;
         }
     }
+
     if options.yes {
         return resend(&mut listed, &letters, options.include_uncertain, output).await;
     }
+
     let sent_count = letters.len() - unsent.len();
+
     if options.records.is_empty() && !options.all {
         letters.clone_from(&unsent);
     }
+
     if options.json {
         return json::list(&mut listed, &letters, output.out).await;
     }
+
     let bytes_max = if options.records.is_empty() {
         SHOWN_BYTES_MAX
     } else {
         usize::MAX
     };
     let code = list(&mut listed, &letters, bytes_max, output.out).await?;
+
     writeln!(
         output.out,
         "{} waiting, {sent_count} sent again.",
         counted(unsent.len(), "letter")
     )?;
+
     if options.resend {
         writeln!(
             output.out,
             "Nothing was sent. Add --yes to send the records of the waiting letters."
         )?;
     }
+
     Ok(code)
 }
 
@@ -188,19 +200,24 @@ async fn resend(
             reported_at = Instant::now();
         }
     };
+
     let result = listed
         .resend(letters, includes_uncertain, &mut resent, report)
         .await;
+
     for skipped in &resent.skipped {
         writeln!(output.out, "Skipped {}: {}", skipped.record, skipped.reason)?;
     }
+
     writeln!(output.out, "{}", resent.summary())?;
+
     if result.is_err() {
         writeln!(
             output.out,
             "The command has not finished. Repeat it to send the rest."
         )?;
     }
+
     result?;
     Ok(if resent.skipped.is_empty() {
         ExitCode::SUCCESS
@@ -230,6 +247,7 @@ async fn list(
             "{name}  {state}  {time} UTC{deliveries}  {}",
             escaped(letter.cause.as_bytes())
         )?;
+
         let record = match reader.read(listed, letter).await {
             Ok(LetterContent::Original(record)) => record,
             Ok(LetterContent::Uncertain(record)) => {
@@ -255,6 +273,7 @@ async fn list(
                 continue;
             }
         };
+
         for (header, value) in &record.headers {
             writeln!(
                 out,
@@ -263,11 +282,14 @@ async fn list(
                 shown(value.as_ref(), bytes_max)
             )?;
         }
+
         if record.key.is_some() {
             writeln!(out, "  key: {}", shown(record.key.as_ref(), bytes_max))?;
         }
+
         writeln!(out, "  value: {}", shown(record.value.as_ref(), bytes_max))?;
     }
+
     Ok(reader.status())
 }
 
@@ -290,6 +312,7 @@ impl RecordReader {
         {
             return Err(message.clone());
         }
+
         let content = listed
             .content(letter)
             .await

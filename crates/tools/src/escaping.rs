@@ -10,7 +10,9 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
                 _ => text.extend(character.escape_debug()),
             }
         }
+
         text.extend(chunk.invalid().escape_ascii().map(char::from));
     }
+
     text
 }

@@ -55,6 +55,7 @@ mod tests {
     fn files_from_windows_are_read_or_their_encoding_is_named() {
         assert_eq!(decode("f", b"\xef\xbb\xbf{}\r\n").unwrap(), "{}\r\n");
         assert_eq!(decode("f", b"\xff\xfe{\0}\0").unwrap(), "{}");
+
         let latin_1 = decode_names("f", b"gr\xf6\xdfe").unwrap_err().to_string();
         assert!(
             latin_1.starts_with("f: ") && latin_1.contains("not UTF-8"),

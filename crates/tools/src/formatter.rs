@@ -85,6 +85,7 @@ impl Formatter {
                 )));
             }
         };
+
         warn_of_unknown(
             properties,
             if matches!(formatter, Self::Default(_)) {
@@ -94,6 +95,7 @@ impl Formatter {
             },
             "formatter",
         );
+
         Ok(formatter)
     }
 
@@ -134,6 +136,7 @@ pub(crate) fn in_kafkas_form(log: CoordinatorLog, json: String) -> String {
 fn with_status_name(log: CoordinatorLog, json: String) -> String {
     // No string precedes this field, so its first occurrence is the real one.
     const FIELD: &str = r#""transactionStatus":"#;
+
     const NAMES: [&str; 8] = [
         "Empty",
         "Ongoing",
@@ -144,6 +147,7 @@ fn with_status_name(log: CoordinatorLog, json: String) -> String {
         "Dead",
         "PrepareEpochFence",
     ];
+
     let named = || {
         let (before, rest) = json
             .split_once(FIELD)
@@ -156,6 +160,7 @@ fn with_status_name(log: CoordinatorLog, json: String) -> String {
             .unwrap_or(number);
         Some(format!(r#"{before}{FIELD}"{name}",{after}"#))
     };
+
     named().unwrap_or(json)
 }
 
@@ -168,10 +173,12 @@ fn coordinator_json(
     let Some(mut key) = record.key.as_ref().map(Reader::new) else {
         return Ok(String::new());
     };
+
     let kind = key.int16()?;
     let Some(record_type) = log.record_type(kind).filter(|_| kinds.contains(&kind)) else {
         return Ok(String::new());
     };
+
     let value = match &record.value {
         Some(value) => {
             let (version, data) = record_type.value_json(value, Embedded::Base64)?;
@@ -182,6 +189,7 @@ fn coordinator_json(
         }
         None => "null".to_owned(),
     };
+
     Ok(format!(
         r#"{{"key":{{"type":{kind},"data":{}}},"value":{value}}}"#,
         record_type.key_json(&mut key)?
@@ -229,9 +237,11 @@ impl Deserializer {
                 "Size of data received by {class}Deserializer is not {size}"
             ))
         };
+
         fn sized<const SIZE: usize>(bytes: &[u8]) -> Option<[u8; SIZE]> {
             bytes.try_into().ok()
         }
+
         let text = match self {
             Self::Text => return Ok(bytes.to_vec()),
             Self::Boolean => {
@@ -261,9 +271,11 @@ impl Deserializer {
                 if text.len() != 36 || !text.char_indices().all(is_digit) {
                     return Err(invalid("Error parsing data into UUID".to_owned()));
                 }
+
                 text
             }
         };
+
         Ok(text.into_bytes())
     }
 }
@@ -297,6 +309,7 @@ impl DefaultFormatter {
                 .get(name)
                 .map_or(Ok(Deserializer::Text), Deserializer::named)
         };
+
         Ok(Self {
             timestamp: is_set("print.timestamp", false),
             partition: is_set("print.partition", false),
@@ -328,12 +341,14 @@ impl DefaultFormatter {
         out: &mut dyn Write,
     ) -> io::Result<()> {
         let mut parts: Vec<Vec<u8>> = Vec::new();
+
         if self.timestamp {
             let kind = if record.is_log_append_time {
                 "LogAppendTime"
             } else {
                 "CreateTime"
             };
+
             let has_time = record.timestamp_ms >= 0 || record.is_log_append_time;
             let text = if has_time {
                 format!("{kind}:{}", record.timestamp_ms)
@@ -342,34 +357,43 @@ impl DefaultFormatter {
             };
             parts.push(text.into_bytes());
         }
+
         if self.partition {
             parts.push(format!("Partition:{}", record.partition.1).into_bytes());
         }
+
         if self.offset {
             parts.push(format!("Offset:{}", record.offset).into_bytes());
         }
+
         if self.delivery {
             let count =
                 delivery_count.map_or_else(|| "NOT_PRESENT".to_owned(), |count| count.to_string());
             parts.push(format!("Delivery:{count}").into_bytes());
         }
+
         // Kafka's tools do not pass it to their formatter.
         if self.epoch {
             parts.push(b"Epoch:NOT_PRESENT".to_vec());
         }
+
         if self.headers {
             parts.push(self.headers(record)?);
         }
+
         if self.key {
             parts.push(self.bytes(record.key.as_ref(), self.key_deserializer)?);
         }
+
         if self.value {
             parts.push(self.bytes(record.value.as_ref(), self.value_deserializer)?);
         }
+
         if !parts.is_empty() {
             out.write_all(&parts.join(self.key_separator.as_bytes()))?;
             out.write_all(self.line_separator.as_bytes())?;
         }
+
         Ok(())
     }
 
@@ -377,6 +401,7 @@ impl DefaultFormatter {
         if record.headers.is_empty() {
             return Ok(b"NO_HEADERS".to_vec());
         }
+
         let header = |(name, value): &(String, Option<Bytes>)| {
             let value = self.bytes(value.as_ref(), self.headers_deserializer)?;
             Ok([name.as_bytes(), b":", &value].concat())
@@ -413,11 +438,13 @@ mod tests {
             let (name, value) = setting.split_once('=').unwrap();
             properties.set(name, value);
         }
+
         let mut out = Vec::new();
         DefaultFormatter::of(&properties)
             .unwrap()
             .write(&record(), None, &mut out)
             .unwrap();
+
         String::from_utf8(out).unwrap()
     }
 
@@ -437,8 +464,10 @@ mod tests {
                     &mut text,
                 )
                 .unwrap();
+
             String::from_utf8(text).unwrap()
         };
+
         assert_eq!(
             text(b"\0\x0b\0\x01g"),
             r#"{"key":{"type":11,"data":{"groupId":"g"}},"value":null}"#
@@ -449,11 +478,13 @@ mod tests {
     #[test]
     fn parts_are_separated_like_in_kafka() {
         assert_eq!(written(""), "null\n");
+
         let all = "print.timestamp=true print.partition=true print.offset=true print.epoch=true print.headers=true";
         assert_eq!(
             written(all),
             "CreateTime:7\tPartition:2\tOffset:5\tEpoch:NOT_PRESENT\th:v,i:null\tnull\n"
         );
+
         let key = "print.key=true print.value=false key.deserializer=org.apache.kafka.common.serialization.IntegerDeserializer";
         assert_eq!(written(key), "9\n");
         assert_eq!(written("print.value=false"), "");

@@ -17,11 +17,13 @@ pub(crate) async fn scope(options: &Options, admin: &Admin) -> Result<ResetScope
     if options.has("all-topics") {
         return Ok(ResetScope::Committed);
     }
+
     if !options.has("topic") && !options.has("from-file") {
         return Err(
             options.usage("One of the reset scopes should be defined: --all-topics, --topic.")
         );
     }
+
     named_partitions(options, "topic", admin)
         .await
         .map(ResetScope::Partitions)
@@ -39,27 +41,33 @@ pub(crate) async fn named_partitions(
         .collect();
     let described =
         all(admin.describe_topics(&names).await).map_err(|error| Failure::Text(error.message()))?;
+
     let mut partitions = BTreeSet::new();
     for (topic, name) in options.values(option).zip(&names) {
         let known: BTreeSet<PartitionName> = partitions_of(name, &described[name]).collect();
+
         if !topic.contains(':') {
             partitions.extend(known);
             continue;
         }
+
         let asked = parse_partitions(topic).map_err(|wrong| options.usage(&wrong.to_string()))?;
         let missing: Vec<_> = asked
             .iter()
             .filter(|it| !known.contains(it))
             .map(java::partition)
             .collect();
+
         if !missing.is_empty() {
             return Err(Failure::text(format!(
                 "The partitions \"{}\" do not exist",
                 missing.join(",")
             )));
         }
+
         partitions.extend(asked);
     }
+
     Ok(partitions)
 }
 
@@ -67,6 +75,7 @@ pub(crate) fn target(options: &Options, plan: Option<Plan>) -> Result<ResetTarge
     if options.has("to-current") {
         return Ok(ResetTarget::Current);
     }
+
     reset_target(options)?.or(plan.map(ResetTarget::Listed)).ok_or_else(|| {
         options.usage(
             "Option '[reset-offsets]' requires one of the following scenarios: [[by-duration], [to-latest], [to-current], \
@@ -86,6 +95,7 @@ pub(crate) fn review(
     if matches!(target, ResetTarget::Listed(groups) if !groups.contains_key(id)) {
         report(out, &format!("No reset plan for group {id} found."))?;
     }
+
     for (
         (topic, index),
         OffsetReset {
@@ -121,6 +131,7 @@ pub(crate) fn review(
             _ => {}
         }
     }
+
     Ok(())
 }
 
@@ -144,6 +155,7 @@ pub(crate) fn write_offsets(
     if results.is_empty() {
         return writeln!(out);
     }
+
     let width = |lengths: &mut dyn Iterator<Item = usize>| lengths.max().unwrap_or(0).max(15);
     let group_width = width(&mut results.keys().map(String::len));
     let topic_width = width(
@@ -152,11 +164,13 @@ pub(crate) fn write_offsets(
             .flat_map(Offsets::keys)
             .map(|(topic, _)| topic.len()),
     );
+
     write!(
         out,
         "\n{:group_width$} {:topic_width$} {:10} NEW-OFFSET",
         "GROUP", "TOPIC", "PARTITION"
     )?;
+
     for (id, offsets) in results {
         for ((topic, index), offset) in offsets {
             write!(
@@ -165,5 +179,6 @@ pub(crate) fn write_offsets(
             )?;
         }
     }
+
     writeln!(out)
 }

@@ -21,10 +21,12 @@ pub(crate) fn connect(options: &Options, client_id: &str) -> Result<Admin, Failu
         "bootstrap.servers",
         options.value("bootstrap-server")?.unwrap_or_default(),
     );
+
     match options.number::<u64>("timeout")? {
         Some(timeout) => properties.set("default.api.timeout.ms", &timeout.to_string()),
         None => properties.set_default("default.api.timeout.ms", "30000"),
     }
+
     Ok(Admin::new(Cluster::new(&properties, client_id, warn)?))
 }
 
@@ -35,6 +37,7 @@ pub(crate) fn end_command(kind: &str, done: Result<(), Failure>, out: &mut dyn W
     } else {
         ExitCode::SUCCESS
     };
+
     let cause = match done {
         Err(Failure::Client(error)) => error.to_string(),
         Err(
@@ -45,11 +48,13 @@ pub(crate) fn end_command(kind: &str, done: Result<(), Failure>, out: &mut dyn W
         ) => failure.message(),
         other => return other.map(|()| ExitCode::SUCCESS),
     };
+
     // Kafka's tools report these errors, and their status is that of success all the same.
     report(
         out,
         &format!("Executing {kind} group command failed due to {cause}"),
     )?;
+
     Ok(status)
 }
 
@@ -65,6 +70,7 @@ pub(crate) fn check_available(
     if wrong.is_empty() {
         return Ok(());
     }
+
     let wrong = wrong.join(", ");
     Err(Failure::text(format!(
         "Option(s) [{wrong}] are unavailable given other options on the command line"
@@ -84,10 +90,12 @@ pub(crate) fn check_views(options: &Options) -> Result<(), Failure> {
                 options.usage("Option [describe] takes at most one of these options: [members], [offsets], [state]")
             );
         }
+
         if options.value("state")?.is_some() {
             return Err(options.usage("Option [describe] does not take a value for [state]"));
         }
     }
+
     Ok(())
 }
 
@@ -96,6 +104,7 @@ pub(crate) fn states(options: &Options, valid: &[&str]) -> Result<Vec<String>, F
     let Some(text) = options.value("state")?.filter(|text| !text.is_empty()) else {
         return Ok(Vec::new());
     };
+
     let known = |state: &str| {
         valid
             .iter()
@@ -105,6 +114,7 @@ pub(crate) fn states(options: &Options, valid: &[&str]) -> Result<Vec<String>, F
         .split(',')
         .map(|state| known(state).map(ToString::to_string))
         .collect();
+
     states.ok_or_else(|| {
         options.usage(&format!(
             "Invalid state list '{text}'. Valid states are: {}",
@@ -127,6 +137,7 @@ pub(crate) fn report_deletions(
             Err(error) => failed.push((group, error)),
         }
     }
+
     if failed.is_empty() {
         return writeln!(
             out,
@@ -134,13 +145,16 @@ pub(crate) fn report_deletions(
             deleted.join(", ")
         );
     }
+
     report(out, &format!("Deletion of some {kind} groups failed:"))?;
+
     for (group, error) in failed {
         writeln!(
             out,
             "* Group '{group}' could not be deleted due to: {error}"
         )?;
     }
+
     if !deleted.is_empty() {
         writeln!(
             out,
@@ -148,6 +162,7 @@ pub(crate) fn report_deletions(
             deleted.join(", ")
         )?;
     }
+
     Ok(())
 }
 
@@ -193,11 +208,13 @@ pub(crate) fn parse_partitions(text: &str) -> Result<Vec<(String, i32)>, TopicAr
             partition: partition.to_owned(),
             argument: text.to_owned(),
         };
+
         partition
             .parse()
             .map_err(invalid)
             .map(|index| (topic.to_owned(), index))
     };
+
     partitions.split(',').map(partition).collect()
 }
 
@@ -218,6 +235,7 @@ pub(crate) fn assignment(partitions: &BTreeSet<PartitionName>) -> String {
     for (topic, index) in partitions {
         by_topic.entry(topic).or_default().push(index.to_string());
     }
+
     let topics: Vec<_> = by_topic
         .iter()
         .map(|(topic, indexes)| format!("{topic}:{}", indexes.join(",")))

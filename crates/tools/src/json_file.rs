@@ -27,6 +27,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &str, example: &str) -> Result<T, 
     warnings
         .iter()
         .for_each(|warning| warn(&format!("{path}: {warning}")));
+
     Ok(content)
 }
 
@@ -74,20 +75,25 @@ fn parse<T: DeserializeOwned>(text: &str, example: &str) -> Result<(T, Vec<Strin
     if text.trim().is_empty() {
         return Err(JsonError::Empty);
     }
+
     let explain = |error| JsonError::Invalid(explain(&text, &error));
     let value: Value = serde_json::from_str(&text).map_err(explain)?;
     if !value.is_object() {
         return Err(JsonError::NotObject);
     }
+
     let mut example: Value = serde_json::from_str(example).expect("the example is JSON");
     example[VERSION] = 1.into();
+
     let mut unknown = BTreeMap::new();
     find_unknown_keys(&value, &example, &mut unknown);
+
     let mut warnings = Vec::new();
     for (key, meant) in unknown {
         let line = line_of_key(&text, key)
             .map(|line| format!(" at line {line}"))
             .unwrap_or_default();
+
         match meant {
             Some(meant) => {
                 return Err(JsonError::MistypedKey {
@@ -99,6 +105,7 @@ fn parse<T: DeserializeOwned>(text: &str, example: &str) -> Result<(T, Vec<Strin
             None => warnings.push(format!("the key \"{key}\"{line} has no effect")),
         }
     }
+
     // From the text again, because a value knows no lines, and has lost keys that appear twice.
     Ok((serde_json::from_str(&text).map_err(explain)?, warnings))
 }
@@ -157,6 +164,7 @@ fn explain(text: &str, error: &serde_json::Error) -> String {
         .lines()
         .nth(error.line().saturating_sub(1))
         .unwrap_or_default();
+
     // The column counts bytes, and is that of the first one that does not fit.
     let from_column = line
         .get(error.column().saturating_sub(1)..)
@@ -176,6 +184,7 @@ fn explain(text: &str, error: &serde_json::Error) -> String {
         )),
         _ => None,
     };
+
     cause.map_or(message.clone(), |cause| format!("{message}; {cause}"))
 }
 
@@ -219,6 +228,7 @@ mod tests {
             let (file, warnings) = changed("\n", end).unwrap();
             assert_eq!((&file, warnings.len()), (&expected, 0));
         }
+
         let (file, warnings) = changed("7,", "7, \"comment\": \"later\",").unwrap();
         assert_eq!(
             (file, warnings),
@@ -269,6 +279,7 @@ mod tests {
                 "{typed}: {message}"
             );
         }
+
         assert_eq!(changed(CLEAN, " \n").unwrap_err(), "it is empty");
         assert_eq!(
             changed(CLEAN, "[]").unwrap_err(),

@@ -110,6 +110,7 @@ pub(crate) const OPTIONS: [Spec; 23] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     check(&options)?;
+
     let run = async {
         if options.has("add") {
             add(&options, output.out).await
@@ -119,6 +120,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             list(&options, output.out).await
         }
     };
+
     match block_on(run) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(failure @ (Failure::Usage(_) | Failure::Output(_))) => Err(failure),
@@ -138,6 +140,7 @@ fn check(options: &Options) -> Result<(), Failure> {
             Ok(())
         }
     };
+
     let has = |name| options.has(name);
     let brokers = has("bootstrap-server");
     let controllers = has("bootstrap-controller");
@@ -145,10 +148,12 @@ fn check(options: &Options) -> Result<(), Failure> {
         brokers && controllers,
         "Only one of --bootstrap-server or --bootstrap-controller must be specified",
     )?;
+
     refuse(
         !brokers && !controllers,
         "One of --bootstrap-server or --bootstrap-controller must be specified",
     )?;
+
     let actions = ["add", "remove", "list"]
         .into_iter()
         .filter(|name| options.has(name))
@@ -157,6 +162,7 @@ fn check(options: &Options) -> Result<(), Failure> {
         actions != 1,
         "Command must include exactly one action: --list, --add, --remove. ",
     )?;
+
     let of_entries = [
         "producer",
         "consumer",
@@ -165,10 +171,13 @@ fn check(options: &Options) -> Result<(), Failure> {
         "deny-host",
         "deny-principal",
     ];
+
     options.exclude("list", &of_entries)?;
+
     for role in ["producer", "consumer"] {
         options.exclude(role, &["operation", "deny-principal", "deny-host"])?;
     }
+
     refuse(
         has("principal") && !has("list"),
         "The --principal option is only available if --list is set",
@@ -177,10 +186,12 @@ fn check(options: &Options) -> Result<(), Failure> {
         has("producer") && !has("topic"),
         "With --producer you must specify a --topic",
     )?;
+
     refuse(
         has("idempotent") && !has("producer"),
         "The --idempotent option is only available if --producer is set",
     )?;
+
     let has_more = !has("producer") && (has("cluster") || has("transactional-id"));
     refuse(
         has("consumer") && (!has("topic") || !has("group") || has_more),
@@ -191,11 +202,13 @@ fn check(options: &Options) -> Result<(), Failure> {
 
 fn connect(options: &Options) -> Result<Admin, Failure> {
     let mut properties = command_config(options)?;
+
     if let Some(controllers) = options.value("bootstrap-controller")? {
         properties.set("bootstrap.controllers", controllers);
     } else if let Some(servers) = options.value("bootstrap-server")? {
         properties.set("bootstrap.servers", servers);
     }
+
     Ok(Admin::new(Cluster::new(&properties, "kafka-acls", warn)?))
 }
 
@@ -209,6 +222,7 @@ fn patterns(options: &Options) -> Result<BTreeSet<ResourcePattern>, Failure> {
             ))
         })?,
     };
+
     let mut patterns = BTreeSet::new();
     for (option, resource_type) in [
         ("topic", ResourceType::Topic),
@@ -223,16 +237,19 @@ fn patterns(options: &Options) -> Result<BTreeSet<ResourcePattern>, Failure> {
             pattern_type,
         }));
     }
+
     if pattern_type == PatternType::Literal && (options.has("cluster") || options.has("idempotent"))
     {
         patterns.insert(ResourcePattern::cluster());
     }
+
     Ok(patterns)
 }
 
 /// The ACLs that the options describe. Without principals, the resources have none.
 fn described(options: &Options) -> Result<Acls, Failure> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
+
     let patterns = patterns(options)?;
     if patterns.is_empty() {
         return Err(options.usage(
@@ -240,6 +257,7 @@ fn described(options: &Options) -> Result<Acls, Failure> {
              <Delegation Token ID>",
         ));
     }
+
     let mut acls = Acls::new();
     let mut add = |resource: ResourceType, operations: &[Operation]| -> Result<(), Failure> {
         for pattern in patterns
@@ -250,8 +268,10 @@ fn described(options: &Options) -> Result<Acls, Failure> {
                 .or_default()
                 .extend(entries_for(options, operations)?);
         }
+
         Ok(())
     };
+
     if options.has("producer") {
         add(ResourceType::Topic, &[Write, Describe, Create])?;
         add(ResourceType::TransactionalId, &[Write, Describe])?;
@@ -259,10 +279,12 @@ fn described(options: &Options) -> Result<Acls, Failure> {
             add(ResourceType::Cluster, &[IdempotentWrite])?;
         }
     }
+
     if options.has("consumer") {
         add(ResourceType::Topic, &[Read, Describe])?;
         add(ResourceType::Group, &[Read])?;
     }
+
     if !options.has("producer") && !options.has("consumer") {
         let named: Vec<&str> = options.values("operation").map(str::trim).collect();
         let named = if named.is_empty() { vec!["All"] } else { named };
@@ -282,11 +304,13 @@ fn described(options: &Options) -> Result<Acls, Failure> {
                     "ResourceType {resource} only supports operations [{supported}]"
                 )));
             };
+
             acls.entry(pattern.clone())
                 .or_default()
                 .extend(entries_for(options, &operations)?);
         }
     }
+
     Ok(acls)
 }
 
@@ -314,6 +338,7 @@ fn entries_for(
             }
         }
     }
+
     Ok(entries)
 }
 
@@ -337,12 +362,14 @@ async fn add(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
             "A '--resource-pattern-type' value of '{name}' is not valid when adding acls."
         )));
     }
+
     let described = described(options)?;
     if described.values().any(BTreeSet::is_empty) {
         return Err(options.usage(
             "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.",
         ));
     }
+
     let admin = connect(options)?;
     let mut existing = admin
         .describe_acls(&Vec::from_iter(described.keys().cloned()))
@@ -356,6 +383,7 @@ async fn add(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
                 "Acl (pattern={pattern}, entry={entry}) already exists."
             )?;
         }
+
         let new = &entries - &existing;
         if !new.is_empty() {
             writeln!(
@@ -366,15 +394,18 @@ async fn add(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
             added.insert(pattern, new);
         }
     }
+
     if !added.is_empty() {
         all(admin.create_acls(&added).await)?;
     }
+
     Ok(())
 }
 
 async fn remove(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
     let described = described(options)?;
     let admin = connect(options)?;
+
     let mut filters = Vec::new();
     for (pattern, entries) in described {
         let question = if entries.is_empty() {
@@ -387,23 +418,28 @@ async fn remove(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
                 lines(&entries)
             )
         };
+
         if !options.has("force") && !is_confirmed(&question, out)? {
             continue;
         }
+
         if entries.is_empty() {
             filters.push(AclFilter {
                 pattern: pattern.clone(),
                 entry: None,
             });
         }
+
         filters.extend(entries.into_iter().map(|entry| AclFilter {
             pattern: pattern.clone(),
             entry: Some(entry),
         }));
     }
+
     if !filters.is_empty() {
         all(admin.delete_acls(&filters).await)?;
     }
+
     Ok(())
 }
 
@@ -424,9 +460,11 @@ async fn list(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
     let found = connect(options)?
         .describe_acls(&Vec::from_iter(patterns))
         .await?;
+
     if principals.is_empty() {
         return show(&found, out);
     }
+
     for principal in principals {
         let mut own = found.clone();
         own.retain(|_, entries| {
@@ -436,6 +474,7 @@ async fn list(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
         writeln!(out, "ACLs for principal `{principal}`")?;
         show(&own, out)?;
     }
+
     Ok(())
 }
 
@@ -447,6 +486,7 @@ fn show(acls: &Acls, out: &mut dyn Write) -> Result<(), Failure> {
             lines(entries)
         )?;
     }
+
     Ok(())
 }
 
@@ -473,6 +513,7 @@ mod tests {
                 format!("{} {}", pattern.name, operations.join(","))
             })
             .collect();
+
         assert_eq!(shown, ["t 3,4,5,8", "g 3", "x 4,8"]);
     }
 

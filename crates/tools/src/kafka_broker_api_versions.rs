@@ -39,11 +39,13 @@ pub(crate) async fn show(admin: &Admin, out: &mut dyn Write) -> Result<(), Failu
             out,
             "{host}:{port} (id: {id} rack: {rack} isFenced: {is_fenced}) -> "
         )?;
+
         match versions {
             Ok(versions) => writeln!(out, "(\n\t{}\n)", lines(&versions).join(",\n\t"))?,
             Err(error) => writeln!(out, "ERROR: {error}")?,
         }
     }
+
     Ok(())
 }
 
@@ -66,6 +68,7 @@ fn known() -> BTreeMap<i16, Known> {
         let listeners = columns.nth(1)?;
         let min = columns.next()?.parse().ok()?;
         let max = columns.next()?.parse().ok()?;
+
         Some((
             key,
             Known {
@@ -76,6 +79,7 @@ fn known() -> BTreeMap<i16, Known> {
             },
         ))
     };
+
     APIS.lines().filter_map(api).collect()
 }
 
@@ -107,11 +111,14 @@ fn lines(theirs: &[ApiVersion]) -> Vec<String> {
                 } else {
                     format!("usable: {}", own.max.min(max_version))
                 };
+
                 format!("{}({api_key}): {range} [{usable}]", own.name)
             }
         };
+
         by_key.insert(api_key, line);
     }
+
     by_key.into_values().collect()
 }
 

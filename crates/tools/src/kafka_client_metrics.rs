@@ -57,12 +57,14 @@ pub(crate) const OPTIONS: [Spec; 11] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse_or_help(PURPOSE, &OPTIONS, None, arguments)?;
     check(&options)?;
+
     let admin = &admin_of_brokers(&options, "kafka-client-metrics")?;
     let done = if options.has("alter") || options.has("delete") {
         block_on(change(&options, admin, output.out))
     } else {
         block_on(show(&options, admin, output.out))
     };
+
     end_on_output(
         done,
         "Error while executing client metrics command : ",
@@ -76,10 +78,13 @@ fn check(options: &Options) -> Result<(), Failure> {
             "Command must include exactly one action: --alter, --delete, --describe or --list.",
         ));
     };
+
     options.exclude("list", &["name"])?;
+
     if action != "alter" {
         options.exclude(action, &["generate-name", "interval", "match", "metrics"])?;
     }
+
     let interval = options.text("interval")?;
     let mistake = if !options.has("bootstrap-server") {
         "--bootstrap-server must be specified."
@@ -92,6 +97,7 @@ fn check(options: &Options) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
+
     Err(Failure::text(mistake))
 }
 
@@ -103,6 +109,7 @@ async fn change(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
     let changed = SETTINGS
         .into_iter()
         .filter(|(option, _)| deletes || options.has(option));
+
     let value = |option| Some(options.list(option).join(",")).filter(|value| !value.is_empty());
     let changes = changed
         .map(|(option, setting)| (setting.to_owned(), value(option)))
@@ -115,6 +122,7 @@ async fn change(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
             )
             .await,
     )?;
+
     Ok(writeln!(
         out,
         "{} client metrics config for {name}.",
@@ -124,11 +132,14 @@ async fn change(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
 
 async fn show(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let mut names = admin.list_config_resources(ClientMetrics).await?;
+
     if options.has("list") {
         return Ok(writeln!(out, "{}", names.join("\n"))?);
     }
+
     if let Some(wanted) = options.value("name")? {
         names.retain(|name| name == wanted);
+
         if names.is_empty() {
             writeln!(
                 out,
@@ -136,12 +147,14 @@ async fn show(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
             )?;
         }
     }
+
     let resources: Vec<_> = names.iter().map(|name| ClientMetrics.named(name)).collect();
     for (resource, settings) in all(admin
         .describe_configs(&resources, &DescribeConfigsOptions::default())
         .await)?
     {
         writeln!(out, "Client metrics configs for {} are:", resource.name)?;
+
         for setting in java::hash_order(settings, |setting| &setting.name) {
             writeln!(
                 out,
@@ -151,5 +164,6 @@ async fn show(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
             )?;
         }
     }
+
     Ok(())
 }

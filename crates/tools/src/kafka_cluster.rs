@@ -90,9 +90,11 @@ impl Connection {
                 "--config and --command-config cannot be specified together.",
             ));
         }
+
         if self.config.is_some() {
             report_deprecated("config", "command-config", out)?;
         }
+
         let target = Target {
             bootstrap_server: self.bootstrap_server.clone(),
             bootstrap_controller: self.bootstrap_controller.clone(),
@@ -142,6 +144,7 @@ async fn carry_out(command: Command, out: &mut dyn Write) -> Result<(), Failure>
                     ));
                 }
             };
+
             list(
                 &described
                     .map_err(|error| error.naming_feature("--include-fenced-brokers"))?
@@ -166,6 +169,7 @@ fn report_unregistration(
             role.to_lowercase()
         )?;
     }
+
     result?;
     Ok(writeln!(out, "{role} {id} is no longer registered.")?)
 }
@@ -187,7 +191,9 @@ fn list(nodes: &[Node], endpoint: Endpoint, out: &mut dyn Write) -> Result<(), F
         }
         writeln!(out, "{kind:15}")
     };
+
     row("ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE")?;
+
     for node in nodes {
         let id = node.id.to_string();
         let port = node.port.to_string();
@@ -206,6 +212,7 @@ fn list(nodes: &[Node], endpoint: Endpoint, out: &mut dyn Write) -> Result<(), F
             kind,
         )?;
     }
+
     Ok(())
 }
 
@@ -218,9 +225,11 @@ mod tests {
     #[test]
     fn options_are_consistent() {
         CommandLine::command().debug_assert();
+
         let parse = |line: &str| CommandLine::try_parse_from(line.split(' '));
         parse("kafka-cluster unregister -b a:1 -i 3").unwrap();
         parse("kafka-cluster cluster-id -C a:1 -c f").unwrap();
+
         for wrong in [
             "kafka-cluster cluster-id",
             "kafka-cluster cluster-id -b a:1 -C b:1",
@@ -239,6 +248,7 @@ mod tests {
             rack: rack.map(str::to_owned),
             is_fenced: id == 2,
         };
+
         let mut out = Vec::new();
         list(
             &[node(1, Some("rack1")), node(2, None)],
@@ -246,6 +256,7 @@ mod tests {
             &mut out,
         )
         .unwrap();
+
         let expected = "\
 ID         HOST      PORT       RACK  STATE      ENDPOINT_TYPE  \n\
 1          127.0.0.1 9092       rack1 unfenced   broker         \n\

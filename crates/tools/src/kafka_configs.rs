@@ -114,17 +114,22 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     if options.has("describe") == options.has("alter") {
         return Err(options.usage("Command must include exactly one action: --describe, --alter"));
     }
+
     options.exclude("describe", &["add-config", "delete-config"])?;
+
     let entities = Entities::of(&options)?;
     entities.check(&options)?;
+
     let run = async {
         let admin = connect(&options)?;
+
         if options.has("alter") {
             alter(&options, &entities, &admin, output.out).await
         } else {
             describe(&options, &entities, &admin, output.out).await
         }
     };
+
     let cause = match block_on(run) {
         Ok(()) => return Ok(ExitCode::SUCCESS),
         // Refused by the cluster, and not by this tool.
@@ -132,11 +137,13 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         Err(failure @ (Failure::Property(_) | Failure::File(_))) => failure.to_string(),
         Err(other) => return Err(other),
     };
+
     writeln!(
         output.err,
         "Error while executing config command with args '{}'\n{cause}",
         shown(arguments)
     )?;
+
     Ok(ExitCode::FAILURE)
 }
 
@@ -153,11 +160,13 @@ fn shown(arguments: &[String]) -> String {
 fn connect(options: &Options) -> Result<Admin, Failure> {
     let mut properties = command_config(options)?;
     properties.set_default("default.api.timeout.ms", TIMEOUT_MS);
+
     if let Some(controllers) = options.value("bootstrap-controller")? {
         properties.set("bootstrap.controllers", controllers);
     } else if let Some(servers) = options.value("bootstrap-server")? {
         properties.set("bootstrap.servers", servers);
     }
+
     Ok(Admin::new(Cluster::new(
         &properties,
         "kafka-configs",
@@ -175,14 +184,17 @@ struct Changes {
 impl Changes {
     fn of(options: &Options, are_loggers: bool) -> Result<Self, Failure> {
         let mut set = BTreeMap::new();
+
         if let Some(file) = options.value("add-config-file")? {
             let properties = read_properties(file)?;
             properties.slips().for_each(|slip| warn(slip));
             set.extend(properties);
         }
+
         if let Some(text) = options.value("add-config")? {
             set.extend(parse_settings(text)?);
         }
+
         // The loggers of Dohle's modules have colons in their names.
         let signs = if are_loggers { "$._-:" } else { "$._-" };
         let is_valid = |name: &&String| {
@@ -194,10 +206,12 @@ impl Changes {
                 "Invalid character found for config key: {wrong}"
             )));
         }
+
         let deleted = options
             .values("delete-config")
             .flat_map(|names| names.split(','))
             .map(|name| name.trim().to_owned());
+
         Ok(Self {
             set,
             deleted: deleted.collect(),
@@ -219,6 +233,7 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, Failure> {
             other => parts.last_mut().expect("there is a first part").push(other),
         }
     }
+
     // As in Java, commas at the end separate nothing.
     if parts.len() > 1 {
         parts.truncate(
@@ -228,6 +243,7 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, Failure> {
                 .map_or(0, |last| last + 1),
         );
     }
+
     let setting = |part: &String| {
         let mut sides = part.split('=');
         let name = sides.next()?.trim();
@@ -237,6 +253,7 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, Failure> {
             .is_none()
             .then(|| (name.to_owned(), value.replace('\0', "=")))
     };
+
     parts.iter().map(setting).collect::<Option<_>>().ok_or_else(|| {
         Failure::text(
             "Invalid entity config: all configs to be added must be in the format \"key=val\" or  \
@@ -256,14 +273,17 @@ async fn alter(
             "An entity name must be specified for every entity type",
         ));
     }
+
     let changes = Changes::of(options, entities.types == [EntityType::BrokerLoggers])?;
     let kind = entities.types[0];
     let name = entities.names[0].as_str();
+
     if kind.has_quotas() {
         quotas::alter(entities, &changes, admin).await?;
     } else {
         resources::alter(kind, name, &changes, admin).await?;
     }
+
     if name.is_empty() {
         writeln!(
             out,
@@ -277,6 +297,7 @@ async fn alter(
             kind.singular()
         )?;
     }
+
     Ok(())
 }
 
@@ -328,6 +349,7 @@ mod tests {
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
                 .collect()
         };
+
         assert_eq!(
             parse("a=1, b = [x,y],c="),
             owned(&[("a", "1"), ("b", "x,y"), ("c", "")])
@@ -337,6 +359,7 @@ mod tests {
             owned(&[("SCRAM-SHA-256", "iterations=8192,password=s")])
         );
         assert_eq!(parse("a=1,,"), owned(&[("a", "1")]));
+
         for wrong in ["", "a", "a=b=c", "a=1,,b=2"] {
             parse_settings(wrong).unwrap_err();
         }

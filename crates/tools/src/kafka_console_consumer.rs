@@ -118,6 +118,7 @@ pub(crate) const OPTIONS: [Spec; 22] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     let (properties, group) = check(&options, output.out)?;
+
     let start = match options.value("offset")? {
         None if options.has("from-beginning") => Start::Earliest,
         None => Start::Latest,
@@ -135,6 +136,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             },
         },
     };
+
     let only = options.number("partition")?.map(|index| (index, start));
     let consumer = Consumer::new(
         &properties,
@@ -144,6 +146,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         only,
         warn,
     )?;
+
     let timeout = timeout(&options)?;
     let skips_errors = options.has("skip-message-on-error");
     let mut printing = Printing::new(&options, skips_errors.then_some("skipping"))?;
@@ -160,10 +163,12 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(Properties, Option<S
             options.usage("Exactly one of the following arguments is required: [topic], [include]")
         );
     }
+
     if options.has("partition") {
         if !options.has("topic") {
             return Err(options.usage("The topic is required when partition is specified."));
         }
+
         if options.has("from-beginning") && options.has("offset") {
             return Err(
                 options.usage("Options from-beginning and offset cannot be specified together.")
@@ -172,11 +177,14 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(Properties, Option<S
     } else if options.has("offset") {
         return Err(options.usage("The partition is required when offset is specified."));
     }
+
     options.require(&["bootstrap-server"])?;
+
     let (mut properties, group) = properties_and_group(options, "consumer.config", out)?;
     if group.is_some() && options.has("partition") {
         return Err(options.usage("Options group and partition cannot be specified together."));
     }
+
     match properties.get("auto.offset.reset") {
         Some(reset) if options.has("from-beginning") && reset != "earliest" => {
             return Err(Failure::text(format!(
@@ -193,10 +201,12 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(Properties, Option<S
             },
         ),
     }
+
     match options.value("isolation-level")? {
         Some(level) => properties.set("isolation.level", level),
         None => properties.set_default("isolation.level", "read_uncommitted"),
     }
+
     Ok((properties, group))
 }
 

@@ -155,12 +155,14 @@ const RENAMED: [(&str, &str); 3] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["topic"])?;
+
     for (old, new) in RENAMED {
         if options.has(old) && options.has(new) {
             return Err(options.usage(&format!(
                 "Options --{new} and --{old} cannot be specified together."
             )));
         }
+
         if options.has(old) {
             writeln!(
                 output.out,
@@ -168,18 +170,22 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             )?;
         }
     }
+
     if options.has("max-partition-memory-bytes") {
         writeln!(
             output.out,
             "Warning: --max-partition-memory-bytes is deprecated and will be removed in Apache Kafka 5.0. Use --batch-size instead."
         )?;
     }
+
     for option in INTEGERS {
         options.number::<i32>(option)?;
     }
+
     for option in LONG_INTEGERS {
         options.number::<i64>(option)?;
     }
+
     if let Some(class) = options
         .value("line-reader")?
         .filter(|class| *class != LINE_READER)
@@ -189,17 +195,21 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
              --reader-property"
         )));
     }
+
     options.require(&["bootstrap-server"])?;
     output.out.flush()?;
+
     let format = LineFormat::of(&merged(
         &options,
         &["reader-config"],
         &["reader-property", "property"],
     )?)?;
+
     let properties = producer_properties(&options)?;
     let topic = options.text("topic")?.to_owned();
     let producer = Producer::new(&properties, "console-producer", &topic, warn)?;
     let is_sync = options.has("sync");
+
     block_on(
         Sending {
             producer,
@@ -222,24 +232,29 @@ fn producer_properties(options: &Options) -> Result<Properties, Failure> {
         &["command-property", "producer-property"],
     )?
     .resolved();
+
     properties.set_default("linger.ms", "1000");
     properties.set(
         "bootstrap.servers",
         options.value("bootstrap-server")?.unwrap_or_default(),
     );
+
     if properties.get("transactional.id").is_some() {
         return Err(Failure::text(
             "transactional.id is not supported: this tool begins no transactions",
         ));
     }
+
     // Keeps the order of the lines without idempotence, too.
     properties.set_default("max.in.flight.requests.per.connection", "1");
+
     if options.has("compression-codec") {
         let codec = options
             .value("compression-codec")?
             .filter(|codec| !codec.is_empty());
         properties.set("compression.type", codec.unwrap_or("gzip"));
     }
+
     for (option, property) in [
         ("timeout", "linger.ms"),
         ("request-required-acks", "acks"),
@@ -257,6 +272,7 @@ fn producer_properties(options: &Options) -> Result<Properties, Failure> {
             properties.set(property, value);
         }
     }
+
     Ok(properties)
 }
 
@@ -288,6 +304,7 @@ impl Sending {
                 sent = &mut sending => sent.map(|()| ExitCode::SUCCESS),
             }
         };
+
         if self.settled < self.taken {
             warn(&format!(
                 "{} of the first {} lines may not have arrived",
@@ -295,9 +312,11 @@ impl Sending {
                 self.taken
             ));
         }
+
         if !self.lines.is_empty() {
             warn(&format!("The input after line {} was not sent", self.taken));
         }
+
         ended
     }
 
@@ -312,6 +331,7 @@ impl Sending {
                 Err(failure) => return self.flush().await.and(Err(failure)),
             };
             self.taken += 1;
+
             let record = match self.record(line, &mut is_all_text) {
                 Ok(record) => record,
                 Err(failure) => {
@@ -319,6 +339,7 @@ impl Sending {
                     return self.flush().await.and(Err(failure));
                 }
             };
+
             if !is_connected {
                 match self.producer.connect().await {
                     Ok(()) => is_connected = true,
@@ -331,7 +352,9 @@ impl Sending {
                     Err(error) => return Err(error.into()),
                 }
             }
+
             self.has_full_batch = self.producer.add(record);
+
             if self.is_sync {
                 self.flush().await?;
             }
@@ -350,11 +373,13 @@ impl Sending {
         {
             return Ok(Some(line));
         }
+
         loop {
             // A full buffer does not wait for `linger.ms`.
             let is_full = self.producer.is_full();
             let delivered = self.producer.advance((!is_full).then(Instant::now)).await;
             self.settle(delivered)?;
+
             if !is_full {
                 tokio::select! {
                     biased;
@@ -381,6 +406,7 @@ impl Sending {
                 "Line {number} is not UTF-8. In it and in later lines, invalid bytes become U+FFFD"
             ));
         }
+
         let record = self.format.record(&text, number, now_ms());
         record.map_err(|error| {
             Failure::text(format!("org.apache.kafka.common.KafkaException: {error}"))
@@ -414,9 +440,11 @@ impl Sending {
                 "java.util.concurrent.ExecutionException: {error}"
             )));
         }
+
         for record in records {
             report(&self.topic, record, &error);
         }
+
         // The rest of the input would have the same fate.
         if error.code() == Some(ErrorCode::TopicAuthorizationFailed) {
             Err(error.into())

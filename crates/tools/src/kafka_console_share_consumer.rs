@@ -113,6 +113,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         .value("topic")?
         .ok_or_else(|| options.usage("--topic is a required argument"))?;
     options.require(&["bootstrap-server"])?;
+
     let kind = match (options.has("reject"), options.has("release")) {
         (true, true) => {
             return Err(options.usage("At most one of --reject and --release may be specified."));
@@ -121,11 +122,14 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         (false, true) => AcknowledgeType::Release,
         (false, false) => AcknowledgeType::Accept,
     };
+
     let (mut properties, group) = properties_and_group(&options, "consumer-config", output.out)?;
+
     if options.has("max-messages") {
         // Each further record would count a delivery, and be discarded unseen after a few calls.
         properties.set_default("share.acquire.mode", "record_limit");
     }
+
     let timeout = timeout(&options)?;
     let rejects_errors = options.has("reject-message-on-error");
     let mut printing = Printing::new(&options, rejects_errors.then_some("rejecting"))?;
@@ -137,6 +141,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             topic,
             warn,
         )?;
+
         let worker = Worker {
             consumer,
             printing: &mut printing,
@@ -144,9 +149,11 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             rejects_errors,
             records: Vec::new(),
         };
+
         let ended = worker.run(timeout).await;
         let is_damaged = matches!(&ended, Err(Failure::Client(error)) if error.code() == Some(ErrorCode::CorruptMessage));
         let status = printing.end(ended);
+
         // Kafka's tool succeeds, although it has rejected records without writing them.
         Ok(if is_damaged {
             ExitCode::FAILURE
@@ -175,12 +182,14 @@ impl Worker<'_> {
             status = interrupted() => Err(status),
             ended = self.work(patience.unwrap_or(Duration::MAX)) => Ok(ended),
         };
+
         if !self.records.is_empty() && within_grace(self.print()).await.is_none() {
             warn(&format!(
                 "The output blocks, so the last {} records are released, although some of them may have been written",
                 self.records.len()
             ));
         }
+
         close([self.consumer], ended.is_err()).await;
         ended.unwrap_or_else(Ok)
     }
@@ -204,6 +213,7 @@ impl Worker<'_> {
                     .map(|it| (&it.record, Some(it.delivery_count))),
             )
             .await;
+
         for (record, outcome) in self.records.drain(..).zip(outcomes) {
             match outcome {
                 PrintOutcome::Written => self.consumer.acknowledge(&record, self.kind),

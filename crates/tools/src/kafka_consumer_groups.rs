@@ -145,6 +145,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     check_available(&options, &ONLY_WITH)?;
     check(&options, output.err)?;
+
     if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
         let actions: Vec<_> = ACTIONS.iter().map(|action| format!("--{action}")).collect();
         return Err(options.usage(&format!(
@@ -152,6 +153,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             actions.join(", ")
         )));
     }
+
     if let Some(regex) = options.value("validate-regex")? {
         match regex::Regex::new(regex) {
             Ok(_) => writeln!(output.out, "The regular expression `{regex}` is valid.")?,
@@ -160,8 +162,10 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
                 "The regular expression `{regex}` is invalid: {error}."
             )?,
         }
+
         return Ok(ExitCode::SUCCESS);
     }
+
     let done = block_on(async {
         carry_out(
             &options,
@@ -170,6 +174,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         )
         .await
     });
+
     end_command("consumer", done, output.out)
 }
 
@@ -178,6 +183,7 @@ fn check(options: &Options, err: &mut dyn Write) -> Result<(), Failure> {
     if !options.has("validate-regex") {
         options.require(&["bootstrap-server"])?;
     }
+
     if options.has("reset-offsets") && !options.has("dry-run") && !options.has("execute") {
         writeln!(
             err,
@@ -186,6 +192,7 @@ fn check(options: &Options, err: &mut dyn Write) -> Result<(), Failure> {
              command and want to keep the current default behavior without prompting."
         )?;
     }
+
     let scopes = "[group], [all-groups]";
     let has_scope = options.has("group") || options.has("all-groups");
     if let (Some(action), false) = (
@@ -198,25 +205,31 @@ fn check(options: &Options, err: &mut dyn Write) -> Result<(), Failure> {
             "Option [{action}] takes one of these options: {scopes}"
         )));
     }
+
     check_views(options)?;
+
     if options.has("delete") && options.has("topic") {
         return Err(options.usage(
             "The consumer does not support topic-specific offset deletion from a consumer group.",
         ));
     }
+
     if options.has("delete-offsets") && !(options.has("group") && options.has("topic")) {
         return Err(
             options.usage("Option [delete-offsets] takes the following options: [group], [topic]")
         );
     }
+
     if options.has("reset-offsets") {
         if options.has("dry-run") && options.has("execute") {
             return Err(
                 options.usage("Option [reset-offsets] only accepts one of [execute] and [dry-run]")
             );
         }
+
         options.exclude_each_other(&TARGETS)?;
     }
+
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("topic", &["list", "describe"])
 }
@@ -232,6 +245,7 @@ async fn carry_out(
     if options.has("delete-offsets") {
         return delete_named_offsets(options, "topic", admin, output.out).await;
     }
+
     let groups: Vec<String> = if options.has("all-groups") {
         admin
             .list_consumer_groups(&[], &[])
@@ -242,6 +256,7 @@ async fn carry_out(
     } else {
         options.values("group").map(str::to_owned).collect()
     };
+
     if options.has("describe") {
         description::describe(options, admin, groups, output).await
     } else if options.has("delete") {
@@ -259,6 +274,7 @@ async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
     let shows_type = options.has("type");
     let shows_state = options.has("state");
     let states = states(options, &STATES)?;
+
     let mut types = Vec::new();
     for kind in options
         .value("type")?
@@ -275,18 +291,22 @@ async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
                 "Invalid types list '{text}'. Valid types are: Consumer, Classic"
             )));
         };
+
         types.push((*known).to_owned());
     }
+
     let groups = admin
         .list_consumer_groups(&states, &types)
         .await
         .map_err(|error| error.naming_feature("--type"))?;
+
     if !shows_type && !shows_state {
         for group in groups {
             writeln!(out, "{}", group.group_id)?;
         }
         return Ok(());
     }
+
     let width = groups
         .iter()
         .map(|group| group.group_id.len())
@@ -294,17 +314,23 @@ async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
         .unwrap_or(0)
         .max(15)
         + 10;
+
     let mut row = |group: &str, kind: &str, state: &str| {
         write!(out, "{group:width$}")?;
+
         if shows_type {
             write!(out, " {kind:20}")?;
         }
+
         if shows_state {
             write!(out, " {state:20}")?;
         }
+
         writeln!(out)
     };
+
     row("GROUP", "TYPE", "STATE")?;
+
     for group in &groups {
         // Kafka writes types with a capital letter, whatever the broker does.
         let kind = ["Classic", "Consumer"]
@@ -316,6 +342,7 @@ async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
             &group.group_state,
         )?;
     }
+
     Ok(())
 }
 
@@ -330,6 +357,7 @@ mod tests {
             .collect();
         let options = Options::parse(PURPOSE, &OPTIONS, &arguments)?;
         check_available(&options, &ONLY_WITH)?;
+
         check(&options, &mut Vec::new())
     }
 
@@ -359,6 +387,7 @@ mod tests {
             let refused = checked(line).unwrap_err().to_string();
             assert!(refused.contains(words), "{line}: {refused}");
         }
+
         checked("--describe --group g --group h").unwrap();
         checked("--reset-offsets --all-groups --all-topics --shift-by -3 --execute").unwrap();
     }

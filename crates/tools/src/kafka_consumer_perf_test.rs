@@ -103,6 +103,7 @@ pub(crate) const OPTIONS: [Spec; 18] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse_or_help(PURPOSE, &OPTIONS, None, arguments)?;
     check(&options, output.out)?;
+
     let properties = properties(&options)?;
     let new_group = format!("perf-consumer-{}", LiveRandomness.below(100_000));
     let group = options.value("group")?.unwrap_or(&new_group);
@@ -112,6 +113,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     {
         warn("group.id has no effect in this tool, where --group decides");
     }
+
     let consumer = Consumer::new(
         &properties,
         CLIENT_ID,
@@ -120,12 +122,15 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         None,
         warn,
     )?;
+
     let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5000));
     if interval.is_zero() {
         return Err(Failure::text("Reporting interval must be greater than 0."));
     }
+
     let timeout = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
     let began_ms = now_ms();
+
     let mut meter = Meter {
         wanted: options
             .number("num-records")?
@@ -143,7 +148,9 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         out: ReportWriter::open()?,
         failure: None,
     };
+
     output.out.flush()?;
+
     if !options.has("hide-header") {
         let first = if meter.interval.is_some() {
             "time, threadId"
@@ -152,8 +159,10 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         };
         meter.out.add_line(&format!("{first}, {COLUMNS}"));
     }
+
     block_on(in_background(async {
         let ended = consume(consumer, &mut meter, Some(timeout)).await;
+
         let Meter {
             total,
             dates,
@@ -162,10 +171,13 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             failure,
             ..
         } = meter;
+
         failure.map_or(Ok(()), Err)?;
+
         let Ok(status) = ended else {
             return out.finish(ExitCode::FAILURE).await.and(ended);
         };
+
         if interval.is_none() {
             let ended_ms = began_ms + i64::try_from(total.length.as_millis()).unwrap_or(0);
             let began = dates.format(began_ms);
@@ -175,6 +187,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
                 total.columns(total.volume)
             ));
         }
+
         if options.has("print-metrics") {
             let metrics = [
                 ("records-consumed-total", total.volume.records as f64),
@@ -187,12 +200,14 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
                 &metrics,
             ));
         }
+
         out.finish(status).await
     }))
 }
 
 fn check(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
     options.require(&["bootstrap-server"])?;
+
     for [first, second] in [["topic", "include"], ["messages", "num-records"]] {
         if options.has(first) == options.has(second) {
             return Err(options.usage(&format!(
@@ -200,8 +215,10 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
             )));
         }
     }
+
     options.exclude("consumer.config", &["command-config"])?;
     options.number::<i32>("socket-buffer-size")?;
+
     for (former, new) in [
         ("messages", "num-records"),
         ("consumer.config", "command-config"),
@@ -213,6 +230,7 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
             )?;
         }
     }
+
     Ok(())
 }
 
@@ -223,24 +241,30 @@ fn properties(options: &Options) -> Result<Properties, Failure> {
         &["command-property"],
     )?
     .resolved();
+
     if let Some(size) = options.value("socket-buffer-size")? {
         properties.set("receive.buffer.bytes", size);
     }
+
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
+
     if let Some(size) = options.number::<i32>("fetch-size")? {
         properties.set("max.partition.fetch.bytes", &size.to_string());
     }
+
     let reset = if options.has("from-latest") {
         "latest"
     } else {
         "earliest"
     };
+
     if properties
         .get("auto.offset.reset")
         .is_some_and(|given| given != reset)
     {
         warn("auto.offset.reset has no effect in this tool, where --from-latest decides");
     }
+
     properties.set("auto.offset.reset", reset);
     Ok(properties)
 }
@@ -279,6 +303,7 @@ impl Period {
         let (records, data) = self.volume.rates(self.length);
         let (fetch_records, fetch_data) = self.volume.rates(fetching);
         let times = format!("{}, {}", self.rebalancing.as_millis(), fetching.as_millis());
+
         format!(
             "{:.4}, {data:.4}, {}, {records:.4}, {times}, {fetch_data:.4}, {fetch_records:.4}",
             mebibytes(total.bytes),
@@ -307,21 +332,25 @@ impl Sink for Meter {
             self.failure = Some(error);
             return 0;
         }
+
         let count = records
             .len()
             .min(usize::try_from(self.wanted - self.total.volume.records).unwrap_or(usize::MAX));
         self.total.add(&records[..count]);
         self.window.add(&records[..count]);
+
         if self
             .interval
             .is_none_or(|interval| self.window.length < interval)
         {
             return count;
         }
+
         let columns =
             std::mem::replace(&mut self.window, Period::begin()).columns(self.total.volume);
         self.out
             .add_line(&format!("{}, 0, {columns}", self.dates.format(now_ms())));
+
         count
     }
 
@@ -351,6 +380,7 @@ impl ToolSink for Meter {
              option to increase the timeout.",
             self.timeout.as_millis()
         ));
+
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -72,7 +72,9 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             "Command must include exactly one action: --create, --renew, --expire or --describe",
         ));
     };
+
     options.require(&["bootstrap-server", "command-config"])?;
+
     let (required, invalid): (&[&str], &[&str]) = match action {
         "create" => (&[MAX_LIFETIME], &[HMAC, RENEW_PERIOD, EXPIRY_PERIOD]),
         "renew" => (
@@ -88,8 +90,10 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             &[RENEWER, RENEW_PERIOD, MAX_LIFETIME, HMAC, EXPIRY_PERIOD],
         ),
     };
+
     options.require(required)?;
     options.exclude(action, invalid)?;
+
     let admin = admin_of_brokers(&options, "delegation-token-tool")?;
     let out = &mut *output.out;
     match action {
@@ -97,6 +101,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         "describe" => block_on(describe(&options, &admin, out)),
         _ => block_on(change_expiry(action, &options, &admin, out)),
     }?;
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -109,6 +114,7 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
         out,
         "Calling create token operation with renewers :{shown} , max-life-time-period :{max_lifetime_ms}"
     )?;
+
     let token = admin
         .create_delegation_token(NewDelegationToken {
             owner,
@@ -116,6 +122,7 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
             max_lifetime_ms,
         })
         .await?;
+
     writeln!(out, "Created delegation token with tokenId : {}", token.id)?;
     print(&[token], out)
 }
@@ -136,16 +143,19 @@ async fn change_expiry(
             EXPIRY_PERIOD
         })?
         .unwrap_or(-1);
+
     writeln!(
         out,
         "Calling {action} token operation with hmac :{text} , {action}-time-period :{period_ms}"
     )?;
+
     let hmac = hmac_of(text.trim())
         .ok_or_else(|| Failure::text("--hmac takes the HMAC of a token, in base64"))?;
     let expiry = match is_renewal {
         true => admin.renew_delegation_token(&hmac, period_ms).await?,
         false => admin.expire_delegation_token(&hmac, period_ms).await?,
     };
+
     Ok(writeln!(
         out,
         "Completed {action} operation. New expiry date : {}",
@@ -164,6 +174,7 @@ async fn describe(options: &Options, admin: &Admin, out: &mut dyn Write) -> Resu
             java::list(&users)
         )?;
     }
+
     let tokens = admin.describe_delegation_tokens(&users).await?;
     write!(out, "Total number of tokens : {}", tokens.len())?;
     print(&tokens, out)
@@ -197,6 +208,7 @@ fn principal(text: &str) -> Result<Principal, Failure> {
 
 fn print(tokens: &[DelegationToken], out: &mut dyn Write) -> Result<(), Failure> {
     const WIDTHS: [usize; 8] = [15, 30, 15, 15, 25, 15, 15, 15];
+
     let titles = [
         "TOKENID",
         "HMAC",
@@ -207,6 +219,7 @@ fn print(tokens: &[DelegationToken], out: &mut dyn Write) -> Result<(), Failure>
         "EXPIRYDATE",
         "MAXDATE",
     ];
+
     let rows = tokens.iter().map(|token| {
         [
             token.id.clone(),
@@ -219,6 +232,7 @@ fn print(tokens: &[DelegationToken], out: &mut dyn Write) -> Result<(), Failure>
             date(token.max_timestamp),
         ]
     });
+
     for row in std::iter::once(titles.map(str::to_owned)).chain(rows) {
         let cells = row
             .iter()
@@ -226,6 +240,7 @@ fn print(tokens: &[DelegationToken], out: &mut dyn Write) -> Result<(), Failure>
             .map(|(cell, width)| format!("{cell:width$}"));
         writeln!(out, "\n{}", java::joined(cells, " "))?;
     }
+
     Ok(())
 }
 
@@ -251,6 +266,7 @@ mod tests {
             owner("--create --owner-principal User:a"),
             Some(Some(Principal::new(Principal::USER, "a")))
         );
+
         for line in [
             "--owner-principal --create",
             "--create --owner-principal=",

@@ -35,12 +35,15 @@ struct Entry {
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["bootstrap-server", "offset-json-file"])?;
+
     let admin = admin_of_brokers(&options, "kafka-delete-records")?;
     let offsets = read(options.text("offset-json-file")?)?;
     writeln!(output.out, "Executing records delete operation")?;
     output.out.flush()?;
+
     let outcomes = block_on(async { Ok(admin.delete_records(&offsets).await?) })?;
     writeln!(output.out, "Records delete operation completed:")?;
+
     for ((topic, index), outcome) in java::partition_order(outcomes) {
         match outcome {
             Ok(offset) => writeln!(
@@ -50,6 +53,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             Err(error) => writeln!(output.out, "partition: {topic}-{index}\terror: {error}")?,
         }
     }
+
     // Also after errors of partitions, as in Kafka.
     Ok(ExitCode::SUCCESS)
 }
@@ -57,17 +61,20 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 fn read(path: &str) -> Result<Offsets, Failure> {
     let file: OffsetFile = json_file::read(path, EXAMPLE)?;
     json_file::check_version(file.version)?;
+
     let repeated = files::repeated(
         file.partitions
             .iter()
             .map(|entry| (entry.topic.clone(), entry.partition)),
     );
+
     if !repeated.is_empty() {
         let names = java::partition_set(repeated).join(",");
         return Err(Failure::text(format!(
             "Offset json file contains duplicate topic partitions: {names}"
         )));
     }
+
     Ok(file
         .partitions
         .into_iter()

@@ -111,12 +111,14 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["files"])?;
     options.number::<i32>("max-message-size")?;
+
     let view = batches::View::of(&options)?;
     let depth = indexes::Depth::of(&options);
     let mut findings = Findings::default();
     for path in &options.list("files") {
         writeln!(output.out, "Dumping {path}")?;
         output.out.flush()?;
+
         match Path::new(path).extension().and_then(|it| it.to_str()) {
             Some("log" | "checkpoint") => view.dump(path, &mut findings, output.out)?,
             Some("index") => indexes::dump_offsets(path, depth, &mut findings, output.out)?,
@@ -126,10 +128,13 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             _ => writeln!(output.err, "Ignoring unknown file {path}")?,
         }
     }
+
     output.out.flush()?;
+
     for (heading, lines) in findings.0 {
         writeln!(output.err, "{heading}\n{}", lines.join("\n"))?;
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -143,6 +148,7 @@ fn base_offset(path: &str) -> Result<i64, Failure> {
         .split('.')
         .next()
         .and_then(|stem| stem.parse().ok());
+
     offset.ok_or_else(|| {
         Failure::File(format!(
             "{path}: the name must be the segment's first offset, such as {:020}",

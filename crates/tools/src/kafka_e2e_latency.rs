@@ -77,9 +77,11 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options =
         Options::parse_or_help(PURPOSE, &OPTIONS, None, &with_names(arguments, output.out)?)?;
     options.require(&POSITIONS[..5])?;
+
     if !["1", "all"].contains(&options.text("producer-acks")?) {
         return Err(options.usage("Invalid value for --producer-acks. Use 1 or all."));
     }
+
     let count = options
         .number::<i32>("num-records")?
         .filter(|count| *count > 0);
@@ -92,17 +94,21 @@ fn with_names(arguments: &[String], out: &mut dyn Write) -> Result<Vec<String>, 
     if arguments.first().is_none_or(|first| first.starts_with('-')) {
         return Ok(arguments.to_vec());
     }
+
     let names = POSITIONS.join(", --");
+
     if !(5..=6).contains(&arguments.len()) {
         return Err(Failure::text(format!(
             "Invalid number of arguments. Use the options --{names}"
         )));
     }
+
     writeln!(
         out,
         "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka 5.0. Please use named arguments \
          instead: --{names}"
     )?;
+
     Ok(POSITIONS
         .iter()
         .zip(arguments)
@@ -120,6 +126,7 @@ fn records(options: &Options) -> Result<impl Fn(u64) -> ProducerRecord, Failure>
             ))
         })
     };
+
     let values = Payloads::letters(size("record-size")?, 0);
     let keys = Payloads::letters(size("record-key-size")?, 1);
     let header_value = match options.text("record-header-size")? {
@@ -128,6 +135,7 @@ fn records(options: &Options) -> Result<impl Fn(u64) -> ProducerRecord, Failure>
     };
     let headers =
         vec![("K".repeat(size("record-header-key-size")?), header_value); size("num-headers")?];
+
     Ok(move |number| ProducerRecord {
         key: Some(keys.value(number, &mut SplittableRandom::default())),
         value: Some(values.value(number, &mut SplittableRandom::default())),
@@ -139,6 +147,7 @@ fn records(options: &Options) -> Result<impl Fn(u64) -> ProducerRecord, Failure>
 /// The producer and the consumer have the same properties, and so most of the same warnings.
 fn warn_once(text: &str) {
     static SHOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
     if SHOWN
         .lock()
         .is_ok_and(|mut shown| shown.insert(text.to_owned()))
@@ -153,10 +162,13 @@ async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
     let mut properties = command_config(options)?;
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
     properties.set("acks", options.text("producer-acks")?);
+
     let cluster = &Cluster::of_kind(ClientKind::Consumer, &properties, CLIENT_ID, warn_once)?;
+
     if let Some(text) = warning_without_group(&properties) {
         warn(&text);
     }
+
     let mut fetcher = Fetcher::new(cluster.clone(), &properties)?;
     let mut producer = Producer::new(&properties, CLIENT_ID, topic, warn_once)?;
     let partitions = find_or_create(cluster, topic, out).await?;
@@ -166,8 +178,10 @@ async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
             .map(|partition| (partition, Start::Latest))
             .collect(),
     );
+
     fetcher.locate_all().await?;
     producer.connect().await?;
+
     let mut total = Duration::ZERO;
     let mut latencies = Latencies::default();
     for number in 0..count {
@@ -179,6 +193,7 @@ async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
             .await
             .into_iter()
             .try_for_each(|delivery| delivery.outcome)?;
+
         let late = |_| {
             Failure::text(format!(
                 "Record {number} did not arrive within {PATIENCE:?}."
@@ -186,29 +201,35 @@ async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
         };
         let received = timeout(PATIENCE, fetcher.next()).await.map_err(late)??;
         let latency = began.elapsed();
+
         if !matches!(&received[..], [it] if it.key == sent.key && it.value == sent.value && it.headers == sent.headers)
         {
             return Err(Failure::text(
                 "Other records arrived than the one that was sent. Use a topic without other producers.",
             ));
         }
+
         if number % 1000 == 0 {
             writeln!(out, "{number}\t{:.6}", latency.as_secs_f64() * 1000.0)?;
             out.flush()?;
         }
+
         total += latency;
         latencies.add(u64::try_from(latency.as_millis()).unwrap_or(u64::MAX), 1);
     }
+
     writeln!(
         out,
         "Avg latency: {:.4} ms",
         (total / count).as_secs_f64() * 1000.0
     )?;
+
     let [median, high, highest] = [500, 990, 999].map(|per_mille| latencies.quantile(per_mille));
     writeln!(
         out,
         "Percentiles: 50th = {median}, 99th = {high}, 99.9th = {highest}"
     )?;
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -223,16 +244,19 @@ async fn find_or_create(
     if !existing.is_empty() {
         return Ok(existing.into_keys().collect());
     }
+
     writeln!(
         out,
         "Topic \"{topic}\" does not exist. Will create topic with 1 partition(s) and replication factor = 1"
     )?;
+
     let new = NewTopic {
         name: topic.to_owned(),
         partitions: Some(1),
         replication_factor: Some(1),
         ..Default::default()
     };
+
     only(admin.create_topics(&[new], Execution::Apply).await)?;
     Ok(vec![(topic.to_owned(), 0)])
 }

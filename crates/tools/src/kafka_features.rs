@@ -101,6 +101,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 
 async fn carry_out(line: &CommandLine, out: &mut dyn Write) -> Result<(), Failure> {
     let admin = || line.target.admin("kafka-features");
+
     let downgrade = |is_unsafe: &bool| {
         if *is_unsafe {
             UpgradeType::UnsafeDowngrade
@@ -108,6 +109,7 @@ async fn carry_out(line: &CommandLine, out: &mut dyn Write) -> Result<(), Failur
             UpgradeType::SafeDowngrade
         }
     };
+
     let update = match &line.command {
         Command::VersionMapping { release_version } => {
             return releases::write_mapping(release_version.as_deref(), out);
@@ -136,6 +138,7 @@ async fn carry_out(line: &CommandLine, out: &mut dyn Write) -> Result<(), Failur
             }
         }
     };
+
     update.check()?;
     let results = update.send(&admin()?).await;
     update.report(&results, out)
@@ -147,6 +150,7 @@ async fn describe(admin: &Admin, node: Option<i32>, out: &mut dyn Write) -> Resu
             "Invalid node id {id}: must be non-negative."
         )));
     }
+
     let FeatureMetadata { features, epoch } = admin.describe_features(node).await?;
     let epoch = epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
     for (
@@ -169,6 +173,7 @@ async fn describe(admin: &Admin, node: Option<i32>, out: &mut dyn Write) -> Resu
         )?;
         writeln!(out, "FinalizedVersionLevel: {finalized:15}  Epoch: {epoch}")?;
     }
+
     Ok(())
 }
 
@@ -180,12 +185,14 @@ impl Levels {
         out: &mut dyn Write,
     ) -> Result<Update<'_>, Failure> {
         let mut levels = Vec::new();
+
         if let Some(release) = &self.release_version {
             if self.metadata.is_some() || !self.feature.is_empty() {
                 return Err(Failure::text(
                     "Can not specify `release-version` with other feature flags.",
                 ));
             }
+
             let level = releases::metadata_version(release)?;
             levels.push((METADATA_VERSION, level));
             levels.extend(
@@ -194,6 +201,7 @@ impl Levels {
                     .filter(|(_, level)| kind != UpgradeType::Upgrade || *level > 0),
             );
         }
+
         if let Some(release) = &self.metadata {
             writeln!(
                 out,
@@ -201,9 +209,11 @@ impl Levels {
             )?;
             levels.push((METADATA_VERSION, releases::metadata_version(release)?));
         }
+
         for text in &self.feature {
             levels.push(releases::name_and_level(text)?);
         }
+
         Ok(Update {
             verb,
             kind,
@@ -220,12 +230,14 @@ impl Update<'_> {
                 "Feature {name} was specified more than once."
             )));
         }
+
         if self.levels.is_empty() {
             return Err(Failure::text(format!(
                 "You must specify at least one feature to {}",
                 self.verb
             )));
         }
+
         match self
             .levels
             .iter()
@@ -245,6 +257,7 @@ impl Update<'_> {
             .iter()
             .map(|(name, level)| ((*name).to_owned(), *level))
             .collect();
+
         // An error names the first feature that fails.
         let levels = java::hash_order(levels, |(name, _)| name);
         let execution = if self.is_dry_run {
@@ -262,6 +275,7 @@ impl Update<'_> {
         } else {
             ("was", "Could not")
         };
+
         let mut failed = 0;
         for (name, level) in self.levels.iter().copied().collect::<BTreeMap<_, _>>() {
             let outcome = results[name]
@@ -273,11 +287,13 @@ impl Update<'_> {
                 format!(" to {level}")
             };
             failed += usize::from(outcome.is_err());
+
             match outcome {
                 Ok(()) => writeln!(out, "{name} {success} {verb}d{goal}.")?,
                 Err(error) => writeln!(out, "{failure} {verb} {name}{goal}. {}", error.message())?,
             }
         }
+
         match failed {
             0 => Ok(()),
             _ => Err(Failure::text(format!(

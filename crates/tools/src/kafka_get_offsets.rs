@@ -53,9 +53,11 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 async fn show(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["bootstrap-server"])?;
+
     let rules = rules(&options)?;
     let spec = spec(options.value("time")?.unwrap_or("latest"))?;
     let admin = admin_of_brokers(&options, "GetOffsetShell")?;
+
     let topics = topics::matching(&admin, None, options.has("exclude-internal-topics")).await?;
     let is_asked = |(topic, index): &PartitionName| {
         rules
@@ -71,6 +73,7 @@ async fn show(arguments: &[String], output: &mut Output<'_>) -> Ended {
             "Could not match any topic-partitions with the specified filters",
         ));
     }
+
     let name = OffsetSpec::NAMED
         .iter()
         .find(|named| named.0 == spec)
@@ -78,8 +81,10 @@ async fn show(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let listed = admin.list_offsets(&partitions, spec).await;
     let mut outcomes =
         Vec::from_iter(listed.map_err(|error| error.naming_feature(&format!("--time {name}")))?);
+
     // As text, like Kafka: partition 10 precedes partition 2.
     outcomes.sort_by_cached_key(|(partition, _)| java::partition(partition));
+
     for ((topic, index), outcome) in outcomes {
         match outcome {
             Ok(-1) => {}
@@ -90,6 +95,7 @@ async fn show(arguments: &[String], output: &mut Output<'_>) -> Ended {
             )?,
         }
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -98,6 +104,7 @@ fn spec(text: &str) -> Result<OffsetSpec, Failure> {
         .iter()
         .find(|(_, name, ..)| *name == text)
         .map(|(spec, ..)| *spec);
+
     named.or_else(|| text.parse().ok().map(OffsetSpec::from_code)).ok_or_else(|| {
         let known = OffsetSpec::NAMED.map(|(_, name, code, _)| format!("{code} or {name}")).join(" / ");
         Failure::text(format!(
@@ -113,8 +120,10 @@ fn rules(options: &Options) -> Result<Vec<Rule>, Failure> {
                 "--topic-partitions cannot be used with --topic or --partitions",
             ));
         }
+
         return list.trim_end_matches(',').split(',').map(rule).collect();
     }
+
     let topics = options.value("topic")?.unwrap_or(".*");
     let list = options.text("partitions")?;
     let wrong = || {
@@ -128,11 +137,13 @@ fn rules(options: &Options) -> Result<Vec<Rule>, Failure> {
         } else {
             single(index)
         };
+
         Ok(Rule {
             topics: TopicFilter::new(topics)?,
             indexes: indexes.ok_or_else(wrong)?,
         })
     };
+
     list.trim_end_matches(',').split(',').map(rule).collect()
 }
 
@@ -160,6 +171,7 @@ fn range(text: &str) -> Option<Range<i32>> {
             text.parse().ok()
         }
     };
+
     match text.split_once('-') {
         Some((first, end)) => Some(bound(first, 0)?..bound(end, i32::MAX)?),
         None if text.is_empty() => Some(0..i32::MAX),

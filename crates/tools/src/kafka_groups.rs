@@ -39,6 +39,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     if !options.has("list") {
         return Err(options.usage("Command must include exactly one action: --list."));
     }
+
     let kind = options
         .value("group-type")?
         .or(options.only(&["share", "streams"]));
@@ -46,17 +47,20 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let kind = kind
         .map(|text| type_name(text).ok_or_else(invalid))
         .transpose()?;
+
     let shorthands = ["consumer", "share", "streams"];
     shorthands
         .iter()
         .try_for_each(|name| options.exclude(name, &["group-type", "protocol"]))?;
     options.exclude_each_other(&shorthands)?;
+
     let listed = block_on(list(
         &options,
         kind,
         &admin_of_brokers(&options, "kafka-groups")?,
         output.out,
     ));
+
     end_on_output(
         listed,
         "Error while executing groups command : ",
@@ -90,6 +94,7 @@ async fn list(
             rows.push([group.group_id.as_str(), kind, protocol]);
         }
     }
+
     let width = rows
         .iter()
         .flatten()
@@ -100,8 +105,10 @@ async fn list(
         "{:width$} {:width$} {:width$}",
         "GROUP", "TYPE", "PROTOCOL"
     )?;
+
     for [id, kind, protocol] in rows {
         writeln!(out, "{id:width$} {kind:width$} {protocol:width$} ")?;
     }
+
     Ok(())
 }

@@ -71,6 +71,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             missing.join(", ")
         )));
     }
+
     let partitions = partitions(&options)?;
     let kind = options.text("election-type")?.to_ascii_uppercase();
     let election_type = match kind.as_str() {
@@ -78,10 +79,12 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         "UNCLEAN" => ElectionType::Unclean,
         _ => return Err(Failure::text("--election-type is preferred or unclean")),
     };
+
     let mut properties = renamed_command_config(&options, "admin.config", output.out)?;
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
     properties.set_default("default.api.timeout.ms", "30000");
     properties.set_default("request.timeout.ms", "15000");
+
     let admin = Admin::new(prepare(&properties, "kafka-leader-election")?);
     let text = match block_on(async {
         Ok(admin
@@ -97,6 +100,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         }
         Err(failure) => return Err(failure),
     };
+
     writeln!(output.out, "{text}")?;
     Err(Failure::text(text))
 }
@@ -125,12 +129,14 @@ fn partitions(options: &Options) -> Result<Option<BTreeSet<PartitionName>>, Fail
             if repeated.is_empty() {
                 return Ok(Some(partitions.into_iter().collect()));
             }
+
             format!(
                 "Replica election data contains duplicate partitions: {}",
                 java::list(java::partition_set(repeated))
             )
         }
     };
+
     Err(Failure::Text(mistake))
 }
 
@@ -147,6 +153,7 @@ fn report(outcomes: Results<PartitionName, ()>, kind: &str, out: &mut dyn Write)
             Err(error) => failed.push((partition, error)),
         }
     }
+
     let success = format!("Successfully completed leader election ({kind})");
     for (words, partitions) in [
         (success.as_str(), elected),
@@ -160,13 +167,16 @@ fn report(outcomes: Results<PartitionName, ()>, kind: &str, out: &mut dyn Write)
             )?;
         }
     }
+
     let count = failed.len();
+
     for ((topic, index), error) in java::partition_order(failed) {
         writeln!(
             out,
             "Error completing leader election ({kind}) for partition: {topic}-{index}: {error}"
         )?;
     }
+
     if count == 0 {
         Ok(ExitCode::SUCCESS)
     } else {

@@ -81,8 +81,10 @@ async fn report(options: &Options, admin: &Admin, out: &mut dyn Write) -> Ended 
             java::joined(&alive, ",")
         )));
     }
+
     let ids = if asked.is_empty() { alive } else { asked };
     writeln!(out, "Querying brokers for log directories information")?;
+
     let topics = options.list("topic-list");
     let mut brokers = Vec::new();
     for (broker, described) in all(admin.describe_log_dirs(&ids).await)? {
@@ -95,11 +97,13 @@ async fn report(options: &Options, admin: &Admin, out: &mut dyn Write) -> Ended 
                 .collect(),
         });
     }
+
     writeln!(
         out,
         "Received log directory information from brokers {}",
         java::joined(ids, ",")
     )?;
+
     serde_json::to_writer(
         &mut *out,
         &Report {
@@ -108,6 +112,7 @@ async fn report(options: &Options, admin: &Admin, out: &mut dyn Write) -> Ended 
         },
     )
     .map_err(std::io::Error::from)?;
+
     writeln!(out)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -124,10 +129,12 @@ fn directory(described: LogDirDescription, topics: &[String]) -> Directory {
         offset_lag: it.offset_lag,
         is_future: it.is_future,
     });
+
     let error = described.error.map(|error| match error {
         ClientError::Refused { code, .. } => exception_of(code),
         other => other.to_string(),
     });
+
     Directory {
         partitions: replicas.collect(),
         error,

@@ -72,6 +72,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 
 async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure> {
     let admin = &line.target.admin("kafka-metadata-quorum")?;
+
     match line.command {
         Command::Describe {
             status,
@@ -93,6 +94,7 @@ async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure
                     "One of --status or --replication must be specified with describe sub-command"
                 }
             };
+
             Err(Failure::text(mistake))
         }
         Command::AddController { dry_run } => {
@@ -106,15 +108,18 @@ async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure
                 directory,
                 endpoints,
             } = NewVoter::read(&client_properties(&path)?)?;
+
             if !dry_run {
                 admin.add_raft_voter(id, directory, &endpoints).await?;
             }
+
             let endpoints = java::joined(endpoints.iter().map(endpoint), ", ");
             let done = if dry_run {
                 "DRY RUN of adding"
             } else {
                 "Added"
             };
+
             Ok(writeln!(
                 out,
                 "{done} controller {id} with directory id {directory} and endpoints: {endpoints}"
@@ -131,15 +136,18 @@ async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure
                     "Invalid negative --controller-id: {id}"
                 )));
             }
+
             let wrong = |error| {
                 Failure::text(format!(
                     "Failed to parse --controller-directory-id: {error}"
                 ))
             };
             let directory: Uuid = controller_directory_id.parse().map_err(wrong)?;
+
             if !dry_run {
                 remove_voter(admin, id, directory, unregister).await?;
             }
+
             let done = if dry_run {
                 "DRY RUN of removing"
             } else {
@@ -149,6 +157,7 @@ async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure
                 out,
                 "{done} KRaft controller {id} with directory id {directory}"
             )?;
+
             if unregister {
                 unregister_controller(admin, id, dry_run, out).await
             } else {
@@ -187,6 +196,7 @@ async fn unregister_controller(
             .await
             .map_err(|error| still_registered("unregister controller", id, &error))?;
     }
+
     let done = if is_dry_run {
         "DRY RUN of unregistering"
     } else {

@@ -29,22 +29,27 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let line: CommandLine = commands::parse(arguments)?;
     let root = layout::tree(&snapshot::read(&line.snapshot)?);
     let mut shell = Shell::new(&root);
+
     if !line.command.is_empty() {
         shell.run(&line.command, output.out)?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let prompt = if std::io::stdin().is_terminal() {
         ">> "
     } else {
         ""
     };
+
     let mut lines = std::io::stdin().lines();
     loop {
         write!(output.out, "{prompt}")?;
         output.out.flush()?;
+
         let Some(line) = lines.next() else {
             return Ok(ExitCode::SUCCESS);
         };
+
         match shlex::split(line?.trim_start_matches('\u{feff}')) {
             Some(words) if words == ["exit"] => return Ok(ExitCode::SUCCESS),
             Some(words) => shell.run(&words, output.out)?,

@@ -120,24 +120,29 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             "--warmup-records must be less than --num-records",
         ));
     }
+
     if !line.throughput.is_normal() {
         return Err(Failure::text(
             "--throughput must be above 0, or -1 for no limit",
         ));
     }
+
     if (line.key_distribution == KeyDistribution::None) != line.record_key_range.is_none() {
         return Err(Failure::text(
             "--record-key-range and --key-distribution range or random need each other",
         ));
     }
+
     let payloads = line.payloads(output.out)?;
     let properties = line.properties(output.out)?;
     let mut producer = Producer::new(&properties, CLIENT_ID, &line.topic, warn)?;
     let transaction = properties
         .get("transactional.id")
         .map(|_| Duration::from_millis(line.transaction_duration_ms.unwrap_or(3000)));
+
     block_on(async {
         producer.connect().await?;
+
         let mut report = Report::begin(
             line.warmup_records,
             Duration::from_millis(line.reporting_interval),
@@ -146,9 +151,11 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         line.send(&mut producer, &payloads, transaction, &mut report)
             .await?;
         report.write_totals()?;
+
         if line.print_metrics {
             report.write_metrics(properties.get("client.id").unwrap_or(CLIENT_ID))?;
         }
+
         report.check().map(|()| ExitCode::SUCCESS)
     })
 }
@@ -160,12 +167,14 @@ impl CommandLine {
                 Payloads::letters(size as usize, self.random_seed)
             }));
         };
+
         let text = files::decode(path, &files::bytes(path)?)?;
         writeln!(
             out,
             "Reading payloads from: {}",
             std::path::absolute(path)?.display()
         )?;
+
         let delimiter = regex::Regex::new(&self.payload_delimiter)
             .map_err(|error| Failure::text(format!("--payload-delimiter: {error}")))?;
         let mut samples: Vec<Bytes> = delimiter
@@ -173,9 +182,11 @@ impl CommandLine {
             .map(|sample| sample.to_owned().into())
             .collect();
         samples.pop_if(|last| last.is_empty());
+
         if samples.is_empty() {
             return Err(Failure::File(format!("{path} is empty")));
         }
+
         writeln!(out, "Number of records read: {}", samples.len())?;
         Ok(Payloads::Samples(samples))
     }
@@ -184,9 +195,11 @@ impl CommandLine {
         if !self.producer_props.is_empty() {
             report_deprecated("producer-props", "command-property", out)?;
         }
+
         if self.producer_config.is_some() {
             report_deprecated("producer.config", "command-config", out)?;
         }
+
         let file = self
             .command_config
             .as_deref()
@@ -198,18 +211,21 @@ impl CommandLine {
             })?;
             properties.set(name, value);
         }
+
         for (name, value) in [
             ("bootstrap.servers", &self.bootstrap_server),
             ("transactional.id", &self.transactional_id),
         ] {
             value.iter().for_each(|value| properties.set(name, value));
         }
+
         if self.transaction_duration_ms.is_some() {
             properties.set_default(
                 "transactional.id",
                 &format!("performance-producer-{}", LiveRandomness.uuid()),
             );
         }
+
         properties
             .get("bootstrap.servers")
             .ok_or_else(|| Failure::text("Name the brokers with --bootstrap-server."))?;
@@ -258,17 +274,21 @@ impl CommandLine {
                     timestamp_ms,
                     ..Default::default()
                 };
+
                 next += 1;
+
                 if producer.add(record) {
                     break;
                 }
             }
+
             if next == self.num_records
                 || transaction.is_some_and(|length| last_commit.elapsed() >= length)
             {
                 while !producer.is_idle() {
                     report.count(producer.advance(None).await)?;
                 }
+
                 if transaction.is_some() {
                     // The coordinator aborts a transaction that lacks records after its timeout.
                     report.check()?;
@@ -281,6 +301,7 @@ impl CommandLine {
                 report.count(producer.advance(until).await)?;
             }
         }
+
         Ok(())
     }
 }

@@ -145,6 +145,7 @@ fn action(options: &Options) -> Result<&'static str, Failure> {
             names.join(", --")
         )));
     };
+
     match (
         options.has("bootstrap-server"),
         options.has("bootstrap-controller"),
@@ -160,12 +161,14 @@ fn action(options: &Options) -> Result<&'static str, Failure> {
         }
         _ => options.require(required)?,
     }
+
     let permitted = [
         &[action, "bootstrap-server", "command-config"],
         required,
         optional,
     ]
     .concat();
+
     match options.given().find(|name| !permitted.contains(name)) {
         Some(name) => Err(options.usage(&format!(
             "Option \"[{name}]\" can't be used with action \"[{action}]\""
@@ -221,6 +224,7 @@ async fn carry_out(action: &str, options: &Options, output: &mut Output<'_>) -> 
     let plan = || Plan::read(options.text(PLAN_FILE)?);
     let patience = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
     let clears_throttles = !options.has("preserve-throttles");
+
     match action {
         "generate" => proposal::generate(options, admin, output.out).await?,
         "execute" => return execute(&plan()?, options, patience, admin, output.out).await,
@@ -228,6 +232,7 @@ async fn carry_out(action: &str, options: &Options, output: &mut Output<'_>) -> 
         "verify" => verify(&plan()?, clears_throttles, admin, output).await?,
         _ => list(admin, output).await?,
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -239,6 +244,7 @@ async fn list(admin: &Admin, output: &mut Output<'_>) -> Result<(), Failure> {
         "Current partition reassignments:"
     };
     writeln!(output.out, "{title}")?;
+
     for ((topic, index), it) in &running {
         let lists = [
             ("replicas", &it.replicas),
@@ -251,6 +257,7 @@ async fn list(admin: &Admin, output: &mut Output<'_>) -> Result<(), Failure> {
             .map(|(name, ids)| format!("{name}: {}.", java::joined(*ids, ",")));
         writeln!(output.out, "{topic}-{index}: {}", java::joined(lists, " "))?;
     }
+
     progress::show(admin, &running, &LogDirMoves::new(), output).await
 }
 
@@ -269,6 +276,7 @@ async fn execute(
     let broker_rate = rate("throttle")?;
     let directory_rate = rate(DIRECTORY_THROTTLE)?;
     plan.check()?;
+
     let running = admin.list_partition_reassignments(None).await?;
     if !running.is_empty() && !options.has("additional") {
         let advice =
@@ -278,6 +286,7 @@ async fn execute(
             out,
         );
     }
+
     if let Some(id) = plan
         .brokers()
         .difference(&admin.list_node_ids().await?)
@@ -285,8 +294,10 @@ async fn execute(
     {
         return Err(Failure::text(format!("Unknown broker id {id}")));
     }
+
     let mut current = current_replicas(admin, &plan.topics()).await?;
     current.retain(|partition, _| plan.replicas.contains_key(partition));
+
     if current.len() < plan.replicas.len() {
         let missing = java::partition_set(
             plan.replicas
@@ -294,11 +305,13 @@ async fn execute(
                 .filter(|it| !current.contains_key(it))
                 .cloned(),
         );
+
         return Err(unknown(&format!(
             "Unable to find partition: {}",
             missing.join(", ")
         )));
     }
+
     writeln!(
         out,
         "Current partition replica assignment\n\n{}\n",
@@ -308,20 +321,24 @@ async fn execute(
         out,
         "Save this to use as the --reassignment-json-file option during rollback"
     )?;
+
     if broker_rate.or(directory_rate).is_some() {
         writeln!(
             out,
             "Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is removed."
         )?;
     }
+
     // The user has the way back before anything changes.
     out.flush()?;
+
     if let Some(rate) = broker_rate {
         admin
             .throttle_reassignments(&running, &current, &plan.replicas, rate)
             .await?;
         writeln!(out, "The inter-broker throttle limit was set to {rate} B/s")?;
     }
+
     if let Some(rate) = directory_rate {
         admin
             .throttle_log_dir_moves(&plan::brokers_of(&plan.directories), rate)
@@ -331,6 +348,7 @@ async fn execute(
             "The replica-alter-dir throttle limit was set to {rate} B/s"
         )?;
     }
+
     let change = if options.has(SAME_FACTOR) {
         ReplicationFactorChange::Disallowed
     } else {
@@ -347,12 +365,14 @@ async fn execute(
             out,
         );
     }
+
     let names = java::joined(plan.replicas.keys().map(java::partition), ",");
     writeln!(
         out,
         "Successfully started partition reassignment{} for {names}",
         plural(plan.replicas.len())
     )?;
+
     directories::start(admin, &plan.directories, patience, out).await
 }
 
@@ -366,8 +386,10 @@ async fn verify(
     let running = admin.list_partition_reassignments(None).await?;
     let current = admin.list_replicas(&plan.topics()).await?;
     writeln!(out, "Status of partition reassignment:")?;
+
     for (partition, wanted) in &plan.replicas {
         let name = java::partition(partition);
+
         match current.get(partition) {
             _ if running.contains_key(partition) => writeln!(
                 out,
@@ -386,6 +408,7 @@ async fn verify(
             }
         }
     }
+
     let locations = admin
         .describe_replica_log_dirs(&plan::brokers_of(&plan.directories))
         .await?;
@@ -394,6 +417,7 @@ async fn verify(
         .iter()
         .map(|(replica, wanted)| directories::state(&locations, replica, wanted));
     writeln!(out, "{}", java::joined(states, "\n"))?;
+
     // The moves of other plans need the throttles of the brokers, too.
     if !running.is_empty()
         || !plan
@@ -403,6 +427,7 @@ async fn verify(
     {
         return progress::show(admin, &running, &plan.directories, output).await;
     }
+
     if clears_throttles {
         clear_throttles(admin, plan, out).await
     } else {
@@ -422,6 +447,7 @@ async fn cancel(
             "Only brokers know the moves between log directories: use --bootstrap-server",
         ));
     }
+
     let running = admin.list_partition_reassignments(None).await?;
     let active: BTreeSet<_> = running
         .into_keys()
@@ -444,6 +470,7 @@ async fn cancel(
                 out,
             );
         }
+
         let names = java::joined(active.iter().map(java::partition), ",");
         writeln!(
             out,
@@ -451,6 +478,7 @@ async fn cancel(
             plural(active.len())
         )?;
     }
+
     let origins = admin
         .describe_replica_log_dirs(&plan::brokers_of(&plan.directories))
         .await?
@@ -459,10 +487,12 @@ async fn cancel(
         // Kafka ends no line here.
         write!(out, "None of the specified partition moves are active.")?;
     }
+
     let status = directories::start(admin, &origins, patience, out).await?;
     if clears_throttles && status == ExitCode::SUCCESS {
         clear_throttles(admin, plan, out).await?;
     }
+
     Ok(status)
 }
 
@@ -475,8 +505,10 @@ async fn clear_throttles(admin: &Admin, plan: &Plan, out: &mut dyn Write) -> Res
         plural(brokers.len()),
         java::joined(&brokers, ",")
     )?;
+
     out.flush()?;
     admin.clear_broker_throttles(&brokers).await?;
+
     let topics = java::hash_order(plan.topics(), |topic| topic);
     writeln!(
         out,
@@ -484,5 +516,6 @@ async fn clear_throttles(admin: &Admin, plan: &Plan, out: &mut dyn Write) -> Res
         plural(topics.len()),
         topics.join(",")
     )?;
+
     Ok(admin.clear_topic_throttles(&topics).await?)
 }

@@ -71,6 +71,7 @@ pub(crate) const OPTIONS: [Spec; 7] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["broker-list"])?;
+
     let interval = Duration::from_millis(options.number("report-interval-ms")?.unwrap_or(30_000));
     block_on(async {
         let verification = Verification::new(&options).await?;
@@ -100,6 +101,7 @@ impl Verification {
     async fn new(options: &Options) -> Result<Self, Failure> {
         let mut properties = command_config(options)?;
         properties.set("bootstrap.servers", options.text("broker-list")?);
+
         let admin = Admin::new(prepare(&properties, "kafka-replica-verification")?);
         let filter = options
             .value("topics-include")?
@@ -109,6 +111,7 @@ impl Verification {
         if replicas.is_empty() {
             return Err(Failure::text("No topics found. Check --topics-include."));
         }
+
         let partitions = replicas.keys().cloned().collect();
         let ends = admin
             .list_all_offsets(&partitions, OffsetSpec::Latest)
@@ -127,6 +130,7 @@ impl Verification {
                 positions.insert(partition, offset);
             }
         }
+
         Ok(Self {
             admin,
             replicas,
@@ -146,14 +150,17 @@ impl Verification {
             "{}: verification process is started",
             log_time()
         )?;
+
         let mut last_report = Instant::now();
         let mut last_progress = Instant::now();
         let mut compared = 0;
         let mut shown = 0;
         loop {
             output.out.flush()?;
+
             let began = Instant::now();
             let before = compared;
+
             for (partition, copies) in self.fetch().await? {
                 let comparison = compare(&copies, self.positions[&partition]);
                 for finding in &comparison.findings {
@@ -164,15 +171,19 @@ impl Verification {
                         java::partition(&partition)
                     )?;
                 }
+
                 let Some(next) = comparison.next_offset else {
                     return Ok(ExitCode::FAILURE);
                 };
+
                 compared += next - self.positions.insert(partition, next).unwrap_or(next);
             }
+
             let lags = self
                 .positions
                 .iter()
                 .map(|(partition, offset)| (self.ends[partition] - offset, partition, offset));
+
             if shows_progress() && compared > shown && last_progress.elapsed() >= PROGRESS_INTERVAL
             {
                 writeln!(
@@ -183,6 +194,7 @@ impl Verification {
                 last_progress = Instant::now();
                 shown = compared;
             }
+
             if last_report.elapsed() >= interval
                 && let Some((lag, (topic, index), offset)) = lags.max()
             {
@@ -193,6 +205,7 @@ impl Verification {
                 writeln!(output.out, "{}: max lag is {lag} {place}", log_time())?;
                 last_report = Instant::now();
             }
+
             if compared == before {
                 sleep_until(began + IDLE_ROUND).await;
             }
@@ -211,6 +224,7 @@ impl Verification {
                 }
             }
         }
+
         let calls = self
             .connections
             .iter_mut()
@@ -222,6 +236,7 @@ impl Verification {
                         .await,
                 )
             });
+
         let mut all: BTreeMap<PartitionName, Copies> = BTreeMap::new();
         let mut outside = BTreeSet::new();
         for (broker, answer) in join_all(calls).await {
@@ -235,6 +250,7 @@ impl Verification {
                     continue;
                 }
             };
+
             for (topic, data) in topics
                 .iter()
                 .flat_map(|it| it.partitions.iter().map(|data| (&it.topic, data)))
@@ -243,7 +259,9 @@ impl Verification {
                 let Some(end) = self.ends.get_mut(&partition) else {
                     continue;
                 };
+
                 *end = data.high_watermark.max(*end);
+
                 match ClientError::check(data.error_code, None) {
                     Ok(()) => all
                         .entry(partition)
@@ -259,6 +277,7 @@ impl Verification {
                 }
             }
         }
+
         // Either a follower lags, or retention has overtaken the comparison.
         for (partition, start) in self
             .admin
@@ -273,24 +292,29 @@ impl Verification {
                 .entry(partition)
                 .and_modify(|position| *position = start.max(*position));
         }
+
         all.retain(|partition, copies| copies.len() == self.replicas[partition].len());
         Ok(all)
     }
 
     fn report(&mut self, source: &str, error: ClientError) -> Result<(), Failure> {
         let text = format!("cannot read {source}: {error}");
+
         if !error.is_transient() {
             return Err(Failure::Text(text));
         }
+
         if self.reported.insert(text.clone()) {
             warn(&text);
         }
+
         Ok(())
     }
 
     fn requests(&mut self) -> BTreeMap<i32, FetchRequest> {
         // Each partition is the first in turn, because only that one gets a batch that exceeds the limits.
         self.round = (self.round + 1) % self.replicas.len();
+
         let mut hosted: BTreeMap<i32, Vec<&PartitionName>> = BTreeMap::new();
         for (partition, brokers) in self
             .replicas
@@ -303,6 +327,7 @@ impl Verification {
                 .iter()
                 .for_each(|broker| hosted.entry(*broker).or_default().push(partition));
         }
+
         // A broker without news must not hold up the others.
         let is_behind = self
             .positions
@@ -313,6 +338,7 @@ impl Verification {
                 .map(|(name, indexes)| self.topic(name, indexes))
                 .collect();
             topics.sort_by_key(|it| it.topic < partitions[0].0);
+
             let max_wait_ms = if is_behind { 0 } else { self.max_wait_ms };
             FetchRequest {
                 replica_id: DEBUGGING_CONSUMER,
@@ -323,6 +349,7 @@ impl Verification {
                 ..Default::default()
             }
         };
+
         hosted
             .into_iter()
             .map(|(broker, partitions)| (broker, request(partitions)))
@@ -336,6 +363,7 @@ impl Verification {
             partition_max_bytes: self.partition_max_bytes,
             ..Default::default()
         });
+
         FetchTopic {
             partitions: partitions.collect(),
             topic,

@@ -61,6 +61,7 @@ pub fn command_of_class(arguments: &[OsString]) -> Result<Vec<OsString>, RunClas
             });
             let found = classes().find(|(known, _)| Some(*known) == simple);
             let (_, name) = found.ok_or_else(|| RunClassError::UnknownClass(class.to_owned()))?;
+
             // Scripts that call this one by its class have the option of Kafka 3.
             let renamed = |argument: &OsString| match argument
                 .to_str()
@@ -71,6 +72,7 @@ pub fn command_of_class(arguments: &[OsString]) -> Result<Vec<OsString>, RunClas
                 }
                 _ => argument.clone(),
             };
+
             Ok([name.into()]
                 .into_iter()
                 .chain(rest.iter().map(renamed))
@@ -114,6 +116,7 @@ mod tests {
                     .contains("Java classes cannot be loaded")
             );
         }
+
         assert!(
             command("-daemon kafka.Kafka")
                 .unwrap_err()

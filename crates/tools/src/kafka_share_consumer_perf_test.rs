@@ -108,10 +108,12 @@ pub(crate) const OPTIONS: [Spec; 18] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse_or_help(PURPOSE, &OPTIONS, None, arguments)?;
     check(&options, output.out)?;
+
     let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5000));
     if interval.is_zero() {
         return Err(Failure::text("Reporting interval must be greater than 0."));
     }
+
     let mut meter = Meter {
         wanted: options
             .number("num-records")?
@@ -127,17 +129,22 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         total: Period::begin(),
         out: ReportWriter::open()?,
     };
+
     output.out.flush()?;
+
     block_on(in_background(async {
         let mut workers = workers(&options)?;
+
         if !options.has("hide-header") {
             meter.out.add_line(COLUMNS);
         }
+
         let measured = tokio::select! {
             biased;
             status = interrupted() => Err(status),
             measured = meter.measure(&mut workers) => Ok(measured),
         };
+
         // Leaving the group does not count.
         let length = meter.total.began.elapsed();
         let (consumers, volumes): (Vec<_>, Vec<_>) = workers
@@ -145,24 +152,29 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             .map(|worker| (worker.consumer, (worker.client_id, worker.volume)))
             .unzip();
         close(consumers, measured.is_err()).await;
+
         let (status, has_timed_out) = match measured {
             Ok(Ok(())) => (ExitCode::SUCCESS, meter.total.volume.records < meter.wanted),
             Ok(Err(failure)) => return meter.out.finish(ExitCode::FAILURE).await.and(Err(failure)),
             Err(status) => (status, false),
         };
         meter.add_results(&options, &volumes, length, has_timed_out);
+
         meter.out.finish(status).await
     }))
 }
 
 fn check(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
     options.require(&["topic", "bootstrap-server"])?;
+
     if options.has("messages") == options.has("num-records") {
         return Err(options.usage(
             "Exactly one of the following arguments is required: [messages], [num-records]",
         ));
     }
+
     options.exclude("consumer.config", &["command-config"])?;
+
     for (former, new) in [
         ("messages", "num-records"),
         ("consumer.config", "command-config"),
@@ -174,6 +186,7 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
             )?;
         }
     }
+
     Ok(())
 }
 
@@ -184,7 +197,9 @@ fn properties(options: &Options) -> Result<Properties, Failure> {
         &["command-property"],
     )?
     .resolved();
+
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
+
     for (option, property) in [
         ("socket-buffer-size", "receive.buffer.bytes"),
         ("fetch-size", "fetch.max.bytes"),
@@ -193,6 +208,7 @@ fn properties(options: &Options) -> Result<Properties, Failure> {
             properties.set(property, &size.to_string());
         }
     }
+
     properties.set_default("fetch.max.bytes", "1048576");
     properties.set_default("check.crcs", "false");
     Ok(properties)
@@ -204,15 +220,18 @@ fn workers(options: &Options) -> Result<Vec<Worker>, Failure> {
     if count == 0 {
         return Err(Failure::text("--threads must be at least 1."));
     }
+
     let mut properties = properties(options)?;
     let group = options.value("group")?.unwrap_or("perf-share-consumer");
     let topic = options.text("topic")?;
+
     if properties
         .get("group.id")
         .is_some_and(|given| given != group)
     {
         warn("group.id has no effect in this tool, where --group decides");
     }
+
     let name = properties.get("client.id").unwrap_or(CLIENT_ID).to_owned();
     let worker = |number| -> Result<Worker, Failure> {
         let client_id = if count == 1 {
@@ -221,6 +240,7 @@ fn workers(options: &Options) -> Result<Vec<Worker>, Failure> {
             format!("{name}-{number}")
         };
         properties.set("client.id", &client_id);
+
         let consumer = ShareConsumer::new(&properties, CLIENT_ID, group, topic, warn)?;
         Ok(Worker {
             number,
@@ -230,6 +250,7 @@ fn workers(options: &Options) -> Result<Vec<Worker>, Failure> {
             window: Period::begin(),
         })
     };
+
     (1..=count).map(worker).collect()
 }
 
@@ -256,6 +277,7 @@ impl Period {
         let length_ms = i64::try_from(length.as_millis()).unwrap_or(0);
         let began = dates.format(self.began_ms);
         let ended = dates.format(self.began_ms + length_ms);
+
         format!(
             "{began}, {ended}, {:.4}, {data:.4}, {records:.4}, {}, {length_ms}",
             mebibytes(total.bytes),
@@ -295,15 +317,18 @@ impl Meter {
     /// Lets all workers poll until they have enough records together, or none of them gets one in time.
     async fn measure(&mut self, workers: &mut [Worker]) -> Result<(), Failure> {
         self.total = Period::begin();
+
         let mut polls: FuturesUnordered<_> = workers.iter_mut().map(Worker::poll).collect();
         while self.total.volume.records < self.wanted {
             let Ok(Some((worker, polled))) = timeout(self.timeout, polls.next()).await else {
                 break;
             };
+
             for acquired in polled? {
                 worker
                     .consumer
                     .acknowledge(&acquired, AcknowledgeType::Accept);
+
                 let size_bytes = acquired
                     .record
                     .key
@@ -311,6 +336,7 @@ impl Meter {
                     .chain(&acquired.record.value)
                     .map(|it| it.len())
                     .sum();
+
                 for volume in [
                     &mut self.total.volume,
                     &mut worker.volume,
@@ -319,6 +345,7 @@ impl Meter {
                     volume.add(size_bytes);
                 }
             }
+
             let length = worker.window.began.elapsed();
             if self.interval.is_some_and(|interval| length >= interval) {
                 let window = std::mem::replace(&mut worker.window, Period::begin());
@@ -327,8 +354,10 @@ impl Meter {
                     .add_line(&format!("{columns} for share consumer {}", worker.number));
                 self.out.drain().await?;
             }
+
             polls.push(worker.poll());
         }
+
         Ok(())
     }
 
@@ -352,6 +381,7 @@ impl Meter {
                 ));
             }
         }
+
         if has_timed_out {
             self.out.add_line(&format!(
                 "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use the \
@@ -359,8 +389,10 @@ impl Meter {
                 self.timeout.as_millis()
             ));
         }
+
         self.out
             .add_line(&self.total.columns(length, self.total.volume, &self.dates));
+
         for (client_id, volume) in volumes.iter().filter(|_| options.has("print-metrics")) {
             let metrics = [
                 ("records-consumed-total", volume.records as f64),

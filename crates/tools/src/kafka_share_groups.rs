@@ -117,6 +117,7 @@ const ONLY_WITH: [(&str, &[&str]); 4] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     check(&options)?;
+
     match block_on(async {
         carry_out(&options, &connect(&options, "kafka-share-groups")?, output).await
     }) {
@@ -129,6 +130,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 fn check(options: &Options) -> Result<(), Failure> {
     check_available(options, &ONLY_WITH)?;
     options.require(&["bootstrap-server"])?;
+
     let refuse_if = |is_wrong: bool, text: &str| {
         if is_wrong {
             Err(options.usage(text))
@@ -136,12 +138,15 @@ fn check(options: &Options) -> Result<(), Failure> {
             Ok(())
         }
     };
+
     let group = options.has("group");
     let all_groups = options.has("all-groups");
+
     if options.has("describe") {
         require_one_of(options, "describe", &["group", "all-groups"])?;
         check_views(options)?;
     }
+
     if options.has("delete") {
         refuse_if(
             !group && !all_groups,
@@ -151,12 +156,14 @@ fn check(options: &Options) -> Result<(), Failure> {
             group && all_groups,
             "Option [delete] takes either [group] or [all-groups], not both.",
         )?;
+
         let has_topics = options.has("topic") || options.has("all-topics");
         refuse_if(
             has_topics,
             "Option [delete] does not take the options [topic] or [all-topics].",
         )?;
     }
+
     if options.has("delete-offsets") {
         let is_complete = group && options.has("topic");
         refuse_if(
@@ -164,6 +171,7 @@ fn check(options: &Options) -> Result<(), Failure> {
             "Option [delete-offsets] takes the following options: [group], [topic]",
         )?;
     }
+
     if options.has("reset-offsets") {
         let dry_run = options.has("dry-run");
         let execute = options.has("execute");
@@ -171,20 +179,25 @@ fn check(options: &Options) -> Result<(), Failure> {
             dry_run && execute,
             "Option [reset-offsets] only accepts one of [execute] and [dry-run]",
         )?;
+
         refuse_if(
             !dry_run && !execute,
             "Option [reset-offsets] takes the option: [execute] or [dry-run]",
         )?;
         refuse_if(!group, "Option [reset-offsets] takes the option: [group]")?;
+
         for names in [&SCOPES[..], &TARGETS] {
             require_one_of(options, "reset-offsets", names)?;
             options.exclude_each_other(names)?;
         }
     }
+
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("topic", &["list", "describe"])?;
+
     let text = "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets.";
     refuse_if(options.only(&ACTIONS).is_none(), text)?;
+
     // Kafka's tool ignores the option, and deletes.
     options.exclude("dry-run", &["delete", "delete-offsets"])
 }
@@ -193,6 +206,7 @@ fn require_one_of(options: &Options, action: &str, names: &[&str]) -> Result<(),
     if names.iter().any(|name| options.has(name)) {
         return Ok(());
     }
+
     let mut names: Vec<String> = names.iter().map(|name| format!("[{name}]")).collect();
     names.sort();
     Err(options.usage(&format!(
@@ -205,6 +219,7 @@ async fn carry_out(options: &Options, admin: &Admin, output: &mut Output<'_>) ->
     if options.has("reset-offsets") {
         return reset::reset(options, admin, output).await;
     }
+
     if options.has("list") {
         list(options, admin, output.out).await?;
     } else if options.has("describe") {
@@ -214,6 +229,7 @@ async fn carry_out(options: &Options, admin: &Admin, output: &mut Output<'_>) ->
     } else {
         deletion::delete_offsets(options, admin, output.out).await?;
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -224,6 +240,7 @@ async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
             .iter()
             .try_for_each(|group| writeln!(out, "{}", group.group_id))?);
     }
+
     let groups = admin.list_share_groups(&states(options, &STATES)?).await?;
     let width = column_width(groups.iter().map(|group| &group.group_id));
     writeln!(out, "{:width$} STATE", "GROUP")?;
@@ -286,6 +303,7 @@ mod tests {
                 "{line}: {refused}"
             );
         }
+
         checked("--reset-offsets --group g --dry-run --from-file f --export").unwrap();
     }
 }

@@ -102,6 +102,7 @@ pub(crate) const OPTIONS: [Spec; 16] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse_or_help(PURPOSE, &OPTIONS, Some("application-id"), arguments)?;
     options.exclude_each_other(&TARGETS)?;
+
     let mut properties = renamed_command_config(&options, "config-file", output.out)?;
     properties.set(
         "bootstrap.servers",
@@ -109,12 +110,14 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             .value("bootstrap-server")?
             .unwrap_or("localhost:9092"),
     );
+
     let reset = Reset {
         options: &options,
         group: options.text("application-id")?,
         admin: Admin::new(prepare(&properties, "kafka-streams-application-reset")?),
         out: output.out,
     };
+
     block_on(reset.run()).map_err(|failure| Failure::text(format!("ERROR: {failure}")))
 }
 
@@ -131,12 +134,14 @@ impl Reset<'_> {
         // Before the first change, so that a mistake leaves no half of a reset.
         let (origin, internal) = self.internal_topics(&existing)?;
         self.remove_members().await?;
+
         if self.options.has("dry-run") {
             writeln!(
                 self.out,
                 "----Dry run displays the actions which will be performed when running Streams Reset Tool----"
             )?;
         }
+
         let status = self.announce_topics(&existing)?;
         self.set_offsets().await?;
         writeln!(
@@ -144,9 +149,11 @@ impl Reset<'_> {
             "Deleting {origin} internal topics {}",
             java::list(&internal)
         )?;
+
         if !self.options.has("dry-run") && !internal.is_empty() {
             all(self.admin.delete_topics(&internal).await)?;
         }
+
         writeln!(self.out, "Done.")?;
         Ok(status)
     }
@@ -160,6 +167,7 @@ impl Reset<'_> {
         .concat();
         let mut inferred = java::hash_order(all.to_vec(), |name| name);
         inferred.retain(|name| is_internal(name, self.group) && !kept.contains(name));
+
         let specified = self.options.list("internal-topics");
         match specified.iter().find(|name| !inferred.contains(name)) {
             Some(name) => Err(Failure::text(format!(
@@ -183,9 +191,11 @@ impl Reset<'_> {
             }
             described => ("Consumer", described?.members),
         };
+
         if members.is_empty() {
             return Ok(());
         }
+
         if !self.options.has("force") {
             let members = java::list(
                 members
@@ -197,19 +207,23 @@ impl Reset<'_> {
                  or use --force."
             )));
         }
+
         writeln!(
             self.out,
             "Force deleting all active members in the group: {group}"
         )?;
+
         if self.options.has("dry-run") {
             return Ok(());
         }
+
         if kind == STREAMS {
             return Ok(self
                 .admin
                 .remove_members_from_streams_group(group, &members)
                 .await?);
         }
+
         Ok(self
             .admin
             .remove_members_from_consumer_group(group, &members, "the application is being reset")
@@ -248,12 +262,14 @@ impl Reset<'_> {
                 "WARN: `--intermediate-topics` is deprecated and will be removed in a future release"
             )?;
         }
+
         if input.is_empty() && intermediate.is_empty() {
             writeln!(
                 self.out,
                 "No input or intermediate topics specified. Skipping seek."
             )?;
         }
+
         for (step, names) in [
             ("Reset-offsets for input", &input),
             ("Seek-to-end for intermediate", &intermediate),
@@ -262,12 +278,14 @@ impl Reset<'_> {
                 writeln!(self.out, "{step} topics {}", java::list(names))?;
             }
         }
+
         let mut status = ExitCode::SUCCESS;
         for (kind, label, mut names) in [
             ("input", "Topic: ", input),
             ("intermediate", "Topic:", intermediate),
         ] {
             names.retain(|name| !all.contains(name));
+
             if !names.is_empty() {
                 writeln!(
                     self.out,
@@ -279,6 +297,7 @@ impl Reset<'_> {
                 status = ExitCode::FAILURE;
             }
         }
+
         Ok(status)
     }
 
@@ -292,9 +311,11 @@ impl Reset<'_> {
             .await?
             .into_keys()
             .collect();
+
         if partitions.is_empty() {
             return Ok(());
         }
+
         let ends = self
             .admin
             .list_all_offsets(&partitions, OffsetSpec::Latest)
@@ -309,12 +330,14 @@ impl Reset<'_> {
             )?;
             offsets = self.input_offsets(offsets.into_keys().collect()).await?;
         }
+
         for ((topic, index), offset) in java::partition_order(offsets.clone()) {
             writeln!(
                 self.out,
                 "Topic: {topic} Partition: {index} Offset: {offset}"
             )?;
         }
+
         if !skipped.is_empty() {
             writeln!(
                 self.out,
@@ -324,6 +347,7 @@ impl Reset<'_> {
                 .keys()
                 .try_for_each(|(topic, _)| writeln!(self.out, "Topic: {topic}"))?;
         }
+
         if !self.options.has("dry-run") {
             offsets.extend(skipped);
             only(
@@ -332,6 +356,7 @@ impl Reset<'_> {
                     .await,
             )?;
         }
+
         Ok(writeln!(self.out, "Done.")?)
     }
 }
@@ -344,16 +369,19 @@ pub(crate) fn is_internal(topic: &str, application: &str) -> bool {
         "-subscription-registration-topic",
         "-subscription-response-topic",
     ];
+
     const JOINS: [&str; 2] = [
         "-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION",
         "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE",
     ];
+
     let numbered = topic
         .strip_suffix("-topic")
         .and_then(|rest| rest.rsplit_once('-'));
     let is_of_join = numbered.is_some_and(|(name, number)| {
         number.parse::<u64>().is_ok() && JOINS.iter().any(|end| name.ends_with(end))
     });
+
     topic.starts_with(&format!("{application}-"))
         && (is_of_join || ENDS.iter().any(|end| topic.ends_with(end)))
 }

@@ -157,6 +157,7 @@ const ONLY_WITH: [(&str, &[&str]); 5] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     check(&options)?;
+
     match block_on(async {
         carry_out(
             &options,
@@ -175,6 +176,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 fn check(options: &Options) -> Result<(), Failure> {
     check_available(options, &ONLY_WITH)?;
     options.require(&["bootstrap-server"])?;
+
     let refuse_if = |is_wrong: bool, text: &str| {
         if is_wrong {
             Err(options.usage(text))
@@ -182,6 +184,7 @@ fn check(options: &Options) -> Result<(), Failure> {
             Ok(())
         }
     };
+
     let require_groups = |action: &str| {
         let text = format!("Option [{action}] takes one of these options: [all-groups], [group]");
         refuse_if(!options.has("group") && !options.has("all-groups"), &text)
@@ -190,8 +193,10 @@ fn check(options: &Options) -> Result<(), Failure> {
     let resets = options.has("reset-offsets");
     let dry_run = options.has("dry-run");
     let execute = options.has("execute");
+
     if options.has("describe") {
         require_groups("describe")?;
+
         let text = "Option [describe] takes at most one of these options: [members], [offsets], [state], [topology]";
         refuse_if(
             VIEWS.iter().filter(|view| options.has(view)).count() > 1,
@@ -199,6 +204,7 @@ fn check(options: &Options) -> Result<(), Failure> {
         )?;
         check_views(options)?;
     }
+
     if options.has("delete") {
         require_groups("delete")?;
         refuse_if(
@@ -206,9 +212,11 @@ fn check(options: &Options) -> Result<(), Failure> {
             "Kafka Streams does not support topic-specific offset deletion from a streams group.",
         )?;
     }
+
     if options.has("delete-offsets") {
         let text = "Option [delete-offsets] takes the [group] and one of these options: [all-input-topics], [input-topic]";
         refuse_if(!has_topics || !options.has("group"), text)?;
+
         let groups: Vec<&str> = options.values("group").collect();
         let text = "Option [delete-offsets] supports only one [group] at a time, but found";
         refuse_if(
@@ -216,6 +224,7 @@ fn check(options: &Options) -> Result<(), Failure> {
             &format!("{text}: [{}]", groups.join(", ")),
         )?;
     }
+
     if resets {
         refuse_if(
             dry_run && execute,
@@ -228,6 +237,7 @@ fn check(options: &Options) -> Result<(), Failure> {
         require_groups("reset-offsets")?;
         options.exclude_each_other(&TARGETS)?;
     }
+
     if options.has("delete-all-internal-topics") {
         let text = "Option [delete-all-internal-topics] takes one of these options: [delete], [reset-offsets]";
         refuse_if(!resets && !options.has("delete"), text)?;
@@ -235,18 +245,22 @@ fn check(options: &Options) -> Result<(), Failure> {
             "Option [delete-all-internal-topics] takes [execute] when [reset-offsets] is used.";
         refuse_if(resets && !execute, text)?;
     }
+
     let text = "Option [delete-internal-topic] takes [reset-offsets] when [execute] is used.";
     refuse_if(
         options.has("delete-internal-topic") && !(resets && execute),
         text,
     )?;
+
     refuse_if(
         (dry_run || execute) && !resets,
         "Only Option [reset-offsets] accepts [execute] or [dry-run]",
     )?;
     options.exclude("group", &["all-groups", "list"])?;
+
     // With both scopes, Kafka's tool changes all input topics.
     options.exclude("input-topic", &["list", "describe", "all-input-topics"])?;
+
     let text = "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, or --delete-offsets.";
     refuse_if(options.only(&ACTIONS).is_none(), text)?;
     ["timeout", "shift-by", "to-offset"]
@@ -258,6 +272,7 @@ async fn carry_out(options: &Options, admin: &Admin, out: &mut dyn Write) -> End
     if options.has("topology") {
         return topology::describe(admin, &selected_groups(options, admin).await?, out).await;
     }
+
     if options.has("list") {
         list(options, admin, out).await?;
     } else if options.has("describe") {
@@ -269,6 +284,7 @@ async fn carry_out(options: &Options, admin: &Admin, out: &mut dyn Write) -> End
     } else {
         deletion::delete_input_offsets(options, admin, out).await?;
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -279,11 +295,13 @@ async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
             .iter()
             .try_for_each(|group| writeln!(out, "{}", group.group_id))?);
     }
+
     let groups = admin
         .list_streams_groups(&states(options, &STATES)?)
         .await?;
     let width = column_width(groups.iter().map(|group| &group.group_id));
     writeln!(out, "{:width$} STATE", "GROUP")?;
+
     Ok(groups
         .iter()
         .try_for_each(|group| writeln!(out, "{:width$} {}", group.group_id, group.group_state))?)
@@ -298,6 +316,7 @@ async fn selected_groups(options: &Options, admin: &Admin) -> Result<Vec<String>
             .map(|group| group.group_id)
             .collect());
     }
+
     Ok(options.values("group").map(str::to_owned).collect())
 }
 

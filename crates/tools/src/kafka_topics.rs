@@ -140,6 +140,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             options.usage("Command must include exactly one action: --list, --describe, --create, --alter or --delete")
         );
     }
+
     if options.has("delete-config") {
         writeln!(
             output.err,
@@ -147,6 +148,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
              releases."
         )?;
     }
+
     check(&options)?;
     let admin = admin_of_brokers(&options, "kafka-topics")?;
     match block_on(carry_out(&options, &admin, output.out)) {
@@ -157,12 +159,14 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
                 "Error while executing topic command : {}",
                 failure.message()
             )?;
+
             output.out.flush()?;
             writeln!(
                 output.err,
                 "[{}] ERROR {failure}\n (org.apache.kafka.tools.TopicCommand)",
                 log_time()
             )?;
+
             Ok(ExitCode::FAILURE)
         }
         Ok(()) => Ok(ExitCode::SUCCESS),
@@ -174,6 +178,7 @@ fn check(options: &Options) -> Result<(), Failure> {
     if !options.has("bootstrap-server") {
         return Err(Failure::text("--bootstrap-server must be specified"));
     }
+
     if options.has("describe")
         && options.has("if-exists")
         && !options.has("topic")
@@ -181,9 +186,11 @@ fn check(options: &Options) -> Result<(), Failure> {
     {
         return Err(options.usage("--topic or --topic-id is required to describe a topic"));
     }
+
     if !options.has("list") && !options.has("describe") {
         options.require(&["topic"])?;
     }
+
     if options.has("alter") {
         if options.has("config") {
             return Err(options.usage(
@@ -191,8 +198,10 @@ fn check(options: &Options) -> Result<(), Failure> {
                  configurations, the kafka-configs tool can be used.)",
             ));
         }
+
         options.require(&["partitions"])?;
     }
+
     let only_with = |option: &str, actions: &[&str], others: &[&str]| {
         let invalid: Vec<&str> = ACTIONS
             .iter()
@@ -200,18 +209,23 @@ fn check(options: &Options) -> Result<(), Failure> {
             .copied()
             .filter(|name| !actions.contains(name) && *name != option)
             .collect();
+
         options.exclude(option, &invalid)
     };
+
     only_with("config", &["alter", "create"], &[])?;
     only_with("partitions", &["alter", "create"], &[])?;
     only_with("replication-factor", &["create"], &[])?;
     only_with("replica-assignment", &["alter", "create"], &[])?;
+
     if options.has("create") {
         options.exclude("replica-assignment", &["partitions", "replication-factor"])?;
     }
+
     for report in REPORTS {
         only_with(report, &["describe"], &["topics-with-overrides"])?;
     }
+
     only_with("topics-with-overrides", &["describe"], &REPORTS)?;
     only_with("if-exists", &["alter", "delete", "describe"], &[])?;
     only_with("if-not-exists", &["create"], &[])?;
@@ -222,19 +236,23 @@ async fn carry_out(options: &Options, admin: &Admin, out: &mut dyn Write) -> Res
     if options.has("create") {
         return create(options, admin, out).await;
     }
+
     if let (true, Some(id)) = (options.has("describe"), options.value("topic-id")?) {
         let id: Uuid = id.parse().map_err(|_| Failure::Text(why_no_id(id)))?;
         if id != Uuid::ZERO {
             return describe_by_id(options, admin, id, out).await;
         }
     }
+
     let name = options.value("topic")?;
     let filter = name.map(TopicFilter::new).transpose()?;
     let topics = topics::matching(admin, filter.as_ref(), options.has("exclude-internal")).await?;
     let names = Vec::from_iter(topics.keys().cloned());
+
     if options.has("list") {
         return Ok(writeln!(out, "{}", names.join("\n"))?);
     }
+
     if let (true, false, Some(name)) = (
         topics.is_empty(),
         options.has("if-exists"),
@@ -244,9 +262,11 @@ async fn carry_out(options: &Options, admin: &Admin, out: &mut dyn Write) -> Res
             "Topic '{name}' does not exist as expected"
         )));
     }
+
     if topics.is_empty() {
         return Ok(());
     }
+
     if options.has("describe") {
         let described = all(admin
             .describe_topic_partitions(&names, options.number(PAGE_OPTION)?.unwrap_or(PAGE))
@@ -263,18 +283,21 @@ async fn carry_out(options: &Options, admin: &Admin, out: &mut dyn Write) -> Res
 fn why_no_id(text: &str) -> String {
     // With padding.
     const LENGTH_MAX: usize = 24;
+
     if let Some(wrong) = text
         .chars()
         .find(|letter| !letter.is_ascii_alphanumeric() && !"-_=".contains(*letter))
     {
         return format!("Illegal base64 character {:x}", u32::from(wrong));
     }
+
     if text.len() > LENGTH_MAX {
         let prefix = &text[..LENGTH_MAX];
         return format!(
             "Input string with prefix `{prefix}` is too long to be decoded as a base64 UUID"
         );
     }
+
     let bytes = text.trim_end_matches('=').len() * 6 / 8;
     format!(
         "Input string `{text}` decoded as {bytes} bytes, which is not equal to the expected 16 bytes of a base64-encoded UUID"
@@ -298,6 +321,7 @@ fn replica_assignment(text: &str) -> Result<Vec<Vec<i32>>, Failure> {
                 "Partition replica lists may not contain duplicate entries: {repeated}"
             )));
         }
+
         if partitions
             .first()
             .is_some_and(|first| first.len() != brokers.len())
@@ -306,8 +330,10 @@ fn replica_assignment(text: &str) -> Result<Vec<Vec<i32>>, Failure> {
                 "Partition {index} has different replication factor: {brokers:?}"
             )));
         }
+
         partitions.push(brokers);
     }
+
     Ok(partitions)
 }
 
@@ -322,6 +348,7 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
         .map(replica_assignment)
         .transpose()?
         .unwrap_or_default();
+
     let mut configs = Vec::new();
     for config in options.values("config") {
         // Java's `split` drops an empty value, and a second `=` makes a third part.
@@ -335,6 +362,7 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
             }
         }
     }
+
     if name.contains(['.', '_']) {
         writeln!(
             out,
@@ -342,19 +370,23 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
              issues it is best to use either, but not both."
         )?;
     }
+
     if replicas.is_some_and(|count| !(1..=i32::from(i16::MAX)).contains(&count)) {
         return Err(Failure::text(
             "The replication factor must be between 1 and 32767 inclusive",
         ));
     }
+
     if partitions.is_some_and(|count| count < 1) {
         return Err(Failure::text("The partitions must be greater than 0"));
     }
+
     if name.is_empty() {
         return Err(Failure::text(
             "The given topic name '' cannot be represented in a request.",
         ));
     }
+
     let replication_factor = replicas.and_then(|count| i16::try_from(count).ok());
     let topic = NewTopic {
         name: name.to_owned(),
@@ -363,6 +395,7 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
         assignment,
         configs,
     };
+
     match only(admin.create_topics(&[topic], Execution::Apply).await) {
         Ok(()) => Ok(writeln!(out, "Created topic {name}.")?),
         Err(error)
@@ -398,6 +431,7 @@ async fn grow(
             },
         )
     });
+
     Ok(all(admin
         .create_partitions(&grown.collect(), Execution::Apply)
         .await)
@@ -413,6 +447,7 @@ async fn describe_by_id(
     // Kafka 3.0 finds a topic only by its name.
     let mut topics = topics::matching(admin, None, options.has("exclude-internal")).await?;
     topics.retain(|_, topic| topic.id == id);
+
     match (topics.is_empty(), options.has("if-exists")) {
         (false, _) => describe(options, admin, topics, out).await,
         (true, true) => Ok(()),
@@ -429,6 +464,7 @@ mod tests {
     #[test]
     fn assignments_are_read_and_checked() {
         assert_eq!(replica_assignment("1:2, 2:3").unwrap(), [[1, 2], [2, 3]]);
+
         for (text, words) in [
             ("1:1", "duplicate entries: 1"),
             ("1,1:2", "Partition 1 has different"),
@@ -473,6 +509,7 @@ mod tests {
             let refused = parsed(line).unwrap_err().to_string();
             assert!(refused.contains(words), "{line}: {refused}");
         }
+
         parsed("--bootstrap-server a --describe --under-replicated-partitions").unwrap();
         parsed("--bootstrap-server a --create --topic t --partitions 3 --if-not-exists").unwrap();
     }

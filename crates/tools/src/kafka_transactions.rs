@@ -94,11 +94,13 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         command,
         ..
     } = commands::parse(arguments)?;
+
     let target = Target {
         bootstrap_server: Some(bootstrap_server),
         bootstrap_controller: None,
         command_config,
     };
+
     block_on(carry_out(
         command,
         &target.admin("kafka-transactions")?,
@@ -123,6 +125,7 @@ async fn carry_out(command: Command, admin: &Admin, out: &mut dyn Write) -> Resu
             } else {
                 "--duration-filter"
             };
+
             let filter = TransactionFilter {
                 duration_min_ms: duration_filter,
                 id_pattern: transactional_id_pattern,
@@ -132,15 +135,18 @@ async fn carry_out(command: Command, admin: &Admin, out: &mut dyn Write) -> Resu
                 .list_transactions(&filter)
                 .await
                 .map_err(|error| error.naming_feature(newest));
+
             let mut table = Table::new([
                 "TransactionalId",
                 "Coordinator",
                 "ProducerId",
                 "TransactionState",
             ]);
+
             for it in listed.map_err(failed_to("list transactions"))? {
                 table.add([&it.id, &it.coordinator, &it.producer_id, &it.state]);
             }
+
             Ok(table.write(out)?)
         }
         Command::Describe { transactional_id } => describe(admin, &transactional_id, out).await,
@@ -173,7 +179,9 @@ async fn describe(admin: &Admin, id: &str, out: &mut dyn Write) -> Result<(), Fa
         }
         described => described.map_err(failed_to(step))?,
     };
+
     let start = it.start_time_ms;
+
     let mut table = Table::new([
         "CoordinatorId",
         "TransactionalId",
@@ -185,6 +193,7 @@ async fn describe(admin: &Admin, id: &str, out: &mut dyn Write) -> Result<(), Fa
         "TransactionDurationMs",
         "TopicPartitions",
     ]);
+
     table.add([
         &it.coordinator,
         &id,
@@ -196,6 +205,7 @@ async fn describe(admin: &Admin, id: &str, out: &mut dyn Write) -> Result<(), Fa
         &or_none(start.map(|start| now_ms() - start)),
         &java::partition_set(it.partitions).join(","),
     ]);
+
     Ok(table.write(out)?)
 }
 
@@ -210,6 +220,7 @@ async fn describe_producers(
         "describe producers for partition {} on {replica}",
         java::partition(&partition)
     );
+
     let mut table = Table::new([
         "ProducerId",
         "ProducerEpoch",
@@ -218,6 +229,7 @@ async fn describe_producers(
         "LastTimestamp",
         "CurrentTransactionStartOffset",
     ]);
+
     for it in only(
         admin
             .describe_producers(&BTreeSet::from([partition]), broker)
@@ -235,5 +247,6 @@ async fn describe_producers(
             &start,
         ]);
     }
+
     Ok(table.write(out)?)
 }

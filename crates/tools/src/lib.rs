@@ -347,6 +347,7 @@ pub fn run(name: &str, arguments: &[String]) -> ExitCode {
         .iter()
         .find(|tool| tool.name == name)
         .expect("the name is that of a tool");
+
     // Not locked: the console producer prompts from another thread.
     let mut out = BufWriter::new(std::io::stdout());
     let mut err = std::io::stderr();
@@ -356,6 +357,7 @@ pub fn run(name: &str, arguments: &[String]) -> ExitCode {
     };
     let ended = (tool.run)(arguments, &mut output);
     let code = end(ended, &mut output);
+
     match output.out.flush() {
         // The reader of a closed pipe has seen enough.
         Err(error)
@@ -380,6 +382,7 @@ mod tests {
         ] {
             assert_eq!(named(OsStr::new(program)), Some("kafka-topics"));
         }
+
         assert_eq!(named(OsStr::new("dohle")), None);
     }
 }

@@ -39,6 +39,7 @@ pub(crate) struct LineFormat {
 impl LineFormat {
     pub(crate) fn of(properties: &Properties) -> Result<Self, Failure> {
         warn_of_unknown(properties, &PROPERTIES, "line reader");
+
         let is_set = |name| is_set(properties, name, false);
         let text = |name, default: &str| properties.get(name).unwrap_or(default).to_owned();
         let format = Self {
@@ -54,12 +55,14 @@ impl LineFormat {
             null_marker: properties.get("null.marker").map(str::to_owned),
             ignores_errors: is_set("ignore.error"),
         };
+
         let different = |(one, other): (&str, &str), equal: bool| match equal {
             true => Err(Failure::text(format!(
                 "org.apache.kafka.common.KafkaException: {one} and {other} may not be equal"
             ))),
             false => Ok(()),
         };
+
         let Self {
             headers_delimiter,
             headers_separator,
@@ -67,6 +70,7 @@ impl LineFormat {
             key_separator,
             ..
         } = &format;
+
         different(
             ("headers.delimiter", "headers.separator"),
             headers_delimiter == headers_separator,
@@ -75,10 +79,12 @@ impl LineFormat {
             ("headers.delimiter", "headers.key.separator"),
             headers_delimiter == headers_key_separator,
         )?;
+
         different(
             ("headers.separator", "headers.key.separator"),
             headers_separator == headers_key_separator,
         )?;
+
         for (name, separator) in [
             ("key.separator", key_separator),
             ("headers.separator", headers_separator),
@@ -90,6 +96,7 @@ impl LineFormat {
                 format.null_marker.as_ref() == Some(separator),
             )?;
         }
+
         Ok(format)
     }
 
@@ -109,6 +116,7 @@ impl LineFormat {
             if !is_enabled {
                 return Ok(None);
             }
+
             match rest.split_once(separator) {
                 Some((part, after)) => {
                     rest = after;
@@ -120,11 +128,13 @@ impl LineFormat {
                 ))),
             }
         };
+
         let headers = take(
             self.parses_headers,
             &self.headers_delimiter,
             "headers delimiter",
         )?;
+
         let key = take(self.parses_key, &self.key_separator, "key separator")?;
         let headers = match headers {
             Some(text) if self.null_marker.as_deref() != Some(text) => {
@@ -132,6 +142,7 @@ impl LineFormat {
             }
             _ => Vec::new(),
         };
+
         Ok(ProducerRecord {
             key: key.and_then(|key| self.bytes(key)),
             value: self.bytes(rest),
@@ -145,8 +156,10 @@ impl LineFormat {
             Some(pattern) => pattern.split(text).collect(),
             None => text.split(&self.headers_separator).collect(),
         };
+
         // Java drops empty parts at the end.
         while !text.is_empty() && pairs.pop_if(|pair| pair.is_empty()).is_some() {}
+
         let pairs = pairs.into_iter().map(|pair| match pair.split_once(&self.headers_key_separator) {
             Some((key, _)) if self.null_marker.as_deref() == Some(key) => Err(Failure::text(format!(
                 "Header keys should not be equal to the null marker '{key}' as they can't be null"
@@ -157,6 +170,7 @@ impl LineFormat {
                 Err(Failure::text(format!("No header key separator found in pair '{pair}' on line number {number}")))
             }
         });
+
         pairs.collect()
     }
 }
@@ -184,6 +198,7 @@ mod tests {
                 ..Default::default()
             }
         );
+
         let all = [
             ("parse.key", "true"),
             ("parse.headers", "TRUE"),
@@ -233,6 +248,7 @@ mod tests {
             error.to_string(),
             "No key separator found on line number 3: 'a'"
         );
+
         let ignoring = format(&[("parse.key", "true"), ("ignore.error", "true")]).unwrap();
         assert_eq!(ignoring.record("a", 3, 0).unwrap().value, Some("a".into()));
         assert!(format(&[("null.marker", "\t")]).is_err());

@@ -30,6 +30,7 @@ impl Volume {
                 amount / time.as_secs_f64()
             }
         };
+
         (rate(self.records as f64), rate(mebibytes(self.bytes)))
     }
 }

@@ -44,6 +44,7 @@ const NAMED_MAX: usize = 10;
 pub fn mirror(options: &MirrorOptions) -> ExitCode {
     let ended = block_on(async {
         let admin = options.cluster.connect(CLIENT_ID).await?;
+
         // The others have nothing to say at a signal, which thus also ends them while their output is blocked.
         let is_change = !matches!(
             options.verb,
@@ -57,6 +58,7 @@ pub fn mirror(options: &MirrorOptions) -> ExitCode {
             }
         }
     });
+
     end(
         ended.map_err(explained),
         &mut Output {
@@ -93,6 +95,7 @@ fn explained(failure: Failure) -> Failure {
     let Failure::Client(error) = failure else {
         return failure;
     };
+
     let advice = match &error {
         ClientError::Unsupported(_) => {
             "\nApache Kafka and earlier builds of Dohle have no mirrors. --bootstrap-server names the destination."
@@ -102,6 +105,7 @@ fn explained(failure: Failure) -> Failure {
         }
         _ => "",
     };
+
     Failure::text(plain(error.message()) + advice)
 }
 
@@ -140,6 +144,7 @@ fn named(names: impl IntoIterator<Item: Display>) -> String {
         .map(|name| name.to_string())
         .collect::<Vec<_>>()
         .join(", ");
+
     match names.count() {
         0 => first,
         others => format!("{first} and {others} more"),
@@ -224,15 +229,18 @@ fn report(results: &Results<String, ()>, words: &str) -> Ended {
         .filter(|(_, result)| result.is_ok())
         .map(|(name, _)| name)
         .collect();
+
     if !changed.is_empty() {
         say(format!("{words}: {}", named(&changed)))?;
     }
+
     for (name, error) in results
         .iter()
         .filter_map(|(name, result)| Some((name, result.as_ref().err()?)))
     {
         tell(format!("{name} is unchanged: {}", error.message()));
     }
+
     Ok(if changed.len() == results.len() {
         ExitCode::SUCCESS
     } else {
@@ -260,6 +268,7 @@ impl Wait {
         if Instant::now() >= self.deadline {
             return false;
         }
+
         if Instant::now() >= self.report_at {
             reasons
                 .iter()
@@ -267,6 +276,7 @@ impl Wait {
                 .for_each(|reason| tell(format!("Waiting: {reason}")));
             self.report_at = Instant::now() + REPORT_EVERY;
         }
+
         sleep(POLL).await;
         true
     }

@@ -23,11 +23,13 @@ pub(crate) async fn delete_named_offsets(
         .values(option)
         .map(str::to_owned)
         .partition(|it| it.contains(':'));
+
     let mut partitions = BTreeSet::new();
     for topic in listed {
         partitions
             .extend(parse_partitions(&topic).map_err(|wrong| options.usage(&wrong.to_string()))?);
     }
+
     // A topic that cannot be described has the index -1.
     let mut results = Results::new();
     for (name, described) in admin.describe_topics(&whole).await {
@@ -36,6 +38,7 @@ pub(crate) async fn delete_named_offsets(
             Err(error) => drop(results.insert((name, -1), Err(error))),
         }
     }
+
     delete_offsets(group, partitions, results, admin, out).await
 }
 
@@ -63,6 +66,7 @@ pub(crate) async fn delete_offsets(
                     "Encountered some partition-level error, see the follow-up details.",
                 )?,
             }
+
             results.extend(deleted);
         }
         Err(error @ ClientError::Refused { code, .. }) => {
@@ -79,6 +83,7 @@ pub(crate) async fn delete_offsets(
                     report(out, &format!("Encountered some unknown error: {name}"))?;
                 }
             }
+
             results.extend(
                 partitions
                     .into_iter()
@@ -87,28 +92,33 @@ pub(crate) async fn delete_offsets(
         }
         Err(error) => return Err(error.into()),
     }
+
     let width = results
         .keys()
         .map(|(topic, _)| topic.len())
         .max()
         .unwrap_or(0)
         .max(15);
+
     write!(
         out,
         "\n{:width$} {:10} {:15}",
         "TOPIC", "PARTITION", "STATUS"
     )?;
+
     for ((topic, index), result) in results {
         let index = if index >= 0 {
             index.to_string()
         } else {
             NONE.to_owned()
         };
+
         let status = result.map_or_else(
             |error| format!("Error: {error}"),
             |()| "Successful".to_owned(),
         );
         write!(out, "\n{topic:width$} {index:10} {status:15}")?;
     }
+
     Ok(writeln!(out)?)
 }

@@ -59,14 +59,17 @@ fn parse_plan(text: &str, only_group: Option<&str>) -> Result<Plan, (usize, Line
         .filter(|byte| b",;\t".contains(byte))
         .last()
         .unwrap_or(b',');
+
     let mut reader = csv::ReaderBuilder::new();
     reader
         .has_headers(false)
         .flexible(true)
         .trim(csv::Trim::All)
         .delimiter(delimiter);
+
     let mut plan = Plan::new();
     let mut columns = None;
+
     // Each line is read on its own, so that a quote that is not closed cannot swallow the next ones.
     for (line, number) in text.lines().zip(1..) {
         let record = reader
@@ -77,6 +80,7 @@ fn parse_plan(text: &str, only_group: Option<&str>) -> Result<Plan, (usize, Line
         let record = record
             .map_err(|error| (number, LineError::Csv(error.to_string())))?
             .unwrap_or_default();
+
         // After a blank, quotes are part of the field for a CSV reader.
         let mut fields: Vec<&str> = record
             .iter()
@@ -86,10 +90,13 @@ fn parse_plan(text: &str, only_group: Option<&str>) -> Result<Plan, (usize, Line
                     .unwrap_or(it)
             })
             .collect();
+
         while fields.pop_if(|field| field.is_empty()).is_some() {}
+
         if fields.is_empty() || columns.is_none() && is_heading(&fields) {
             continue;
         }
+
         let expected = *columns.get_or_insert(fields.len());
         if fields.len() != expected {
             return Err((
@@ -100,8 +107,10 @@ fn parse_plan(text: &str, only_group: Option<&str>) -> Result<Plan, (usize, Line
                 },
             ));
         }
+
         add_line(&mut plan, &fields, only_group).map_err(|cause| (number, cause))?;
     }
+
     Ok(plan)
 }
 
@@ -111,6 +120,7 @@ fn is_heading(fields: &[&str]) -> bool {
         .join(",")
         .to_ascii_lowercase()
         .replace("new-offset", "offset");
+
     [
         "topic,partition,offset",
         "group,topic,partition,offset",
@@ -130,7 +140,9 @@ fn add_line(plan: &mut Plan, fields: &[&str], only_group: Option<&str>) -> Resul
         };
         return Err(LineError::Columns { group });
     };
+
     TopicName::from(topic).validate()?;
+
     let index = index
         .parse()
         .map_err(|_| LineError::Partition(index.to_owned()))?;
@@ -173,6 +185,7 @@ pub(crate) fn write_plan(
             writer.write_record(&fields[usize::from(!names_groups)..])?;
         }
     }
+
     writer.flush()
 }
 
@@ -185,6 +198,7 @@ pub(crate) fn reset_target(options: &Options) -> Result<Option<ResetTarget>, Fai
         options.number("shift-by")?.map(ResetTarget::ShiftBy),
         start_time(options)?.map(ResetTarget::Timestamp),
     ];
+
     Ok(targets.into_iter().flatten().next())
 }
 
@@ -196,6 +210,7 @@ fn start_time(options: &Options) -> Result<Option<i64>, Failure> {
     let Some(period) = options.value("by-duration")? else {
         return Ok(None);
     };
+
     let period_ms =
         duration_ms(period).ok_or_else(|| Failure::text("Text cannot be parsed to a Duration"))?;
     Ok(Some(now_ms() - period_ms))
@@ -244,6 +259,7 @@ mod tests {
                 "{second}"
             );
         }
+
         assert!(parse_plan("t,0,5", None).is_err());
     }
 
@@ -255,6 +271,7 @@ mod tests {
             .into();
         let mut text = Vec::new();
         write_plan(&plan, true, &mut text).unwrap();
+
         assert_eq!(
             parse_plan(&String::from_utf8(text).unwrap(), None),
             Ok(plan)

@@ -96,6 +96,7 @@ impl Options {
         let mut rest = arguments.iter().peekable();
         while let Some(argument) = rest.next() {
             let position = arguments.len() - rest.len();
+
             if argument == "--" {
                 options.ignored.extend(position + 1..=arguments.len());
                 break;
@@ -104,6 +105,7 @@ impl Options {
                 options.ignored.push(position);
                 continue;
             };
+
             let dashed = dashed.strip_prefix('-').unwrap_or(dashed);
             let (name, attached) = match dashed.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
@@ -117,6 +119,7 @@ impl Options {
             else {
                 return Err(Failure::text(format!("{name} is not a recognized option")));
             };
+
             let value =
                 match takes {
                     Takes::Nothing => None,
@@ -126,20 +129,24 @@ impl Options {
                     })?),
                     Takes::MaybeValue(_) => rest.next_if(|next| !next.starts_with('-')).cloned(),
                 };
+
             options.given.push((name, value));
         }
+
         if arguments.is_empty() || options.has("help") {
             return Err(options.usage(purpose));
         }
         if options.has("version") {
             return Err(Failure::Version);
         }
+
         for position in &options.ignored {
             // Its text is not shown, since it may be the second word of a password.
             warn(&format!(
                 "Argument {position} is ignored, because it belongs to no option"
             ));
         }
+
         Ok(options)
     }
 
@@ -175,6 +182,7 @@ impl Options {
     pub(crate) fn value<'a>(&'a self, name: &'a str) -> Result<Option<&'a str>, Failure> {
         let mut values = self.values(name);
         let first = values.next();
+
         match values.next() {
             Some(_) => Err(Failure::text(format!(
                 "Found multiple arguments for option {name}, but you asked for only one"
@@ -188,6 +196,7 @@ impl Options {
         let Some(text) = self.value(name)? else {
             return Ok(None);
         };
+
         let number = text
             .parse()
             .map_err(|_| Failure::text(format!("Cannot parse argument '{text}' of option {name}")));
@@ -215,6 +224,7 @@ impl Options {
                 "--{name} takes ids of brokers, such as 1,2,3, not \"{id}\""
             ))
         };
+
         self.list(name)
             .into_iter()
             .map(|id| id.trim().parse().map_err(|_| wrong(id)))
@@ -269,10 +279,13 @@ impl Options {
             .max()
             .unwrap_or(0)
             .min(LABEL_WIDTH_MAX);
+
         let mut text = format!("{message}\n");
+
         if message != self.purpose {
             let _ = writeln!(text, "{}", self.purpose);
         }
+
         for spec in &self.specs {
             let label = label(spec);
             if label.len() > width {
@@ -281,6 +294,7 @@ impl Options {
                 let _ = writeln!(text, "{label:width$}  {}", spec.2);
             }
         }
+
         Failure::Usage(text)
     }
 }
@@ -319,6 +333,7 @@ mod tests {
                 "{line}"
             );
         }
+
         assert_eq!(
             parse("--state a --list").unwrap().value("state").unwrap(),
             Some("a")
@@ -344,6 +359,7 @@ mod tests {
         let text = |result: Result<Options, Failure>| result.unwrap_err().to_string();
         assert_eq!(text(parse("--top a")), "top is not a recognized option");
         assert_eq!(text(parse("--topic")), "Option topic requires an argument");
+
         let twice = parse("--topic a --topic b").unwrap();
         assert!(
             twice
@@ -355,6 +371,7 @@ mod tests {
         assert!(parse("--topic a").unwrap().number::<i32>("topic").is_err());
         assert!(text(parse("")).starts_with("purpose\n"));
         assert!(matches!(parse("--version"), Err(Failure::Version)));
+
         let missing = parse("--list")
             .unwrap()
             .require(&["topic"])

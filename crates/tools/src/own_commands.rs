@@ -49,6 +49,7 @@ impl ClusterOptions {
         client_id: &str,
     ) -> Result<Admin, Failure> {
         let cluster = prepare(properties, client_id)?;
+
         if !self.wait && properties.get("default.api.timeout.ms").is_none() {
             cluster.reach().await.map_err(|error| match error {
                 ClientError::Disconnected(text) => Failure::text(format!(
@@ -58,6 +59,7 @@ impl ClusterOptions {
                 other => other.into(),
             })?;
         }
+
         Ok(Admin::new(cluster))
     }
 }
@@ -79,6 +81,7 @@ pub(crate) fn finish(ended: Ended, rights: &str) -> ExitCode {
         Failure::Client(error) => Failure::text(error.message()),
         other => other,
     });
+
     end(
         ended,
         &mut Output {
@@ -91,12 +94,15 @@ pub(crate) fn finish(ended: Ended, rights: &str) -> ExitCode {
 pub(crate) fn confirm(input: &mut dyn BufRead, out: &mut dyn Write) -> Result<(), Failure> {
     write!(out, "Type yes to go on: ")?;
     out.flush()?;
+
     let mut answer = String::new();
     input.read_line(&mut answer)?;
     writeln!(out)?;
+
     if answer.trim().eq_ignore_ascii_case("yes") {
         return Ok(());
     }
+
     Err(Failure::text(
         "Nothing was changed, because the answer was not yes. Without a terminal, add --yes.",
     ))

@@ -24,6 +24,7 @@ impl Payloads {
         let text: Vec<u8> = (0..LETTERS_BYTES_MIN + size_bytes)
             .map(|_| b'A' + random.below(26) as u8)
             .collect();
+
         Self::Letters {
             text: text.into(),
             size_bytes,

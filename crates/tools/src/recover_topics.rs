@@ -70,12 +70,14 @@ async fn run(options: &StrayTopicOptions, out: &mut dyn Write) -> Ended {
         .filter(|node| node.is_fenced)
         .map(|node| node.id)
         .collect();
+
     if !absent.is_empty() {
         warn(&format!(
             "The stray partitions of brokers that are down are unknown: {}",
             named("broker", &absent)
         ));
     }
+
     let Some(wanted) = &options.restore else {
         if options.json {
             let topics = Value::from_iter(strays.iter().map(as_json));
@@ -83,8 +85,10 @@ async fn run(options: &StrayTopicOptions, out: &mut dyn Write) -> Ended {
         } else {
             list(&strays, out)?;
         }
+
         return Ok(ExitCode::SUCCESS);
     };
+
     let matching: Vec<_> = strays
         .iter()
         .filter(|it| it.name == *wanted || it.id.to_string() == *wanted)
@@ -102,12 +106,14 @@ async fn run(options: &StrayTopicOptions, out: &mut dyn Write) -> Ended {
             )));
         }
     };
+
     if may_lack_partitions(stray, absent.len()) && !options.ignore_absent {
         return Err(Failure::text(format!(
             "The brokers that are down may have further partitions of {wanted}, which the topic would lack. Start \
              them. If they are gone for good, add --ignore-absent."
         )));
     }
+
     let last = stray.partitions.keys().next_back().copied().unwrap_or(0);
     let empty: Vec<i32> = (0..last)
         .filter(|index| !stray.partitions.contains_key(index))
@@ -119,15 +125,19 @@ async fn run(options: &StrayTopicOptions, out: &mut dyn Write) -> Ended {
             named("partition", &empty)
         ));
     }
+
     let name = options.name.as_ref().unwrap_or(&stray.name);
     let mut configs = first_settings(name);
     configs.extend(options.config.iter().cloned());
+
     let settings: Vec<_> = configs
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
+
     if options.dry_run {
         validate(&admin, name, &configs).await?;
+
         let partitions = counted(stray.partitions.len(), "stray partition");
         writeln!(
             out,
@@ -137,12 +147,14 @@ async fn run(options: &StrayTopicOptions, out: &mut dyn Write) -> Ended {
         writeln!(out, "Nothing was changed.")?;
         return Ok(ExitCode::SUCCESS);
     }
+
     admin.restore_topic(stray, name, &configs).await?;
     writeln!(
         out,
         "Restored the topic {name} with {}.",
         settings.join(", ")
     )?;
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -165,6 +177,7 @@ async fn validate(
             "The topic {name} exists. Choose another name with --as."
         )));
     }
+
     let topic = NewTopic {
         name: name.to_owned(),
         partitions: Some(1),
@@ -172,6 +185,7 @@ async fn validate(
         assignment: Vec::new(),
         configs: configs.clone().into_iter().collect(),
     };
+
     match admin
         .create_topics(&[topic], Execution::ValidateOnly)
         .await
@@ -184,6 +198,7 @@ async fn validate(
         Some(error) => return Err(error.into()),
         None => {}
     }
+
     Ok(())
 }
 
@@ -198,6 +213,7 @@ fn first_settings(topic: &str) -> BTreeMap<String, String> {
             ("retention.ms", "-1"),
         ],
     };
+
     settings
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
@@ -224,6 +240,7 @@ fn list(strays: &[StrayTopic], out: &mut dyn Write) -> std::io::Result<()> {
             "The running brokers have no partitions that the metadata lacks."
         );
     }
+
     let mut table = Table::new(["TOPIC", "TOPIC-ID", "PARTITIONS", "BYTES", "BROKERS"]);
     for StrayTopic {
         name,
@@ -243,6 +260,7 @@ fn list(strays: &[StrayTopic], out: &mut dyn Write) -> std::io::Result<()> {
             .join(",");
         table.add([name, id, &partitions.len(), &size_bytes, &brokers]);
     }
+
     table.write(out)?;
     writeln!(
         out,

@@ -31,6 +31,7 @@ impl SegmentFile {
             .metadata()
             .map_err(|error| unreadable(path, &error))?
             .len();
+
         Ok(Self {
             path: path.to_owned(),
             file,
@@ -44,15 +45,18 @@ impl SegmentFile {
         let Some(start) = self.read(BatchHeader::SIZE_BYTES)? else {
             return Ok(None);
         };
+
         let header = BatchHeader::decode(&start).map_err(|error| match error {
             BatchError::Magic(0 | 1) => {
                 self.damage(&"the bytes are no batch, or have a format from before Kafka 0.11")
             }
             other => self.damage(&other),
         })?;
+
         let Some(batch) = self.read(header.size_bytes())? else {
             return Ok(None);
         };
+
         self.position += batch.len() as u64;
         Ok(Some((header, batch)))
     }
@@ -68,10 +72,12 @@ impl SegmentFile {
         if self.position + size_bytes as u64 > self.size_bytes {
             return Ok(None);
         }
+
         let mut bytes = vec![0; size_bytes];
         self.file
             .read_exact_at(&mut bytes, self.position)
             .map_err(|error| unreadable(&self.path, &error))?;
+
         Ok(Some(bytes.into()))
     }
 }

@@ -17,6 +17,7 @@ pub(crate) async fn close(
     } else {
         ShareConsumer::CLOSE_TIMEOUT
     };
+
     tokio::select! {
         failed = join_all(consumers.into_iter().map(|consumer| consumer.close(patience))) => {
             let failed: u64 = failed.into_iter().sum();

@@ -19,6 +19,7 @@ pub(crate) async fn interrupted() -> ExitCode {
             Err(_) => std::future::pending().await,
         }
     };
+
     tokio::select! {
         () = received(SignalKind::interrupt()) => ExitCode::from(130),
         () = received(SignalKind::terminate()) => ExitCode::from(143),

@@ -15,6 +15,7 @@ impl SplittableRandom {
         if bound.is_power_of_two() {
             return self.draw() & (bound - 1);
         }
+
         loop {
             let drawn = self.draw() >> 1;
             // The last, incomplete round of remainders would favour the small ones.

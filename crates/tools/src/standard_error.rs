@@ -59,6 +59,7 @@ pub(crate) async fn in_background(work: impl Future<Output = Ended>) -> Ended {
         reason = "a tool runs in the real world only"
     )]
     std::thread::spawn(move || std::iter::from_fn(|| messages.blocking_recv()).for_each(handle));
+
     let mut work = std::pin::pin!(work);
     let ended = tokio::select! {
         biased;
@@ -73,6 +74,7 @@ pub(crate) async fn in_background(work: impl Future<Output = Ended>) -> Ended {
             status = interrupted() => Ok(status),
         },
     };
+
     *queue() = None;
     ended
 }

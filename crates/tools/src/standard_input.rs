@@ -24,20 +24,24 @@ pub(crate) fn read_lines() -> Lines {
                 let mut out = io::stdout().lock();
                 let _ = write!(out, ">").and_then(|()| out.flush());
             }
+
             let Some(line) = reader.line().transpose() else {
                 return;
             };
+
             let has_failed = line.is_err();
             if sender.blocking_send(line).is_err() || has_failed {
                 return;
             }
         }
     };
+
     #[expect(
         clippy::disallowed_methods,
         reason = "a tool runs in the real world only"
     )]
     std::thread::spawn(read);
+
     lines
 }
 
@@ -56,15 +60,18 @@ impl<R: BufRead> LineReader<R> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 other => other?,
             };
+
             if std::mem::take(&mut self.follows_return) && bytes[0] == b'\n' {
                 self.input.consume(1);
                 continue;
             }
+
             let end = bytes.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
             let length = end.unwrap_or(bytes.len());
             line.extend_from_slice(&bytes[..length]);
             self.follows_return = bytes.get(length) == Some(&b'\r');
             self.input.consume(length + usize::from(end.is_some()));
+
             if end.is_some() {
                 return Ok(Some(line));
             }

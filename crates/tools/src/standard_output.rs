@@ -35,6 +35,7 @@ impl StandardOutput {
                 let _ = report.send(write(&mut file, &text));
             }
         });
+
         Ok(Self { texts, outcomes })
     }
 
@@ -91,6 +92,7 @@ impl ReportWriter {
             error.map_or(Ok(()), Err)?;
             self.begin();
         }
+
         Ok(())
     }
 
@@ -101,6 +103,7 @@ impl ReportWriter {
             within_grace(self.drain()).await;
             return Ok(status);
         }
+
         tokio::select! {
             drained = self.drain() => Ok(drained.map(|()| status)?),
             status = interrupted() => Ok(status),
@@ -118,5 +121,6 @@ fn write(out: &mut impl Write, text: &[u8]) -> Written {
             Err(error) => return (written, Some(error)),
         }
     }
+
     (written, None)
 }

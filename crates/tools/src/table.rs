@@ -23,6 +23,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
                 .max()
                 .unwrap_or(0)
         };
+
         let widths: [usize; COLUMNS] = std::array::from_fn(width);
         for row in &self.0 {
             row.iter()
@@ -30,6 +31,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
                 .try_for_each(|(cell, width)| write!(out, "{cell:width$}\t"))?;
             writeln!(out)?;
         }
+
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ pub(crate) fn date_time(text: &str) -> Result<i64, Failure> {
             "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format",
         ));
     };
+
     let zoned = if time.contains(['+', '-', 'Z']) {
         text.to_owned()
     } else {
@@ -29,11 +30,13 @@ pub(crate) fn date_time(text: &str) -> Result<i64, Failure> {
         Some(4) => numeric.insert(numeric.len() - 2, ':'),
         _ => {}
     }
+
     // Without this, other numbers of digits would do.
     let is_complete = numeric.len() == "2026-01-31T23:59:59.999+00:00".len();
     let time = DateTime::parse_from_str(&numeric, "%Y-%m-%dT%H:%M:%S%.f%:z")
         .ok()
         .filter(|_| is_complete);
+
     time.map(|time| time.timestamp_millis())
         .ok_or_else(|| invalid(&format!("Unparseable date: \"{zoned}\"")))
 }
@@ -56,6 +59,7 @@ impl DateFormat {
         let mut is_quoted = false;
         for run in pattern.chars().collect::<Vec<_>>().chunk_by(|a, b| a == b) {
             let text = String::from_iter(run);
+
             if run[0] == '\'' {
                 // Two stand for the character itself.
                 format += &text[..run.len() / 2];
@@ -70,6 +74,7 @@ impl DateFormat {
                 })?;
             }
         }
+
         Ok(Self(format))
     }
 
@@ -133,12 +138,14 @@ mod tests {
         ] {
             assert_eq!(date_time(text).unwrap(), milliseconds, "{text}");
         }
+
         assert!(
             date_time("2000-02-29")
                 .unwrap_err()
                 .to_string()
                 .contains("does not contain a 'T'")
         );
+
         for wrong in [
             "2000-02-29T00:00:00",
             "2000-13-01T00:00:00.000",

@@ -96,8 +96,10 @@ pub(crate) fn end(ended: Ended, output: &mut Output<'_>) -> ExitCode {
         Ok(code) => return code,
         Err(failure) => failure,
     };
+
     // On a terminal, the error follows the output.
     let _ = output.out.flush();
+
     // There is nobody left to report an error to.
     let _ = match &failure {
         Failure::Version | Failure::Manual(_) => {
@@ -117,6 +119,7 @@ pub(crate) fn end(ended: Ended, output: &mut Output<'_>) -> ExitCode {
             writeln!(output.err, "{failure}")
         }
     };
+
     ExitCode::FAILURE
 }
 
@@ -210,6 +213,7 @@ pub(crate) fn now_ms() -> i64 {
     let since = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();
+
     i64::try_from(since.as_millis()).unwrap_or(0)
 }
 
@@ -228,6 +232,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
             .block_on(future);
         Ok(())
     }
+
     let mut result = None;
     let future = Box::pin(future);
     run(pin!(async { result = Some(future.await) }))?;

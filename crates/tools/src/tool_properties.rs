@@ -22,17 +22,20 @@ pub(crate) fn merged(
         let (name, value) = text.split_once('=').unwrap_or((text, ""));
         properties.set(name, value);
     }
+
     Ok(properties)
 }
 
 /// Warns of mistakes in the properties of a formatter or line reader, and of all but the `known` ones.
 pub(crate) fn warn_of_unknown(properties: &Properties, known: &[&str], owner: &str) {
     properties.slips().for_each(|slip| warn(slip));
+
     let unknown: Vec<&str> = properties
         .iter()
         .map(|(name, _)| name)
         .filter(|name| !known.contains(name))
         .collect();
+
     if !unknown.is_empty() {
         warn(&format!(
             "These properties have no effect in the {owner}: {}",

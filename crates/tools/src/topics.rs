@@ -51,6 +51,7 @@ pub(crate) fn replicas(topics: BTreeMap<String, TopicDescription>) -> Replicas {
             .into_iter()
             .map(move |partition| ((name.clone(), partition.index), partition.replicas))
     });
+
     partitions.collect()
 }
 

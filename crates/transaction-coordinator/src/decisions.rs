@@ -196,30 +196,35 @@ fn init_producer_id(
     if known.state.is_ending() {
         return Decision::AwaitCompletion;
     }
+
     let current = known.producer;
     let is_known = |expected: ProducerIdAndEpoch| {
         // The client may not have received the new id that follows the last epoch.
         expected.id == current.id
             || (expected.id == known.previous_producer_id && expected.is_exhausted())
     };
+
     if !expected.is_none_or(is_known) {
         return Decision::Fail(ErrorCode::ProducerFenced);
     }
     if known.state == TransactionState::Ongoing {
         return Decision::Retry(known.fenced(feature_level, now_ms));
     }
+
     // A client that continues may repeat the request.
     let is_repeated =
         expected.is_some_and(|expected| expected.epoch >= 0 && expected.epoch == known.last_epoch);
     if expected.is_some_and(|expected| expected.epoch != current.epoch) && !is_repeated {
         return Decision::Fail(ErrorCode::ProducerFenced);
     }
+
     let producer = match new_producer_id {
         _ if is_repeated && !current.is_reserved() => current,
         _ if !current.is_exhausted() => current.next(),
         Some(id) => ProducerIdAndEpoch { id, epoch: 0 },
         None => return Decision::Reply(OperationResult::NeedsProducerId, None),
     };
+
     let last_epoch = expected.map_or(-1, |expected| expected.epoch);
     Decision::changed(known.begin_producer(producer, last_epoch, timeout_ms, now_ms))
 }
@@ -263,6 +268,7 @@ fn end(
         // This may be the same request again, or the end of the next transaction, whose producer can have a new id.
         return Decision::AwaitCompletion;
     }
+
     let current = known.producer;
     let is_repeated_with_old_id = known.previous_producer_id == producer.id
         && producer.id != current.id
@@ -271,11 +277,13 @@ fn end(
     if producer.id != current.id && !is_repeated_with_old_id {
         return Decision::Fail(ErrorCode::InvalidProducerIdMapping);
     }
+
     let is_repeated =
         known.state.is_complete() && (is_repeated_with_old_id || current.is_next_of(producer));
     if !is_repeated && producer != current {
         return Decision::Fail(ErrorCode::ProducerFenced);
     }
+
     if is_repeated {
         let was_committed = known.state == TransactionState::CompleteCommit;
         return match new_producer_id {
@@ -287,12 +295,14 @@ fn end(
             None => Decision::Reply(OperationResult::NeedsProducerId, None),
         };
     }
+
     // A client may abort a transaction to which nothing was added, and gets a new epoch for it. A commit shows that
     // this coordinator has missed the transaction, or has lost it in a power cut. Kafka confirms such a commit since
     // KAFKA-21181, although no partition gets a marker.
     if known.state != TransactionState::Ongoing && is_commit {
         return Decision::FailIfCurrent(ErrorCode::InvalidTxnState, known.clone());
     }
+
     match new_producer_id {
         _ if !current.is_exhausted() => {
             Decision::changed(known.decided(is_commit, client_version, -1, now_ms))

@@ -39,6 +39,7 @@ impl ListFilter {
                 || self.producer_ids.contains(&transaction.producer.id));
         let has_duration = self.duration_ms < 0
             || now_ms.saturating_sub(transaction.started_ms) > self.duration_ms;
+
         is_wanted
             && has_duration
             && self
@@ -56,6 +57,7 @@ impl TransactionShard {
                 producer_id: transaction.producer.id,
                 transaction_state: transaction.state.name().to_owned(),
             };
+
         let matching = self
             .transactions
             .iter()
@@ -71,6 +73,7 @@ impl TransactionShard {
                 ..DescribedTransaction::default()
             };
         };
+
         let topics = transaction
             .partitions
             .iter()
@@ -78,6 +81,7 @@ impl TransactionShard {
                 topic: topic.as_str().to_owned(),
                 partitions: partitions.iter().copied().collect(),
             });
+
         DescribedTransaction {
             error_code: ErrorCode::None.code(),
             transactional_id: transactional_id.to_owned(),

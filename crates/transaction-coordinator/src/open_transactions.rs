@@ -43,6 +43,7 @@ impl TransactionShard {
                 transaction.state == TransactionState::Ongoing || transaction.state.is_ending();
             is_open.then(|| self.open_transaction(id, transaction, now_ms))
         };
+
         match only {
             Some(id) => self
                 .transactions
@@ -65,6 +66,7 @@ impl TransactionShard {
             .get(id)
             .filter(|known| known.owns(transaction))
             .map(|known| &known.client);
+
         let topics =
             transaction
                 .partitions
@@ -73,6 +75,7 @@ impl TransactionShard {
                     name: topic.as_str().to_owned(),
                     partitions: partitions.iter().copied().collect(),
                 });
+
         OpenTransaction {
             transactional_id: id.to_owned(),
             state: transaction.state.name().to_owned(),

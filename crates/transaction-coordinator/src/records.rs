@@ -28,9 +28,11 @@ impl TransactionRecord {
     pub(crate) fn encode(&self, key: &mut Writer, value: &mut Writer) -> bool {
         key.int16(KEY_VERSION);
         key.string(&self.transactional_id, false);
+
         let Some(transaction) = &self.transaction else {
             return false;
         };
+
         let partitions =
             transaction
                 .partitions
@@ -39,7 +41,9 @@ impl TransactionRecord {
                     topic: topic.as_str().to_owned(),
                     partition_ids: partitions.iter().copied().collect(),
                 });
+
         value.int16(self.version);
+
         TransactionLogValue {
             producer_id: transaction.producer.id,
             previous_producer_id: transaction.previous_producer_id,
@@ -57,6 +61,7 @@ impl TransactionRecord {
             last_producer_epoch: transaction.last_epoch,
         }
         .encode(value, self.version);
+
         true
     }
 
@@ -67,6 +72,7 @@ impl TransactionRecord {
         if kind != KEY_VERSION {
             return Err(ReplayError::UnknownType(kind));
         }
+
         let transactional_id = TransactionLogKey::decode(&mut reader, KEY_VERSION)?
             .transactional_id
             .into();
@@ -77,6 +83,7 @@ impl TransactionRecord {
                 version: 1,
             });
         };
+
         let version = Reader::new(value).int16()?;
         let value = match decode_versioned::<TransactionLogValue>(value) {
             // Left behind by a newer release. Kafka ignores it, too.
@@ -87,6 +94,7 @@ impl TransactionRecord {
         let state = state.ok_or(DecodeError::Malformed(
             "the status of a transaction is unknown",
         ))?;
+
         let partitions = value.transaction_partitions.unwrap_or_default().into_iter();
         let transaction = TransactionMetadata {
             producer: ProducerIdAndEpoch {
@@ -105,6 +113,7 @@ impl TransactionRecord {
             updated_ms: value.transaction_last_update_timestamp_ms,
             client_version: value.client_transaction_version,
         };
+
         Ok(Self {
             transactional_id,
             transaction: Some(transaction),

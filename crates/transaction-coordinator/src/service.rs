@@ -100,6 +100,7 @@ impl TransactionCoordinator {
             partition_count,
             version,
         } = dependencies;
+
         let config = Arc::new(config);
         let runtime_config = RuntimeConfig {
             topic: TRANSACTION_TOPIC.to_owned(),
@@ -109,6 +110,7 @@ impl TransactionCoordinator {
             load_buffer_bytes: config.load_buffer_bytes,
             budget: config.budget.clone(),
         };
+
         let shard_config = Arc::clone(&config);
         let new_shard = move |led| {
             TransactionShard::new(
@@ -118,6 +120,7 @@ impl TransactionCoordinator {
                 Arc::clone(&version),
             )
         };
+
         Self(Arc::new(Shared {
             config,
             runtime: CoordinatorRuntime::new(runtime_config, logs, environment, new_shard),
@@ -155,6 +158,7 @@ impl TransactionCoordinator {
                 None => shared.config.topic_partitions.max(1),
             },
         };
+
         partition_for(transactional_id, count)
     }
 
@@ -178,6 +182,7 @@ impl TransactionCoordinator {
         if transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
+
         let id: Arc<str> = transactional_id.into();
         let mut new_producer_id = None;
         loop {
@@ -189,6 +194,7 @@ impl TransactionCoordinator {
                 };
                 TransactionRequest::Operate(Arc::clone(&id), request)
             });
+
             match reply.await.map_err(CoordinatorError::error_code)?? {
                 OperationResult::Producer(producer) => return Ok(producer),
                 OperationResult::NeedsProducerId => {
@@ -228,6 +234,7 @@ impl TransactionCoordinator {
             )
             .await
         };
+
         match begun {
             Ok(producer) => InitProducerIdResponse {
                 producer_id: producer.id,
@@ -293,10 +300,12 @@ impl TransactionCoordinator {
                 .await
                 .map(|()| Partitions::new())
         };
+
         let is_refused = logged_epoch > producer.epoch || missing == Err(ErrorCode::ProducerFenced);
         if !is_refused {
             return missing;
         }
+
         let logged = ProducerIdAndEpoch {
             epoch: logged_epoch,
             ..producer
@@ -309,6 +318,7 @@ impl TransactionCoordinator {
             // The producer is an ordinary zombie, or its next batch repeats the comparison.
             return missing;
         }
+
         tracing::warn!(
             transactional_id,
             producer_id = producer.id,
@@ -316,6 +326,7 @@ impl TransactionCoordinator {
             "a partition has a later epoch than the coordinator, whose log has lost its end; \
              the producer is fenced, and its next instance gets a new producer id"
         );
+
         Err(ErrorCode::ProducerFenced)
     }
 
@@ -329,12 +340,14 @@ impl TransactionCoordinator {
         if transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
+
         let request = |responder| TransactionRequest::Verify {
             transactional_id: transactional_id.into(),
             producer,
             partitions,
             responder,
         };
+
         self.request(transactional_id, request)
             .await
             .map_err(CoordinatorError::error_code)?
@@ -353,6 +366,7 @@ impl TransactionCoordinator {
         } else {
             0
         };
+
         let producer = ProducerIdAndEpoch {
             id: request.producer_id,
             epoch: request.producer_epoch,
@@ -363,6 +377,7 @@ impl TransactionCoordinator {
             client_version,
             new_producer_id,
         };
+
         match self
             .operate(&request.transactional_id, Some(Arc::new(client)), end)
             .await
@@ -392,6 +407,7 @@ impl TransactionCoordinator {
                 lease,
                 responder,
             };
+
             match self
                 .0
                 .runtime
@@ -422,6 +438,7 @@ impl TransactionCoordinator {
         {
             return;
         }
+
         let producer = ProducerIdAndEpoch {
             epoch: markers.producer.epoch - 1,
             ..markers.producer
@@ -432,6 +449,7 @@ impl TransactionCoordinator {
             client_version,
             new_producer_id,
         };
+
         if let Err(error) = self.operate(&markers.transactional_id, None, abort).await {
             // A producer has continued already, or gets the new id with its next request.
             tracing::debug!(
@@ -460,16 +478,19 @@ impl TransactionCoordinator {
                                 responder,
                             )
                         };
+
                         self.request(&transactional_id, request)
                             .await
                             .map_err(CoordinatorError::error_code)
                     };
+
                     described.unwrap_or_else(|error| DescribedTransaction {
                         error_code: error.code(),
                         transactional_id,
                         ..DescribedTransaction::default()
                     })
                 });
+
         DescribeTransactionsResponse {
             transaction_states: join_all(descriptions).await,
             ..DescribeTransactionsResponse::default()
@@ -492,6 +513,7 @@ impl TransactionCoordinator {
             Some(id) => vec![self.request(id, request).await],
             None => self.0.runtime.request_all(request).await,
         };
+
         let mut open = Vec::new();
         for reply in replies {
             match reply {
@@ -500,6 +522,7 @@ impl TransactionCoordinator {
                 Err(error) => return Err(error.error_code()),
             }
         }
+
         Ok(open)
     }
 
@@ -518,6 +541,7 @@ impl TransactionCoordinator {
         else {
             return refuse(ErrorCode::InvalidRegularExpression);
         };
+
         let (states, unknown): (BTreeSet<String>, BTreeSet<String>) = request
             .state_filters
             .into_iter()
@@ -529,6 +553,7 @@ impl TransactionCoordinator {
             duration_ms: request.duration_filter,
             pattern,
         };
+
         let mut response = ListTransactionsResponse {
             unknown_state_filters: unknown.into_iter().collect(),
             ..Default::default()
@@ -546,6 +571,7 @@ impl TransactionCoordinator {
                 Err(error) => return refuse(error.error_code()),
             }
         }
+
         response
     }
 }

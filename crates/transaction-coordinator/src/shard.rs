@@ -167,11 +167,13 @@ impl TransactionShard {
             version,
         });
         self.last_write += 1;
+
         let unwritten = self.writing.insert(Arc::clone(id), self.last_write);
         assert_eq!(
             unwritten, None,
             "a change of {id} was decided without regard to the one before"
         );
+
         effects.when_committed(StateWritten {
             id: Arc::clone(id),
             write: self.last_write,
@@ -195,6 +197,7 @@ impl TransactionShard {
                 waiting.push(request);
                 continue;
             }
+
             let known = draft.as_ref().or_else(|| self.transactions.get(id));
             let mut decision = request
                 .operation
@@ -209,6 +212,7 @@ impl TransactionShard {
                 // Producers repeat the request with a backoff.
                 decision = Decision::Fail(ErrorCode::CoordinatorLoadInProgress);
             }
+
             match decision {
                 Decision::Reply(result, next) => {
                     if let (OperationResult::Producer(producer), Some(client)) =
@@ -220,6 +224,7 @@ impl TransactionShard {
                             &mut effects.memory,
                         );
                     }
+
                     effects.reply(request.responder, Ok(result));
                     must_wait = next.is_some()
                         && !matches!(request.operation, Operation::AddPartitions { .. });
@@ -239,9 +244,11 @@ impl TransactionShard {
                 }
             }
         }
+
         if draft.is_some() {
             self.write(id, draft, effects);
         }
+
         if !waiting.is_empty() {
             effects.set_timer(
                 TransactionTimer::WaitTimeout(Arc::clone(id)),
@@ -264,6 +271,7 @@ impl TransactionShard {
                 .map_or(0, |known| client_bytes(id, &known.client));
             client_bytes(id, &client.client).saturating_sub(known_bytes)
         };
+
         if !memory.is_limited() || memory.try_take_optional(further_bytes()) {
             self.clients.insert(Arc::clone(id), client);
         } else {
@@ -287,14 +295,17 @@ impl TransactionShard {
         ) else {
             return;
         };
+
         if !matches!(ending.progress, MarkerProgress::Decided) {
             return;
         }
+
         if transaction.partitions.values().all(BTreeSet::is_empty) {
             ending.progress = MarkerProgress::Written;
             self.complete(id, now, effects);
             return;
         }
+
         let owner = MarkerLeaseOwner::default();
         self.outbox.send(OutgoingMarkers {
             transactional_id: Arc::clone(id),
@@ -308,6 +319,7 @@ impl TransactionShard {
             transaction_version: i8::try_from(transaction.client_version).unwrap_or(0),
             partitions: transaction.partitions.clone(),
         });
+
         ending.progress = MarkerProgress::Sent(owner);
     }
 
@@ -337,17 +349,21 @@ impl TransactionShard {
             if self.writing.get(&id) == Some(&write) {
                 self.writing.remove(&id);
             }
+
             if !self.transactions.contains_key(&id) {
                 self.clients.remove(&id);
             }
+
             if self.pending_completions.contains_key(&id) {
                 effects.set_timer(
                     TransactionTimer::Resume(Arc::clone(&id)),
                     now.instant + RESUME_AFTER,
                 );
             }
+
             return self.fail_waiting(&id, effects);
         }
+
         if self
             .pending_completions
             .get(&id)
@@ -355,6 +371,7 @@ impl TransactionShard {
         {
             self.send_markers(&id, now, effects);
         }
+
         self.retry_waiting(&id, now, effects);
     }
 
@@ -400,14 +417,17 @@ impl TransactionShard {
             let key = (open.producer.id, open.started_ms);
             let since = watched_before.get(&key).copied().unwrap_or(now);
             self.watched_since.insert(key, since);
+
             if open.is_overdue(now.wall_ms, now.instant - since.instant)
                 && !self.writing.contains_key(id)
             {
                 overdue.push((Arc::clone(id), open.fenced((self.version)(), now.wall_ms)));
             }
         }
+
         // After an outage, there may be more than one batch can hold.
         effects.allow_split();
+
         for (id, fenced) in overdue {
             tracing::info!(
                 transactional_id = &*id,
@@ -446,11 +466,13 @@ impl TransactionShard {
                     .iter()
                     .filter(|(_, transaction)| is_unused(transaction));
                 let unused: Vec<_> = unused.map(|(id, _)| Arc::clone(id)).collect();
+
                 for id in unused {
                     if !self.writing.contains_key(&id) {
                         self.write(&id, None, effects);
                     }
                 }
+
                 effects.allow_split();
                 effects.set_timer(
                     TransactionTimer::Expiry,
@@ -470,12 +492,14 @@ impl TransactionShard {
         if known.state.is_ending() {
             return Err(ErrorCode::ConcurrentTransactions);
         }
+
         partitions.retain(|topic, asked| {
             if let Some(added) = known.partitions.get(topic) {
                 asked.retain(|partition| !added.contains(partition));
             }
             !asked.is_empty()
         });
+
         Ok(partitions)
     }
 
@@ -504,6 +528,7 @@ impl TransactionShard {
                     ending.progress = MarkerProgress::Written;
                     self.complete(&id, now, effects);
                 }
+
                 effects.reply(responder, ());
             }
             TransactionRequest::Describe(id, responder) => {
@@ -563,6 +588,7 @@ impl Coordinator for TransactionShard {
                         write: ending.decision,
                     });
                 }
+
                 effects.set_timer(
                     TransactionTimer::Timeouts,
                     now.instant + self.config.timeout_check_interval,
@@ -581,6 +607,7 @@ impl Coordinator for TransactionShard {
     fn apply(&mut self, record: TransactionRecord, _position: RecordPosition) {
         let id = record.transactional_id;
         let decision = self.writing.remove(&id).unwrap_or(LOADED);
+
         match record.transaction {
             Some(transaction) => {
                 if transaction.state.is_ending() {
@@ -594,6 +621,7 @@ impl Coordinator for TransactionShard {
                 } else {
                     self.pending_completions.remove(&id);
                 }
+
                 self.transactions.insert(id, transaction);
             }
             None => {
@@ -609,6 +637,7 @@ impl Coordinator for TransactionShard {
             .transactions
             .iter()
             .map(|(id, known)| id_bytes(id) + partitions_bytes(&known.partitions));
+
         ids.chain(
             self.clients
                 .iter()

@@ -186,16 +186,20 @@ impl TransactionMetadata {
         now_ms: i64,
     ) -> Self {
         let mut next = self.step(TransactionState::Ongoing, now_ms);
+
         if self.state != TransactionState::Ongoing {
             next.started_ms = now_ms;
         }
+
         next.client_version = client_version;
+
         for (topic, partitions) in partitions {
             next.partitions
                 .entry(topic.clone())
                 .or_default()
                 .extend(partitions);
         }
+
         next
     }
 
@@ -215,13 +219,16 @@ impl TransactionMetadata {
             },
             now_ms,
         );
+
         if self.state != TransactionState::Ongoing {
             next.started_ms = now_ms;
         }
+
         if client_version >= EPOCH_PER_TRANSACTION {
             next.producer = self.producer.next();
             next.last_epoch = self.producer.epoch;
         }
+
         next.next_producer_id = next_producer_id;
         next.client_version = client_version;
         next
@@ -234,6 +241,7 @@ impl TransactionMetadata {
         if feature_level >= EPOCH_PER_TRANSACTION {
             return self.decided(false, EPOCH_PER_TRANSACTION, -1, now_ms);
         }
+
         Self {
             producer: self.producer.next(),
             last_epoch: -1,
@@ -248,6 +256,7 @@ impl TransactionMetadata {
             epoch: i16::MAX - 1,
             ..self.producer
         };
+
         Self {
             producer,
             ..self.with_partitions(partitions, self.client_version, now_ms)
@@ -277,6 +286,7 @@ impl TransactionMetadata {
         } else {
             TransactionState::CompleteAbort
         };
+
         Self {
             producer: self.producer_afterwards(),
             next_producer_id: -1,

@@ -34,9 +34,11 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             .operation_timeout(Some(PATIENCE)),
         play,
     };
+
     administrator.topic()?;
     administrator.records()?;
     administrator.group()?;
+
     let nodes = administrator
         .admin
         .inner()
@@ -44,6 +46,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
         .context("metadata")?
         .brokers()
         .len();
+
     fact("describe-cluster", nodes)?;
     administrator.delete()
 }
@@ -66,17 +69,20 @@ impl Administrator<'_> {
                 .block_on(self.admin.create_topics([&new_topic], &self.options));
             of_topics(step, answers)?;
         }
+
         let more = NewPartitions::new(topic, 4);
         let answers = self
             .runtime
             .block_on(self.admin.create_partitions([&more], &self.options));
         of_topics("create-partitions", answers)?;
+
         eventually("partitions", "4", || {
             let metadata = self
                 .admin
                 .inner()
                 .fetch_metadata(Some(topic), PATIENCE)
                 .context("metadata")?;
+
             Ok(metadata
                 .topics()
                 .first()
@@ -85,6 +91,7 @@ impl Administrator<'_> {
         })?;
 
         eventually("describe-config", "3600000", || self.retention())?;
+
         // The binding does not support incremental changes.
         let change =
             AlterConfig::new(ResourceSpecifier::Topic(topic)).set("retention.ms", "7200000");
@@ -100,6 +107,7 @@ impl Administrator<'_> {
             "alter-config",
             answer.map_or_else(|(_, code)| kafkas_name(code), |_| "ok".to_owned()),
         )?;
+
         eventually("altered-config", "7200000", || self.retention())
     }
 
@@ -118,6 +126,7 @@ impl Administrator<'_> {
                 .get("retention.ms")
                 .and_then(|entry| entry.value.clone())
         });
+
         Ok(entry.map_or_else(kafkas_name, |value| {
             value.unwrap_or_else(|| "none".to_owned())
         }))
@@ -137,6 +146,7 @@ impl Administrator<'_> {
                 .map_err(|(error, _)| error)
                 .context("send")?;
         }
+
         let flushed = producer.flush(PATIENCE);
         fact(
             "produced",
@@ -145,6 +155,7 @@ impl Administrator<'_> {
 
         let mut before = TopicPartitionList::new();
         before.add_partition_offset(topic, 0, Offset::Offset(DELETED))?;
+
         let answers = self
             .runtime
             .block_on(self.admin.delete_records(&before, &self.options));
@@ -154,6 +165,7 @@ impl Administrator<'_> {
             "delete-records",
             answer.map_or_else(|error| name(&error), |()| "ok".to_owned()),
         )?;
+
         let (earliest, _) = self
             .admin
             .inner()
@@ -171,6 +183,7 @@ impl Administrator<'_> {
         ];
         let member = consumer(self.play, Watching::default(), &settings)?;
         member.subscribe(&[topic])?;
+
         let mut received = DELETED;
         while received < RECORDS {
             if let Some(message) = member.poll(POLL) {
@@ -178,6 +191,7 @@ impl Administrator<'_> {
                 received += 1;
             }
         }
+
         member
             .commit_consumer_state(CommitMode::Sync)
             .context("commit")?;
@@ -189,6 +203,7 @@ impl Administrator<'_> {
             "list-groups",
             groups.groups().iter().any(|found| found.name() == group),
         )?;
+
         let groups = client
             .fetch_group_list(Some(group), PATIENCE)
             .context("group")?;
@@ -199,7 +214,9 @@ impl Administrator<'_> {
                 .first()
                 .map_or("none", |found| found.state()),
         )?;
+
         fact("group-offset", self.committed()?)?;
+
         // The binding does not support altering offsets. Kafka's own call does the same: it commits without being a
         // member.
         let nobody = consumer(
@@ -209,12 +226,14 @@ impl Administrator<'_> {
         )?;
         let mut back = TopicPartitionList::new();
         back.add_partition_offset(topic, 0, Offset::Offset(7))?;
+
         let altered = nobody.commit(&back, CommitMode::Sync);
         fact(
             "alter-group-offset",
             altered.map_or_else(|error| name(&error), |()| "ok".to_owned()),
         )?;
         fact("altered-group-offset", self.committed()?)?;
+
         let answers = self
             .runtime
             .block_on(self.admin.delete_groups(&[group], &self.options));
@@ -223,6 +242,7 @@ impl Administrator<'_> {
             .into_iter()
             .next()
             .context("no answer")?;
+
         fact(
             "delete-group",
             answer.map_or_else(|(_, code)| kafkas_name(code), |_| "ok".to_owned()),
@@ -238,6 +258,7 @@ impl Administrator<'_> {
         )?;
         let mut wanted = TopicPartitionList::new();
         wanted.add_partition(&self.play.topic, 0);
+
         let committed = nobody
             .committed_offsets(wanted, PATIENCE)
             .context("committed offsets")?;
@@ -264,6 +285,7 @@ fn of_topics(step: &str, answers: KafkaResult<Vec<TopicResult>>) -> Result<()> {
         .into_iter()
         .next()
         .context("no answer")?;
+
     fact(
         step,
         answer.map_or_else(

@@ -28,12 +28,15 @@ pub(crate) const STORED_BY_HAND: (&str, &str) = ("enable.auto.offset.store", "fa
 pub(crate) fn settings(play: &Play, more: &[(&str, &str)]) -> ClientConfig {
     let mut settings = ClientConfig::new();
     settings.set("bootstrap.servers", &play.bootstrap);
+
     for (name, value) in &play.security {
         settings.set(name, value);
     }
+
     for (name, value) in more {
         settings.set(*name, *value);
     }
+
     settings
 }
 
@@ -56,6 +59,7 @@ impl ProducerContext for Reporting {
         if let Err(error) = printed {
             fail(&error);
         }
+
         self.answered.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -92,9 +96,11 @@ impl Sender {
             .context("send")?;
         self.sent += 1;
         self.producer.poll(Duration::ZERO);
+
         while self.sent - self.producer.context().answered.load(Ordering::Relaxed) > unanswered {
             self.producer.poll(POLL);
         }
+
         Ok(())
     }
 
@@ -145,16 +151,19 @@ impl ConsumerContext for Watching {
         if !self.assignments || matches!(rebalance, Rebalance::Error(_)) {
             return;
         }
+
         // A consumer that is being closed has no assignment.
         let Ok(assignment) = consumer.assignment() else {
             return;
         };
+
         let mut partitions: Vec<i32> = assignment
             .elements()
             .iter()
             .map(|entry| entry.partition())
             .collect();
         partitions.sort_unstable();
+
         if let Err(error) = print(&Event::Assigned(partitions)) {
             fail(&error);
         }
@@ -164,12 +173,14 @@ impl ConsumerContext for Watching {
         if !self.commits.load(Ordering::Relaxed) {
             return;
         }
+
         if let Err(error) = result
             .context("commit")
             .and_then(|()| print_committed(offsets))
         {
             fail(&error);
         }
+
         self.commit_answered.store(true, Ordering::Relaxed);
     }
 }
@@ -225,6 +236,7 @@ pub(crate) fn kafkas_name(code: RDKafkaErrorCode) -> String {
         }
         name.push(letter.to_ascii_uppercase());
     }
+
     name
 }
 

@@ -19,12 +19,14 @@ pub(crate) fn hello(play: &Play) -> Result<()> {
     let mut sender = Sender::new(play, &[])?;
     sender.send(&play.topic, None, None, "Hello, Kafka!", usize::MAX)?;
     sender.finish()?;
+
     let consumer = consumer(
         play,
         Watching::default(),
         &[("auto.offset.reset", "earliest")],
     )?;
     consumer.subscribe(&[&play.topic])?;
+
     report(&consumer, 1).map(|_| ())
 }
 
@@ -37,16 +39,20 @@ pub(crate) fn automatic(play: &Play) -> Result<()> {
         ("auto.commit.interval.ms", "100"),
         STORED_BY_HAND,
     ];
+
     for (part, count) in [("first", records / 2), ("second", records - records / 2)] {
         print(&Event::Part(part.to_owned()))?;
+
         let consumer = consumer(play, Watching::default(), &settings)?;
         consumer.subscribe(&[&play.topic])?;
+
         // Storing an offset commits the one after it.
         let store = |record: &Record| {
             Ok(consumer.store_offset(&play.topic, record.partition, record.offset)?)
         };
         report_each(&consumer, count, store)?;
     }
+
     Ok(())
 }
 
@@ -60,8 +66,10 @@ pub(crate) fn manual(play: &Play) -> Result<()> {
         ("enable.auto.commit", "false"),
     ];
     print(&Event::Part("committed".to_owned()))?;
+
     let first = consumer(play, Watching::default(), &settings)?;
     first.subscribe(&[&play.topic])?;
+
     let read = report(&first, records / 3)?;
     first
         .commit_consumer_state(CommitMode::Sync)
@@ -72,6 +80,7 @@ pub(crate) fn manual(play: &Play) -> Result<()> {
     drop(first);
 
     print(&Event::Part("again".to_owned()))?;
+
     let settings = [
         ("auto.offset.reset", "earliest"),
         ("enable.auto.offset.store", "false"),
@@ -79,24 +88,31 @@ pub(crate) fn manual(play: &Play) -> Result<()> {
     ];
     let second = consumer(play, Watching::default(), &settings)?;
     second.subscribe(&[&play.topic])?;
+
     let mut positions = BTreeMap::new();
     for record in report(&second, records - read.len())? {
         positions.insert(record.partition, record.offset + 1);
     }
+
     print(&Event::Part("callback".to_owned()))?;
+
     let mut offsets = TopicPartitionList::new();
     for (partition, offset) in positions {
         let mut entry = offsets.add_partition(&play.topic, partition);
         entry.set_offset(Offset::Offset(offset))?;
         entry.set_metadata("read by hand");
     }
+
     let watching = second.context();
     watching.commits.store(true, Ordering::Relaxed);
     second.store_offsets(&offsets).context("store offsets")?;
+
     while !watching.commit_answered.load(Ordering::Relaxed) {
         ensure!(second.poll(POLL).is_none(), "received an unexpected record");
     }
+
     watching.commits.store(false, Ordering::Relaxed);
+
     for entry in second
         .committed_offsets(offsets, PATIENCE)
         .context("committed offsets")?
@@ -107,6 +123,7 @@ pub(crate) fn manual(play: &Play) -> Result<()> {
             entry.metadata().to_owned(),
         ))?;
     }
+
     Ok(())
 }
 
@@ -117,6 +134,7 @@ pub(crate) fn own_offsets(play: &Play) -> Result<()> {
     let mut kept: BTreeMap<i32, i64> = BTreeMap::new();
     for part in ["first", "second"] {
         print(&Event::Part(part.to_owned()))?;
+
         let consumer = consumer(
             play,
             Watching::default(),
@@ -125,6 +143,7 @@ pub(crate) fn own_offsets(play: &Play) -> Result<()> {
         let metadata = consumer
             .fetch_metadata(Some(&play.topic), PATIENCE)
             .context("metadata")?;
+
         let topic = metadata.topics().first().context("the topic is unknown")?;
         let mut assignment = TopicPartitionList::new();
         let mut left = BTreeMap::new();
@@ -133,23 +152,29 @@ pub(crate) fn own_offsets(play: &Play) -> Result<()> {
             assignment.add_partition_offset(&play.topic, partition.id(), Offset::Offset(offset))?;
             left.insert(partition.id(), count);
         }
+
         consumer.assign(&assignment)?;
+
         while left.values().any(|left| *left > 0) {
             let Some(message) = consumer.poll(POLL) else {
                 continue;
             };
+
             let record = record(&message?);
             let Some(left) = left.get_mut(&record.partition).filter(|left| **left > 0) else {
                 continue;
             };
+
             *left -= 1;
             kept.insert(record.partition, record.offset + 1);
             print(&Event::Received(record))?;
         }
+
         if part == "second" {
             offsets(play, &consumer, left.keys().copied())?;
         }
     }
+
     Ok(())
 }
 
@@ -165,9 +190,11 @@ fn offsets(
             .context("offsets")?;
         print(&Event::Offset("beginning".to_owned(), partition, first))?;
         print(&Event::Offset("end".to_owned(), partition, end))?;
+
         // The timestamp in milliseconds since 1970 is passed as an offset.
         times.add_partition_offset(&play.topic, partition, Offset::Offset(1))?;
     }
+
     for entry in consumer
         .offsets_for_times(times, PATIENCE)
         .context("offsets for times")?
@@ -177,6 +204,7 @@ fn offsets(
         let offset = entry.offset().to_raw().context("an offset")?;
         print(&Event::Offset("time".to_owned(), entry.partition(), offset))?;
     }
+
     Ok(())
 }
 
@@ -205,5 +233,6 @@ fn report_each(
             Some(Err(error)) => return Err(error).context("poll"),
         }
     }
+
     Ok(records)
 }

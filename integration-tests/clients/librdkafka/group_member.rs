@@ -13,6 +13,7 @@ use crate::{Play, print, told_to_end};
 
 pub(crate) fn play(play: &Play) -> Result<()> {
     let told = told_to_end();
+
     let mut settings = vec![
         ("auto.offset.reset", "earliest"),
         ("auto.commit.interval.ms", "100"),
@@ -20,6 +21,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
         ("topic.metadata.refresh.interval.ms", "1000"),
         ("reconnect.backoff.max.ms", "200"),
     ];
+
     for (parameter, setting) in [
         ("protocol", "group.protocol"),
         ("session_ms", "session.timeout.ms"),
@@ -31,6 +33,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             settings.push((setting, value));
         }
     }
+
     let consumer = consumer(
         play,
         Watching {
@@ -39,7 +42,9 @@ pub(crate) fn play(play: &Play) -> Result<()> {
         },
         &settings,
     )?;
+
     consumer.subscribe(&[&play.topic])?;
+
     let retries_logins = play
         .parameters
         .get("logins")
@@ -49,6 +54,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             None => {}
             Some(Ok(message)) => {
                 print(&Event::Received(record(&message)))?;
+
                 match consumer.store_offset_from_message(&message) {
                     // The partition was revoked meanwhile; its next owner reads the record again.
                     Err(error) if error.rdkafka_error_code() == Some(RDKafkaErrorCode::State) => {}
@@ -63,5 +69,6 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             Some(Err(error)) => return Err(error).context("poll"),
         }
     }
+
     Ok(())
 }

@@ -18,6 +18,7 @@ use crate::{Play, print};
 pub(crate) fn play(play: &Play) -> Result<()> {
     let size: usize = play.number("size")?;
     let (answers, outcomes) = mpsc::channel();
+
     let settings = settings(play, &[("message.max.bytes", "10000000")]);
     let producer: BaseProducer<Answers> = settings
         .create_with_context(Answers(answers))
@@ -33,6 +34,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             .map_err(|(error, _)| error)
             .context("send")?;
         producer.flush(PATIENCE).context("flush")?;
+
         match outcomes.try_recv().context("no answer")? {
             Ok(record) => {
                 print(&Event::Acked(record))?;
@@ -44,6 +46,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             ))?,
         }
     }
+
     read_all(play, acknowledged, |message| {
         print(&Event::Fact(
             "received-length".to_owned(),

@@ -71,6 +71,7 @@ impl Play {
         let bootstrap = next("BOOTSTRAP")?;
         let topic = next("TOPIC")?;
         let group = next("GROUP")?;
+
         let mut parameters = BTreeMap::new();
         for argument in arguments {
             let (name, value) = argument
@@ -78,6 +79,7 @@ impl Play {
                 .with_context(|| format!("not NAME=VALUE: {argument}"))?;
             parameters.insert(name.to_owned(), value.to_owned());
         }
+
         let security = security::settings(&parameters)?;
         Ok(Self {
             scenario,
@@ -121,5 +123,6 @@ fn told_to_end() -> Arc<AtomicBool> {
         let _ = std::io::stdin().read_to_end(&mut Vec::new());
         seen.store(true, Ordering::Relaxed);
     });
+
     told
 }

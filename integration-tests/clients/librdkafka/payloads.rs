@@ -22,6 +22,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             key: "a",
             value: Some("3"),
         });
+
     let records = [
         (Some("k"), Some("v"), Some(a_twice)),
         (None, Some("only-value"), None),
@@ -34,6 +35,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
         ),
         (Some("n"), Some("x"), Some(header("null", None))),
     ];
+
     let count = records.len();
     let producer: BaseProducer<DefaultProducerContext> =
         settings(play, &[]).create().context("producer")?;
@@ -47,6 +49,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             .map_err(|(error, _)| error)
             .context("send")?;
     }
+
     producer.flush(PATIENCE).context("flush")?;
     read_all(play, count, |message| {
         print(&Event::Payload(payload(message)?))
@@ -67,6 +70,7 @@ pub(crate) fn read_all(
     let mut assignment = TopicPartitionList::new();
     assignment.add_partition_offset(&play.topic, 0, Offset::Beginning)?;
     consumer.assign(&assignment)?;
+
     let mut received = 0;
     while received < count {
         if let Some(message) = consumer.poll(POLL) {
@@ -74,5 +78,6 @@ pub(crate) fn read_all(
             received += 1;
         }
     }
+
     Ok(())
 }

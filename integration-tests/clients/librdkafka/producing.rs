@@ -13,6 +13,7 @@ pub(crate) fn callbacks(play: &Play) -> Result<()> {
     let records: usize = play.number("records")?;
     for codec in play.text("codecs")?.split(',') {
         print(&Event::Part(codec.to_owned()))?;
+
         // Batches must have several records for compression to matter.
         let settings = [
             ("compression.type", codec),
@@ -30,8 +31,10 @@ pub(crate) fn callbacks(play: &Play) -> Result<()> {
                 usize::MAX,
             )?;
         }
+
         sender.finish()?;
     }
+
     Ok(())
 }
 
@@ -63,6 +66,7 @@ fn idempotent_in_batches(play: &Play, batch_size: &str) -> Result<()> {
         ("linger.ms", "0"),
         ("max.in.flight.requests.per.connection", "5"),
     ];
+
     let mut sender = Sender::new(play, &settings)?;
     for number in 0..play.number("records")? {
         sender.send(
@@ -73,6 +77,7 @@ fn idempotent_in_batches(play: &Play, batch_size: &str) -> Result<()> {
             usize::MAX,
         )?;
     }
+
     sender.finish()
 }
 
@@ -92,11 +97,13 @@ pub(crate) fn until_told(play: &Play) -> Result<()> {
         ("retries", "2147483647"),
         ("reconnect.backoff.max.ms", "200"),
     ];
+
     let mut sender = Sender::new(play, &settings)?;
     for number in 0_i32.. {
         if told.load(Ordering::Relaxed) {
             break;
         }
+
         sender.send(
             &play.topic,
             Some(number % 2),
@@ -105,6 +112,7 @@ pub(crate) fn until_told(play: &Play) -> Result<()> {
             100,
         )?;
     }
+
     sender.finish()
 }
 
@@ -119,6 +127,7 @@ pub(crate) fn as_told(play: &Play) -> Result<()> {
             ("linger.ms", "50"),
         ],
     )?;
+
     for line in std::io::stdin().lines() {
         let line = line.context("read standard input")?;
         let (value, partitions) = line.split_once(' ').context("a line names no partition")?;
@@ -132,5 +141,6 @@ pub(crate) fn as_told(play: &Play) -> Result<()> {
             )?;
         }
     }
+
     sender.finish()
 }

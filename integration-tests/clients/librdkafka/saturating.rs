@@ -18,6 +18,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
     } else {
         consume
     };
+
     let clients = play.number::<usize>("clients")?;
     let told = told_to_end();
     std::thread::scope(|scope| {
@@ -25,6 +26,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             scope.spawn(|| client(play, &told).unwrap_or_else(|error| fail(&error)));
         }
     });
+
     Ok(())
 }
 
@@ -40,6 +42,7 @@ fn produce(play: &Play, told: &AtomicBool) -> Result<()> {
     while !told.load(Ordering::Relaxed) {
         let record = FutureRecord::<(), _>::to(&play.topic).payload(&value);
         unanswered.push_back(producer.send_result(record).map_err(|(error, _)| error)?);
+
         if unanswered.len() == 100
             && let Some(oldest) = unanswered.pop_front()
         {
@@ -47,6 +50,7 @@ fn produce(play: &Play, told: &AtomicBool) -> Result<()> {
             moved()?;
         }
     }
+
     Ok(())
 }
 
@@ -59,10 +63,12 @@ fn consume(play: &Play, told: &AtomicBool) -> Result<()> {
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_offset(&play.topic, 0, Offset::Beginning)?;
     consumer.assign(&partitions)?;
+
     while !told.load(Ordering::Relaxed) {
         if consumer.poll(POLL).transpose()?.is_some() {
             moved()?;
         }
     }
+
     Ok(())
 }

@@ -9,10 +9,12 @@ pub(crate) fn settings(parameters: &BTreeMap<String, String>) -> Result<Vec<(Str
     let Some(folder) = parameters.get("tls") else {
         return Ok(Vec::new());
     };
+
     let file = format!("{folder}/librdkafka.properties");
     let text = std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?;
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let mut settings: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once('=')).collect();
+
     if let Some(login) = parameters.get("login") {
         let (user, password) = login
             .split_once(':')
@@ -24,6 +26,7 @@ pub(crate) fn settings(parameters: &BTreeMap<String, String>) -> Result<Vec<(Str
             ("sasl.password", password),
         ]);
     }
+
     Ok(settings
         .into_iter()
         .map(|(name, value)| (name.to_owned(), value.to_owned()))

@@ -39,6 +39,7 @@ pub(crate) fn seek(play: &Play) -> Result<()> {
         .seek(&play.topic, 0, Offset::End, PATIENCE)
         .context("seek")?;
     report_to_end(&consumer, &[0])?;
+
     // This client has no position before it has read a record. Reaching the end without a record shows that the seek
     // worked.
     let (_, end) = consumer
@@ -47,15 +48,18 @@ pub(crate) fn seek(play: &Play) -> Result<()> {
     print(&Event::Offset("position".to_owned(), 0, end))?;
 
     print(&Event::Part("time".to_owned()))?;
+
     let mut times = TopicPartitionList::new();
     for partition in [0, 1] {
         // The timestamp in milliseconds since 1970 is passed as an offset.
         times.add_partition_offset(&play.topic, partition, Offset::Offset(1_000_000_004_500))?;
     }
+
     let found = consumer
         .offsets_for_times(times, PATIENCE)
         .context("offsets for times")?;
     start_elsewhere(play, &consumer, &[0, 1])?;
+
     for entry in found.elements() {
         entry.error()?;
         print(&Event::Offset(
@@ -67,6 +71,7 @@ pub(crate) fn seek(play: &Play) -> Result<()> {
             .seek(&play.topic, entry.partition(), entry.offset(), PATIENCE)
             .context("seek")?;
     }
+
     report_to_end(&consumer, &[0, 1])
 }
 
@@ -77,10 +82,12 @@ pub(crate) fn pause(play: &Play) -> Result<()> {
     consumer.pause(&first).context("pause")?;
     print(&Event::Part("paused".to_owned()))?;
     report_to_end(&consumer, &[1])?;
+
     // The paused partition must still return nothing.
     if let Some(Ok(message)) = consumer.poll(POLL) {
         print(&Event::Received(record(&message)))?;
     }
+
     print(&Event::Part("resumed".to_owned()))?;
     consumer.resume(&first).context("resume")?;
     report_to_end(&consumer, &[0])
@@ -94,6 +101,7 @@ fn start_elsewhere(
     partitions: &[i32],
 ) -> Result<()> {
     assign(play, consumer, partitions, Offset::Offset(2))?;
+
     let mut waiting: BTreeSet<i32> = partitions.iter().copied().collect();
     while !waiting.is_empty() {
         match consumer.poll(POLL) {
@@ -103,6 +111,7 @@ fn start_elsewhere(
             }
         }
     }
+
     Ok(())
 }
 
@@ -138,6 +147,7 @@ fn report(consumer: &BaseConsumer<Watching>, count: usize) -> Result<()> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -153,5 +163,6 @@ fn report_to_end(consumer: &BaseConsumer<Watching>, partitions: &[i32]) -> Resul
             Some(message) => print(&Event::Received(record(&message?)))?,
         }
     }
+
     Ok(())
 }

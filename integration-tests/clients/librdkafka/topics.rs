@@ -18,6 +18,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
     let admin: AdminClient<DefaultClientContext> = settings(play, &[])
         .create()
         .context("administration client")?;
+
     let options = AdminOptions::new()
         .request_timeout(Some(PATIENCE))
         .operation_timeout(Some(PATIENCE));
@@ -29,15 +30,18 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             .context("create")?;
         answers.into_iter().next().context("no answer")
     };
+
     if let Err((name, error)) = create()? {
         bail!("create {name}: {error}");
     }
+
     let again = match create()? {
         Ok(_) => "yes".to_owned(),
         Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => "TopicExists".to_owned(),
         Err((_, error)) => error.to_string(),
     };
     fact("created-again", again)?;
+
     let metadata = admin
         .inner()
         .fetch_metadata(None, PATIENCE)
@@ -47,8 +51,10 @@ pub(crate) fn play(play: &Play) -> Result<()> {
         .iter()
         .find(|found| found.name() == play.topic);
     fact("listed", found.is_some())?;
+
     let partitions = found.map(|topic| topic.partitions()).unwrap_or_default();
     fact("partitions", partitions.len())?;
+
     fact(
         "leaders",
         partitions
@@ -77,6 +83,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
     {
         answer.map_err(|(name, error)| anyhow::anyhow!("delete {name}: {error}"))?;
     }
+
     // Other nodes may see the deletion later; only the answering node is known to have seen it.
     let end = Instant::now() + PATIENCE;
     while admin
@@ -88,6 +95,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
     {
         ensure!(Instant::now() < end, "{} still exists", play.topic);
     }
+
     fact("deleted", true)
 }
 

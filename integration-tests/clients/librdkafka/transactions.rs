@@ -49,8 +49,10 @@ fn copy(play: &Play, end: i64, begun: &mut usize) -> Result<()> {
     let producer: BaseProducer<Quiet> = transactional
         .create_with_context(Quiet)
         .context("producer")?;
+
     // Ends the transaction of a previous producer, which decides whether its offsets are committed.
     producer.init_transactions(PATIENCE).context("initialize")?;
+
     // Reading a batch again has to wait for the current fetch.
     let reading = [
         ("enable.auto.commit", "false"),
@@ -58,14 +60,17 @@ fn copy(play: &Play, end: i64, begun: &mut usize) -> Result<()> {
         RECOVERY,
         QUICK,
     ];
+
     let consumer = consumer(play, Watching::default(), &reading)?;
     let mut next = committed(play, &consumer)?;
     assign(play, &consumer, next)?;
+
     while next < end {
         let batch = read(&consumer)?;
         let Some(last) = batch.last() else { continue };
         let _in_time = start_again_after(LIMIT);
         producer.begin_transaction().context("begin")?;
+
         for message in &batch {
             let copy = BaseRecord::<(), [u8]>::to(output)
                 .partition(0)
@@ -75,15 +80,19 @@ fn copy(play: &Play, end: i64, begun: &mut usize) -> Result<()> {
                 .map_err(|(error, _)| error)
                 .context("send")?;
         }
+
         producer.flush(PATIENCE).context("flush")?;
+
         let mut offsets = TopicPartitionList::new();
         offsets.add_partition_offset(&play.topic, 0, Offset::Offset(last.offset() + 1))?;
+
         let group = consumer.group_metadata().context("no group")?;
         producer
             .send_offsets_to_transaction(&offsets, &group, PATIENCE)
             .context("send offsets")?;
         print(&Event::Fact("sent".to_owned(), next.to_string()))?;
         *begun += 1;
+
         if begun.is_multiple_of(ABORTED) {
             producer.abort_transaction(PATIENCE).context("abort")?;
             print(&Event::Fact("aborted".to_owned(), next.to_string()))?;
@@ -94,6 +103,7 @@ fn copy(play: &Play, end: i64, begun: &mut usize) -> Result<()> {
             print(&Event::Committed(0, next))?;
         }
     }
+
     Ok(())
 }
 
@@ -109,6 +119,7 @@ fn start_again_after(limit: Duration) -> Sender<()> {
             fail(&Command::new(program).args(arguments).exec().into());
         }
     });
+
     in_time
 }
 
@@ -122,6 +133,7 @@ fn report(error: &anyhow::Error) {
 fn committed(play: &Play, consumer: &BaseConsumer<Watching>) -> Result<i64> {
     let mut wanted = TopicPartitionList::new();
     wanted.add_partition(&play.topic, 0);
+
     let committed = consumer
         .committed_offsets(wanted, PATIENCE)
         .context("committed offset")?;
@@ -131,6 +143,7 @@ fn committed(play: &Play, consumer: &BaseConsumer<Watching>) -> Result<i64> {
         .next()
         .context("no answer")?;
     entry.error().context("committed offset")?;
+
     Ok(if let Offset::Offset(offset) = entry.offset() {
         offset
     } else {
@@ -159,5 +172,6 @@ fn read(consumer: &BaseConsumer<Watching>) -> Result<Vec<OwnedMessage>> {
             Some(Err(error)) => return Err(error).context("poll"),
         }
     }
+
     Ok(batch)
 }

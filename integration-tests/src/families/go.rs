@@ -42,6 +42,7 @@ impl Library {
             |folder| {
                 let mut go = Command::new("go");
                 go.current_dir(&module).env("CGO_ENABLED", "0");
+
                 go.args([
                     "build",
                     "-mod=readonly",
@@ -50,10 +51,12 @@ impl Library {
                     "-o",
                 ])
                 .arg(folder.join("driver"));
+
                 go.arg(format!("./{}", self.folder));
                 run_to_end(go)
             },
         )?;
+
         Ok(Command::new(made.join("driver")))
     }
 }

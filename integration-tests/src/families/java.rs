@@ -30,9 +30,11 @@ impl Client {
     pub(super) fn driver(&self) -> Result<Command> {
         let jars = self.jars()?;
         let mut folders = vec![clients("java").join("driver")];
+
         if !self.version.starts_with(['2', '3']) {
             folders.push(clients("java").join("driver-since-4"));
         }
+
         let classes = classes(&format!("java-driver-{}", self.version), &folders, &jars)?;
         let mut command = java(&[classes, jars.join("*")]);
         command.arg("driver.Driver");

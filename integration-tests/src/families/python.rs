@@ -37,6 +37,7 @@ impl Library {
             .chain(self.shares_with)
             .map(|folder| clients("python").join(folder));
         command.env("PYTHONPATH", std::env::join_paths(imported)?);
+
         command
             .arg("-B")
             .arg(clients("python").join(self.folder).join("driver.py"));
@@ -58,6 +59,7 @@ pub fn environment(name: &str) -> Result<PathBuf> {
             let mut python = Command::new("python3");
             python.args(["-m", "venv"]).arg(folder);
             run_to_end(python)?;
+
             let mut pip = Command::new(folder.join("bin").join("python"));
             pip.args([
                 "-m",
@@ -67,6 +69,7 @@ pub fn environment(name: &str) -> Result<PathBuf> {
                 "--disable-pip-version-check",
                 "--no-deps",
             ]);
+
             pip.args(["--only-binary", ":all:", "--requirement"])
                 .arg(clients("python").join(name).join("requirements.txt"));
             run_to_end(pip)

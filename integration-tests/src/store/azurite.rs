@@ -35,6 +35,7 @@ impl Azurite {
             host,
             port: free_port(),
         };
+
         store.start()?;
         store.ask_container("PUT", "")?;
         Ok(store)
@@ -81,6 +82,7 @@ impl Store for Azurite {
             "--blobPort",
             &self.port.to_string(),
         ]);
+
         // It does not verify the checksums of uploads, and otherwise refuses them.
         command.args([
             "--loose",
@@ -88,6 +90,7 @@ impl Store for Azurite {
             "--disableTelemetry",
             "--skipApiVersionCheck",
         ]);
+
         let address = self.address();
         self.process
             .insert(Running::start("Azurite", command)?)

@@ -27,6 +27,7 @@ impl Minio {
             folder,
             address: format!("{host}:{}", free_port()),
         };
+
         fs::create_dir_all(store.bucket_folder())?;
         store.start()?;
         Ok(store)
@@ -59,6 +60,7 @@ impl Store for Minio {
         command
             .env("MINIO_ROOT_USER", KEY_ID)
             .env("MINIO_ROOT_PASSWORD", SECRET);
+
         // It would look for updates, and listen for browsers on all addresses.
         command
             .env("MINIO_UPDATE", "off")
@@ -67,6 +69,7 @@ impl Store for Minio {
         self.process
             .insert(Running::start("MinIO", command)?)
             .wait_until_listening(&self.address)?;
+
         wait_for("MinIO to be ready", PATIENCE, || {
             ask(&self.address, "GET /minio/health/cluster")
                 .ok()?

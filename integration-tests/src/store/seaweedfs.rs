@@ -48,6 +48,7 @@ impl SeaweedFs {
             folder.path().join("s3.json"),
             json!({"identities": [identity]}).to_string(),
         )?;
+
         let service = |name| Service {
             name,
             port: free_port(),
@@ -60,11 +61,13 @@ impl SeaweedFs {
             host,
             services: ["s3", "filer", "master", "volume"].map(service),
         };
+
         store.start()?;
         let create = format!("POST /buckets/{BUCKET}/");
         wait_for("SeaweedFS to create a bucket", PATIENCE, || {
             store.ask_filer(&create).ok()
         })?;
+
         Ok(store)
     }
 
@@ -78,6 +81,7 @@ impl SeaweedFs {
         let Some(stream) = ask(&address, request)? else {
             return Ok(Value::Null);
         };
+
         // This does not wait for the end of the connection, which may come many seconds later.
         Ok(Value::deserialize(
             &mut serde_json::Deserializer::from_reader(stream),
@@ -101,6 +105,7 @@ impl Store for SeaweedFs {
         let mut command = Command::new(&self.program);
         // It would take credentials and proxies from the environment.
         command.env_clear().current_dir(&self.folder);
+
         command.args([
             "-logtostderr",
             "server",
@@ -108,12 +113,14 @@ impl Store for SeaweedFs {
             &format!("-ip={}", self.host),
             "-master.telemetry=false",
         ]);
+
         command.args([
             "-master.peers=none",
             "-volume.max=64",
             "-volume.minFreeSpace=0",
         ]);
         command.args(["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]);
+
         for Service {
             name,
             port,
@@ -125,6 +132,7 @@ impl Store for SeaweedFs {
                 format!("-{name}.port.grpc={grpc_port}"),
             ]);
         }
+
         let address = self.s3_address();
         self.process
             .insert(Running::start("SeaweedFS", command)?)
@@ -134,6 +142,7 @@ impl Store for SeaweedFs {
     fn objects(&self) -> Result<Vec<String>> {
         /// Marks a folder in a file mode of Go.
         const FOLDER: u64 = 1 << 31;
+
         let mut folders = vec![format!("/buckets/{BUCKET}")];
         let mut objects = Vec::new();
         while let Some(folder) = folders.pop() {
@@ -151,6 +160,7 @@ impl Store for SeaweedFs {
                 kind.push(path.to_owned());
             }
         }
+
         Ok(objects)
     }
 }

@@ -55,12 +55,14 @@ impl Administration {
             self.observer.view().leader_epoch.into(),
         );
         self.observe(&mut kafka)?;
+
         for step in 0..steps {
             if self.below(2) == 0 {
                 self.act_as_broker(&mut kafka)?
             } else {
                 self.act_as_administrator(&mut kafka)?
             }
+
             if step % STEPS_UNOBSERVED == 0 {
                 // Something to observe, whatever Kafka has refused.
                 set(
@@ -70,9 +72,11 @@ impl Administration {
                     "interval.ms",
                     Some((1000 + step).to_string()),
                 )?;
+
                 self.observe(&mut kafka)?;
             }
         }
+
         Ok(())
     }
 
@@ -125,6 +129,7 @@ impl Administration {
         let directory = |number: i32| {
             Uuid((1000 + u128::from((broker_id * 2 + number).unsigned_abs())).to_be_bytes())
         };
+
         let heartbeat = m::BrokerHeartbeatRequest {
             broker_id,
             broker_epoch,
@@ -132,10 +137,12 @@ impl Administration {
             want_fence: false,
             ..Default::default()
         };
+
         let is_leaving = self
             .image
             .broker(BrokerId(broker_id))
             .is_none_or(|broker| broker.in_controlled_shutdown);
+
         match self.below(40) {
             0 if is_leaving => kafka.send(m::UnregisterBrokerRequest { broker_id }),
             choice if choice < 3 || (is_leaving && choice < 15) => {
@@ -163,9 +170,11 @@ impl Administration {
             }),
             10..=12 => {
                 use m::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+
                 let Some((topic, partition_index, _)) = self.partition() else {
                     return Ok(());
                 };
+
                 let topics = vec![TopicData {
                     topic_id: topic.id.0,
                     partitions: vec![PartitionData { partition_index }],
@@ -174,6 +183,7 @@ impl Administration {
                     id: directory(self.below(2)),
                     topics,
                 }];
+
                 kafka.send(m::AssignReplicasToDirsRequest {
                     has_lost_end: false,
                     broker_id,
@@ -188,6 +198,7 @@ impl Administration {
 
     fn register(&self, kafka: &mut Connection, broker_id: i32, log_dirs: Vec<Uuid>) -> Result<()> {
         use m::broker_registration_request::{Feature, Listener};
+
         let features = kafka
             .versions
             .supported_features
@@ -197,12 +208,14 @@ impl Administration {
                 min_supported_version: feature.min_version,
                 max_supported_version: feature.max_version,
             });
+
         let listener = Listener {
             name: "PLAINTEXT".to_owned(),
             host: "localhost".to_owned(),
             port: 9092,
             security_protocol: 0,
         };
+
         let request = m::BrokerRegistrationRequest {
             broker_id,
             cluster_id: CLUSTER_ID.to_owned(),
@@ -219,17 +232,20 @@ impl Administration {
                 -1
             },
         };
+
         kafka.send(request)
     }
 
     fn change_isr(&self, kafka: &mut Connection) -> Result<()> {
         use m::alter_partition_request::{BrokerState, PartitionData, TopicData};
+
         let Some((topic, partition_index, state)) = self.partition() else {
             return Ok(());
         };
         let Some(leader) = state.leader else {
             return Ok(());
         };
+
         let isr = state
             .replicas
             .iter()
@@ -246,10 +262,12 @@ impl Administration {
                 .collect(),
             ..Default::default()
         };
+
         let topics = vec![TopicData {
             topic_id: topic.id.0,
             partitions: vec![partition],
         }];
+
         kafka.send(m::AlterPartitionRequest {
             broker_id: leader.0,
             broker_epoch: self.epoch_of(leader.0),
@@ -263,13 +281,16 @@ impl Administration {
         let Some((topic, partition_index, _)) = self.partition().filter(|_| choice > 3) else {
             return self.create_topic(kafka);
         };
+
         let name = topic.name.as_str().to_owned();
+
         match choice {
             4 => {
                 let topics = vec![m::delete_topics_request::DeleteTopicState {
                     name: None,
                     topic_id: topic.id.0,
                 }];
+
                 kafka.send(m::DeleteTopicsRequest {
                     topics,
                     timeout_ms: 30_000,
@@ -283,6 +304,7 @@ impl Administration {
                     count,
                     assignments: None,
                 }];
+
                 kafka.send(m::CreatePartitionsRequest {
                     topics,
                     timeout_ms: 30_000,
@@ -302,6 +324,7 @@ impl Administration {
                 use m::alter_partition_reassignments_request::{
                     ReassignablePartition, ReassignableTopic,
                 };
+
                 let first = self.below(BROKERS);
                 let replicas = value.map(|_| {
                     (0..2 + self.below(2))
@@ -315,6 +338,7 @@ impl Administration {
                         replicas,
                     }],
                 }];
+
                 kafka.send(m::AlterPartitionReassignmentsRequest {
                     topics,
                     ..Default::default()
@@ -340,6 +364,7 @@ impl Administration {
                     upgrade_type: 1 + i8::from(self.below(2) == 0),
                     ..Default::default()
                 };
+
                 kafka.send(m::UpdateFeaturesRequest {
                     feature_updates: vec![update],
                     ..Default::default()
@@ -353,9 +378,11 @@ impl Administration {
     /// nodes.
     fn create_topic(&self, kafka: &mut Connection) -> Result<()> {
         use m::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+
         if self.image.topic_count() >= TOPICS_MAX {
             return Ok(());
         }
+
         let topic = CreatableTopic {
             name: format!("t{}", self.below(i32::MAX)),
             num_partitions: 1 + self.below(3),
@@ -366,6 +393,7 @@ impl Administration {
                 value: Some("2".to_owned()),
             }],
         };
+
         kafka.send(m::CreateTopicsRequest {
             topics: vec![topic],
             ..Default::default()
@@ -374,11 +402,14 @@ impl Administration {
 
     fn change_account(&self, kafka: &mut Connection) -> Result<()> {
         use m::alter_client_quotas_request::{EntityData, EntryData, OpData};
+
         use m::alter_user_scram_credentials_request::{
             ScramCredentialDeletion, ScramCredentialUpsertion,
         };
+
         let name = format!("user{}", self.below(3));
         let mechanism = 1 + i8::from(self.below(2) == 0);
+
         match self.below(6) {
             0 | 1 => {
                 let creation = m::create_acls_request::AclCreation {
@@ -390,6 +421,7 @@ impl Administration {
                     operation: 3,
                     permission_type: 3,
                 };
+
                 kafka.send(m::CreateAclsRequest {
                     creations: vec![creation],
                 })
@@ -404,6 +436,7 @@ impl Administration {
                     operation: 1,
                     permission_type: 1,
                 };
+
                 kafka.send(m::DeleteAclsRequest {
                     filters: vec![filter; 2],
                 })
@@ -414,6 +447,7 @@ impl Administration {
                     entity_type: "user".to_owned(),
                     entity_name,
                 }];
+
                 let value = f64::from(1 + self.below(1000));
                 let remove = self.below(3) == 0;
                 let entries = vec![EntryData {
@@ -424,6 +458,7 @@ impl Administration {
                         remove,
                     }],
                 }];
+
                 kafka.send(m::AlterClientQuotasRequest {
                     entries,
                     validate_only: false,
@@ -439,6 +474,7 @@ impl Administration {
                     salt,
                     salted_password,
                 }];
+
                 kafka.send(m::AlterUserScramCredentialsRequest {
                     upsertions,
                     deletions: Vec::new(),
@@ -464,6 +500,7 @@ fn set(
     value: Option<String>,
 ) -> Result<()> {
     use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+
     let configs = vec![AlterableConfig {
         name: name.to_owned(),
         config_operation: i8::from(value.is_none()),
@@ -474,6 +511,7 @@ fn set(
         resource_name: resource.to_owned(),
         configs,
     }];
+
     kafka.send(m::IncrementalAlterConfigsRequest {
         resources,
         validate_only: false,

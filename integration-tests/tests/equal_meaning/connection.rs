@@ -24,6 +24,7 @@ impl Connection {
         let stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.set_nodelay(true)?;
+
         let mut connection = Self {
             stream,
             versions: ApiVersionsResponse::default(),
@@ -39,6 +40,7 @@ impl Connection {
             connection.exchange(&ControllerCall::new(request, None), API_VERSIONS_VERSION)?;
         connection.versions =
             ApiVersionsResponse::decode(&mut Reader::new(&body), API_VERSIONS_VERSION)?;
+
         Ok(connection)
     }
 
@@ -52,6 +54,7 @@ impl Connection {
             .with_context(|| format!("the controller lacks {call:?}"))?
             .max_version
             .min(call.versions.max);
+
         Ok(ControllerResponse {
             body: self.exchange(call, version)?,
             version,
@@ -74,15 +77,19 @@ impl Connection {
             client_id: None,
         }
         .encode(&mut header);
+
         let request = [header.as_slice(), &call.body(api_version)].concat();
         self.stream
             .write_all(&[&u32::try_from(request.len())?.to_be_bytes()[..], &request].concat())?;
+
         let mut size = [0; 4];
         self.stream
             .read_exact(&mut size)
             .with_context(|| format!("the response to {call:?}"))?;
+
         let mut response = vec![0; usize::try_from(u32::from_be_bytes(size))?];
         self.stream.read_exact(&mut response)?;
+
         // The correlation id, and in all but ApiVersions an empty list of tagged fields.
         Ok(
             Bytes::from(response).split_off(if call.api_key == ApiKey::ApiVersions {

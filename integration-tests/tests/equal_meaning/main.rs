@@ -60,6 +60,7 @@ fn contents(image: &Image) -> Vec<MetadataRecord> {
         }
         other => !matches!(other, MetadataRecord::UnregisterBroker(_)),
     });
+
     records
 }
 
@@ -73,12 +74,14 @@ fn ensure_equal(ours: &Image, kafkas: &Image) -> Result<()> {
             .cloned()
             .collect()
     };
+
     ensure!(
         ours == kafkas,
         "at {offset}, we have {:?}, Kafka has {:?}",
         only_in(&ours, &kafkas),
         only_in(&kafkas, &ours)
     );
+
     Ok(())
 }
 
@@ -96,6 +99,7 @@ fn compare(folder: &Path, observed: &BTreeMap<i64, Image>) -> Result<usize> {
         checkpoints
             .extend((checkpoint.end_offset() > 0).then(|| (checkpoint.end_offset(), checkpoint)));
     }
+
     let count = checkpoints.len();
     let mut translators = [Translator::default(), Translator::default()];
     for segment in files_in(folder, "log")? {
@@ -103,10 +107,12 @@ fn compare(folder: &Path, observed: &BTreeMap<i64, Image>) -> Result<usize> {
             translators
                 .iter_mut()
                 .try_for_each(|translator| translator.translate(&batch).map(drop))?;
+
             let end_offset = translators[0].end_offset();
             if let Some(image) = observed.get(&(end_offset - 1)) {
                 ensure_equal(image, translators[0].image()).context("the observer's image")?;
             }
+
             if let Some(checkpoint) = checkpoints.remove(&end_offset) {
                 for ours in &translators {
                     ensure_equal(ours.image(), checkpoint.image())?;
@@ -116,11 +122,13 @@ fn compare(folder: &Path, observed: &BTreeMap<i64, Image>) -> Result<usize> {
             }
         }
     }
+
     ensure!(
         checkpoints.is_empty(),
         "no batch ends at {:?}",
         checkpoints.keys()
     );
+
     Ok(count)
 }
 
@@ -159,12 +167,15 @@ fn recorded_logs_clear_the_eligible_replicas_of_a_partition_without_isr() -> Res
                 last_known_elr: Some(Vec::new()),
                 ..Default::default()
             });
+
             cleared += clearings
                 .filter(|record| translated.records.contains(&record.clone().into()))
                 .count();
         }
     }
+
     ensure!(cleared > 0);
+
     Ok(())
 }
 
@@ -188,6 +199,7 @@ fn administer(release: &str, seed: u64, steps: u64) -> Result<()> {
         .settings(SETTINGS)
         .format()?;
     let controller = nodes.iter().next().context("there is a controller")?;
+
     let id = controller.id;
     let address = controller.listener("CONTROLLER")?.address();
     let mut administration = Administration::new(seed);
@@ -196,16 +208,20 @@ fn administer(release: &str, seed: u64, steps: u64) -> Result<()> {
         administration
             .run(&address, steps / LIVES)
             .with_context(|| nodes.last_words())?;
+
         if life % 2 == 1 {
             nodes[id].kill()
         } else {
             nodes[id].stop()?
         }
     }
+
     let folder = nodes[id].data().join(METADATA_FOLDER);
+
     if let Some(copies) = std::env::var_os("RECORD_TO") {
         let copy = Path::new(&copies).join(release);
         fs::create_dir_all(&copy)?;
+
         for path in [files_in(&folder, "log")?, files_in(&folder, "checkpoint")?].concat() {
             fs::copy(
                 &path,
@@ -213,10 +229,12 @@ fn administer(release: &str, seed: u64, steps: u64) -> Result<()> {
             )?;
         }
     }
+
     ensure!(
         compare(&folder, &administration.observed)? >= 3,
         "Kafka has written too few checkpoints"
     );
+
     Ok(())
 }
 
@@ -230,5 +248,6 @@ fn live_kafkas_mean_the_same_after_random_administration_and_failures() -> Resul
         administer(release, seed, steps)
             .with_context(|| format!("Kafka {release}, seed {seed}"))?;
     }
+
     Ok(())
 }

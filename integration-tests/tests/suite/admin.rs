@@ -32,12 +32,14 @@ pub(crate) fn admin(scene: &Scene<'_>) -> Result<()> {
         ("describe-cluster", &brokers),
         ("delete", "ok"),
     ];
+
     for left_out in &scene.leaves_out {
         ensure!(
             steps.iter().any(|(step, _)| step == left_out),
             "unknown step {left_out}"
         );
     }
+
     let steps = steps
         .iter()
         .filter(|(step, _)| !scene.leaves_out.contains(*step));
@@ -45,16 +47,19 @@ pub(crate) fn admin(scene: &Scene<'_>) -> Result<()> {
         .map(|(step, result)| Event::Fact((*step).to_owned(), (*result).to_owned()))
         .collect();
     same("steps", &expected, &scene.play("admin", &[])?)?;
+
     wait_for("the topic to be gone", PATIENCE, || {
         match scene.observer.topics() {
             Ok(topics) => (!topics.contains_key(&scene.topic)).then_some(Ok(())),
             Err(error) => Some(Err(error)),
         }
     })??;
+
     let has_group = scene.observer.groups()?.contains_key(&scene.group);
     ensure!(
         has_group == scene.leaves_out.contains("delete-group"),
         "the group still exists: {has_group}"
     );
+
     Ok(())
 }

@@ -123,6 +123,7 @@ impl Node {
             .filter(|name| name.ends_with(".checkpoint"))
             .collect();
         found.sort();
+
         Ok(found)
     }
 }
@@ -133,6 +134,7 @@ fn seen(observer: &Observer) -> Result<Vec<(String, String, Vec<Record>)>> {
         .topics()?
         .into_iter()
         .filter(|(topic, _)| !topic.starts_with("__"));
+
     let look = |(topic, partitions): (String, usize)| {
         let settings = (
             partitions,
@@ -142,6 +144,7 @@ fn seen(observer: &Observer) -> Result<Vec<(String, String, Vec<Record>)>> {
         let records = observer.records(&topic)?;
         Ok((topic, format!("{settings:?}"), records))
     };
+
     topics.map(look).collect()
 }
 
@@ -151,23 +154,29 @@ fn send_in_transactions(address: &str) -> Result<()> {
     settings
         .set("bootstrap.servers", address)
         .set("transactional.id", "mover");
+
     let producer: BaseProducer = settings.create()?;
     producer.init_transactions(PATIENCE)?;
+
     for is_committed in [true, false] {
         producer.begin_transaction()?;
+
         for partition in 0..2 {
             let record = BaseRecord::<str, str>::to("orders")
                 .partition(partition)
                 .payload("in a transaction");
             producer.send(record).map_err(|(error, _)| error)?;
         }
+
         producer.flush(PATIENCE)?;
+
         if is_committed {
             producer.commit_transaction(PATIENCE)?
         } else {
             producer.abort_transaction(PATIENCE)?
         }
     }
+
     Ok(())
 }
 
@@ -179,6 +188,7 @@ fn go_on(
 ) -> Result<Vec<(String, String, Vec<Record>)>> {
     send_in_transactions(address)?;
     observer.create_topic(new_topic, 2, &[("retention.ms", "-1")])?;
+
     for topic in ["orders", "accounts", new_topic] {
         for partition in 0..2 {
             // Compacted topics require keys. The last record must not be an aborted one, for which a reader would wait.
@@ -186,8 +196,10 @@ fn go_on(
                 (0..20).map(|number| (Some(format!("{new_topic}-{number}")), format!("{number}")));
             observer.send(topic, partition, records, &[])?;
         }
+
         observer.commit("readers", topic, &[(1, 7, new_topic)])?;
     }
+
     seen(observer)
 }
 
@@ -201,6 +213,7 @@ fn there_and_back() -> Result<()> {
         observer.create_topic("deleted", 8, &[])?;
         observer.delete_topic("deleted")?;
         expected = go_on(&address, observer, "by-kafka")?;
+
         Ok(())
     })?;
 
@@ -210,6 +223,7 @@ fn there_and_back() -> Result<()> {
         &refused,
         &["Apache Kafka", "`dohle storage adopt --config FILE`"],
     )?;
+
     let planned = node.storage(&["adopt", "--dry-run"])?;
     ensure!(
         planned.status.success() && !planned.text().contains("changes from"),
@@ -219,8 +233,10 @@ fn there_and_back() -> Result<()> {
         planned.text().contains("Nothing was changed")
             && node.storage(&["release"])?.status.code() == Some(1)
     );
+
     let adopted = node.storage(&["adopt"])?;
     ensure!(adopted.status.success(), "{adopted:?}");
+
     node.with_dohle(|observer| {
         same("after the adoption", &expected, &seen(observer)?)?;
         expected = go_on(&address, observer, "by-dohle")?;
@@ -228,29 +244,35 @@ fn there_and_back() -> Result<()> {
     })?;
 
     node.nodes[1].program = kafka()?;
+
     let refused = Running::start("Apache Kafka", node.nodes.command(1)?)?.finish(PATIENCE)?;
     ensure!(
         !refused.status.success() && refused.text().contains("dohle storage release"),
         "{refused:?}"
     );
+
     let released = node.storage(&["release"])?;
     ensure!(
         released.status.success() && !released.text().contains("changes from"),
         "{released:?}"
     );
+
     let first = node.checkpoints()?;
     node.with_kafka(|observer| {
         same("after the release", &expected, &seen(observer)?)?;
         expected = go_on(&address, observer, "by-kafka-again")?;
         Ok(())
     })?;
+
     ensure!(
         node.checkpoints()?.last() > first.last(),
         "Apache Kafka has written no checkpoint after {first:?}"
     );
+
     node.with_kafka(|observer| same("after a restart", &expected, &seen(observer)?))?;
 
     let adopted = node.storage(&["adopt"])?;
     ensure!(adopted.status.success(), "{adopted:?}");
+
     node.with_dohle(|observer| same("after the second adoption", &expected, &seen(observer)?))
 }

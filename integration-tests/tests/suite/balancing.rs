@@ -142,6 +142,7 @@ impl Scene {
             "kafka-metadata-quorum --bootstrap-server {} describe --replication",
             self.cluster.address()
         );
+
         until(&line, |lines| {
             lines
                 .iter()
@@ -186,6 +187,7 @@ impl Scene {
                     .map(str::to_owned),
             );
         }
+
         Ok(settings)
     }
 
@@ -195,6 +197,7 @@ impl Scene {
                 .is_ok_and(|settings| settings.iter().eq(expected))
                 .then_some(())
         };
+
         wait_for("the settings", PATIENCE, is_expected)
             .with_context(|| format!("{:?} instead of {expected:?}", self.settings()))
     }
@@ -226,6 +229,7 @@ fn ends_with(finished: &Finished, status: i32, text: &str) -> Result<()> {
         finished.status,
         finished.text()
     );
+
     Ok(())
 }
 
@@ -235,6 +239,7 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
     let before = scene.replicas("orders")?;
     scene.says("rebalance", "Add --yes")?;
     scene.refuses("guest", "rebalance", "needs Describe on the cluster")?;
+
     // In the end, the guest has the least rights that the manual names.
     scene.allow(
         "--cluster --operation Alter --operation AlterConfigs",
@@ -245,12 +250,14 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
         "drain 2 --execute",
         "Allow it Describe on all topics",
     )?;
+
     scene.has_voters(3)?;
     scene.refuses(
         "guest",
         "drain 2 --unregister",
         "Allow it Describe on all topics",
     )?;
+
     scene.allow(
         "--topic * --operation Describe --operation AlterConfigs",
         "Add --yes",
@@ -259,10 +266,12 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
     scene.refuses("secure", "drain 2 3 --unregister", "no majority")?;
     scene.refuses("secure", "drain 2 3 --execute", "Too few brokers remain")?;
     scene.refuses("secure", "drain 2 --unregister", "still hold")?;
+
     ensure!(
         scene.replicas("orders")? == before,
         "a dry run or a refusal has moved replicas"
     );
+
     scene.has_settings(&[])?;
 
     let is_done = AtomicBool::new(false);
@@ -276,10 +285,12 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
             });
             Ok(sent.collect::<Result<Vec<_>>>()?.concat())
         });
+
         let moved = move_there_and_back(&scene);
         is_done.store(true, Ordering::Relaxed);
         (moved, load.join().expect("the producer does not panic"))
     });
+
     moved?;
     let acknowledged = acknowledged?;
     let stored = scene.observer.records("orders")?;
@@ -298,28 +309,33 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
         call(&scene.line_of("guest", "drain 3 --unregister"))?
             .contains(&"Controller 3 no longer votes.".to_owned())
     );
+
     scene.call("drain 3 --unregister")?;
     scene.has_voters(2)?;
     until(
         &scene.line("kafka-cluster list-endpoints --include-fenced-brokers"),
         |lines| lines.len() == 3,
     )?;
+
     scene.refuses(
         "secure",
         "drain 3 --cancel --timeout 0",
         "No broker 3 is registered",
     )?;
+
     // It comes back with its cordon.
     scene.cluster.nodes.start(3)?;
     scene.says("rebalance", "Broker 3 is cordoned")?;
     scene.call("drain 3 --cancel")?;
     scene.says("rebalance", "Add --yes")?;
+
     scene.has_settings(&[])
 }
 
 fn move_there_and_back(scene: &Scene) -> Result<()> {
     call(&scene.line_of("guest", "rebalance --execute"))?;
     scene.says("rebalance", "The cluster is balanced.")?;
+
     // One broker may also have the only replica of `__consumer_offsets`.
     let replicas = scene.replicas(".*")?;
     for id in ['1', '2', '3'] {
@@ -332,13 +348,16 @@ fn move_there_and_back(scene: &Scene) -> Result<()> {
             "{replicas:?}"
         );
     }
+
     for disk in &scene.nodes()[3].log_directories {
         let held = fs::read_dir(disk)?
             .flatten()
             .filter(|entry| entry.file_name().to_string_lossy().starts_with("orders-"));
         ensure!(held.count() > 0, "{} lacks its share", disk.display());
     }
+
     scene.has_settings(&[])?;
+
     for _ in 0..2 {
         let drained = call(&scene.line_of("guest", "drain 3 --execute"))?.join("\n");
         ensure!(
@@ -346,7 +365,9 @@ fn move_there_and_back(scene: &Scene) -> Result<()> {
             "{drained}"
         );
     }
+
     ensure!(scene.replicas(".*")?.iter().all(|it| !it.contains('3')));
+
     scene.has_settings(&["cordoned.log.dirs=*"])
 }
 
@@ -361,13 +382,16 @@ fn cordoned_disk() -> Result<()> {
             .filter(|name| name.starts_with("orders-") && !name.ends_with("-delete"))
             .count())
     };
+
     ensure!(held()? > 0);
+
     scene.call(&format!(
         "kafka-configs --alter --broker 1 --add-config cordoned.log.dirs={}",
         disk.display()
     ))?;
     scene.says("kafka-configs --describe --broker 1", "cordoned.log.dirs")?;
     scene.call("rebalance --execute")?;
+
     wait_for("an empty disk", PATIENCE, || {
         (held().ok()? == 0).then_some(())
     })?;
@@ -384,11 +408,13 @@ fn interruptions(server: Server<'_>) -> Result<()> {
         "kafka-configs --alter --broker 3 --add-config {}",
         users[0]
     ))?;
+
     scene.call(&format!(
         "kafka-configs --alter --topic orders --add-config {}",
         users[1]
     ))?;
     scene.has_settings(&users)?;
+
     let before = scene.replicas("orders")?;
 
     let interrupted = scene.crawl("rebalance")?;
@@ -402,11 +428,13 @@ fn interruptions(server: Server<'_>) -> Result<()> {
     // A suspended run that is ended after another has taken over leaves that one alone.
     let suspended = scene.crawl("rebalance")?;
     suspended.signal(Signal::STOP);
+
     let cancelled = scene.crawl("rebalance")?;
     cancelled.wait_for_lines("Resuming 2 moves", 1, PATIENCE)?;
     [Signal::TERM, Signal::CONT]
         .into_iter()
         .for_each(|signal| suspended.signal(signal));
+
     ends_with(&suspended.finish(PATIENCE)?, 1, "has taken over")?;
     ensure!(
         scene.call("drain 3 --cancel")?.contains("no run to cancel")
@@ -417,6 +445,7 @@ fn interruptions(server: Server<'_>) -> Result<()> {
             .call("rebalance --cancel")?
             .contains("Cancelled 2 moves")
     );
+
     ends_with(&cancelled.finish(PATIENCE)?, 1, "has cancelled this one")?;
     scene.has_settings(&users)?;
 
@@ -429,6 +458,7 @@ fn interruptions(server: Server<'_>) -> Result<()> {
         "not complete, because brokers are down: 3",
     )?;
     ensure!(scene.moving("orders")? == 0);
+
     scene.cluster.nodes.start(3)?;
     until(&scene.line("kafka-cluster list-endpoints"), |lines| {
         lines.len() == 4
@@ -440,8 +470,10 @@ fn interruptions(server: Server<'_>) -> Result<()> {
             .settings()?
             .contains("follower.replication.throttled.rate=1000")
     );
+
     let resumed = scene.call("rebalance --execute")?;
     ensure!(resumed.contains("Resuming 2 moves"), "{resumed}");
+
     scene.says("rebalance", "The cluster is balanced.")?;
     scene.has_settings(&users)?;
     users_reassignment_is_left_alone(scene)
@@ -452,28 +484,33 @@ fn users_reassignment_is_left_alone(mut scene: Scene) -> Result<()> {
     scene.create("own", "1")?;
     scene.create("uneven", "1,1,1,1,1,1")?;
     scene.fill("own", 0)?;
+
     let file = scene.nodes().folder().join("own.json");
     fs::write(
         &file,
         r#"{"version": 1, "partitions": [{"topic": "own", "partition": 0, "replicas": [3]}]}"#,
     )?;
+
     scene.call(&format!(
         "kafka-reassign-partitions --execute --throttle 1000 --reassignment-json-file {}",
         file.display()
     ))?;
     scene.cluster.nodes[3].stop()?;
+
     let balanced = scene.call("rebalance --execute")?;
     ensure!(
         balanced.contains("(own-0), because a move is under way"),
         "{balanced}"
     );
     ensure!(scene.replicas("uneven")?.contains(&"2".to_owned()) && scene.moving("own")? == 1);
+
     scene.refuses(
         "secure",
         "drain 3 --execute --timeout 1",
         "not come closer to their end for 1 s: own-0.",
     )?;
     ensure!(scene.moving("own")? == 1);
+
     Ok(())
 }
 
@@ -482,11 +519,13 @@ fn last_copy() -> Result<()> {
     let mut scene = Scene::new(Server::Dohle, &["unclean.leader.election.enable=true"])?;
     scene.create("orders", "2")?;
     scene.fill("orders", 0)?;
+
     let file = scene.nodes().folder().join("move.json");
     fs::write(
         &file,
         r#"{"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 3]}]}"#,
     )?;
+
     // The tool names no broker that is down, so a throttle keeps this one out of sync until it has stopped.
     scene.call(
         "kafka-configs --alter --broker 3 --add-config follower.replication.throttled.rate=1",
@@ -497,6 +536,7 @@ fn last_copy() -> Result<()> {
         file.display()
     ))?;
     scene.cluster.nodes[3].stop()?;
+
     let journal = "--metrics run/1/1//,move/orders/0/0/2/1+3/// --match client_source_port=none";
     scene.call(&format!(
         "kafka-client-metrics --alter --name dohle-rebalance {journal}"
@@ -504,12 +544,14 @@ fn last_copy() -> Result<()> {
     scene.says("kafka-topics --describe --topic orders", "Isr: 2,1")?;
     scene.cluster.nodes[2].stop()?;
     scene.says("kafka-topics --describe --topic orders", "Isr: 1\t")?;
+
     scene.refuses(
         "secure",
         "rebalance --cancel",
         "orders-0: Only its new replicas are in sync",
     )?;
     ensure!(scene.moving("orders")? == 1 && scene.observer.records("orders")?.len() == 200);
+
     Ok(())
 }
 
@@ -521,6 +563,7 @@ fn automatic_plan() -> Result<()> {
         &[balancing, "auto.balance.throttle.bytes.per.second=100"],
     )?;
     scene.call("drain 3 --execute")?;
+
     let scene = scene.with_orders()?;
     let port = free_port();
     let mut console = start(&format!(
@@ -528,8 +571,10 @@ fn automatic_plan() -> Result<()> {
         scene.cluster.address()
     ))?;
     console.wait_until_listening(&format!("127.0.0.1:{port}"))?;
+
     let page = || Ok::<_, anyhow::Error>(get(port, "/brokers?view=moves")?.1);
     scene.call("drain 3 --cancel")?;
+
     // The broker gets four replicas, of which one is being copied.
     let shows_plan = |page: &String| {
         page.contains("New broker")
@@ -542,5 +587,6 @@ fn automatic_plan() -> Result<()> {
         shown.matches("The controller<").count() == shown.matches(">Waiting<").count() + 1,
         "{shown}"
     );
+
     Ok(())
 }

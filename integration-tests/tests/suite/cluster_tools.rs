@@ -29,6 +29,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             users_and_clients_without_settings,
         ),
     ];
+
     let run = |suite: &Arc<Suite>, test: Test| {
         let suite = Arc::clone(suite);
         move || {
@@ -38,6 +39,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             })
         }
     };
+
     tests
         .into_iter()
         .map(|(name, test)| trial(format!("cluster_tools::{name}"), run(suite, test)))
@@ -87,6 +89,7 @@ fn refused(
         finished.text().contains(words),
         "{tool} {arguments:?} does not print {words:?}: {finished:?}"
     );
+
     Ok(())
 }
 
@@ -111,20 +114,24 @@ fn features(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         .split_whitespace()
         .collect();
     ensure!(words[5] == "4.4-IV2" && words[7] == "4.4-IV2", "{words:?}");
+
     let epoch: i64 = words[9].parse()?;
     ensure!(epoch > 0, "{words:?}");
+
     let dry = tool(&["upgrade", "--feature", "metadata.version=33", "--dry-run"])?;
     same(
         "dry run",
         &["metadata.version can be upgraded to 33.".to_owned()],
         &dry,
     )?;
+
     let upgraded = tool(&["upgrade", "--feature", "metadata.version=33"])?;
     same(
         "upgrade",
         &["metadata.version was upgraded to 33.".to_owned()],
         &upgraded,
     )?;
+
     let message = "Invalid update version 1 for feature nope. Local controller 1 does not support this feature.";
     refused(
         tools,
@@ -133,6 +140,7 @@ fn features(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         &["upgrade", "--feature", "nope=1"],
         message,
     )?;
+
     let message = "Invalid update version 34 for feature metadata.version. Local controller 1 only supports versions";
     refused(
         tools,
@@ -141,6 +149,7 @@ fn features(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         &["upgrade", "--feature", "metadata.version=34"],
         message,
     )?;
+
     let message = "downgrade from 33 to 32. Refusing to perform the requested downgrade";
     refused(
         tools,
@@ -149,6 +158,7 @@ fn features(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         &["downgrade", "--feature", "metadata.version=32"],
         message,
     )?;
+
     let mapping = tool(&["version-mapping", "--release-version", "4.3-IV0"])?;
     ensure!(
         mapping
@@ -156,6 +166,7 @@ fn features(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
             .is_some_and(|line| line == "metadata.version=30 (4.3-IV0)"),
         "{mapping:?}"
     );
+
     let dependencies = tool(&["feature-dependencies", "--feature", "metadata.version=30"])?;
     same(
         "dependencies",
@@ -182,13 +193,17 @@ fn metadata_quorum(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
         "{status:?}"
     );
     ensure!(value(&status, "CurrentObservers")? == "[]", "{status:?}");
+
     Observer::new(bootstrap)?.create_topic(&suite.name("cluster-quorum"), 1, &[])?;
+
     let replication = tool(&["describe", "--replication"])?;
     ensure!(replication.len() == 2, "{replication:?}");
+
     let words: Vec<&str> = replication[1].split_whitespace().collect();
     let [id, _, end, lag, last_fetch, last_caught_up, status] = words[..] else {
         anyhow::bail!("{words:?}")
     };
+
     ensure!(
         (id, lag, status) == ("1", "0", "Leader") && last_fetch == last_caught_up,
         "{words:?}"
@@ -197,6 +212,7 @@ fn metadata_quorum(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
         end.parse::<i64>()? > high_watermark,
         "a topic was created since {high_watermark}: {words:?}"
     );
+
     Ok(())
 }
 
@@ -207,12 +223,14 @@ fn cluster(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         id.len() == 1 && value(&id, "Cluster ID")?.len() == 22,
         "{id:?}"
     );
+
     let endpoints = tool(&["list-endpoints"])?;
     let row = endpoints.get(1).with_context(|| format!("{endpoints:?}"))?;
     let (host, port) = bootstrap.split_once(':').context("no port")?;
     let words: Vec<&str> = row.split_whitespace().collect();
     ensure!(words[..3] == ["1", host, port], "{endpoints:?}");
     ensure!(words.ends_with(&["unfenced", "broker"]), "{endpoints:?}");
+
     let message = "Broker ID 99 is not currently registered";
     refused(
         tools,
@@ -221,6 +239,7 @@ fn cluster(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         &["unregister", "--id", "99"],
         message,
     )?;
+
     let message = "Controller ID 99 is not currently registered";
     refused(
         tools,
@@ -234,12 +253,14 @@ fn cluster(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
 fn more_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let topic = suite.name("cluster-partitions");
     Observer::new(bootstrap)?.create_topic(&topic, 1, &[])?;
+
     let alter = |count| ["--alter", "--topic", &topic, "--partitions", count];
     same(
         "output",
         &[],
         &lines(tools, bootstrap, "kafka-topics", &alter("3"))?,
     )?;
+
     // The partitions are served as soon as the tool returns. A client that already knew the topic may notice later, so
     // use a new one.
     let observer = Observer::new(bootstrap)?;
@@ -252,9 +273,11 @@ fn more_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
         observer.topics()?.get(&topic) == Some(&3),
         "the new partitions are not in the metadata"
     );
+
     let message =
         format!("The topic {topic} currently has 3 partition(s); 2 would not be an increase.");
     refused(tools, bootstrap, "kafka-topics", &alter("2"), &message)?;
+
     let assigned = [&alter("4")[..], &["--replica-assignment", "1,1,1,9"]].concat();
     let message =
         "The manual partition assignment includes broker 9, but no such broker is registered.";
@@ -264,6 +287,7 @@ fn more_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
 fn leader_election(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let topic = suite.name("cluster-election");
     Observer::new(bootstrap)?.create_topic(&topic, 1, &[])?;
+
     let tool = "kafka-leader-election";
     let all = lines(
         tools,
@@ -271,7 +295,9 @@ fn leader_election(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
         tool,
         &["--election-type", "preferred", "--all-topic-partitions"],
     )?;
+
     same("all partitions", &[], &all)?;
+
     for kind in ["preferred", "unclean"] {
         let one = [
             "--election-type",
@@ -281,9 +307,11 @@ fn leader_election(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
             "--partition",
             "0",
         ];
+
         let expected = format!("Valid replica already elected for partitions {topic}-0");
         same(kind, &[expected], &lines(tools, bootstrap, tool, &one)?)?;
     }
+
     let unknown = [
         "--election-type",
         "preferred",
@@ -292,6 +320,7 @@ fn leader_election(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
         "--partition",
         "9",
     ];
+
     refused(
         tools,
         bootstrap,
@@ -304,6 +333,7 @@ fn leader_election(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
 fn reassign_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let topic = suite.name("cluster-reassign");
     Observer::new(bootstrap)?.create_topic(&topic, 2, &[])?;
+
     let folder = tempfile::tempdir()?;
     let write = |name: &str, replicas: &[i32]| -> Result<String> {
         let partitions = [0, 1]
@@ -313,8 +343,10 @@ fn reassign_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
             &path,
             json!({"version": 1, "partitions": partitions}).to_string(),
         )?;
+
         Ok(path.to_string_lossy().into_owned())
     };
+
     let tool = "kafka-reassign-partitions";
     let here = write("here.json", &[1])?;
     let executed = lines(
@@ -323,8 +355,10 @@ fn reassign_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
         tool,
         &["--reassignment-json-file", &here, "--execute"],
     )?;
+
     let started = format!("Successfully started partition reassignments for {topic}-0,{topic}-1");
     ensure!(executed.contains(&started), "{executed:?}");
+
     let listed = lines(tools, bootstrap, tool, &["--list"])?;
     ensure!(
         listed
@@ -332,12 +366,14 @@ fn reassign_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
             .any(|line| line == "No partition reassignments found."),
         "{listed:?}"
     );
+
     let preserved = [
         "--reassignment-json-file",
         &here,
         "--verify",
         "--preserve-throttles",
     ];
+
     let verified = lines(tools, bootstrap, tool, &preserved)?;
     ensure!(
         verified.contains(&format!(
@@ -345,15 +381,18 @@ fn reassign_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
         )),
         "{verified:?}"
     );
+
     let preserved = [
         "--reassignment-json-file",
         &here,
         "--cancel",
         "--preserve-throttles",
     ];
+
     let cancelled = lines(tools, bootstrap, tool, &preserved)?;
     let none = "None of the specified partition reassignments are active.";
     ensure!(cancelled.iter().any(|line| line == none), "{cancelled:?}");
+
     let elsewhere = write("elsewhere.json", &[9])?;
     let message = "Unknown broker id 9";
     refused(
@@ -368,6 +407,7 @@ fn reassign_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
 fn acls(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let topic = suite.name("cluster-acls");
     let message = "SecurityDisabledException: No Authorizer is configured";
+
     let rule = [
         "--allow-principal",
         "User:somebody",
@@ -376,6 +416,7 @@ fn acls(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         "--topic",
         &topic,
     ];
+
     for arguments in [
         vec!["--list"],
         [&["--add"], &rule[..]].concat(),
@@ -383,6 +424,7 @@ fn acls(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     ] {
         refused(tools, bootstrap, "kafka-acls", &arguments, message)?;
     }
+
     Ok(())
 }
 
@@ -403,11 +445,13 @@ fn users_and_clients_without_settings(
             "kafka-configs",
             &[&["--describe", "--entity-type"], entity].concat(),
         )?;
+
         ensure!(
             !described.iter().any(|line| line.contains(&user)),
             "{described:?}"
         );
     }
+
     let delete = [
         "--alter",
         "--delete-config",
@@ -417,6 +461,7 @@ fn users_and_clients_without_settings(
         "--entity-name",
         &user,
     ];
+
     let message =
         "ResourceNotFoundException: Attempt to delete a user credential that does not exist";
     refused(tools, bootstrap, "kafka-configs", &delete, message)

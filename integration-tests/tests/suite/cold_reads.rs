@@ -33,6 +33,7 @@ fn evicted_records_are_read_from_disk() -> Result<()> {
     let broker = Broker::start(BrokerOptions::with(&["log.segment.bytes=2000000"]))?;
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic(TOPIC, 1, &[])?;
+
     let sent = observer.send_numbered(TOPIC, 0, &"value ".repeat(100), 10_000)?;
     let process = broker.process()?.id().to_string();
     let before = bytes_from_disk(&process)?;
@@ -42,6 +43,7 @@ fn evicted_records_are_read_from_disk() -> Result<()> {
         &sent,
         &Observer::new(&broker.bootstrap())?.records(TOPIC)?,
     )?;
+
     // The kernel may keep a page that is in use.
     let read = bytes_from_disk(&process)? - before;
     let stored = sent.iter().map(|record| record.value.len()).sum::<usize>();
@@ -49,6 +51,7 @@ fn evicted_records_are_read_from_disk() -> Result<()> {
         read >= stored / 10 * 9,
         "only {read} of {stored} bytes came from the disk"
     );
+
     Ok(())
 }
 
@@ -58,12 +61,14 @@ fn eviction_shows() -> Result<bool> {
     let Ok(before) = bytes_from_disk("thread-self") else {
         return Ok(false);
     };
+
     let folder = temporary_folder()?;
     let file = folder.path().join("probe");
     let content = vec![1; 1 << 20];
     fs::write(&file, &content)?;
     evict(folder.path())?;
     fs::read(&file)?;
+
     Ok(bytes_from_disk("thread-self")? - before >= content.len() / 2)
 }
 
@@ -85,5 +90,6 @@ fn evict(folder: &Path) -> Result<()> {
         file.sync_all()?;
         fadvise(&file, 0, None, Advice::DontNeed)?;
     }
+
     Ok(())
 }

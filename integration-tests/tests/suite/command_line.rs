@@ -43,6 +43,7 @@ pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
         ("levels_of_modules_are_set", levels_of_modules_are_set),
         ("status_names_what_is_wrong", status_names_what_is_wrong),
     ];
+
     let trial = |(name, test): (&str, Test)| {
         trial_with_brokers(format!("command_line::{name}"), move || {
             test().map(|()| Completion::Completed)
@@ -54,6 +55,7 @@ pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
 fn version() -> Result<()> {
     let said = dohle(&["--version"])?;
     ensure!(said.status.success(), "{said:?}");
+
     let version = said
         .output
         .first()
@@ -63,11 +65,13 @@ fn version() -> Result<()> {
         version.split('.').count() == 3 && version.contains(" (commit "),
         "{version}"
     );
+
     let wrong = dohle(&["serve"])?;
     ensure!(
         wrong.status.code() == Some(1) && wrong.output.is_empty(),
         "{wrong:?}"
     );
+
     Ok(())
 }
 
@@ -82,11 +86,14 @@ fn logs_as_json() -> Result<()> {
         "--override",
         "monitoring.listener=",
     ]);
+
     command
         .env("DOHLE_LOG_FORMAT", "json")
         .current_dir(folder.path());
+
     let server = Running::start("a server that logs as JSON", command)?;
     server.wait_for_error(&["ready"], PATIENCE)?;
+
     for line in server.errors() {
         let entry: serde_json::Value =
             serde_json::from_str(&line).with_context(|| format!("not JSON: {line}"))?;
@@ -97,6 +104,7 @@ fn logs_as_json() -> Result<()> {
             "{line}"
         );
     }
+
     Ok(())
 }
 
@@ -104,6 +112,7 @@ fn levels_of_modules_are_set() -> Result<()> {
     let folder = TempDir::new()?;
     let (mut server, port) = quick_server(folder.path())?;
     wait_until_listening(&mut server, port)?;
+
     let address = format!("127.0.0.1:{port}");
     let configs = |more: &[&str]| {
         dohle(
@@ -120,6 +129,7 @@ fn levels_of_modules_are_set() -> Result<()> {
             .concat(),
         )
     };
+
     // The second name is a former one of the same module.
     for (name, level) in [
         ("dohle_broker::node::lifecycle", "DEBUG"),
@@ -127,6 +137,7 @@ fn levels_of_modules_are_set() -> Result<()> {
     ] {
         let said = configs(&["--alter", "--add-config", &format!("{name}={level}")])?;
         ensure!(said.status.success(), "{said:?}");
+
         let levels = configs(&["--describe"])?.output;
         ensure!(
             levels
@@ -135,11 +146,13 @@ fn levels_of_modules_are_set() -> Result<()> {
             "{levels:?}"
         );
     }
+
     let said = configs(&["--alter", "--add-config", "dohle_broker::nobody=INFO"])?;
     ensure!(
         !said.status.success() && format!("{said:?}").contains("does not exist"),
         "{said:?}"
     );
+
     Ok(())
 }
 
@@ -153,6 +166,7 @@ fn status_names_what_is_wrong() -> Result<()> {
             &format!("{},{}", nodes[3].address(), nodes[1].address()),
         ])
     };
+
     let healthy = wait_for("a healthy cluster", PATIENCE, || {
         status(&nodes).ok().filter(|said| said.status.success())
     })?;
@@ -166,10 +180,13 @@ fn status_names_what_is_wrong() -> Result<()> {
             .contains(&format!("{build} on brokers 1, 2, 3")),
         "{healthy:?}"
     );
+
     nodes[3].kill();
+
     let said = wait_for("the failure", PATIENCE, || {
         status(&nodes).ok().filter(|said| !said.status.success())
     })?;
+
     // It is not known to be down until the controller has fenced it.
     let has_line =
         |said: &Finished, start: &str| said.output.iter().any(|line| line.starts_with(start));
@@ -177,12 +194,14 @@ fn status_names_what_is_wrong() -> Result<()> {
         has_line(&said, "- the state of broker 3, ") || has_line(&said, "- broker 3 is down: "),
         "{said:?}"
     );
+
     let said = wait_for("the fencing", PATIENCE, || {
         status(&nodes)
             .ok()
             .filter(|it| has_line(it, "- broker 3 is down: "))
     })?;
     ensure!(!said.status.success(), "{said:?}");
+
     let nobody = dohle(&[
         "status",
         "--bootstrap-server",
@@ -192,6 +211,7 @@ fn status_names_what_is_wrong() -> Result<()> {
         nobody.status.code() == Some(1) && nobody.output.is_empty() && nobody.errors.len() == 1,
         "{nobody:?}"
     );
+
     let file = nodes.folder().join("client.properties");
     std::fs::write(
         &file,
@@ -200,11 +220,13 @@ fn status_names_what_is_wrong() -> Result<()> {
             nodes[1].address()
         ),
     )?;
+
     let warned = dohle(&["status", "--command-config", &file.to_string_lossy()])?;
     ensure!(
         warned.errors == ["warning: Unknown properties have no effect: security.protocl"],
         "{warned:?}"
     );
+
     Ok(())
 }
 
@@ -217,8 +239,10 @@ fn random_uuid() -> Result<()> {
         let [id] = &said.output[..] else {
             bail!("{said:?}")
         };
+
         let is_url_safe =
             |letter: char| letter.is_ascii_alphanumeric() || letter == '-' || letter == '_';
+
         // Kafka avoids ids that look like options.
         ensure!(
             said.status.success()
@@ -228,7 +252,9 @@ fn random_uuid() -> Result<()> {
             "{id}"
         );
     }
+
     ensure!(ids[0].output != ids[1].output, "the same id twice");
+
     Ok(())
 }
 
@@ -246,6 +272,7 @@ fn format_and_info() -> Result<()> {
             && missing.text().contains(&format!("{data} does not exist")),
         "{missing:?}"
     );
+
     let without_quorum = format(&["--cluster-id", CLUSTER])?;
     ensure!(
         without_quorum.status.code() == Some(1) && without_quorum.text().contains("--standalone"),
@@ -260,6 +287,7 @@ fn format_and_info() -> Result<()> {
         done.status.success() && done.output.contains(&words),
         "{done:?}"
     );
+
     let again = format(&["--cluster-id", CLUSTER, "--standalone"])?;
     let words = format!(
         "Log directory {data} is already formatted. Use --ignore-formatted to ignore this directory"
@@ -268,23 +296,27 @@ fn format_and_info() -> Result<()> {
         again.status.code() == Some(1) && again.text().contains(&words),
         "{again:?}"
     );
+
     let ignored = format(&[
         "--cluster-id",
         CLUSTER,
         "--standalone",
         "--ignore-formatted",
     ])?;
+
     let words = "All of the log directories are already formatted.";
     ensure!(
         ignored.status.success() && ignored.text().contains(words),
         "{ignored:?}"
     );
+
     let other = format(&[
         "--cluster-id",
         "AAAAOEVBNTcwNTJENDM2Qg",
         "--standalone",
         "--ignore-formatted",
     ])?;
+
     let words = format!("Expected AAAAOEVBNTcwNTJENDM2Qg, but read {CLUSTER}");
     ensure!(
         other.status.code() == Some(1) && other.text().contains(&words),
@@ -301,16 +333,19 @@ fn format_and_info() -> Result<()> {
         "{good:?}"
     );
     ensure!(good.output.contains(&format!("  {data}")), "{good:?}");
+
     let found = good
         .output
         .iter()
         .find(|line| line.starts_with("Found metadata: "))
         .context("no metadata")?;
+
     let id = format!("Found metadata: {{cluster.id={CLUSTER}, directory.id=");
     ensure!(
         found.starts_with(&id) && found.ends_with(", node.id=1, version=1}"),
         "{found}"
     );
+
     let file = std::fs::read_to_string(settings.data().join("meta.properties"))
         .context("meta.properties")?;
     for line in ["version=1", "node.id=1", &format!("cluster.id={CLUSTER}")] {
@@ -319,6 +354,7 @@ fn format_and_info() -> Result<()> {
             "{line} is not in {file}"
         );
     }
+
     Ok(())
 }
 
@@ -330,6 +366,7 @@ fn server_with(settings: &Settings) -> Result<()> {
         unformatted.status.code() == Some(1),
         "started with an unformatted directory: {unformatted:?}"
     );
+
     let said = unformatted.text();
     ensure!(
         said.contains("meta.properties") || said.contains("format"),
@@ -349,34 +386,44 @@ fn server_with(settings: &Settings) -> Result<()> {
         CLUSTER,
         "--standalone",
     ])?;
+
     ensure!(formatted.status.success(), "{formatted:?}");
+
     let mut command = Command::new(binary()?);
     // As with `kafka-server-start.sh`.
     command.args(["server", &file, "--override", "num.partitions=5"]);
+
     let mut server = Running::start("server with a file", command)?;
     wait_until_listening(&mut server, settings.port)?;
+
     let check = || {
         let observer = Observer::new(&format!("localhost:{}", settings.port))?;
         observer.create_topic("by-default", -1, &[])?;
+
         let topics = observer.topics()?;
         ensure!(
             topics.get("by-default") == Some(&5),
             "the override of 5 partitions is not in effect: {topics:?}"
         );
+
         let retention = observer.topic_config("by-default", "retention.ms")?;
         ensure!(
             retention == "259200000",
             "retention is {retention} ms, but 72 hours in the file"
         );
+
         observer.send_numbered("by-default", 0, "record", 10)?;
         ensure!(
             observer.records("by-default")?.len() == 10,
             "records are missing"
         );
+
         Ok(())
     };
+
     check().with_context(|| server.last_words())?;
     server.terminate();
+
     let status = server.wait(PATIENCE)?;
     ensure!(
         status.success() || status.code() == Some(143),
@@ -387,6 +434,7 @@ fn server_with(settings: &Settings) -> Result<()> {
         settings.data().join("by-default-0").is_dir(),
         "the topic is not in the directory configured in the file"
     );
+
     Ok(())
 }
 
@@ -438,10 +486,12 @@ fn refuses_invalid_properties() -> Result<()> {
             &["authorizer.class.name"],
         ),
     ];
+
     for (what, setting, words) in cases {
         let settings = Settings::kafkas_properties()?;
         let text = std::fs::read_to_string(settings.file())?;
         std::fs::write(&settings.file, format!("{text}\n{setting}\n"))?;
+
         // Some errors are found only when the server listens, which takes a formatted folder.
         let format = dohle(&[
             "storage",
@@ -452,6 +502,7 @@ fn refuses_invalid_properties() -> Result<()> {
             CLUSTER,
             "--standalone",
         ])?;
+
         let said = if format.status.success() {
             dohle(&["server", "--config", &settings.file()])?
         } else {
@@ -459,12 +510,14 @@ fn refuses_invalid_properties() -> Result<()> {
         };
         one_line(what, &said, words)?;
     }
+
     let missing = dohle(&["server", "--config", "/nonexistent/server.properties"])?;
     one_line(
         "a missing file",
         &missing,
         &["/nonexistent/server.properties"],
     )?;
+
     let unknown = dohle(&["server", "--override", "num.partitions"])?;
     one_line("an override without a value", &unknown, &["num.partitions"])
 }
@@ -472,6 +525,7 @@ fn refuses_invalid_properties() -> Result<()> {
 /// Checks that a start failed with exit code 1, and that the last line of its output contains all of `words`.
 pub(crate) fn one_line(what: &str, said: &Finished, words: &[&str]) -> Result<()> {
     ensure!(said.status.code() == Some(1), "{what}: {said:?}");
+
     let last = said
         .errors
         .last()
@@ -479,6 +533,7 @@ pub(crate) fn one_line(what: &str, said: &Finished, words: &[&str]) -> Result<()
     for word in words {
         ensure!(last.contains(word), "{what}: {word:?} is not in {last:?}");
     }
+
     // Nothing that was logged before is an error.
     let errors = said
         .errors
@@ -486,6 +541,7 @@ pub(crate) fn one_line(what: &str, said: &Finished, words: &[&str]) -> Result<()
         .filter(|line| line.contains("ERROR") || line.contains("panicked"))
         .count();
     ensure!(errors == 0, "{what}: {said:?}");
+
     Ok(())
 }
 
@@ -496,6 +552,7 @@ pub(crate) fn quick_server(folder: &Path) -> Result<(Running, u16)> {
     command
         .args(["server", "--listen", &format!("127.0.0.1:{port}"), "--data"])
         .arg(folder);
+
     // Another test's server may have the port.
     command.args(["--override", "monitoring.listener="]);
     Ok((
@@ -532,6 +589,7 @@ fn refuses_a_taken_port() -> Result<()> {
         &["cannot listen", &address, "in use"],
     )?;
     drop(taken);
+
     // The failed start leaves nothing behind that would prevent the next one.
     let (mut server, port) = quick_server(&folder.path().join("data"))?;
     wait_until_listening(&mut server, port)
@@ -546,12 +604,14 @@ fn refuses_unusable_folders() -> Result<()> {
         &start_in(&file)?,
         &[&file.display().to_string()],
     )?;
+
     let below = file.join("data");
     one_line(
         "a folder below a file",
         &start_in(&below)?,
         &[&below.display().to_string()],
     )?;
+
     // Not even root can write there.
     let unwritable = Path::new("/proc/dohle");
     one_line(
@@ -575,12 +635,14 @@ fn refuses_unusable_folders() -> Result<()> {
         &start_in(&data)?,
         &["belongs to node 7", "node.id", "1"],
     )?;
+
     std::fs::write(&meta, "not the expected properties\n")?;
     one_line(
         "a damaged meta.properties",
         &start_in(&data)?,
         &["meta.properties"],
     )?;
+
     std::fs::remove_file(&meta)?;
     one_line(
         "data without meta.properties",
@@ -588,7 +650,9 @@ fn refuses_unusable_folders() -> Result<()> {
         &["holds data", "no meta.properties"],
     )?;
     ensure!(!meta.exists(), "created a new meta.properties");
+
     std::fs::write(&meta, own)?;
+
     let metadata = data.join("__cluster_metadata-0");
     let kept = folder.path().join("kept");
     std::fs::rename(&metadata, &kept)?;
@@ -598,11 +662,14 @@ fn refuses_unusable_folders() -> Result<()> {
         &["holds partitions (", "__cluster_metadata-0"],
     )?;
     std::fs::rename(&kept, &metadata)?;
+
     // Everything is restored.
     let (mut server, port) = quick_server(&data)?;
     wait_until_listening(&mut server, port)?;
+
     let topics = Observer::new(&format!("127.0.0.1:{port}"))?.topics()?;
     ensure!(topics.get("topic") == Some(&1), "{topics:?}");
+
     Ok(())
 }
 
@@ -611,12 +678,14 @@ fn refuses_a_folder_in_use() -> Result<()> {
     let data = folder.path().join("data");
     let (mut server, port) = quick_server(&data)?;
     wait_until_listening(&mut server, port)?;
+
     let second = start_in(&data)?;
     one_line(
         "a second process",
         &second,
         &[&data.display().to_string(), "lock"],
     )?;
+
     let observer = Observer::new(&format!("127.0.0.1:{port}"))?;
     observer.create_topic("topic", 1, &[])?;
     observer.send_numbered("topic", 0, "record", 10)?;
@@ -631,10 +700,13 @@ fn shuts_down_cleanly() -> Result<()> {
     for signal in [Signal::TERM, Signal::INT, Signal::TERM] {
         let (mut server, port) = quick_server(&data)?;
         wait_until_listening(&mut server, port)?;
+
         let observer = Observer::new(&format!("127.0.0.1:{port}"))?;
+
         if expected == 0 {
             observer.create_topic("topic", 3, &[])?;
         }
+
         observer.send_numbered("topic", 2, "record", 10)?;
         expected += 10;
         ensure!(
@@ -643,6 +715,7 @@ fn shuts_down_cleanly() -> Result<()> {
         );
         drop(observer);
         server.signal(signal);
+
         let finished = server.finish(PATIENCE)?;
         ensure!(finished.status.success(), "{finished:?}");
         ensure!(
@@ -652,6 +725,7 @@ fn shuts_down_cleanly() -> Result<()> {
                 .is_some_and(|line| line.ends_with("stopped")),
             "{finished:?}"
         );
+
         // Nothing is recovered, and there are no warnings.
         for line in &finished.errors {
             ensure!(
@@ -660,12 +734,15 @@ fn shuts_down_cleanly() -> Result<()> {
             );
         }
     }
+
     // After SIGKILL, logs are recovered.
     let (mut server, port) = quick_server(&data)?;
     wait_until_listening(&mut server, port)?;
+
     // The server listens before it has opened its logs.
     server.wait_for_error(&["ready"], PATIENCE)?;
     server.kill();
+
     let (server, _) = quick_server(&data)?;
     server.wait_for_error(&["recovering", "was not shut down cleanly"], PATIENCE)?;
     Ok(())
@@ -709,6 +786,7 @@ impl Settings {
             .join("kraft-combined-logs")
             .display()
             .to_string();
+
         let listeners = format!("PLAINTEXT://:{port},CONTROLLER://:{controller}");
         let advertised =
             format!("PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}");
@@ -744,11 +822,13 @@ impl Settings {
             ("log.segment.bytes", "1073741824"),
             ("log.retention.check.interval.ms", "300000"),
         ];
+
         let mut text = String::from("# A combined broker and controller.\n");
         for (name, value) in settings {
             text.push_str(&line(name, value));
             text.push('\n');
         }
+
         let file = folder.path().join(name);
         std::fs::write(&file, text).with_context(|| format!("write {}", file.display()))?;
         Ok(Self { folder, file, port })

@@ -45,6 +45,7 @@ fn log_bytes(folder: &Path) -> Option<u64> {
             .extension()
             .is_some_and(|extension| extension == "log")
     });
+
     Some(
         logs.filter_map(|entry| entry.metadata().ok())
             .map(|metadata| metadata.len())
@@ -61,6 +62,7 @@ fn latest_record_of_each_key(tools: &KafkaTools) -> Result<()> {
         ("min.cleanable.dirty.ratio", "0.01"),
     ];
     observer.create_topic(TOPIC, 1, &settings)?;
+
     let mut expected = BTreeMap::new();
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let record = |number: usize| {
@@ -69,6 +71,7 @@ fn latest_record_of_each_key(tools: &KafkaTools) -> Result<()> {
                 format!("{codec}-{number}-{}", "x".repeat(400)),
             )
         };
+
         let records: Vec<(String, String)> = (0..RECORDS_PER_CODEC).map(record).collect();
         let sent = records
             .iter()
@@ -80,8 +83,10 @@ fn latest_record_of_each_key(tools: &KafkaTools) -> Result<()> {
             sent,
             &[("compression.codec", codec), ("batch.num.messages", "100")],
         )?;
+
         expected.extend(records);
     }
+
     // The active segment is not compacted, so these records close the last one that contains the others.
     let last = (0..RECORDS_PER_CODEC).map(|number| {
         (
@@ -89,6 +94,7 @@ fn latest_record_of_each_key(tools: &KafkaTools) -> Result<()> {
             format!("{number}-{}", "y".repeat(400)),
         )
     });
+
     observer.send(TOPIC, 0, last, &[])?;
     expected.insert(
         "last".to_owned(),
@@ -101,6 +107,7 @@ fn latest_record_of_each_key(tools: &KafkaTools) -> Result<()> {
         // Only the active segment still has records with a successor.
         log_bytes(&folder).filter(|bytes| *bytes < 1_200_000)
     })?;
+
     let (found, count) = view(&broker.bootstrap())?;
     same("latest values", &expected, &found)?;
     ensure!(
@@ -109,6 +116,7 @@ fn latest_record_of_each_key(tools: &KafkaTools) -> Result<()> {
     );
 
     broker.stop()?;
+
     let names = std::fs::read_dir(&folder)?
         .filter_map(Result::ok)
         .map(|entry| entry.path().display().to_string());
@@ -125,6 +133,7 @@ fn latest_record_of_each_key(tools: &KafkaTools) -> Result<()> {
         .iter()
         .find(|line| line.contains("isvalid: false") || line.contains("Exception"));
     ensure!(damaged.is_none(), "{damaged:?}");
+
     broker.start_again().context("start after compaction")?;
     same(
         "latest values after a restart",

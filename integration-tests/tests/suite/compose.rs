@@ -105,6 +105,7 @@ impl Variables {
             serde_yaml::Value::String(text) => Ok(text.clone()),
             other => serde_yaml::to_string(other).map(|text| text.trim().to_owned()),
         };
+
         match self {
             Self::Lines(lines) => lines
                 .iter()
@@ -131,6 +132,7 @@ impl Port {
                 .with_context(|| format!("{text}: no published port"))?,
             Self::Long { target, published } => return Ok((published.parse()?, *target)),
         };
+
         Ok((
             published.rsplit(':').next().unwrap_or(published).parse()?,
             target.parse()?,
@@ -173,6 +175,7 @@ impl Service {
             .iter()
             .map(Port::pair)
             .collect::<Result<Vec<_>>>()?;
+
         let is_advertised = |port: u16| {
             let names = ["localhost", "127.0.0.1"].map(|host| format!("{host}:{port}"));
             variables.iter().any(|(_, value)| {
@@ -181,12 +184,14 @@ impl Service {
                     .any(|part| names.iter().any(|name| part.ends_with(name)))
             })
         };
+
         let client_port = ports
             .iter()
             .find(|(port, _)| is_advertised(*port))
             .or(ports.first());
         let user = self.user.as_deref().unwrap_or("1000");
         let hostname = self.hostname.clone().unwrap_or_else(|| name.to_owned());
+
         Ok(Container {
             name: name.to_owned(),
             addresses: [hostname.clone(), name.to_owned()]
@@ -228,6 +233,7 @@ impl Service {
                 _ if parts[0].starts_with('.') => Source::Copy(files.join(parts[0])),
                 _ => Source::Volume(storage.join(format!("volumes/{}/_data", parts[0]))),
             };
+
             let target = (*parts.get(1).unwrap_or(&parts[0])).to_owned();
             Mount {
                 target,
@@ -235,6 +241,7 @@ impl Service {
                 is_read_only: parts.get(2) == Some(&"ro"),
             }
         });
+
         let in_memory = |target: &String| Mount {
             target: target.clone(),
             source: Source::Memory,
@@ -261,6 +268,7 @@ impl HealthCheck {
 fn read(name: String, text: &str, files: &Path) -> Result<Deployment> {
     let mut value: serde_yaml::Value = serde_yaml::from_str(&text.replace("$$", "$"))?;
     value.apply_merge()?;
+
     let project: Project = serde_yaml::from_value(value)?;
     let mut deployment = Deployment::new(name)?;
     for (name, service) in &project.services {
@@ -269,6 +277,7 @@ fn read(name: String, text: &str, files: &Path) -> Result<Deployment> {
             deployment.containers.push(container);
         }
     }
+
     Ok(deployment)
 }
 
@@ -282,6 +291,7 @@ pub(crate) fn samples() -> Result<Vec<Deployment>> {
             &folder,
         )
     };
+
     yaml_files(&folder)?
         .iter()
         .map(|file| read_file(file).with_context(|| file.display().to_string()))
@@ -298,6 +308,7 @@ pub(crate) fn of_the_manual() -> Result<Vec<Deployment>> {
         let Some(file) = pair[0].strip_prefix("yaml\n") else {
             continue;
         };
+
         let name = format!("compose file {} of installation.md", deployments.len() + 1);
         let mut deployment = read(name.clone(), file, &folder).context(name)?;
         let commands = pair[1]
@@ -309,6 +320,7 @@ pub(crate) fn of_the_manual() -> Result<Vec<Deployment>> {
             commands.next() == Some("docker compose up --wait"),
             "the first command starts the services"
         );
+
         for line in commands {
             let words = line
                 .strip_prefix("docker compose exec ")
@@ -316,12 +328,15 @@ pub(crate) fn of_the_manual() -> Result<Vec<Deployment>> {
             let mut words = words.with_context(|| format!("{line} cannot be run here"))?;
             deployment.commands.push((words.remove(0), words));
         }
+
         deployment.keeps_records = true;
         deployments.push(deployment);
     }
+
     ensure!(
         deployments.len() == 2,
         "the page has a file for one node, and one for three"
     );
+
     Ok(deployments)
 }

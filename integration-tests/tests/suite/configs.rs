@@ -22,6 +22,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         ("client_metrics", client_metrics),
         ("loggers", loggers),
     ];
+
     let trial = |(name, test): (&str, Test)| {
         let suite = Arc::clone(suite);
         trial(format!("configs::{name}"), move || {
@@ -40,6 +41,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             })
         })
     };
+
     let mut trials: Vec<Trial> = tests.into_iter().map(trial).collect();
     trials.push(trial_with_brokers("configs::brokers", || {
         with_tools(brokers)
@@ -47,6 +49,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     trials.push(trial_with_brokers("configs::retention", || {
         with_tools(retention)
     }));
+
     trials
 }
 
@@ -87,6 +90,7 @@ impl Configs<'_> {
             finished.text().contains(words),
             "{arguments:?} does not print {words:?}: {finished:?}"
         );
+
         Ok(())
     }
 
@@ -96,6 +100,7 @@ impl Configs<'_> {
         if lines.len() > 1 {
             lines[1..].sort();
         }
+
         let settings = expected.iter().map(|setting| format!("  {setting}"));
         let expected: Vec<String> = [format!("{heading} are:")]
             .into_iter()
@@ -121,6 +126,7 @@ fn refuses_large(observer: &Observer, topic: &str) -> Result<()> {
         text.contains("size") && text.contains("too large"),
         "{text}"
     );
+
     Ok(())
 }
 
@@ -128,9 +134,11 @@ fn topics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
     let topic = suite.name("configs");
     let observer = Observer::new(&configs.bootstrap)?;
     observer.create_topic(&topic, 1, &[("flush.ms", "77777")])?;
+
     let entity = ["--entity-type", "topics", "--entity-name", &topic];
     let whom = format!("config for topic {topic}");
     let heading = format!("Dynamic configs for topic {topic}");
+
     configs.alter(
         &entity,
         &[
@@ -139,6 +147,7 @@ fn topics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
         ],
         &whom,
     )?;
+
     let flush = "flush.ms=77777 sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:flush.ms=77777}";
     let expected = [
         "cleanup.policy=compact,delete sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:cleanup.policy=compact,delete, \
@@ -147,8 +156,10 @@ fn topics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
         "max.message.bytes=1000 sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:max.message.bytes=1000, \
          DEFAULT_CONFIG:message.max.bytes=1048588}",
     ];
+
     configs.described(&entity, &heading, &expected)?;
     refuses_large(&observer, &topic)?;
+
     for (setting, words) in [
         ("nope=1", "Unknown topic config name: nope"),
         (
@@ -162,6 +173,7 @@ fn topics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
     ] {
         configs.refused(&entity, &["--add-config", setting], words)?;
     }
+
     configs.alter(
         &entity,
         &["--delete-config", "max.message.bytes,cleanup.policy"],
@@ -169,12 +181,14 @@ fn topics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
     )?;
     configs.described(&entity, &heading, &[flush])?;
     send_large(&observer, &topic)?;
+
     let nowhere = [
         "--entity-type",
         "topics",
         "--entity-name",
         &format!("not-{topic}"),
     ];
+
     configs.refused(&nowhere, &["--add-config", "flush.ms=5"], "does not exist.")
 }
 
@@ -188,26 +202,31 @@ fn groups(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
         &["--add-config", "consumer.session.timeout.ms=50000"],
         &whom,
     )?;
+
     let session = "consumer.session.timeout.ms=50000 sensitive=false \
                    synonyms={DYNAMIC_GROUP_CONFIG:consumer.session.timeout.ms=50000, \
                    DEFAULT_CONFIG:group.consumer.session.timeout.ms=45000}";
     configs.described(&entity, &heading, &[session])?;
+
     let words = "consumer.session.timeout.ms must be in the range";
     configs.refused(
         &entity,
         &["--add-config", "consumer.session.timeout.ms=5"],
         words,
     )?;
+
     configs.refused(
         &entity,
         &["--add-config", "nope=5"],
         "Unknown group config name: nope",
     )?;
+
     configs.alter(
         &entity,
         &["--delete-config", "consumer.session.timeout.ms"],
         &whom,
     )?;
+
     let gone = format!("The group '{group}' doesn't exist and doesn't have dynamic config.");
     same("gone", &[gone], &configs.lines(&entity, &["--describe"])?)
 }
@@ -220,6 +239,7 @@ fn client_metrics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
         "--entity-name",
         &subscription,
     ];
+
     let whom = format!("config for client-metric {subscription}");
     let heading = format!("Dynamic configs for client-metric {subscription}");
     configs.alter(
@@ -227,10 +247,12 @@ fn client_metrics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
         &["--add-config", "metrics=[a.,b.],interval.ms=1000"],
         &whom,
     )?;
+
     let interval = "interval.ms=1000 sensitive=false synonyms={DYNAMIC_CLIENT_METRICS_CONFIG:interval.ms=1000}";
     let metrics =
         "metrics=a.,b. sensitive=false synonyms={DYNAMIC_CLIENT_METRICS_CONFIG:metrics=a.,b.}";
     configs.described(&entity, &heading, &[interval, metrics])?;
+
     let words = "interval must be between 100 and 3600000 (1 hour)";
     configs.refused(&entity, &["--add-config", "interval.ms=5"], words)?;
     configs.refused(
@@ -239,6 +261,7 @@ fn client_metrics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
         "Illegal client matching pattern: nope=x",
     )?;
     configs.alter(&entity, &["--delete-config", "metrics,interval.ms"], &whom)?;
+
     let gone = format!(
         "The client-metric '{subscription}' doesn't exist and doesn't have dynamic config."
     );
@@ -248,6 +271,7 @@ fn client_metrics(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
 fn loggers(_: &Suite, configs: &Configs<'_>) -> Result<()> {
     let entity = ["--entity-type", "broker-loggers", "--entity-name", "1"];
     let whom = "config for broker-logger 1";
+
     let level_of = |logger: &str| -> Result<String> {
         let lines = configs.lines(&entity, &["--describe"])?;
         ensure!(
@@ -256,23 +280,29 @@ fn loggers(_: &Suite, configs: &Configs<'_>) -> Result<()> {
                 .is_some_and(|line| line == "Dynamic configs for broker-logger 1 are:"),
             "{lines:?}"
         );
+
         let line = lines
             .iter()
             .find_map(|line| line.strip_prefix(&format!("  {logger}=")));
         let level = line.and_then(|line| line.strip_suffix(" sensitive=false synonyms={}"));
+
         level
             .map(str::to_owned)
             .with_context(|| format!("no {logger} in {lines:?}"))
     };
+
     // The level may have been changed by an operator, or by an earlier run of the suite.
     let before = level_of("root")?;
     configs.alter(&entity, &["--add-config", "root=DEBUG"], whom)?;
     ensure!(level_of("root")? == "DEBUG");
+
     configs.alter(&entity, &["--add-config", &format!("root={before}")], whom)?;
     ensure!(level_of("root")? == before);
+
     let words = "Cannot set the log level of root to LOUD as it is not a supported log level. Valid log levels are DEBUG, \
                  ERROR, FATAL, INFO, TRACE, WARN";
     configs.refused(&entity, &["--add-config", "root=LOUD"], words)?;
+
     let words = "Removing the log level of the root logger is not allowed";
     configs.refused(&entity, &["--delete-config", "root"], words)?;
     configs.refused(
@@ -289,12 +319,14 @@ fn brokers(tools: &KafkaTools) -> Result<()> {
         tools,
         bootstrap: broker.bootstrap(),
     };
+
     let own = ["--entity-type", "brokers", "--entity-name", "1"];
     let all = ["--entity-type", "brokers", "--entity-default"];
     let of_own = "config for broker 1";
     let of_all = "default config for brokers in the cluster";
     let own_heading = "Dynamic configs for broker 1";
     let all_heading = "Default configs for brokers in the cluster";
+
     configs.alter(
         &all,
         &[
@@ -303,7 +335,9 @@ fn brokers(tools: &KafkaTools) -> Result<()> {
         ],
         of_all,
     )?;
+
     configs.alter(&own, &["--add-config", "message.max.bytes=1100"], of_own)?;
+
     let size = "message.max.bytes=1100 sensitive=false synonyms={DYNAMIC_BROKER_CONFIG:message.max.bytes=1100, \
                 DYNAMIC_DEFAULT_BROKER_CONFIG:message.max.bytes=1000, DEFAULT_CONFIG:message.max.bytes=1048588}";
     let defaults = [
@@ -312,6 +346,7 @@ fn brokers(tools: &KafkaTools) -> Result<()> {
         // Set for all brokers of a new cluster, because eligible leader replicas require a common value.
         "min.insync.replicas=1 sensitive=false synonyms={DYNAMIC_DEFAULT_BROKER_CONFIG:min.insync.replicas=1}",
     ];
+
     for life in ["the first", "the second"] {
         configs
             .described(&own, own_heading, &[size])
@@ -319,14 +354,17 @@ fn brokers(tools: &KafkaTools) -> Result<()> {
         configs
             .described(&all, all_heading, &defaults)
             .context(life)?;
+
         let observer = Observer::new(&broker.bootstrap())?;
         let topic = life.replace(' ', "-");
         observer.create_topic(&topic, 1, &[])?;
         ensure!(observer.topic_config(&topic, "retention.ms")? == "7000000");
+
         refuses_large(&observer, &topic)?;
         broker.stop()?;
         broker.start_again()?;
     }
+
     for (setting, words) in [
         (
             "node.id=7",
@@ -343,6 +381,7 @@ fn brokers(tools: &KafkaTools) -> Result<()> {
     ] {
         configs.refused(&own, &["--add-config", setting], words)?;
     }
+
     let observer = Observer::new(&broker.bootstrap())?;
     configs.alter(&own, &["--delete-config", "message.max.bytes"], of_own)?;
     configs.alter(
@@ -350,6 +389,7 @@ fn brokers(tools: &KafkaTools) -> Result<()> {
         &["--delete-config", "message.max.bytes,log.retention.ms"],
         of_all,
     )?;
+
     configs.described(&own, own_heading, &[])?;
     configs.described(&all, all_heading, &defaults[2..])?;
     send_large(&observer, "the-first")
@@ -366,6 +406,7 @@ fn retention(tools: &KafkaTools) -> Result<()> {
         tools,
         bootstrap: broker.bootstrap(),
     };
+
     let observer = Observer::new(&broker.bootstrap())?;
     for (topic, entity, setting) in [
         (
@@ -382,7 +423,9 @@ fn retention(tools: &KafkaTools) -> Result<()> {
         observer.create_topic(topic, 1, &[])?;
         observer.send_numbered(topic, 0, "old", 5)?;
         ensure!(observer.watermarks(topic, 0)? == (0, 5));
+
         configs.lines(entity, &["--alter", "--add-config", setting])?;
+
         wait_for(
             &format!("the records of {topic} to be deleted"),
             PATIENCE,
@@ -394,5 +437,6 @@ fn retention(tools: &KafkaTools) -> Result<()> {
             },
         )?;
     }
+
     Ok(())
 }

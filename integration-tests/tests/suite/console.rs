@@ -166,6 +166,7 @@ fn run(name: &str, start: fn() -> Result<Cluster>) -> Result<Completion> {
         .arg("--test-reporter=spec")
         .arg(file)
         .current_dir(nodes.folder());
+
     command
         .env("DOHLE_BIN", binary()?)
         .env("CHROMIUM", browser)
@@ -173,19 +174,23 @@ fn run(name: &str, start: fn() -> Result<Cluster>) -> Result<Completion> {
     command
         .env("SPARE_PORT", free_port().to_string())
         .env("CHECKOUT", package_folder().join(".."));
+
     let others = nodes
         .iter()
         .skip(1)
         .filter_map(|node| Some(node.process().ok()?.id().to_string()));
     command.env("OTHER_NODES", Vec::from_iter(others).join(","));
+
     if matches!(nodes[1].program, Program::Dohle(_)) {
         command.env("CONSOLE_URL", console_of(nodes, 1)?);
     }
+
     let mut tests = Running::start(format!("console/{name}.test.mjs"), command)?;
     if tests.wait(TIME_MAX).is_err() {
         // Unlike SIGKILL, this lets it end its browser and its consoles.
         tests.terminate();
     }
+
     tests
         .succeed(PATIENCE)
         .with_context(|| format!("the logs end with:\n{}", nodes.last_words()))?;

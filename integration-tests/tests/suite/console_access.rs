@@ -28,6 +28,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             body().map(|()| Completion::Completed)
         })
     };
+
     vec![
         trial(
             "viewers_have_their_own_rights",
@@ -61,6 +62,7 @@ impl Visitor {
             .split_once("http://")
             .and_then(|(_, rest)| rest.split('/').next())
             .context(line.to_owned())?;
+
         Ok(Self {
             address: address.to_owned(),
             cookie: String::new(),
@@ -79,6 +81,7 @@ impl Visitor {
             .map(|(name, value)| format!("{name}={}", encoded(value)))
             .collect::<Vec<_>>()
             .join("&");
+
         let Self { address, cookie } = &*self;
         let text = format!(
             "{request} HTTP/1.0\r\nHost: {address}\r\nOrigin: http://{address}\r\nCookie: {cookie}\r\n\
@@ -88,14 +91,17 @@ impl Visitor {
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.write_all(text.as_bytes())?;
+
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
+
         if let Some(cookie) = response
             .lines()
             .find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next())
         {
             cookie.clone_into(&mut self.cookie);
         }
+
         Ok((
             response.split(' ').nth(1).context("no status")?.parse()?,
             response,
@@ -148,6 +154,7 @@ fn secured_node() -> Result<(Nodes, String)> {
          {MODULES}.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler\n{}",
         certificates.node_settings()?
     );
+
     let bob = format!("SCRAM-SHA-512=[name=bob,password={ODD_PASSWORD}]");
     let nodes = builder
         .settings(&settings)
@@ -162,6 +169,7 @@ fn secured_node() -> Result<(Nodes, String)> {
         "salaries",
     ])?
     .succeed(PATIENCE)?;
+
     Ok((
         nodes,
         format!(
@@ -209,9 +217,11 @@ fn viewers_have_their_own_rights() -> Result<()> {
             .0
             == 200
     );
+
     for _ in 0..5 {
         ensure!(guesser.log_in("PLAIN", "admin", "guess")? == 401);
     }
+
     ensure!(guesser.log_in("PLAIN", "admin", "admin-secret")? == 429 && guesser.cookie.is_empty());
     ensure!(admin.sees_the_topic()?);
 
@@ -222,6 +232,7 @@ fn viewers_have_their_own_rights() -> Result<()> {
             .all(|secret| !log.contains(secret)),
         "{log}"
     );
+
     nodes[1].stop()
 }
 
@@ -231,6 +242,7 @@ fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
     let broker = nodes[1].listener("USERS")?.address();
     let start = |properties: &str| {
         fs::write(&file, properties)?;
+
         let console = dohle(&[
             "console",
             "-b",
@@ -240,9 +252,11 @@ fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
             "--listen",
             "127.0.0.1:0",
         ])?;
+
         let line = console.wait_for("the address", PATIENCE, |lines| lines.first().cloned())?;
         anyhow::Ok((console, line))
     };
+
     let account = format!(
         "{MODULES}.plain.PlainLoginModule required username=admin password=\"admin-secret\";"
     );
@@ -254,11 +268,13 @@ fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
         visitor.send("GET /topics", &[])?.0 == 303
             && visitor.log_in("PLAIN", "admin", "admin-secret")? == 401
     );
+
     visitor.send(
         &format!("GET /login?{}", line.split_once('?').context("no token")?.1),
         &[],
     )?;
     ensure!(visitor.sees_the_topic()?);
+
     console.terminate();
     console.succeed(PATIENCE)?;
 
@@ -278,6 +294,7 @@ fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
         "--add-config",
         "SCRAM-SHA-512=[password=new]",
     ];
+
     dohle(
         &[
             &["kafka-configs", "--bootstrap-server", &nodes.bootstrap()],
@@ -286,15 +303,18 @@ fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
         .concat(),
     )?
     .succeed(PATIENCE)?;
+
     nodes[1].stop()?;
     let (status, page) = visitor.send("GET /topics", &[])?;
     ensure!(
         status == 503 && page.contains(&format!("cannot connect to {broker}")),
         "{page}"
     );
+
     nodes.start(1)?;
     ensure!(visitor.send("GET /topics", &[])?.0 == 303);
     ensure!(visitor.log_in("SCRAM-SHA-512", "bob", "new")? == 303);
+
     Ok(())
 }
 
@@ -307,6 +327,7 @@ fn page_does_not_wait_for_a_hung_cluster() -> Result<()> {
         "--listen",
         "127.0.0.1:0",
     ])?;
+
     let mut visitor =
         Visitor::of(&console.wait_for("the address", PATIENCE, |lines| lines.first().cloned())?)?;
     let mut await_page = |status: u16, text: &str| {
@@ -316,8 +337,10 @@ fn page_does_not_wait_for_a_hung_cluster() -> Result<()> {
         })
         .map(|page| page.1)
     };
+
     await_page(200, "Topics")?;
     nodes[1].signal(Signal::STOP)?;
+
     let page = await_page(
         503,
         "No broker has answered within 1.6s. Check that a broker runs at",
@@ -327,6 +350,7 @@ fn page_does_not_wait_for_a_hung_cluster() -> Result<()> {
         !page?.contains("cannot reach a broker"),
         "the page has waited for a new connection as well"
     );
+
     await_page(200, "Topics").map(drop)
 }
 
@@ -350,5 +374,6 @@ fn node_starts_without_a_port_but_not_unprotected() -> Result<()> {
             "{said:?}"
         );
     }
+
     Ok(())
 }

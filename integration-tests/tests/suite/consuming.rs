@@ -20,9 +20,11 @@ pub(crate) fn automatic(scene: &Scene<'_>) -> Result<()> {
         first.len() < RECORDS,
         "the first consumer received everything and left nothing for the second"
     );
+
     let mut both = received(&events);
     both.sort();
     same("received exactly once by either consumer", &all, &both)?;
+
     let committed = scene.observer.committed(&scene.group, &scene.topic)?;
     let end = i64::try_from(RECORDS_PER_PARTITION)?;
     for partition in 0..PARTITIONS {
@@ -32,6 +34,7 @@ pub(crate) fn automatic(scene: &Scene<'_>) -> Result<()> {
             "partition {partition}: the committed offset is {offset:?}, not the end {end}"
         );
     }
+
     Ok(())
 }
 
@@ -40,6 +43,7 @@ pub(crate) fn manual(scene: &Scene<'_>) -> Result<()> {
     let events = scene.play("consume-manual", &[("records", RECORDS.to_string())])?;
     let before_commit = received(part(&events, "committed"));
     let mut confirmed = committed(part(&events, "committed"));
+
     // Some clients also commit their start offsets.
     confirmed.retain(|_, offset| *offset > 0);
     ensure!(
@@ -68,18 +72,21 @@ pub(crate) fn manual(scene: &Scene<'_>) -> Result<()> {
         "the callback reported {:?}",
         committed(answered)
     );
+
     let metadata =
         |event: &Event| *event == Event::Fact("metadata".to_owned(), "read by hand".to_owned());
     ensure!(
         answered.iter().any(metadata),
         "the metadata of the commit is missing: {answered:?}"
     );
+
     let end = i64::try_from(RECORDS_PER_PARTITION)?;
     let as_sent = if scene.leaves_out.contains("metadata-as-given") {
         "read by hand\0"
     } else {
         "read by hand"
     };
+
     let in_the_end = scene.observer.committed(&scene.group, &scene.topic)?;
     for partition in positions(&again).keys() {
         let found = in_the_end.get(partition).cloned();
@@ -88,12 +95,14 @@ pub(crate) fn manual(scene: &Scene<'_>) -> Result<()> {
             "partition {partition}: committed {found:?}"
         );
     }
+
     Ok(())
 }
 
 pub(crate) fn own_offsets(scene: &Scene<'_>) -> Result<()> {
     const START: usize = 10;
     const COUNT: usize = 15;
+
     let all = filled(scene)?;
     let events = scene.play(
         "consume-own-offsets",
@@ -110,6 +119,7 @@ pub(crate) fn own_offsets(scene: &Scene<'_>) -> Result<()> {
         found.sort_by_key(|record| record.partition);
         same(name, &expected, &found)?;
     }
+
     for partition in 0..PARTITIONS {
         for (question, answer) in [
             ("beginning", 0),
@@ -124,12 +134,14 @@ pub(crate) fn own_offsets(scene: &Scene<'_>) -> Result<()> {
             );
         }
     }
+
     Ok(())
 }
 
 /// Creates the topic with records in both partitions, and returns them in order.
 fn filled(scene: &Scene<'_>) -> Result<Vec<Record>> {
     scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
+
     let mut records = Vec::new();
     for partition in 0..PARTITIONS {
         let value = format!("value-{partition}");
@@ -140,6 +152,7 @@ fn filled(scene: &Scene<'_>) -> Result<Vec<Record>> {
             RECORDS_PER_PARTITION,
         )?);
     }
+
     Ok(records)
 }
 

@@ -38,6 +38,7 @@ struct Image {
 /// Starts containers in all ways that the image supports.
 pub(crate) fn all_ways_lead_to_a_broker(context: &Path) -> Result<()> {
     let image = Image::unpack(context)?;
+
     // While the image is as it was built.
     let deployments = [
         kubernetes::samples()?,
@@ -47,6 +48,7 @@ pub(crate) fn all_ways_lead_to_a_broker(context: &Path) -> Result<()> {
     in_parallel(deployments.iter().flatten(), |deployment| {
         deployment.check(&image.root, &image.command)
     })?;
+
     let cases = [
         mounts::CASES,
         protections::CASES,
@@ -54,17 +56,20 @@ pub(crate) fn all_ways_lead_to_a_broker(context: &Path) -> Result<()> {
         bitnami::CASES,
         testcontainers::CASES,
     ];
+
     in_parallel(cases.concat(), |(name, case)| {
         case(&Engine::new(&image.root)?).context(name)
     })?;
     image.runs_own_commands().context("dohle server")?;
     image.runs_alone().context("without a role")?;
+
     image
         .forms_clusters()
         .context("three nodes of a compose file")?;
     image
         .takes_settings_of_bitnami()
         .context("Bitnami's variables")?;
+
     image
         .runs_changed_scripts()
         .context("a start script that changes others")
@@ -92,7 +97,9 @@ fn in_parallel<T>(
         });
         errors.map(|error| format!("{error:#}")).collect()
     });
+
     ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+
     Ok(())
 }
 
@@ -107,20 +114,24 @@ impl Image {
     fn unpack(context: &Path) -> Result<Self> {
         let file = fs::read_to_string(context.join("Containerfile"))?;
         let command = file.split_once("\nCMD ").context("no command")?.1;
+
         let root = context.join("root");
         for folder in ["dev", "proc"] {
             fs::create_dir(root.join(folder))?;
         }
+
         // As `COPY` in the container file does it.
         let mut own = Command::new("chown");
         own.args(["--recursive", "1000:0"]).arg(&root);
         run_to_end(own)?;
+
         // The user of the container must be able to reach the folder.
         for folder in root.ancestors().take(4) {
             let mut open = Command::new("chmod");
             open.arg("a+rx").arg(folder);
             run_to_end(open)?;
         }
+
         Ok(Self {
             root,
             command: serde_json::from_str(command.trim())?,
@@ -135,6 +146,7 @@ impl Image {
             .args(["--mount", "sh", "-c", script, "container"])
             .current_dir(&self.root)
             .env_clear();
+
         command.env(
             "PATH",
             "/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin",
@@ -142,10 +154,12 @@ impl Image {
         command
             .env("DOHLE_LOG_AS_KAFKA", "1")
             .envs(variables.iter().cloned());
+
         match arguments {
             [] => command.args(&self.command),
             _ => command.args(arguments),
         };
+
         command
     }
 
@@ -164,6 +178,7 @@ impl Image {
                 format!("localhost:{}", free_port()),
             ),
         ]));
+
         Running::start(name, self.command(&all, arguments))
     }
 
@@ -179,6 +194,7 @@ impl Image {
             "--override",
             "monitoring.listener=",
         ];
+
         use_broker(
             &mut Running::start("own", self.command(&[], &arguments))?,
             port,
@@ -197,9 +213,11 @@ impl Image {
                 format!("PLAINTEXT://localhost:{port}"),
             ),
         ];
+
         let mut container = self.start("alone", &settings, &[])?;
         container.wait_for_error(&["KAFKA_ZOOKEEPER_CONNECT has no effect"], PATIENCE)?;
         container.wait_for_error(&["[KafkaServer id=1] started"], PATIENCE)?;
+
         let server = format!("localhost:{port}");
         for check in [
             &["kafka-topics.sh", "--bootstrap-server", &server, "--list"][..],
@@ -207,6 +225,7 @@ impl Image {
         ] {
             run_to_end(self.command(&[], check))?;
         }
+
         use_broker(&mut container, port)
     }
 
@@ -233,16 +252,20 @@ impl Image {
                     format!("PLAINTEXT://localhost:{port}"),
                 ),
             ];
+
             // The settings file has one name in all containers.
             let node = self.start(&format!("node-{id}"), &settings, &[])?;
             node.wait_for_error(&["limit of open files"], PATIENCE)?;
             nodes.push(node);
         }
+
         for node in &nodes {
             node.wait_for_error(&["Transitioning from RECOVERY to RUNNING"], PATIENCE)?;
         }
+
         let server = format!("localhost:{}", ports[0].0);
         run_to_end(self.command(&[], &["ub", "kafka-ready", "-b", &server, "3", "20"]))?;
+
         let observer = Observer::new(&server)?;
         observer.create_replicated_topic("orders", 1, 3, &[])?;
         observer.send_numbered("orders", 0, "order", 3)?;
@@ -250,8 +273,10 @@ impl Image {
             observer.records("orders")?.len() == 3,
             "three records were sent"
         );
+
         // One by one, the last ones would wait for a majority.
         nodes.iter().for_each(Running::terminate);
+
         for node in &mut nodes {
             ensure!(
                 node.wait(PATIENCE)?.success(),
@@ -259,6 +284,7 @@ impl Image {
                 node.last_words()
             );
         }
+
         Ok(())
     }
 
@@ -282,6 +308,7 @@ impl Image {
                 "CONTROLLER".to_owned(),
             ),
         ];
+
         let scripts = [
             "/opt/bitnami/scripts/kafka/entrypoint.sh",
             "/opt/bitnami/scripts/kafka/run.sh",
@@ -302,8 +329,10 @@ impl Image {
                 format!("PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}"),
             ),
         ];
+
         let wait = "while [ ! -f /tmp/start.sh ]; do sleep 0.1; done; exec bash /tmp/start.sh";
         let mut container = self.start("changed", &settings, &["sh", "-c", wait])?;
+
         let script = format!(
             "source /etc/confluent/docker/bash-config\n\
              export KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:{port}\n\
@@ -315,6 +344,7 @@ impl Image {
              /etc/confluent/docker/configure\n\
              exec /etc/confluent/docker/launch\n"
         );
+
         // Complete when it appears.
         fs::write(self.root.join("tmp/new"), script)?;
         fs::rename(self.root.join("tmp/new"), self.root.join("tmp/start.sh"))?;

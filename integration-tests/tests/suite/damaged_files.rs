@@ -37,6 +37,7 @@ fn keeps_what_follows_damage() -> Result<()> {
     let mut broker = Broker::start(BrokerOptions::default())?;
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic(TOPIC, 1, &[])?;
+
     for number in 0..BATCHES {
         observer.send(
             TOPIC,
@@ -45,9 +46,11 @@ fn keeps_what_follows_damage() -> Result<()> {
             &[],
         )?;
     }
+
     let folder = broker.data().join(format!("{TOPIC}-0"));
     verify(&folder, true, "")?;
     broker.kill();
+
     let segment = folder.join(format!("{:020}.log", 0));
     let mut bytes = std::fs::read(&segment)?;
     let middle = bytes.len() / 2;
@@ -63,6 +66,7 @@ fn keeps_what_follows_damage() -> Result<()> {
         "{} of {BATCHES} records are left",
         left.len()
     );
+
     for (number, record) in left.iter().enumerate() {
         ensure!(
             record.value.starts_with(&format!("{number} ")),
@@ -70,6 +74,7 @@ fn keeps_what_follows_damage() -> Result<()> {
             record.value
         );
     }
+
     let kept: Vec<_> = std::fs::read_dir(&folder)?
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|path| {
@@ -77,13 +82,16 @@ fn keeps_what_follows_damage() -> Result<()> {
                 .is_some_and(|extension| extension == "damaged")
         })
         .collect();
+
     ensure!(kept.len() == 1, "the rest is kept in {kept:?}");
+
     let rest = std::fs::read(&kept[0])?;
     ensure!(
         bytes.ends_with(&rest) && rest.len() > bytes.len() / 3,
         "only {} bytes are kept",
         rest.len()
     );
+
     broker.wait_for_log(&["damaged", TOPIC])?;
     observer.send(TOPIC, 0, [(None, "after".to_owned())], &[])?;
     verify(&folder, true, "")
@@ -95,9 +103,11 @@ fn reports_loss_until_accepted() -> Result<()> {
     let bootstrap = broker.bootstrap();
     let observer = Observer::new(&bootstrap)?;
     observer.create_topic(TOPIC, 1, &[])?;
+
     for number in 0..BATCHES {
         observer.send(TOPIC, 0, [(None, format!("record {number:02}"))], &[])?;
     }
+
     let run = |arguments: &[&str], is_good: bool, reported: &str| {
         let finished = dohle(&[arguments, &["--bootstrap-server", &bootstrap]].concat())?;
         let said = finished.text();
@@ -105,8 +115,10 @@ fn reports_loss_until_accepted() -> Result<()> {
             finished.status.success() == is_good && said.contains(reported),
             "{arguments:?}: {said}"
         );
+
         Ok(())
     };
+
     let check = ["recover", "check", "--topic", TOPIC];
     run(&check, true, "No damage remains.")?;
 
@@ -119,6 +131,7 @@ fn reports_loss_until_accepted() -> Result<()> {
         .write(true)
         .open(&segment)?
         .write_all_at(b"R", position as u64)?;
+
     run(&check, false, "Lost: offset 17 of damaged-0")?;
     run(&["status"], false, "offset 17 of damaged-0")?;
     run(
@@ -134,16 +147,19 @@ fn reports_loss_until_accepted() -> Result<()> {
         "Gave them up.",
     )?;
     run(&check, true, "No damage remains.")?;
+
     let values: Vec<_> = observer
         .records(TOPIC)?
         .into_iter()
         .map(|record| record.value)
         .collect();
+
     let others: Vec<_> = (0..BATCHES)
         .filter(|number| *number != 17)
         .map(|it| format!("record {it:02}"))
         .collect();
     ensure!(values == others, "read {values:?}");
+
     Ok(())
 }
 
@@ -163,5 +179,6 @@ fn verify(folder: &Path, is_good: bool, reported: &str) -> Result<()> {
         said.contains(reported),
         "storage verify does not report {reported}: {said}"
     );
+
     Ok(())
 }

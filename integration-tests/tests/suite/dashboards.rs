@@ -97,6 +97,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             Err(missing) => skip(&missing),
         }
     };
+
     vec![
         trial_with_brokers(
             "monitoring::every_panel_and_alert_finds_data",
@@ -112,6 +113,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 fn every_alert_fires_and_ends(program: &Path) -> Result<()> {
     let rules = monitoring().join("alerts.yml");
     let tests = monitoring().join("alerts.test.yml");
+
     let rules = fs::read_to_string(rules)?;
     let cases = fs::read_to_string(&tests)?;
     for alert in rules
@@ -123,6 +125,7 @@ fn every_alert_fires_and_ends(program: &Path) -> Result<()> {
             "monitoring/alerts.test.yml lacks {alert}"
         );
     }
+
     let mut promtool = Command::new(program.with_file_name("promtool"));
     promtool.args(["test", "rules"]).arg(tests);
     run_to_end(promtool)
@@ -131,21 +134,25 @@ fn every_alert_fires_and_ends(program: &Path) -> Result<()> {
 /// The installed program, or Debian's, which is unpacked into the cache.
 fn prometheus() -> Result<PathBuf, Missing> {
     const PACKAGE: &str = "prometheus";
+
     if program(PACKAGE, "--version", "").is_ok() {
         return Ok(PACKAGE.into());
     }
+
     let unpacked = made_once(PACKAGE, &["Debian's package"], |folder| {
         let download = || {
             let mut command = Command::new("apt-get");
             command.args(["download", PACKAGE]).current_dir(folder);
             run_to_end(command)
         };
+
         if download().is_err() {
             let mut update = Command::new("apt-get");
             update.arg("update");
             run_to_end(update)?;
             download()?;
         }
+
         let mut unpack = Command::new("sh");
         unpack
             .args([
@@ -153,8 +160,10 @@ fn prometheus() -> Result<PathBuf, Missing> {
                 "dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb",
             ])
             .current_dir(folder);
+
         run_to_end(unpack)
     });
+
     let unpacked = unpacked.map_err(|error| {
         Missing(format!(
             "{PACKAGE}, needed by the tests of dashboards: {error:#}"
@@ -182,6 +191,7 @@ fn panels() -> Result<Vec<String>> {
         .iter()
         .chain(collapsed)
         .flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
+
     let expressions = targets.filter_map(|target| target["expr"].as_str());
     Ok(expressions
         .map(|text| {
@@ -197,6 +207,7 @@ fn alerts() -> Result<Vec<String>> {
     let rules = rules["groups"][0]["rules"]
         .as_array()
         .context("there are no alerts")?;
+
     rules
         .iter()
         .map(|rule| {
@@ -218,19 +229,23 @@ fn start_prometheus(program: &Path, ports: [u16; 3], folder: &TempDir) -> Result
             settings.contains(&port),
             "monitoring/prometheus.yml lacks {port}"
         );
+
         settings = settings.replace(&port, &format!("localhost:{own}"));
     }
+
     fs::write(folder.path().join("prometheus.yml"), settings)?;
     fs::copy(
         monitoring().join("alerts.yml"),
         folder.path().join("alerts.yml"),
     )?;
+
     let port = free_port();
     let mut command = Command::new(program);
     command
         .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
         .current_dir(folder.path());
     command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
+
     Ok((Running::start("prometheus", command)?, port))
 }
 
@@ -240,11 +255,13 @@ fn series(port: u16, expression: &str) -> Result<usize> {
     for byte in expression.bytes() {
         write!(query, "%{byte:02x}")?;
     }
+
     let (status, body) = get(
         port,
         &format!("/api/v1/query?query={}", String::from_utf8(query)?),
     )?;
     ensure!(status.ends_with("200 OK"), "{expression}: {status}\n{body}");
+
     let answer: Value = serde_json::from_str(&body)?;
     Ok(answer["data"]["result"].as_array().map_or(0, Vec::len))
 }
@@ -271,6 +288,7 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
             node.set(&bucket);
         });
     }
+
     // Only a node with a limit has budgets.
     let mut nodes = builder
         .node(1, |node| node.set("memory.limit.bytes=1073741824"))
@@ -281,30 +299,36 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     observer.send_numbered("orders", 1, "order", 7)?;
     observer.records("orders")?;
     observer.commit("billing", "orders", &[(1, 5, "")])?;
+
     let (mut process, port) = start_prometheus(program, ports, &folder)?;
     let _source = start_mirror(&nodes.bootstrap())?;
     let conditions = alerts()?;
+
     // Without the comparison, an alert that does not fire must find data, too.
     let compared = conditions.iter().filter_map(|alert| {
         [" > ", " < ", " == ", " != "]
             .iter()
             .find_map(|operator| Some(alert.rsplit_once(operator)?.0.to_owned()))
     });
+
     let panels = panels()?;
     let compared = Vec::from_iter(compared);
     ensure!(
         panels.len() >= 27 && compared.len() == conditions.len(),
         "expressions are missing: {panels:?}, {compared:?}"
     );
+
     let is_about_queues = |expression: &String| expression.contains("sharegroup");
     let (mut of_queues, expressions): (Vec<_>, Vec<_>) = panels
         .into_iter()
         .chain(compared)
         .partition(is_about_queues);
+
     // These series exist only in trouble.
     let (of_offsets, mut expressions): (Vec<_>, Vec<_>) = expressions
         .into_iter()
         .partition(|expression| expression.starts_with("dohle_group_"));
+
     // This alert must fire. The other one does so only after a minute.
     of_queues.retain(|expression| !expression.contains("given_up"));
     of_queues.extend(
@@ -313,6 +337,7 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
             .filter(|alert| alert.contains("given_up"))
             .cloned(),
     );
+
     expressions.push("sum(dohle_remote_unknown_partitions) == 0".to_owned());
     expressions.extend(GAUGES.iter().map(|metric| select(metric, STRIMZI)));
     expressions.extend(
@@ -320,6 +345,7 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
             .iter()
             .map(|metric| format!("irate({}[10s])", select(metric, STRIMZI))),
     );
+
     let mut answers = Vec::new();
     let all_answered = wait_for("data for all expressions", PATIENCE, || {
         ensure_running(&mut process).ok()?;
@@ -327,11 +353,13 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
             .iter()
             .map(|expression| (expression.clone(), series(port, expression)))
             .collect();
+
         answers
             .iter()
             .all(|(_, series)| series.as_ref().is_ok_and(|series| *series > 0))
             .then_some(())
     });
+
     if all_answered.is_err() {
         let empty: Vec<_> = answers
             .iter()
@@ -339,6 +367,7 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
             .collect();
         anyhow::bail!("no data for {empty:#?}\n{}", process.last_words());
     }
+
     let lag = series(
         port,
         r#"kafka_consumergroup_lag{consumergroup="billing",topic="orders",partition="1"} == 2"#,
@@ -347,24 +376,29 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
         lag == 1,
         "the group is 2 records behind, reported by one node"
     );
+
     let seconds =
         r#"kafka_consumergroup_lag_seconds{consumergroup="billing",partition="1"} > 0 < 120"#;
     ensure!(
         series(port, seconds)? == 1,
         "the age of the sixth record is known"
     );
+
     for alert in &conditions {
         ensure!(
             series(port, alert)? == 0,
             "a healthy cluster raises an alert: {alert}"
         );
     }
+
     observer.commit("misled", "orders", &[(0, 50, ""), (1, 1, "")])?;
+
     let offsets = folder.path().join("offsets.json");
     fs::write(
         &offsets,
         r#"{"version": 1, "partitions": [{"topic": "orders", "partition": 1, "offset": 3}]}"#,
     )?;
+
     let mut deletion = Command::new(binary()?);
     deletion
         .args([
@@ -374,12 +408,15 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
             "--offset-json-file",
         ])
         .arg(offsets);
+
     run_to_end(deletion)?;
+
     for expression in &of_offsets {
         wait_for(expression, PATIENCE, || {
             series(port, expression).ok().filter(|series| *series == 1)
         })?;
     }
+
     queues::check_trouble(&mut nodes, port, &of_queues).with_context(|| nodes.last_words())
 }
 

@@ -37,6 +37,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         ),
         ("performance", performance),
     ];
+
     let shared = |(name, test): (&str, Test)| {
         let suite = Arc::clone(suite);
         trial(format!("data_tools::{name}"), move || {
@@ -46,11 +47,13 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             })
         })
     };
+
     // With `--all-groups`, Kafka's tool fails if another test deletes a group that it has just listed.
     let with_all_groups: [(&str, Test); 2] = [
         ("list_and_describe_groups", list_and_describe_groups),
         ("reset_offsets", reset_offsets),
     ];
+
     let alone = |(name, test): (&str, Test)| {
         let suite = Arc::clone(suite);
         trial(format!("data_tools::{name}"), move || {
@@ -60,6 +63,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             })
         })
     };
+
     let mut trials: Vec<Trial> = tests
         .into_iter()
         .map(shared)
@@ -69,6 +73,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         "data_tools::unreadable_log_directory",
         || with_tools(unreadable_log_directory),
     ));
+
     trials
 }
 
@@ -118,6 +123,7 @@ fn get_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
     observer.create_topic(&topic, 3, &[("retention.ms", "-1")])?;
     observer.send_at(&topic, 0, "a", &[1_000, 3_000, 2_000])?;
     observer.send_at(&topic, 2, "b", &[5_000, 5_000])?;
+
     let ask = |arguments: &[&str]| {
         lines(
             tools,
@@ -126,6 +132,7 @@ fn get_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
             &[&["--topic", &topic][..], arguments].concat(),
         )
     };
+
     let cases: [(&str, &[(i32, i64)]); 7] = [
         ("latest", &[(0, 3), (1, 0), (2, 2)]),
         ("-2", &[(0, 0), (1, 0), (2, 0)]),
@@ -135,6 +142,7 @@ fn get_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
         ("earliest-pending-upload", &[]),
         ("2500", &[(0, 1), (2, 0)]),
     ];
+
     for (time, expected) in cases {
         same(
             &format!("offsets for {time}"),
@@ -142,23 +150,27 @@ fn get_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
             &ask(&["--time", time])?,
         )?;
     }
+
     same(
         "two partitions",
         &offsets(&topic, &[(0, 3), (2, 2)]),
         &ask(&["--partitions", "0,2"])?,
     )?;
+
     let missing = [
         "--bootstrap-server",
         bootstrap,
         "--topic",
         &format!("not-{topic}"),
     ];
+
     let missing = tools.run("kafka-get-offsets", &missing, "")?;
     let said = "Could not match any topic-partitions with the specified filters";
     ensure!(
         missing.status.code() == Some(1) && missing.text().contains(said),
         "{missing:?}"
     );
+
     Ok(())
 }
 
@@ -168,9 +180,11 @@ fn delete_records(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 2, &[])?;
     observer.create_topic(&compacted, 1, &[("cleanup.policy", "compact")])?;
+
     for partition in 0..2 {
         observer.send_numbered(&topic, partition, "record", 10)?;
     }
+
     let file = tempfile::NamedTempFile::new().context("create a file for the tool")?;
     let path = file.path().to_str().context("the path is not UTF-8")?;
     let delete = |wanted: &[(&str, i32, i64)]| -> Result<Finished> {
@@ -180,18 +194,21 @@ fn delete_records(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<
             path,
             json!({"version": 1, "partitions": partitions}).to_string(),
         )?;
+
         tools.run(
             "kafka-delete-records",
             &["--bootstrap-server", bootstrap, "--offset-json-file", path],
             "",
         )
     };
+
     let deleted = delete(&[(&topic, 0, 4), (&topic, 1, -1)])?;
     for (partition, low_watermark) in [(0, 4), (1, 10)] {
         let line = format!("partition: {topic}-{partition}\tlow_watermark: {low_watermark}");
         ensure!(deleted.output.contains(&line), "no {line:?} in {deleted:?}");
         ensure!(observer.watermarks(&topic, partition)? == (low_watermark, 10));
     }
+
     let values: Vec<String> = observer
         .records(&topic)?
         .into_iter()
@@ -206,6 +223,7 @@ fn delete_records(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<
         ("__consumer_offsets", 0, 0),
     ])?;
     ensure!(refused.status.success(), "{refused:?}");
+
     for (partition, error) in [
         (format!("{topic}-0"), "OffsetOutOfRangeException"),
         (format!("{compacted}-0"), "PolicyViolationException"),
@@ -218,6 +236,7 @@ fn delete_records(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<
             "no {line:?} in {refused:?}"
         );
     }
+
     Ok(())
 }
 
@@ -226,6 +245,7 @@ fn log_dirs(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 2, &[])?;
     observer.send_numbered(&topic, 0, "record", 3)?;
+
     let describe = |arguments: &[&str]| -> Result<Value> {
         let output = lines(
             tools,
@@ -233,14 +253,17 @@ fn log_dirs(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
             "kafka-log-dirs",
             &[&["--describe"][..], arguments].concat(),
         )?;
+
         let line = output
             .iter()
             .find(|line| line.starts_with('{'))
             .context("no JSON")?;
         serde_json::from_str(line).with_context(|| line.clone())
     };
+
     let described = describe(&["--topic-list", &topic])?;
     ensure!(described["brokers"][0]["broker"] == 1, "{described}");
+
     let directories = described["brokers"][0]["logDirs"]
         .as_array()
         .context("no directories")?;
@@ -250,12 +273,14 @@ fn log_dirs(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
             .all(|directory| directory["error"].is_null()),
         "{described}"
     );
+
     let mut partitions: Vec<&Value> = directories
         .iter()
         .filter_map(|directory| directory["partitions"].as_array())
         .flatten()
         .collect();
     partitions.sort_by_key(|partition| partition["partition"].to_string());
+
     let named: Vec<String> = partitions
         .iter()
         .filter_map(|partition| partition["partition"].as_str())
@@ -266,6 +291,7 @@ fn log_dirs(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         &[format!("{topic}-0"), format!("{topic}-1")],
         &named,
     )?;
+
     ensure!(
         partitions[0]["size"].as_i64() > Some(0) && partitions[1]["size"] == 0,
         "{described}"
@@ -276,12 +302,14 @@ fn log_dirs(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
             .all(|found| found["offsetLag"] == 0 && found["isFuture"] == false),
         "{described}"
     );
+
     let nothing = describe(&[
         "--broker-list",
         "1",
         "--topic-list",
         &format!("not-{topic}"),
     ])?;
+
     let directories = nothing["brokers"][0]["logDirs"]
         .as_array()
         .context("no directories")?;
@@ -291,21 +319,25 @@ fn log_dirs(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
             .all(|directory| directory["partitions"] == json!([])),
         "{nothing}"
     );
+
     Ok(())
 }
 
 /// Partitions in other log directories are served. Those in the unreadable one are served again after it is repaired.
 fn unreadable_log_directory(tools: &KafkaTools) -> Result<()> {
     const PARTITIONS: i32 = 4;
+
     let folder = tempfile::tempdir()?;
     let [first, second] = ["first", "second"].map(|name| folder.path().join(name));
     let log_dirs = format!("log.dirs={},{}", first.display(), second.display());
     let mut broker = Broker::start(BrokerOptions::with(&[&log_dirs]))?;
     let bootstrap = broker.bootstrap();
     Observer::new(&bootstrap)?.create_topic("spread", PARTITIONS, &[])?;
+
     for partition in 0..PARTITIONS {
         Observer::new(&bootstrap)?.send_numbered("spread", partition, "record", 3)?;
     }
+
     broker.stop()?;
     let lies_there = |partition: &i32| second.join(format!("spread-{partition}")).is_dir();
     let (offline, online): (Vec<i32>, Vec<i32>) = (0..PARTITIONS).partition(lies_there);
@@ -319,6 +351,7 @@ fn unreadable_log_directory(tools: &KafkaTools) -> Result<()> {
     fs::rename(&mark, &aside)?;
     fs::create_dir(&mark)?;
     broker.start_again()?;
+
     let described = lines(tools, &bootstrap, "kafka-log-dirs", &["--describe"])?;
     let described = described
         .iter()
@@ -336,18 +369,22 @@ fn unreadable_log_directory(tools: &KafkaTools) -> Result<()> {
             "{described}"
         );
     }
+
     let watermarks = |partition: &i32| Observer::new(&bootstrap)?.watermarks("spread", *partition);
     for partition in &online {
         ensure!(watermarks(partition)? == (0, 3), "partition {partition}");
     }
+
     broker.stop()?;
 
     fs::remove_dir(&mark)?;
     fs::rename(&aside, &mark)?;
     broker.start_again()?;
+
     for partition in 0..PARTITIONS {
         ensure!(watermarks(&partition)? == (0, 3), "partition {partition}");
     }
+
     Ok(())
 }
 
@@ -355,8 +392,10 @@ fn describe_producers(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
     let topic = suite.name("data-producers");
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 1, &[])?;
+
     // The observer's producer is idempotent.
     observer.send_numbered(&topic, 0, "record", 3)?;
+
     let describe = |topic: &str, partition: &str, more: &[&str]| {
         let arguments = [
             &["--bootstrap-server", bootstrap, "describe-producers"][..],
@@ -365,9 +404,11 @@ fn describe_producers(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
         ];
         tools.run("kafka-transactions", &arguments.concat(), "")
     };
+
     for more in [&[][..], &["--broker-id", "1"]] {
         let described = describe(&topic, "0", more)?;
         let rows = rows(&described.output);
+
         let header = [
             "ProducerId",
             "ProducerEpoch",
@@ -375,10 +416,12 @@ fn describe_producers(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
             "LastSequence",
             "LastTimestamp",
         ];
+
         ensure!(
             rows.first().is_some_and(|row| row.starts_with(&header)),
             "{described:?}"
         );
+
         let producer = rows
             .get(1)
             .with_context(|| format!("no producer in {described:?}"))?;
@@ -387,6 +430,7 @@ fn describe_producers(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
             "{described:?}"
         );
     }
+
     let hanging = [
         "--bootstrap-server",
         bootstrap,
@@ -396,11 +440,13 @@ fn describe_producers(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
         "--partition",
         "0",
     ];
+
     let hanging = tools.succeed("kafka-transactions", &hanging, "")?;
     ensure!(
         rows(&hanging.output).len() == 1,
         "transactions are reported as hanging: {hanging:?}"
     );
+
     Ok(())
 }
 
@@ -410,13 +456,16 @@ fn transactions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()
     let id = format!("{topic}-id");
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 1, &[])?;
+
     let mut settings = ClientConfig::new();
     settings
         .set("bootstrap.servers", bootstrap)
         .set("transactional.id", &id);
+
     let producer: BaseProducer<DefaultProducerContext> = settings.create()?;
     producer.init_transactions(PATIENCE)?;
     producer.begin_transaction()?;
+
     let record = BaseRecord::<(), str>::to(&topic)
         .partition(0)
         .payload("aborted");
@@ -430,6 +479,7 @@ fn transactions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()
         .find(|row| row[0] == id)
         .with_context(|| format!("{id} is not in {listed:?}"))?;
     ensure!(row[1] == "1" && row[3] == "Ongoing", "{listed:?}");
+
     let described = tool(&["describe", "--transactional-id", &id])?;
     let row = rows(&described)
         .into_iter()
@@ -449,16 +499,20 @@ fn transactions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()
             .with_context(|| format!("no producer in {described:?}"))?;
         Ok(row[5].to_owned())
     };
+
     ensure!(
         start_offset()? == "0",
         "the transaction does not start at the first record"
     );
+
     tool(&[&["abort"][..], &partition, &["--start-offset", "0"]].concat())?;
     ensure!(
         start_offset()? == "None",
         "the partition still has a transaction"
     );
+
     observer.send_numbered(&topic, 0, "after", 1)?;
+
     let readable: Vec<String> = observer
         .records(&topic)?
         .into_iter()
@@ -485,6 +539,7 @@ impl Groups {
             other_group: suite.name(&format!("data-{about}-group-other")),
             observer: Observer::new(bootstrap)?,
         };
+
         let observer = &groups.observer;
         for (topic, partitions) in [(&groups.topic, 2), (&groups.other_topic, 1)] {
             observer.create_topic(topic, partitions, &[])?;
@@ -492,6 +547,7 @@ impl Groups {
                 observer.send_numbered(topic, partition, "record", 10)?;
             }
         }
+
         observer.commit(&groups.group, &groups.topic, &[(0, 4, ""), (1, 7, "")])?;
         observer.commit(&groups.other_group, &groups.other_topic, &[(0, 10, "")])?;
         Ok(groups)
@@ -518,6 +574,7 @@ fn list_and_describe_groups(suite: &Suite, tools: &KafkaTools, bootstrap: &str) 
         other_group,
         ..
     } = &groups;
+
     for (arguments, row) in [
         (&["--list"][..], &[group.as_str()][..]),
         (&["--list", "--state"], &[group, "Empty"]),
@@ -534,6 +591,7 @@ fn list_and_describe_groups(suite: &Suite, tools: &KafkaTools, bootstrap: &str) 
             "no {row:?} in {output:?}"
         );
     }
+
     for filter in [["--state", "Stable"], ["--type", "consumer"]] {
         let output = lines(
             tools,
@@ -541,6 +599,7 @@ fn list_and_describe_groups(suite: &Suite, tools: &KafkaTools, bootstrap: &str) 
             GROUPS,
             &[&["--list"][..], &filter].concat(),
         )?;
+
         ensure!(
             !rows(&output)
                 .iter()
@@ -548,6 +607,7 @@ fn list_and_describe_groups(suite: &Suite, tools: &KafkaTools, bootstrap: &str) 
             "{output:?}"
         );
     }
+
     let describe = |arguments: &[&str]| {
         lines(
             tools,
@@ -556,6 +616,7 @@ fn list_and_describe_groups(suite: &Suite, tools: &KafkaTools, bootstrap: &str) 
             &[&["--describe"][..], arguments].concat(),
         )
     };
+
     let positions = describe(&["--all-groups"])?;
     for row in [
         [group, topic, "0", "4", "10", "6", "-", "-", "-"],
@@ -577,24 +638,28 @@ fn list_and_describe_groups(suite: &Suite, tools: &KafkaTools, bootstrap: &str) 
             "no {row:?} in {positions:?}"
         );
     }
+
     let positions = describe(&["--group", group, "--offsets", "--verbose"])?;
     let row = [group, topic, "1", "-", "7", "10", "3", "-", "-", "-"];
     ensure!(
         rows(&positions).contains(&row.to_vec()),
         "no {row:?} in {positions:?}"
     );
+
     let members = said(
         tools,
         bootstrap,
         GROUPS,
         &["--describe", "--group", group, "--members", "--verbose"],
     )?;
+
     ensure!(
         members
             .iter()
             .any(|line| line.contains(&format!("'{group}' has no active members"))),
         "{members:?}"
     );
+
     let states = describe(&["--group", group, "--state"])?;
     let states = rows(&states);
     let row = states
@@ -602,12 +667,14 @@ fn list_and_describe_groups(suite: &Suite, tools: &KafkaTools, bootstrap: &str) 
         .find(|row| row.first() == Some(&group.as_str()))
         .context("no state")?;
     ensure!(row[2..] == ["(1)", "-", "Empty", "0"], "{states:?}");
+
     let missing = describe(&["--group", &format!("not-{group}")])?;
     let said = format!("GroupIdNotFoundException: Group not-{group} not found.");
     ensure!(
         missing.iter().any(|line| line.contains(&said)),
         "{missing:?}"
     );
+
     Ok(())
 }
 
@@ -615,6 +682,7 @@ fn groups_of_all_types(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
     let groups = Groups::prepare(suite, bootstrap, "types")?;
     // A group that only has committed offsets has no protocol.
     let row = vec![groups.group.as_str(), "Classic"];
+
     let filters: [(&[&str], bool); 6] = [
         (&[], true),
         (&["--consumer"], true),
@@ -623,6 +691,7 @@ fn groups_of_all_types(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
         (&["--share"], false),
         (&["--protocol", "consumer"], false),
     ];
+
     for (filter, is_listed) in filters {
         let output = lines(
             tools,
@@ -630,6 +699,7 @@ fn groups_of_all_types(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
             "kafka-groups",
             &[&["--list"][..], filter].concat(),
         )?;
+
         ensure!(
             rows(&output)
                 .first()
@@ -641,6 +711,7 @@ fn groups_of_all_types(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
             "{filter:?}: {output:?}"
         );
     }
+
     Ok(())
 }
 
@@ -653,6 +724,7 @@ fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<(
         other_group,
         ..
     } = &groups;
+
     let reset = |arguments: &[&str]| {
         lines(
             tools,
@@ -661,7 +733,9 @@ fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<(
             &[&["--reset-offsets", "--group", group][..], arguments].concat(),
         )
     };
+
     let one = format!("{topic}:0");
+
     let cases: [(&[&str], i64); 9] = [
         (&["--to-earliest"], 0),
         (&["--to-latest"], 10),
@@ -673,6 +747,7 @@ fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<(
         (&["--to-datetime", "2096-01-01T00:00:00.000"], 10),
         (&["--by-duration", "P1D"], 0),
     ];
+
     for (form, expected) in cases {
         let output = reset(&[&["--topic", &one, "--execute"][..], form].concat())?;
         let offset = expected.to_string();
@@ -680,12 +755,14 @@ fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<(
             rows(&output).contains(&vec![group.as_str(), topic, "0", &offset]),
             "{form:?}: {output:?}"
         );
+
         same(
             "committed",
             &[(0, expected), (1, 7)],
             &groups.committed(topic)?,
         )?;
     }
+
     let exported = reset(&["--all-topics", "--to-offset", "5", "--dry-run", "--export"])?;
     for partition in 0..2 {
         ensure!(
@@ -693,6 +770,7 @@ fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<(
             "{exported:?}"
         );
     }
+
     let file = tempfile::NamedTempFile::new().context("create a file for the tool")?;
     fs::write(file.path(), format!("{topic},0,2\n{other_topic},0,3\n"))?;
     reset(&[
@@ -702,6 +780,7 @@ fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<(
     ])?;
     same("committed", &[(0, 2), (1, 7)], &groups.committed(topic)?)?;
     same("committed", &[(0, 3)], &groups.committed(other_topic)?)?;
+
     let all = [
         "--reset-offsets",
         "--all-groups",
@@ -710,6 +789,7 @@ fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<(
         "--to-earliest",
         "--dry-run",
     ];
+
     let output = lines(tools, bootstrap, GROUPS, &all)?;
     for group in [group, other_group] {
         ensure!(
@@ -717,6 +797,7 @@ fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<(
             "{output:?}"
         );
     }
+
     Ok(())
 }
 
@@ -729,6 +810,7 @@ fn delete_groups_and_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str)
         observer,
         ..
     } = &groups;
+
     let run = |arguments: &[&str]| lines(tools, bootstrap, GROUPS, arguments);
     let deleted = run(&[
         "--delete-offsets",
@@ -737,11 +819,14 @@ fn delete_groups_and_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str)
         "--topic",
         &format!("{topic}:0"),
     ])?;
+
     ensure!(
         rows(&deleted).contains(&vec![topic.as_str(), "0", "Successful"]),
         "{deleted:?}"
     );
+
     same("committed", &[(1, 7)], &groups.committed(topic)?)?;
+
     let unknown = run(&[
         "--delete-offsets",
         "--group",
@@ -749,12 +834,14 @@ fn delete_groups_and_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str)
         "--topic",
         &format!("not-{topic}"),
     ])?;
+
     ensure!(
         unknown
             .iter()
             .any(|line| line.contains("UnknownTopicOrPartitionException")),
         "{unknown:?}"
     );
+
     let missing = format!("not-{group}");
     let nobody = run(&["--delete-offsets", "--group", &missing, "--topic", topic])?;
     ensure!(
@@ -773,15 +860,18 @@ fn delete_groups_and_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str)
         "--group",
         other_group,
     ])?;
+
     let refusal = format!(
         "* Group '{missing}' could not be deleted due to: org.apache.kafka.common.errors.GroupIdNotFoundException: The group id does not exist."
     );
     ensure!(deleted.contains(&refusal), "{deleted:?}");
+
     let left = observer.groups()?;
     ensure!(
         !left.contains_key(group) && !left.contains_key(other_group),
         "{left:?}"
     );
+
     same("committed", &[], &groups.committed(topic)?)
 }
 
@@ -795,6 +885,7 @@ fn groups_and_offsets_in_use_are_not_deleted(
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 1, &[])?;
     observer.send_numbered(&topic, 0, "record", 5)?;
+
     let parameters = [
         ("session_ms", "30000".to_owned()),
         ("heartbeat_ms", "1000".to_owned()),
@@ -811,7 +902,9 @@ fn groups_and_offsets_in_use_are_not_deleted(
         group: &group,
         parameters: &parameters,
     })?;
+
     member.wait_for_lines("received\t", 5, PATIENCE)?;
+
     let run = |arguments: &[&str]| {
         lines(
             tools,
@@ -820,6 +913,7 @@ fn groups_and_offsets_in_use_are_not_deleted(
             &[arguments, &["--group", &group]].concat(),
         )
     };
+
     let deleted = run(&["--delete"])?;
     ensure!(
         deleted
@@ -827,6 +921,7 @@ fn groups_and_offsets_in_use_are_not_deleted(
             .any(|line| line.ends_with("GroupNotEmptyException: The group is not empty.")),
         "{deleted:?}"
     );
+
     let deleted = run(&["--delete-offsets", "--topic", &topic])?;
     ensure!(
         deleted
@@ -834,6 +929,7 @@ fn groups_and_offsets_in_use_are_not_deleted(
             .any(|line| line.contains("GroupSubscribedToTopicException")),
         "{deleted:?}"
     );
+
     let reset = run(&[
         "--reset-offsets",
         "--topic",
@@ -841,10 +937,12 @@ fn groups_and_offsets_in_use_are_not_deleted(
         "--to-earliest",
         "--execute",
     ])?;
+
     let refusal = format!(
         "Error: Assignments can only be reset if the group '{group}' is inactive, but the current state is Stable."
     );
     ensure!(reset.contains(&refusal), "{reset:?}");
+
     member.succeed(PATIENCE)?;
     Ok(())
 }
@@ -853,6 +951,7 @@ fn performance(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
     let topic = suite.name("data-performance");
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 2, &[])?;
+
     let arguments = [
         "--topic",
         &topic,
@@ -863,6 +962,7 @@ fn performance(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
         "--record-size",
         "100",
     ];
+
     let produced = lines(tools, bootstrap, "kafka-producer-perf-test", &arguments)?;
     ensure!(
         produced
@@ -870,8 +970,10 @@ fn performance(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
             .any(|line| line.starts_with("1000 records sent, ")),
         "{produced:?}"
     );
+
     let end = observer.watermarks(&topic, 0)?.1 + observer.watermarks(&topic, 1)?.1;
     ensure!(end == 1000, "the topic has {end} records");
+
     let arguments = [
         "--topic",
         &topic,
@@ -881,12 +983,14 @@ fn performance(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
         "30000",
         "--hide-header",
     ];
+
     let consumed = lines(tools, bootstrap, "kafka-consumer-perf-test", &arguments)?;
     let line = consumed
         .iter()
         .find(|line| line.split(", ").count() == 10)
         .context("no result")?;
     ensure!(line.split(", ").nth(4) == Some("1000"), "{consumed:?}");
+
     let arguments = [
         "--topic",
         &topic,
@@ -897,6 +1001,7 @@ fn performance(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
         "--record-size",
         "20",
     ];
+
     let latency = lines(tools, bootstrap, "kafka-e2e-latency", &arguments)?;
     ensure!(
         latency.iter().any(|line| line.starts_with("Percentiles: ")),
@@ -905,6 +1010,7 @@ fn performance(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
 
     // This tool does not exit on its own.
     let _permit = JvmPermits::acquire(1);
+
     let arguments = [
         "--broker-list",
         bootstrap,
@@ -913,10 +1019,12 @@ fn performance(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
         "--report-interval-ms",
         "500",
     ];
+
     let mut verification = tools.start("kafka-replica-verification", &arguments)?;
     let said = format!("max lag is 0 for partition {topic}-");
     let found = |lines: &[String]| lines.iter().any(|line| line.contains(&said)).then_some(());
     verification.wait_for("a report of kafka-replica-verification", PATIENCE, found)?;
     verification.kill();
+
     Ok(())
 }

@@ -31,6 +31,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             body(&Queue::start()?).map(|()| Completion::Completed)
         })
     };
+
     vec![
         trial(
             "records_are_listed_and_sent_again_with_keys_and_headers",
@@ -76,6 +77,7 @@ fn start(address: &str, line: &str) -> Result<Running> {
         .args(words.next())
         .args(["--bootstrap-server", address])
         .args(words);
+
     Running::start(line, command)
 }
 
@@ -109,6 +111,7 @@ impl Queue {
         )
         .settings(SETTINGS)
         .start()?;
+
         let address = nodes.bootstrap();
         let queue = Self {
             observer: Observer::new(&address)?,
@@ -116,16 +119,19 @@ impl Queue {
             nodes,
         };
         queue.observer.create_topic("jobs", 2, &[])?;
+
         queue.observer.create_topic(
             "dlq.jobs",
             1,
             &[("errors.deadletterqueue.group.enable", "true")],
         )?;
+
         let settings =
             "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs";
         queue.run(&format!(
             "kafka-configs --alter --group workers --add-config {settings}"
         ))?;
+
         Ok(queue)
     }
 
@@ -151,6 +157,7 @@ impl Queue {
             &format!("kafka-console-producer --topic {topic} {options}"),
         )?;
         producer.write(lines)?;
+
         producer.succeed(PATIENCE).map(drop)
     }
 
@@ -169,6 +176,7 @@ impl Queue {
                 headers.replace(';', ";__dlq.errors.")
             )
         };
+
         self.produce(
             "dlq.jobs",
             &letters.into_iter().map(line).collect::<String>(),
@@ -183,6 +191,7 @@ impl Queue {
             r#"{{"version":1,"partitions":[{{"topic":"{topic}","partition":0,"offset":2}}]}}"#
         );
         std::fs::write(&file, offsets)?;
+
         self.run(&format!(
             "kafka-delete-records --offset-json-file {}",
             file.display()
@@ -206,11 +215,13 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
         "jobs",
         "trace=1\tk\tfirst\ntrace=2;empty=-\tk\tsecond\ntrace=3\tk\t-\n",
     )?;
+
     let originals = queue.observer.payloads("jobs")?;
     let partition = i32::from(queue.observer.watermarks("jobs", 0)?.1 == 0);
     queue.run(
         "kafka-console-share-consumer --topic jobs --group workers --reject --max-messages 3",
     )?;
+
     wait_for("three letters", PATIENCE, || {
         queue
             .observer
@@ -218,6 +229,7 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
             .ok()
             .filter(|(_, end)| *end == 3)
     })?;
+
     // A letter that is there twice, one of another group, and a record that is none.
     queue.add_letters("workers", "jobs", [(partition, 0, "-")])?;
     queue.add_letters("others", "jobs", [(partition, 9, "copy")])?;
@@ -226,6 +238,7 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
     queue
         .observer
         .commit("unrelated", "dlq.jobs", &[(0, 0, "")])?;
+
     queue.run(
         "kafka-share-groups --group audit --topic jobs --reset-offsets --to-earliest --execute",
     )?;
@@ -242,6 +255,7 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
             "Nothing was sent",
         ],
     )?;
+
     has(
         &listed.errors,
         &[
@@ -249,12 +263,14 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
             "also reach 2 other groups of the topic jobs: audit, billing.",
         ],
     )?;
+
     has(
         &queue
             .fail(&format!("{RESEND} jobs:{partition}:1 jobs:{partition}:9"))?
             .errors,
         &["has no letter for jobs:"],
     )?;
+
     has(
         &queue.fail("dead-letters --group audit")?.errors,
         &["has no errors.deadletterqueue.topic.name"],
@@ -268,6 +284,7 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
         &queue.run(&format!("{RESEND} jobs:{partition}:1"))?,
         &["Sent 1 record again."],
     )?;
+
     has(
         &queue.run("dead-letters --group workers --all")?,
         &[
@@ -275,12 +292,14 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
             "2 letters waiting, 1 sent",
         ],
     )?;
+
     has(
         &queue.run(RESEND)?,
         &["Sent 2 records again. An earlier command had sent 1 record."],
     )?;
     queue.add_letters("workers", "jobs", [(partition, 1, "-")])?;
     has(&queue.run(RESEND)?, &["Sent 0 records again."])?;
+
     let content = |records: &[dohle_integration_tests::events::Payload]| {
         Vec::from_iter(
             records
@@ -288,12 +307,14 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
                 .map(|it| (it.key.clone(), it.value.clone(), it.headers.clone())),
         )
     };
+
     let expected = [0, 1, 2, 1, 0, 2].map(|at| content(&originals)[at].clone());
     same(
         "the records",
         &expected,
         &content(&queue.observer.payloads("jobs")?),
     )?;
+
     has(
         &queue.run("kafka-console-share-consumer --topic jobs --group workers --max-messages 3")?,
         &["second\nfirst"],
@@ -302,6 +323,7 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
 
 fn batches(queue: &Queue) -> Result<()> {
     queue.run("kafka-configs --alter --topic dlq.jobs --add-config flush.messages=1")?;
+
     for (value, codec) in [("first", "zstd"), ("second", "zstd"), ("third", "lz4")] {
         queue.observer.send(
             "jobs",
@@ -310,7 +332,9 @@ fn batches(queue: &Queue) -> Result<()> {
             &[("compression.type", codec)],
         )?;
     }
+
     queue.add_letters("workers", "jobs", (0..3).map(|offset| (0, offset, "-")))?;
+
     let listed: serde_json::Value =
         serde_json::from_str(&queue.run("dead-letters --group workers --json")?.concat())?;
     let letter = &listed["letters"][2];
@@ -318,6 +342,7 @@ fn batches(queue: &Queue) -> Result<()> {
         letter["offset"] == 2 && letter["record"]["origin"] == "original",
         "{listed:#}"
     );
+
     has(
         &queue.run("dead-letters --group workers --resend --yes")?,
         &["Sent 3 records again."],
@@ -328,6 +353,7 @@ fn batches(queue: &Queue) -> Result<()> {
         .join("jobs-0/00000000000000000000.log");
     let mut dump = Command::new(binary()?);
     dump.args(["kafka-dump-log", "--files"]).arg(segment);
+
     let dumped = Running::start("kafka-dump-log", dump)?
         .succeed(PATIENCE)?
         .output;
@@ -339,12 +365,14 @@ fn batches(queue: &Queue) -> Result<()> {
         &["zstd", "zstd", "lz4"].repeat(2),
         &Vec::from_iter(codecs),
     )?;
+
     ensure!(
         queue
             .observer
             .topic_config("dlq.jobs.resent", "flush.messages")?
             == "1"
     );
+
     Ok(())
 }
 
@@ -353,11 +381,13 @@ fn skipped(queue: &Queue) -> Result<()> {
     queue
         .observer
         .send("jobs", 0, values.map(|value| (None, value.to_owned())), &[])?;
+
     // No compression brings this one below the topic's later limit.
     let noise: String = (0..2000_u64)
         .map(|n| format!("{:x}", n.pow(5) % 65_521))
         .collect();
     queue.observer.send("jobs", 0, [(None, noise)], &[])?;
+
     let letters = [
         (0, 0, "-"),
         (0, 1, "copied"),
@@ -367,10 +397,12 @@ fn skipped(queue: &Queue) -> Result<()> {
         (0, 5, "-"),
         (7, 0, "copy"),
     ];
+
     queue.add_letters("workers", "jobs", letters)?;
     queue.add_letters("workers", "absent", [(0, 0, "copy")])?;
     queue.delete_first_two("jobs")?;
     queue.run("kafka-configs --alter --topic jobs --add-config max.message.bytes=1000")?;
+
     wait_for("the limit", PATIENCE, || {
         queue
             .observer
@@ -386,6 +418,7 @@ fn skipped(queue: &Queue) -> Result<()> {
             "which has no headers.\n  value: copied",
         ],
     )?;
+
     let expected = [
         "Skipped absent:0:0: Its topic or its partition no longer exists.",
         "Skipped jobs:0:0: The record is gone",
@@ -393,6 +426,7 @@ fn skipped(queue: &Queue) -> Result<()> {
         "Skipped jobs:7:0: ",
         "Sent 4 records again. For 2, only the copy without headers was left. Skipped 4 letters.",
     ];
+
     has(&queue.fail(RESEND)?.output, &expected)?;
     same(
         "the values",
@@ -400,6 +434,7 @@ fn skipped(queue: &Queue) -> Result<()> {
         &queue.values(0, 6)?,
     )?;
     queue.run("kafka-configs --alter --topic jobs --delete-config max.message.bytes")?;
+
     wait_for("no limit", PATIENCE, || {
         queue
             .observer
@@ -407,6 +442,7 @@ fn skipped(queue: &Queue) -> Result<()> {
             .ok()
             .filter(|it| it != "1000")
     })?;
+
     has(
         &queue.run(&format!("{RESEND} jobs:0:5"))?,
         &["Sent 1 record again."],
@@ -420,6 +456,7 @@ fn offset_used_again(queue: &Queue) -> Result<()> {
     queue.add_letters("workers", "jobs", [(0, 0, "-")])?;
     has(&queue.run(RESEND)?, &["Sent 1 record again."])?;
     queue.observer.delete_topic("jobs")?;
+
     wait_for("the deletion", PATIENCE, || {
         queue
             .observer
@@ -427,12 +464,15 @@ fn offset_used_again(queue: &Queue) -> Result<()> {
             .ok()
             .filter(|it| !it.contains_key("jobs"))
     })?;
+
     queue.observer.create_topic("jobs", 1, &[])?;
     queue.produce("jobs", "a=b\t-\tnew\n")?;
+
     for summary in ["Sent 1 record again.", "Sent 0 records again."] {
         queue.add_letters("workers", "jobs", [(0, 0, "-")])?;
         has(&queue.run(RESEND)?, &[summary])?;
     }
+
     same("the values", &["new".to_owned()], &queue.values(0, 1)?)
 }
 
@@ -442,23 +482,28 @@ fn forgetful_journal(queue: &Queue) -> Result<()> {
         1,
         &[("cleanup.policy", "compact,delete")],
     )?;
+
     queue.observer.send(
         "jobs",
         0,
         ["first", "second"].map(|value| (None, value.to_owned())),
         &[],
     )?;
+
     queue.add_letters("workers", "jobs", [(0, 0, "-"), (0, 1, "-")])?;
+
     let sent = start(&queue.address, &format!("{RESEND} jobs:0:0"))?.succeed(PATIENCE)?;
     has(
         &sent.errors,
         &["forgets which records were sent, unless it gets cleanup.policy=delete,retention.ms=-1."],
     )?;
+
     queue.delete_first_two("dlq.jobs.resent")?;
     has(
         &queue.run("dead-letters --group workers")?,
         &["jobs:0:0  perhaps sent"],
     )?;
+
     has(
         &queue.fail(RESEND)?.output,
         &[
@@ -466,6 +511,7 @@ fn forgetful_journal(queue: &Queue) -> Result<()> {
             "Skipped 2 letters.",
         ],
     )?;
+
     has(
         &queue.run(&format!("{RESEND} --include-uncertain jobs:0:1"))?,
         &["Sent 1 record again."],
@@ -474,6 +520,7 @@ fn forgetful_journal(queue: &Queue) -> Result<()> {
         &queue.fail(RESEND)?.output,
         &["An earlier command had sent 1 record. Skipped 1 letter."],
     )?;
+
     same(
         "the values",
         &["first", "second"].map(str::to_owned),
@@ -487,6 +534,7 @@ fn warnings(queue: &Queue) -> Result<()> {
         .set("transactional.id", "one")
         .create()?;
     producer.init_transactions(PATIENCE)?;
+
     // Each marker takes an offset, and the last transaction stays open.
     for commits in [Some(true), Some(false), None] {
         producer.begin_transaction()?;
@@ -494,28 +542,33 @@ fn warnings(queue: &Queue) -> Result<()> {
             .send(BaseRecord::to("jobs").partition(0).key("k").payload("job"))
             .map_err(|(error, _)| error)?;
         producer.flush(PATIENCE)?;
+
         match commits {
             Some(true) => producer.commit_transaction(PATIENCE)?,
             Some(false) => producer.abort_transaction(PATIENCE)?,
             None => {}
         }
     }
+
     queue
         .observer
         .create_topic("prices", 1, &[("cleanup.policy", "compact")])?;
     queue.add_letters("workers", "jobs", [0, 2, 4].map(|offset| (0, offset, "-")))?;
     queue.add_letters("workers", "prices", [(0, 0, "copy")])?;
+
     let warned = |line| {
         start(&queue.address, line)?
             .succeed(PATIENCE)
             .map(|finished| finished.errors)
     };
+
     let expected = [
         "prices is compacted",
         "2 records whose transaction was aborted",
         "beginning with jobs:0:2.",
     ];
     has(&warned("dead-letters --group workers --resend")?, &expected)?;
+
     same(
         "the warnings",
         &[],
@@ -530,10 +583,12 @@ fn dated_ahead(queue: &Queue) -> Result<()> {
         .create_topic("plans", 1, &[("message.timestamp.after.max.ms", &no_limit)])?;
     queue.observer.send_at("plans", 0, "ahead", &[1 << 43])?;
     queue.add_letters("workers", "plans", [(0, 0, "-")])?;
+
     has(
         &queue.run("dead-letters --group workers")?,
         &["dated after its letter", "value: ahead"],
     )?;
+
     has(
         &queue.fail(RESEND)?.output,
         &[
@@ -541,17 +596,20 @@ fn dated_ahead(queue: &Queue) -> Result<()> {
             "--include-uncertain",
         ],
     )?;
+
     for summary in ["Sent 1 record again.", "Sent 0 records again."] {
         has(
             &queue.run(&format!("{RESEND} --include-uncertain"))?,
             &[summary],
         )?;
     }
+
     Ok(())
 }
 
 fn once(queue: &Queue) -> Result<()> {
     const COUNT: i64 = 1500;
+
     let mut jobs = Vec::new();
     for partition in 0..2 {
         jobs.push(
@@ -559,16 +617,20 @@ fn once(queue: &Queue) -> Result<()> {
                 .observer
                 .send_numbered("jobs", partition, "job", COUNT as usize)?,
         );
+
         queue.add_letters(
             "workers",
             "jobs",
             (0..COUNT).map(|offset| (partition, offset, "-")),
         )?;
     }
+
     // A command has announced a batch that has arrived, and one that it has never sent.
     queue.run(&format!("{RESEND} jobs:0:0"))?;
+
     let announcement = queue.observer.records("dlq.jobs.resent")?.remove(0).value;
     queue.observer.delete_topic("dlq.jobs.resent")?;
+
     wait_for("the deletion", PATIENCE, || {
         queue
             .observer
@@ -576,11 +638,13 @@ fn once(queue: &Queue) -> Result<()> {
             .ok()
             .filter(|it| !it.contains_key("dlq.jobs.resent"))
     })?;
+
     queue.observer.create_topic("dlq.jobs.resent", 1, &[])?;
     queue.produce(
         "dlq.jobs.resent",
         &format!("a=b\tworkers\t{announcement}\na=b\tworkers\tsending 999999 jobs 0 {COUNT} 1 2\n"),
     )?;
+
     has(
         &queue.run("dead-letters --group workers jobs:0:0 jobs:0:2")?,
         &["jobs:0:0  being sent", "jobs:0:2  being sent"],
@@ -596,18 +660,21 @@ fn once(queue: &Queue) -> Result<()> {
             .watermarks("dlq.jobs.resent", 0)
             .map(|(_, end)| end)
     };
+
     for _ in 0..5 {
         let before = entries()?;
         let mut command = start(&queue.address, RESEND)?;
         while entries()? == before && command.is_running() {}
         command.kill();
     }
+
     let rivals = (0..3)
         .map(|_| start(&queue.address, RESEND))
         .collect::<Result<Vec<_>>>()?;
     rivals
         .into_iter()
         .try_for_each(|rival| rival.succeed(PATIENCE).map(drop))?;
+
     for (partition, jobs) in (0..).zip(jobs) {
         let mut expected = Vec::from_iter(jobs.into_iter().map(|it| it.value));
         let mut found = queue.values(partition, COUNT)?;
@@ -615,6 +682,7 @@ fn once(queue: &Queue) -> Result<()> {
         found.sort();
         same("the records that were sent again", &expected, &found)?;
     }
+
     Ok(())
 }
 
@@ -628,6 +696,7 @@ fn offline() -> Result<()> {
         "kafka-topics --create --topic dlq.jobs --replica-assignment 2",
     )?;
     nodes[2].stop()?;
+
     let finished = start(
         &address,
         "dead-letters --group workers --dead-letter-topic dlq.jobs",
@@ -637,6 +706,7 @@ fn offline() -> Result<()> {
         !finished.status.success(),
         "the command has succeeded: {finished:?}"
     );
+
     has(
         &[finished.text()],
         &["The partition dlq.jobs-0 has no leader."],

@@ -59,11 +59,13 @@ fn compare() -> Result<()> {
         &["-B", &script.to_string_lossy(), &seed, &SCHEMAS.to_string()],
     )?;
     ensure!(lines.lines().count() >= 2 * SCHEMAS, "samples are missing");
+
     for line in lines.lines() {
         let sample: Sample = serde_json::from_str(line)?;
         check(&sample)
             .with_context(|| format!("seed {seed}, with the schema\n{}", sample.schema))?;
     }
+
     Ok(())
 }
 
@@ -73,6 +75,7 @@ fn check(sample: &Sample) -> Result<()> {
     } else {
         SchemaType::Protobuf
     };
+
     let references: Vec<_> = sample
         .references
         .iter()
@@ -95,22 +98,26 @@ fn check(sample: &Sample) -> Result<()> {
             value: Some(&value),
             headers: &[],
         };
+
         let decoded = decode(
             payload,
             Some(Format::SchemaRegistry),
             SchemaLookup::Found(&schema),
             usize::MAX,
         );
+
         let decoded = decoded.context("the value is null")?;
         ensure!(
             decoded.is_json && decoded.problem.is_none(),
             "{bytes} is decoded as {decoded:?}"
         );
+
         let found = serde_json::from_str(&decoded.text)?;
         if let Some(difference) = difference(json, &found) {
             anyhow::bail!("{bytes} differs at {difference}");
         }
     }
+
     Ok(())
 }
 

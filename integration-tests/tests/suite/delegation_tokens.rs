@@ -47,6 +47,7 @@ fn login(nodes: &Nodes, name: &str, mechanism: &str, module: &str) -> Result<Str
             "security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config={module};"
         ),
     )?;
+
     Ok(format!(
         "--bootstrap-server {} --command-config {}",
         nodes[2].address(),
@@ -71,6 +72,7 @@ fn expect(line: &str, succeeds: bool, expected: &str) -> Result<String> {
         finished.status.success() == succeeds && text.contains(expected),
         "{line}: {text}"
     );
+
     Ok(text)
 }
 
@@ -81,12 +83,14 @@ fn play(tools: &KafkaTools, nodes: &Nodes) -> Result<()> {
         "PLAIN",
         &format!("{PLAIN} username=alice password=a"),
     )?;
+
     let bob = login(
         nodes,
         "bob",
         "PLAIN",
         &format!("{PLAIN} username=bob password=b"),
     )?;
+
     let create = "--create --max-life-time-period -1 --renewer-principal User:carol --renewer-principal User:dave";
     let created = expect(
         &format!("{TOOL} {alice} {create}"),
@@ -99,12 +103,14 @@ fn play(tools: &KafkaTools, nodes: &Nodes) -> Result<()> {
             .find(|line| line.contains("User:alice"))
             .context("no row")?,
     );
+
     let id = row[0];
     let hmac = row[1];
 
     let describe = format!("{alice} --describe --owner-principal User:carol");
     let of_kafka = tools.succeed(TOOL, &words(&describe), "")?.output;
     let own = ours(&format!("{TOOL} {describe}"))?.output;
+
     // Java prints local times.
     let without_dates = |lines: &[String]| -> Vec<String> {
         lines
@@ -112,10 +118,12 @@ fn play(tools: &KafkaTools, nodes: &Nodes) -> Result<()> {
             .filter_map(|line| line.split(" 20").next().map(str::to_owned))
             .collect()
     };
+
     ensure!(
         without_dates(&own) == without_dates(&of_kafka) && own.concat().contains(hmac),
         "{own:?}, {of_kafka:?}"
     );
+
     expect(&format!("{TOOL} {alice} --describe"), true, id)?;
 
     let module = format!("{SCRAM} username=\"{id}\" password=\"{hmac}\" tokenauth=true");
@@ -125,6 +133,7 @@ fn play(tools: &KafkaTools, nodes: &Nodes) -> Result<()> {
         &words(&format!("{holder} --create --topic of-the-job")),
         "",
     )?;
+
     expect(&format!("kafka-topics {holder} --list"), true, "of-the-job")?;
     expect(
         &format!("{TOOL} {holder} {create}"),
@@ -138,21 +147,25 @@ fn play(tools: &KafkaTools, nodes: &Nodes) -> Result<()> {
         false,
         "DelegationTokenOwnerMismatchException",
     )?;
+
     expect(
         &format!("{TOOL} {alice} {renew}"),
         true,
         "Completed renew operation. New expiry date : 20",
     )?;
+
     expect(
         &format!("{TOOL} {alice} --expire --expiry-time-period -1 --hmac {hmac}"),
         true,
         "Completed expire",
     )?;
+
     expect(
         &format!("kafka-topics {holder} --list"),
         false,
         "invalid credentials",
     )?;
+
     ensure!(
         !nodes
             .iter()
@@ -160,5 +173,6 @@ fn play(tools: &KafkaTools, nodes: &Nodes) -> Result<()> {
             .any(|line| line.contains(hmac)),
         "a password is logged"
     );
+
     Ok(())
 }

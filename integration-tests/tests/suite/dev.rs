@@ -39,6 +39,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             fallbacks_for_other_systems_serve_records,
         ),
     ];
+
     let trial = |(name, test): (&str, Test)| {
         trial_with_brokers(format!("dev::{name}"), move || {
             test(TempDir::with_prefix("dohle-test-")?.path()).map(|()| Completion::Completed)
@@ -55,6 +56,7 @@ fn shell(folder: &Path, line: &str) -> Result<Command> {
         .arg(binary()?)
         .env("TMPDIR", folder)
         .current_dir(folder);
+
     Ok(command)
 }
 
@@ -127,6 +129,7 @@ fn topics_are_ready_and_variables_are_ignored(folder: &Path) -> Result<()> {
     for (name, partitions) in [("orders", 3), ("users", 1)] {
         ensure!(topics.get(name) == Some(&partitions), "{topics:?}");
     }
+
     for name in [
         "__consumer_offsets",
         "__transaction_state",
@@ -138,11 +141,14 @@ fn topics_are_ready_and_variables_are_ignored(folder: &Path) -> Result<()> {
             "{name} lacks a leader"
         );
     }
+
     ensure!(observer.topic_config("users", "cleanup.policy")? == "compact");
     ensure!(observer.topic_config("users", "retention.ms")? == "12345678");
+
     // As an application does that is written for production.
     observer.create_replicated_topic("own", 1, 3, &[("min.insync.replicas", "2")])?;
     observer.send_numbered("own", 0, "order", 1)?;
+
     let said = dev.stop()?.text();
     for name in ["orders", "own"] {
         ensure!(
@@ -150,7 +156,9 @@ fn topics_are_ready_and_variables_are_ignored(folder: &Path) -> Result<()> {
             "{said}"
         );
     }
+
     ensure!(is_empty(folder), "the temporary folder is left");
+
     Ok(())
 }
 
@@ -162,6 +170,7 @@ fn exit_status_is_passed_on(folder: &Path) -> Result<()> {
         "{}",
         listed.text()
     );
+
     for (command, expected) in [
         ("sh -c 'exit 42'", 42),
         ("sh -c 'kill -9 $$'", 137),
@@ -175,17 +184,20 @@ fn exit_status_is_passed_on(folder: &Path) -> Result<()> {
             finished.text()
         );
     }
+
     let dev = Dev::start(
         folder,
         "-- sh -c 'trap \"exit 3\" TERM; echo waiting; while :; do sleep 0.1; done'",
     )?;
     dev.process.wait_for_line("waiting", PATIENCE)?;
     dev.process.terminate();
+
     ensure!(
         dev.process.finish(PATIENCE)?.status.code() == Some(3),
         "the command has not received SIGTERM"
     );
     ensure!(is_empty(folder), "a temporary folder is left");
+
     Ok(())
 }
 
@@ -196,9 +208,11 @@ fn records_survive_killed_and_frozen_nodes(folder: &Path) -> Result<()> {
     )?;
     let observer = dev.observer()?;
     observer.send_numbered("orders", 0, "before", 1)?;
+
     for action in ["kill", "freeze"] {
         let leader = observer.leaders("orders")?[0];
         dev.control(action, leader)?;
+
         let others = dev.addresses["nodes"]
             .as_array()
             .context("no nodes")?
@@ -210,22 +224,27 @@ fn records_survive_killed_and_frozen_nodes(folder: &Path) -> Result<()> {
                 .collect::<Vec<_>>()
                 .join(","),
         )?;
+
         wait_for("another leader", PATIENCE, || {
             witness
                 .leaders("orders")
                 .ok()
                 .filter(|it| ![leader, -1].contains(&it[0]))
         })?;
+
         witness.send_numbered("orders", 0, action, 1)?;
         dev.control("start", leader)?;
     }
+
     ensure!(
         observer.records("orders")?.len() == 3,
         "three records were acknowledged"
     );
+
     for action in ["kill", "start"] {
         (1..=3).try_for_each(|node| dev.control(action, node))?;
     }
+
     let address = dev.addresses["bootstrap_servers"]
         .as_str()
         .context("no address")?;
@@ -237,6 +256,7 @@ fn records_survive_killed_and_frozen_nodes(folder: &Path) -> Result<()> {
         "--bootstrap-server",
         address,
     ]);
+
     let short = Running::start("kafka-topics", describe)?
         .succeed(PATIENCE)?
         .output;
@@ -248,6 +268,7 @@ fn records_survive_killed_and_frozen_nodes(folder: &Path) -> Result<()> {
         dev.control("kill", 4)
             .is_err_and(|error| error.to_string().contains("there is no node 4"))
     );
+
     dev.stop().map(drop)
 }
 
@@ -263,6 +284,7 @@ fn nothing_outlives_a_kill(folder: &Path) -> Result<()> {
         let dev = Dev::start_with(shell(folder, line)?)?;
         dev.control("freeze", 2)?;
         dev.process.signal(Signal::KILL);
+
         for node in dev.addresses["nodes"].as_array().context("no nodes")? {
             // A process that nobody has waited for has no command line any more.
             let has_ended = || {
@@ -274,15 +296,18 @@ fn nothing_outlives_a_kill(folder: &Path) -> Result<()> {
                 has_ended().then_some(())
             })?;
         }
+
         wait_for("the removal of the folder", PATIENCE, || {
             is_empty(folder).then_some(())
         })?;
     }
+
     Ok(())
 }
 
 fn named_folder_is_kept(folder: &Path) -> Result<()> {
     fs::write(folder.join("notes"), "mine")?;
+
     let dev = Dev::start(folder, "--data . --nodes 3 --topic orders")?;
     dev.observer()?.send_numbered("orders", 0, "order", 2)?;
     ensure!(
@@ -290,18 +315,21 @@ fn named_folder_is_kept(folder: &Path) -> Result<()> {
             .text()
             .contains("another dohle dev uses")
     );
+
     dev.stop()?;
     ensure!(
         run(folder, "--data . --nodes 1 -- true")?
             .text()
             .contains("was made with --nodes 3")
     );
+
     // All ports are different now.
     let dev = Dev::start(folder, "--data . --topic orders")?;
     ensure!(
         dev.observer()?.records("orders")?.len() == 2,
         "two records were acknowledged"
     );
+
     dev.stop()?;
     fs::remove_dir_all(folder.join("node-2"))?;
     ensure!(
@@ -309,6 +337,7 @@ fn named_folder_is_kept(folder: &Path) -> Result<()> {
             .text()
             .contains("node-2 is missing")
     );
+
     fs::create_dir(folder.join("node-2"))?;
     ensure!(
         run(folder, "--data . -- true")?
@@ -316,6 +345,7 @@ fn named_folder_is_kept(folder: &Path) -> Result<()> {
             .contains("node-2 is missing, or has lost its files")
     );
     ensure!(fs::read(folder.join("notes"))? == b"mine");
+
     Ok(())
 }
 
@@ -344,7 +374,9 @@ fn mistakes_are_named(folder: &Path) -> Result<()> {
             finished.text()
         );
     }
+
     ensure!(is_empty(folder), "a temporary folder is left");
+
     Ok(())
 }
 
@@ -355,9 +387,11 @@ fn fallbacks_for_other_systems_serve_records(folder: &Path) -> Result<()> {
         "DOHLE_PORTABLE=1 exec \"$0\" dev --port 0 --json --nodes 2 --topic orders",
     )?)?;
     let observer = dev.observer()?;
+
     // Linux would send so many from the file.
     observer.send_numbered("orders", 0, &"x".repeat(10_000), 100)?;
     ensure!(observer.records("orders")?.len() == 100);
+
     dev.control("freeze", 2)?;
     dev.process.signal(Signal::KILL);
     wait_for(

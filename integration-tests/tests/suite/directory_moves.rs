@@ -71,6 +71,7 @@ impl<'a> Moving<'a> {
             "group.min.session.timeout.ms=1000",
         ];
         let broker = Broker::start(BrokerOptions::with(&[&log_dirs, quick[0], quick[1]]))?;
+
         Ok(Self {
             tools,
             broker,
@@ -86,6 +87,7 @@ impl<'a> Moving<'a> {
             is_in(&one) != is_in(&two),
             "the partition is in both directories, or in none"
         );
+
         Ok(if is_in(&one) { [one, two] } else { [two, one] })
     }
 
@@ -106,16 +108,19 @@ impl<'a> Moving<'a> {
             &file,
             json!({"version": 1, "partitions": moves}).to_string(),
         )?;
+
         let file = file.display().to_string();
         let executed = self.run(
             TOOL,
             &[&["--reassignment-json-file", &file, "--execute"][..], more].concat(),
         )?;
+
         let started = format!(
             "Successfully started moving log directory to {}",
             target.display()
         );
         ensure!(executed.contains(&started), "{executed}");
+
         Ok((file, target))
     }
 
@@ -145,6 +150,7 @@ impl<'a> Moving<'a> {
         let verified = self.verify(&file)?;
         let continues = format!("Reassignment of replica {PARTITION}-1 is still in progress.");
         ensure!(verified.contains(&continues), "{verified}");
+
         let described = self.run(
             "kafka-log-dirs",
             &["--describe", "--topic-list", "idempotent"],
@@ -157,6 +163,7 @@ impl<'a> Moving<'a> {
         let directories = described["brokers"][0]["logDirs"]
             .as_array()
             .context("no directories")?;
+
         let in_target = directories
             .iter()
             .find(|directory| directory["logDir"] == json!(target));
@@ -171,8 +178,10 @@ impl<'a> Moving<'a> {
             future["partition"] == PARTITION && future["offsetLag"].as_i64() > Some(0),
             "{described}"
         );
+
         self.broker.kill();
         self.broker.start_again()?;
+
         self.run(
             "kafka-configs",
             &[
@@ -185,10 +194,13 @@ impl<'a> Moving<'a> {
                 "replica.alter.log.dirs.io.max.bytes.per.second",
             ],
         )?;
+
         self.wait_until_moved(&target)?;
+
         let verified = self.verify(&file)?;
         let completed = format!("Reassignment of replica {PARTITION}-1 completed successfully.");
         ensure!(verified.contains(&completed), "{verified}");
+
         Ok(())
     }
 }
@@ -213,6 +225,7 @@ impl Brokers for Moving<'_> {
         } else {
             self.move_through_a_kill()?;
         }
+
         carries_on()
     }
 }

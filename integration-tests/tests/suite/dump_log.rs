@@ -40,8 +40,10 @@ pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
 fn dump_log(tools: &KafkaTools) -> Result<()> {
     let mut broker = Broker::start(BrokerOptions::default())?;
     let observer = Observer::new(&broker.bootstrap())?;
+
     // The smallest segment size that Kafka allows, so that there are several segments.
     observer.create_topic(TOPIC, 1, &[("segment.bytes", "1048576")])?;
+
     for codec in CODECS {
         let records = (0..RECORDS_PER_CODEC)
             .map(|number| (Some(format!("key-{number}")), text(codec, number)));
@@ -52,8 +54,10 @@ fn dump_log(tools: &KafkaTools) -> Result<()> {
             &[("compression.codec", codec), ("batch.num.messages", "100")],
         )?;
     }
+
     observer.commit(GROUP, TOPIC, &[(0, 7, "seven")])?;
     broker.stop()?;
+
     // A restart begins a new leader epoch.
     broker.start_again()?;
     Observer::new(&broker.bootstrap())?.send_numbered(TOPIC, 0, "later", 10)?;
@@ -64,6 +68,7 @@ fn dump_log(tools: &KafkaTools) -> Result<()> {
     indexes(tools, &folder)?;
     snapshots(tools, &folder)?;
     leader_epochs(&folder, &batches)?;
+
     committed_offsets(tools, &broker.data())
 }
 
@@ -73,6 +78,7 @@ type Batch = BTreeMap<String, String>;
 fn logs(tools: &KafkaTools, folder: &Path) -> Result<Vec<Batch>> {
     let files = files(folder, "log")?;
     ensure!(files.len() >= 3, "expected several segments: {files:?}");
+
     let dump = run(tools, &["--deep-iteration", "--print-data-log"], &files)?;
     let records: Vec<&String> = dump
         .output
@@ -84,12 +90,14 @@ fn logs(tools: &KafkaTools, folder: &Path) -> Result<Vec<Batch>> {
         "the tool shows {} records",
         records.len()
     );
+
     for (offset, line) in records.iter().enumerate() {
         ensure!(
             line.starts_with(&format!("| offset: {offset} ")),
             "expected offset {offset}: {line}"
         );
     }
+
     ensure!(
         records[0].contains("key: key-0 payload: none-0-"),
         "{}",
@@ -102,12 +110,14 @@ fn logs(tools: &KafkaTools, folder: &Path) -> Result<Vec<Batch>> {
         .filter(|line| line.starts_with("baseOffset: "))
         .map(|line| fields(line))
         .collect();
+
     for codec in CODECS {
         ensure!(
             batches.iter().any(|batch| batch["compresscodec"] == codec),
             "no batch is compressed with {codec}"
         );
     }
+
     for batch in &batches {
         let is_idempotent = batch["producerId"] != "-1"
             && batch["producerEpoch"] == "0"
@@ -117,6 +127,7 @@ fn logs(tools: &KafkaTools, folder: &Path) -> Result<Vec<Batch>> {
             "{batch:?}"
         );
     }
+
     Ok(batches)
 }
 
@@ -127,6 +138,7 @@ fn indexes(tools: &KafkaTools, folder: &Path) -> Result<()> {
             files.len() == self::files(folder, "log")?.len(),
             "the number of {extension} files differs from the number of segments: {files:?}"
         );
+
         let dump = run(tools, &[], &files)?;
         let entries = dump
             .output
@@ -138,6 +150,7 @@ fn indexes(tools: &KafkaTools, folder: &Path) -> Result<()> {
             "{entries} entries in {} {extension} files",
             files.len()
         );
+
         let checked = run(tools, &["--index-sanity-check"], &files)?;
         let passed = checked
             .output
@@ -145,8 +158,10 @@ fn indexes(tools: &KafkaTools, folder: &Path) -> Result<()> {
             .filter(|line| line.ends_with(" passed sanity check."))
             .count();
         ensure!(passed == files.len(), "{checked:?}");
+
         run(tools, &["--verify-index-only"], &files)?;
     }
+
     Ok(())
 }
 
@@ -158,6 +173,7 @@ fn snapshots(tools: &KafkaTools, folder: &Path) -> Result<()> {
         last.ends_with(format!("{end:020}.snapshot")),
         "no snapshot at the end of the log: {files:?}"
     );
+
     let dump = run(tools, &[], &[last])?;
     let producers: Vec<Batch> = dump
         .output
@@ -165,16 +181,19 @@ fn snapshots(tools: &KafkaTools, folder: &Path) -> Result<()> {
         .filter(|line| line.starts_with("producerId: "))
         .map(|line| fields(line))
         .collect();
+
     ensure!(
         producers.len() == CODECS.len() + 1,
         "a producer is missing: {dump:?}"
     );
+
     for producer in producers {
         ensure!(
             producer["producerEpoch"] == "0" && producer["coordinatorEpoch"] == "-1",
             "{producer:?}"
         );
     }
+
     Ok(())
 }
 
@@ -182,6 +201,7 @@ fn snapshots(tools: &KafkaTools, folder: &Path) -> Result<()> {
 fn leader_epochs(folder: &Path, batches: &[Batch]) -> Result<()> {
     let path = folder.join("leader-epoch-checkpoint");
     let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+
     let mut expected: Vec<String> = Vec::new();
     let mut last_epoch = None;
     for batch in batches {
@@ -191,6 +211,7 @@ fn leader_epochs(folder: &Path, batches: &[Batch]) -> Result<()> {
             last_epoch = Some(epoch);
         }
     }
+
     let lines: Vec<String> = text.lines().map(str::to_owned).collect();
     let head = ["0".to_owned(), expected.len().to_string()];
     same(
@@ -208,8 +229,10 @@ fn committed_offsets(tools: &KafkaTools, data: &Path) -> Result<()> {
             "log",
         )?);
     }
+
     logs.retain(|path| path.metadata().is_ok_and(|metadata| metadata.len() > 0));
     ensure!(!logs.is_empty(), "__consumer_offsets is empty");
+
     let dump = run(tools, &["--offsets-decoder"], &logs)?;
     let key = format!(
         r#"key: {{"type":"1","data":{{"group":"{GROUP}","topic":"{TOPIC}","partition":0}}}}"#
@@ -223,6 +246,7 @@ fn committed_offsets(tools: &KafkaTools, data: &Path) -> Result<()> {
         commit.contains(r#""offset":7,"#) && commit.contains(r#""metadata":"seven""#),
         "{commit}"
     );
+
     Ok(())
 }
 
@@ -242,11 +266,13 @@ fn run(tools: &KafkaTools, options: &[&str], files: &[impl AsRef<Path>]) -> Resu
         .filter(is_complaint)
         .filter(|line| !line.trim_start().starts_with("-1 is followed by "))
         .collect();
+
     ensure!(
         complaints.is_empty(),
         "kafka-dump-log {options:?} --files {} reports errors: {complaints:#?}",
         files.join(",")
     );
+
     Ok(finished)
 }
 
@@ -260,6 +286,7 @@ fn files(folder: &Path, extension: &str) -> Result<Vec<PathBuf>> {
             files.push(path);
         }
     }
+
     files.sort();
     Ok(files)
 }
@@ -286,5 +313,6 @@ fn text(codec: &str, number: usize) -> String {
         state ^= state << 17;
         text.push_str(&format!("{state:016x}"));
     }
+
     text
 }

@@ -30,12 +30,14 @@ fn run(family: &Family) -> Result<Completion> {
     if let Err(missing) = family.prepare()? {
         return skip(&missing);
     }
+
     let _port = PORT_9092.lock().unwrap_or_else(PoisonError::into_inner);
     let _permit = family.permits(1);
     let broker = Broker::start(BrokerOptions {
         without_options: true,
         ..BrokerOptions::default()
     })?;
+
     let example = family
         .start_example()?
         .context("the family has the example")?;
@@ -44,5 +46,6 @@ fn run(family: &Family) -> Result<Completion> {
         lines.iter().any(|line| line == said).then_some(())
     });
     outcome.with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))?;
+
     Ok(Completion::Completed)
 }

@@ -33,6 +33,7 @@ pub(crate) fn produce_after_expiry(family: &Family, login: Option<Login>) -> Res
         login,
         ..BrokerOptions::with(&QUICK_EXPIRY)
     })?;
+
     play(&broker, family)
         .with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))
 }
@@ -40,6 +41,7 @@ pub(crate) fn produce_after_expiry(family: &Family, login: Option<Login>) -> Res
 fn play(broker: &Broker, family: &Family) -> Result<()> {
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic(TOPIC, 2, &[])?;
+
     let driver = broker
         .access()
         .start(family, "produce-as-told", (TOPIC, "unused"), &[])?;
@@ -57,11 +59,14 @@ fn play(broker: &Broker, family: &Family) -> Result<()> {
             Instant::now() < end,
             "partition {QUIET} does not forget the producer"
         );
+
         is_remembered = knows_a_producer(broker, QUIET)?;
+
         // This follows the query, which may be slow, so that the busy partition still knows the producer in the end.
         producer.send(&[(&format!("meanwhile-{}", producer.sent.len()), &[BUSY])])?;
         producer.wait_until_stored(&observer, BUSY)?;
     }
+
     producer.send(&[("together", &[BUSY, QUIET]), ("behind", &[BUSY])])?;
 
     let Producer { driver, sent } = producer;
@@ -72,11 +77,13 @@ fn play(broker: &Broker, family: &Family) -> Result<()> {
         &sent,
         &by_partition(observer.records(TOPIC)?),
     )?;
+
     same(
         "records sent and records acknowledged",
         &sent,
         &by_partition(acknowledged),
     )?;
+
     // A client without idempotence, or one that began anew by itself, would pass without meeting the case.
     let batches = batches(&broker.data().join(format!("{TOPIC}-{QUIET}")))?;
     let sequences: Vec<i32> = batches.iter().map(|batch| batch.base_sequence).collect();
@@ -108,9 +115,11 @@ impl Producer {
                     value: value.clone(),
                 });
             }
+
             let partitions: Vec<String> = partitions.iter().map(ToString::to_string).collect();
             lines.push(format!("{value} {}\n", partitions.join(" ")));
         }
+
         self.driver
             .write(&lines.concat())
             .with_context(|| self.driver.last_words())
@@ -131,6 +140,7 @@ impl Producer {
                 Err(error) => Some(Err(error)),
             }
         });
+
         stored.with_context(|| self.driver.last_words())?
     }
 }
@@ -144,6 +154,7 @@ fn knows_a_producer(broker: &Broker, partition: i32) -> Result<bool> {
         &binary()?.to_string_lossy(),
         &call.split(' ').collect::<Vec<_>>(),
     )?;
+
     // The first line has the names of the columns.
     Ok(table.lines().count() > 1)
 }

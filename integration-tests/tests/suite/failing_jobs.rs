@@ -35,6 +35,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         let suite = Arc::clone(suite);
         trial_with_brokers(format!("failing_jobs::{name}"), move || run(&suite, body))
     };
+
     vec![
         trial(
             "only_those_that_always_fail_become_letters_through_kills",
@@ -52,15 +53,18 @@ fn run(suite: &Suite, body: fn(&mut Nodes, &[Family]) -> Result<()>) -> Result<C
         .filter(|it| FAMILIES.contains(&it.name()))
         .cloned()
         .collect();
+
     ensure!(
         families.len() == FAMILIES.len(),
         "one of {FAMILIES:?} is unknown"
     );
+
     for family in &families {
         if let Err(missing) = family.prepare()? {
             return skip(&missing);
         }
     }
+
     let _permits: Vec<_> = families.iter().map(|family| family.permits(1)).collect();
     let mut nodes = sample_cluster()?.settings(PROPERTIES).start()?;
     let address = nodes.bootstrap();
@@ -70,6 +74,7 @@ fn run(suite: &Suite, body: fn(&mut Nodes, &[Family]) -> Result<()>) -> Result<C
         1,
         &[("errors.deadletterqueue.group.enable", "true")],
     )?;
+
     body(&mut nodes, &families)
         .with_context(|| format!("the logs end with:\n{}", nodes.last_words()))?;
     Ok(Completion::Completed)
@@ -82,6 +87,7 @@ fn job_count(default: usize) -> Result<usize> {
 /// Creates a topic, and configures the group of the same name.
 fn prepare(observer: &Observer, address: &str, name: &str, settings: &str) -> Result<()> {
     observer.create_topic(name, PARTITIONS, &[])?;
+
     let common = format!(
         "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name={DEAD_LETTERS}"
     );
@@ -100,6 +106,7 @@ fn send(observer: &Observer, topic: &str, count: usize, some_fail: bool) -> Resu
         _ if left % 10 == 5 => TWICE,
         _ => "healthy",
     };
+
     let jobs = || (0..count).rev().map(|left| (None, job(left).to_owned()));
     let sent = (0..PARTITIONS)
         .map(|partition| observer.send(topic, partition, jobs(), &[("batch.num.messages", "100")]));
@@ -118,6 +125,7 @@ fn through_kills(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
     let address = nodes.bootstrap();
     let count = job_count(300)?;
     let observer = Observer::new(&address)?;
+
     // A kill costs the jobs that are in flight a delivery, so the limit must leave room for that.
     prepare(
         &observer,
@@ -125,16 +133,19 @@ fn through_kills(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
         "jobs",
         "share.delivery.count.limit=10,share.retry.backoff.ms=20,share.retry.backoff.max.ms=200",
     )?;
+
     let mut workers = families
         .iter()
         .map(|family| start(&address, family, "jobs", 2))
         .collect::<Result<Vec<_>>>()?;
     let mut jobs = Vec::new();
     let mut output = Vec::new();
+
     // Each round kills a worker that has just received jobs, and a broker.
     for (index, node) in [(0, 2), (1, 3), (2, 1)] {
         let worker = &mut workers[index];
         let before = worker.count_lines("received\t");
+
         // The others may be faster, until this one has joined.
         let began = Instant::now();
         while worker.count_lines("received\t") == before {
@@ -144,9 +155,12 @@ fn through_kills(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
                 families[index].name(),
                 worker.last_words()
             );
+
             jobs.extend(send(&observer, "jobs", count, true)?);
+
             let _ = worker.wait_for_lines("received\t", before + 1, Duration::from_secs(3));
         }
+
         worker.kill();
         nodes[node].kill();
         output.extend(
@@ -163,12 +177,14 @@ fn through_kills(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
         });
         (rows.count() == PARTITIONS as usize).then_some(())
     })?;
+
     let name = |job: &Record| format!("jobs:{}:{}", job.partition, job.offset);
     let failing: BTreeSet<String> = jobs
         .iter()
         .filter(|job| job.value == ALWAYS)
         .map(name)
         .collect();
+
     let listed = tool(&address, "dead-letters --group jobs")?;
     let letters = listed
         .iter()
@@ -184,6 +200,7 @@ fn through_kills(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
     for worker in workers {
         output.extend(worker.succeed(PATIENCE)?.output);
     }
+
     // A killed worker may have left half a line.
     let events = output
         .iter()
@@ -198,12 +215,14 @@ fn through_kills(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
             }
         })
         .collect();
+
     let lost: Vec<String> = jobs
         .iter()
         .map(name)
         .filter(|job| !received.contains(job))
         .collect();
     ensure!(lost.is_empty(), "no worker has received {lost:?}");
+
     Ok(())
 }
 
@@ -218,18 +237,23 @@ fn throughput(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
                 let name = format!("{}-{work_ms}-{pass}", family.name());
                 prepare(&observer, &address, &name, "share.retry.backoff.ms=1000")?;
                 send(&observer, &name, count, some_fail)?;
+
                 let worker = start(&address, family, &name, work_ms)?;
                 worker.wait_for_lines("received\t", 1, PATIENCE)?;
+
                 let began = Instant::now();
+
                 for partition in 0..PARTITIONS {
                     worker.wait_for_line(
                         &Event::Committed(partition, count as i64 - 1).to_string(),
                         5 * PATIENCE,
                     )?;
                 }
+
                 seconds[usize::from(some_fail)] += began.elapsed().as_secs_f64();
                 worker.succeed(PATIENCE)?;
             }
+
             let [healthy, mixed] = seconds;
             let kept = HEALTHY_PERCENT * healthy / mixed;
             writeln!(
@@ -239,5 +263,6 @@ fn throughput(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
             )?;
         }
     }
+
     Ok(())
 }

@@ -41,6 +41,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     {
         for (name, test) in TESTS {
             let name = format!("{}::{name}", family.name());
+
             let with = |login| {
                 let family = family.clone();
                 move || match family.prepare()? {
@@ -48,6 +49,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
                     Err(missing) => skip(&missing),
                 }
             };
+
             trials.extend(LOGINS.map(|(login, suffix)| {
                 trial_with_brokers(format!("{name}::{suffix}"), with(Some(login)))
                     .with_ignored_flag(true)
@@ -55,5 +57,6 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             trials.push(trial_with_brokers(name, with(None)));
         }
     }
+
     trials
 }

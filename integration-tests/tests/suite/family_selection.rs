@@ -48,6 +48,7 @@ pub(crate) fn apply(
     } else {
         DEFAULT_FAMILIES
     };
+
     let asked = std::env::var("DOHLE_FAMILIES")
         .ok()
         .filter(|names| !names.trim().is_empty());
@@ -58,6 +59,7 @@ pub(crate) fn apply(
         .split(',')
         .map(str::trim)
         .collect();
+
     let known: Vec<&str> = families.iter().map(Family::name).collect();
     for name in &selected {
         ensure!(
@@ -66,6 +68,7 @@ pub(crate) fn apply(
             known.join(", ")
         );
     }
+
     let left_out: Vec<&str> = known
         .into_iter()
         .filter(|name| !selected.contains(name))
@@ -73,10 +76,12 @@ pub(crate) fn apply(
     if selected.contains(&ALL) || left_out.is_empty() {
         return Ok(trials);
     }
+
     eprintln!(
         "Ignoring the tests of {}. `make test FAMILIES=all` runs them.",
         left_out.join(", ")
     );
+
     let mark = |trial: Trial| {
         let is_left_out = trial
             .name()
@@ -88,5 +93,6 @@ pub(crate) fn apply(
             trial
         }
     };
+
     Ok(trials.into_iter().map(mark).collect())
 }

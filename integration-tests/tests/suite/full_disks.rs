@@ -35,6 +35,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
                     "SKIPPED: only Linux allocates the spare space for a start",
                 ));
             }
+
             let family = suite
                 .families
                 .iter()
@@ -43,6 +44,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             with_disk(SIZE, |disk| produce_through_a_full_disk(disk, family))
         },
     );
+
     let crowded = trial_with_brokers(
         "full_disks::dev_takes_records_on_a_crowded_disk_or_says_why_not",
         || with_disk(CROWDED_SIZE, start_dev_on_a_crowded_disk),
@@ -57,6 +59,7 @@ fn with_disk(size: &str, test: impl FnOnce(&SmallDisk) -> Result<()>) -> Result<
             "SKIPPED, missing: the permission to mount a small disk",
         ));
     };
+
     test(&disk).map(|()| Completion::Completed)
 }
 
@@ -73,6 +76,7 @@ impl SmallDisk {
         command
             .args(["--mount", "sh", "-c", &script])
             .current_dir(folder);
+
         let holder = Running::start("small disk", command)?;
         holder.wait_for_line("mounted", PATIENCE)?;
         Ok(Self {
@@ -91,8 +95,10 @@ impl SmallDisk {
             ]
             .map(Into::into)
             .into();
+
             node.log_directories = vec![self.folder.join("data")];
         });
+
         builder.start()
     }
 
@@ -103,6 +109,7 @@ impl SmallDisk {
             .strip_prefix("/")
             .unwrap_or(&self.folder)
             .join(name);
+
         Path::new("/proc")
             .join(self.holder.id().to_string())
             .join("root")
@@ -131,6 +138,7 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     let bootstrap = nodes.bootstrap();
     let observer = Observer::new(&bootstrap)?;
     observer.create_topic(TOPIC, 2, &[])?;
+
     let parameters = [("idempotent", "true".to_owned())];
     let play = Play {
         scenario: "produce-until-told",
@@ -139,17 +147,20 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
         group: "",
         parameters: &parameters,
     };
+
     let producer = family.start(&play)?;
     producer.wait_for_lines("acked\t", 1000, PATIENCE)?;
 
     disk.fill("others", 4_000_000)?;
     nodes[1].wait_for_log(&["the disk is almost full"])?;
+
     let end = |observer: &Observer| {
         Ok::<_, anyhow::Error>((
             observer.watermarks(TOPIC, 0)?.1,
             observer.watermarks(TOPIC, 1)?.1,
         ))
     };
+
     let refused = end(&observer)?;
     observer.commit("readers", TOPIC, &[(0, 7, "")])?;
     observer.create_topic("more", 1, &[])?;
@@ -167,13 +178,17 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
             .is_some_and(|(offset, _)| *offset == 7),
         "an offset is lost"
     );
+
     observer.delete_topic("more")?;
 
     let so_far = producer.count_lines("acked\t");
+
     for file in ["others", "more"] {
         fs::remove_file(disk.path(file))?;
     }
+
     producer.wait_for_lines("acked\t", so_far + 1000, PATIENCE)?;
+
     let mut records = acked(&Event::parse_all(&producer.succeed(PATIENCE)?.output)?);
     records.sort_by_key(|record| record.partition);
     same(
@@ -181,6 +196,7 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
         &records,
         &observer.records(TOPIC)?,
     )?;
+
     wait_for(
         "the log of the broker to show that producers continue",
         PATIENCE,
@@ -192,6 +208,7 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
                 .then_some(())
         },
     )?;
+
     if nodes[1]
         .log()
         .iter()
@@ -199,12 +216,14 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     {
         bail!("a log directory went offline\n{}", nodes.last_words());
     }
+
     Ok(())
 }
 
 fn start_dev_on_a_crowded_disk(disk: &SmallDisk) -> Result<()> {
     const ROUND_TRIP: &str = r#"echo tea | "$0" kafka-console-producer --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --topic parcels &&
         "$0" kafka-get-offsets --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --topic parcels"#;
+
     let run = || {
         let mut command = Command::new("nsenter");
         command
@@ -214,10 +233,12 @@ fn start_dev_on_a_crowded_disk(disk: &SmallDisk) -> Result<()> {
             .arg(binary()?)
             .args(["dev", "--topic=parcels", "--", "sh", "-c", ROUND_TRIP])
             .arg(binary()?);
+
         Running::start("dohle dev", command)?.finish(PATIENCE)
     };
 
     disk.fill("others", 100_000_000)?;
+
     let finished = run()?;
     ensure!(
         finished.output == ["parcels:0:1"],
@@ -226,6 +247,7 @@ fn start_dev_on_a_crowded_disk(disk: &SmallDisk) -> Result<()> {
     );
 
     disk.fill("more", 40_000_000)?;
+
     let finished = run()?;
     let names_disk = finished
         .text()
@@ -235,5 +257,6 @@ fn start_dev_on_a_crowded_disk(disk: &SmallDisk) -> Result<()> {
         "the start is not refused: {}",
         finished.text()
     );
+
     Ok(())
 }

@@ -16,6 +16,7 @@ const SESSION_MS: u128 = 30_000;
 
 pub(crate) fn cooperative(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
     scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
+
     let mut sent: BTreeSet<Record> = send(scene, "before")?;
     let _permits = scene.family.permits(2);
     let assignor = (protocol == Protocol::Classic).then_some(("assignor", "cooperative-sticky"));
@@ -23,6 +24,7 @@ pub(crate) fn cooperative(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
     wait_for_assignment(&first, "all partitions for the only member", |partitions| {
         partitions.len() == 4
     })?;
+
     let second = protocol.member(scene, SESSION_MS, assignor)?;
     let of_second = wait_for_assignment(&second, "half of the partitions", |partitions| {
         partitions.len() == 2
@@ -36,6 +38,7 @@ pub(crate) fn cooperative(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
             .all(|partition| !of_second.contains(partition)),
         "{of_first:?} and {of_second:?}"
     );
+
     let had_none = |line: &String| line == "assigned\t";
     ensure!(
         !first
@@ -45,6 +48,7 @@ pub(crate) fn cooperative(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
             .any(had_none),
         "the first member gave up everything"
     );
+
     sent.extend(send(scene, "shared")?);
     wait_until_received(&sent, &[&first, &second])?;
 
@@ -56,26 +60,31 @@ pub(crate) fn cooperative(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
         "all partitions after the other member left",
         |partitions| partitions.len() == 4,
     )?;
+
     sent.extend(send(scene, "after")?);
     wait_until_received(&sent, &[&left, &second])?;
     left.succeed(PATIENCE)?;
     second.succeed(PATIENCE)?;
+
     Ok(())
 }
 
 pub(crate) fn static_member(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
     scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
+
     let _permits = scene.family.permits(2);
     let start = |instance: &str| protocol.member(scene, SESSION_MS, Some(("instance", instance)));
     let stays = start("stays")?;
     wait_for_assignment(&stays, "all partitions for the only member", |partitions| {
         partitions.len() == 4
     })?;
+
     let mut comes_back = start("comes-back")?;
     let had = wait_for_assignment(&comes_back, "half of the partitions", |partitions| {
         partitions.len() == 2
     })?;
     wait_for_assignment(&stays, "the other half", |partitions| partitions.len() == 2)?;
+
     let assignments = stays.count_lines("assigned\t");
     let mut sent: BTreeSet<Record> = send(scene, "before")?;
     wait_until_received(&sent, &[&stays, &comes_back])?;
@@ -88,17 +97,20 @@ pub(crate) fn static_member(scene: &Scene<'_>, protocol: Protocol) -> Result<()>
             comes_back.wait(PATIENCE)?;
         }
     }
+
     let back = start("comes-back")?;
     wait_for_assignment(&back, "the partitions it had", |partitions| {
         partitions == had
     })?;
     sent.extend(send(scene, "after")?);
     wait_until_received(&sent, &[&stays, &comes_back, &back])?;
+
     ensure!(
         stays.count_lines("assigned\t") == assignments,
         "the member that stayed took part in a rebalance:\n{}",
         stays.last_words()
     );
+
     stays.succeed(PATIENCE)?;
     back.succeed(PATIENCE)?;
     Ok(())
@@ -106,6 +118,7 @@ pub(crate) fn static_member(scene: &Scene<'_>, protocol: Protocol) -> Result<()>
 
 pub(crate) fn migration(scene: &Scene<'_>) -> Result<()> {
     scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
+
     let _permits = scene.family.permits(2);
     let classic = Protocol::Classic.member(scene, SESSION_MS, None)?;
     wait_until_received(&send(scene, "before")?, &[&classic])?;

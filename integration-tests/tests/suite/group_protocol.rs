@@ -55,6 +55,7 @@ impl Protocol {
                 ],
             )?;
         }
+
         let mut parameters = self.parameters(session_ms, 300);
         parameters.extend(more.map(|(name, value)| (name, value.to_owned())));
         scene.start("group-member", &parameters)
@@ -71,6 +72,7 @@ impl Protocol {
             listed.contains(&scene.group),
             "the group's type is not {self:?}: {listed}"
         );
+
         Ok(())
     }
 }
@@ -83,6 +85,8 @@ fn tool(scene: &Scene<'_>, name: &str, arguments: &[&str]) -> Result<String> {
         ]
         .concat(),
     )?;
+
     ensure!(finished.status.success(), "{finished:?}");
+
     Ok(finished.text())
 }

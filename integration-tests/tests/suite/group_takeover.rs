@@ -17,8 +17,10 @@ const LEAVERS_SESSION_MS: u128 = 2 * PATIENCE.as_millis();
 
 pub(crate) fn takeover(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
     scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
+
     let mut sent: BTreeSet<Record> = send(scene, "before")?;
     let _permits = scene.family.permits(2);
+
     // An external broker has Kafka's default lower bound for session timeouts.
     let session_ms = if scene.cluster.is_external() {
         6000
@@ -32,6 +34,7 @@ pub(crate) fn takeover(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
         "all partitions for the only member",
         |partitions| partitions.len() == 4,
     )?;
+
     let mut victim = protocol.member(scene, session_ms, None)?;
     let of_victim = wait_for_assignment(&victim, "half of the partitions", |partitions| {
         partitions.len() == 2
@@ -46,8 +49,10 @@ pub(crate) fn takeover(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
                     .all(|partition| !of_victim.contains(partition))
         },
     )?;
+
     sent.extend(send(scene, "shared")?);
     wait_until_received(&sent, &[&survivor, &victim])?;
+
     let shared: BTreeSet<Record> = sent
         .iter()
         .filter(|record| record.value.starts_with("shared"))
@@ -70,8 +75,10 @@ pub(crate) fn takeover(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
         |partitions| partitions.len() == 4,
     )?;
     sent.extend(send(scene, "after")?);
+
     // Records whose offsets the killed member had not committed may arrive twice, but none may be missing.
     wait_until_received(&sent, &[&survivor, &victim])?;
+
     let after = seen(&survivor)?
         .iter()
         .filter(|record| record.value.starts_with("after"))
@@ -92,6 +99,7 @@ pub(crate) fn takeover(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
         "the other half of the partitions",
         |partitions| partitions.len() == 2,
     )?;
+
     let together = send(scene, "together")?;
     wait_until_received(&together, &[&survivor, &leaver])?;
     leaver.succeed(PATIENCE)?;
@@ -100,15 +108,18 @@ pub(crate) fn takeover(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
         "all partitions after the other member left",
         |partitions| partitions.len() == 4,
     )?;
+
     let last = send(scene, "last")?;
     wait_until_received(&last, &[&survivor])?;
     survivor.succeed(PATIENCE)?;
+
     let committed = scene.observer.committed(&scene.group, &scene.topic)?;
     let end = i64::try_from(5 * RECORDS_PER_PARTITION)?;
     ensure!(
         committed.len() == 4 && committed.values().all(|(offset, _)| *offset == end),
         "the end offsets are {end}, the committed offsets {committed:?}"
     );
+
     Ok(())
 }
 
@@ -122,6 +133,7 @@ pub(crate) fn send(scene: &Scene<'_>, value: &str) -> Result<BTreeSet<Record>> {
             RECORDS_PER_PARTITION,
         )?);
     }
+
     Ok(sent)
 }
 
@@ -158,8 +170,10 @@ pub(crate) fn wait_until_received(records: &BTreeSet<Record>, members: &[&Runnin
                 Err(error) => return Some(Err(error)),
             }
         }
+
         records.is_subset(&all).then_some(Ok(()))
     });
+
     let result = result.map_err(|error| {
         let words: Vec<String> = members.iter().map(|member| member.last_words()).collect();
         error.context(words.join("\n"))

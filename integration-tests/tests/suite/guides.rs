@@ -76,11 +76,13 @@ pub(crate) fn trials() -> Vec<Trial> {
             in_terminal(|terminal| guides.iter().try_for_each(|guide| follow(*guide, terminal)))
         })
     }));
+
     trials.extend(applications::trials());
     trials.extend(in_your_tests::trials());
     trials.push(guide_trial("sample_cluster_ends_as_a_whole", || {
         in_terminal(sample_cluster::ends_as_a_whole)
     }));
+
     trials
 }
 
@@ -91,6 +93,7 @@ fn guide_trial(name: &str, body: impl FnOnce() -> Result<Completion> + Send + 's
                 "root, needed by the tests of the guides".to_owned(),
             ));
         }
+
         body()
     })
 }
@@ -114,13 +117,16 @@ fn follow_steps(file: &str, steps: &[Step], terminal: &mut Terminal) -> Result<(
     for step in steps {
         run(step, terminal).with_context(|| format!("{file}:{}:\n{}", step.line, step.commands))?;
     }
+
     terminal.stop_make_run()?;
+
     let left = terminal.run("jobs -r")?;
     ensure!(
         left.is_empty(),
         "{file} leaves processes running:\n{}",
         left.join("\n")
     );
+
     Ok(())
 }
 
@@ -130,6 +136,7 @@ fn run(step: &Step, terminal: &mut Terminal) -> Result<()> {
             .next()
             .is_some_and(|command| command.trim() == "make run")
     };
+
     let lines: Vec<&str> = step.commands.lines().collect();
     let mut printed = Vec::new();
     for (index, commands) in lines.split(is_make_run).enumerate() {
@@ -138,6 +145,7 @@ fn run(step: &Step, terminal: &mut Terminal) -> Result<()> {
         }
         printed.extend(terminal.run(&commands.join("\n"))?);
     }
+
     if let Some(shown) = &step.output {
         let printed = printed.join("\n");
         ensure!(
@@ -145,5 +153,6 @@ fn run(step: &Step, terminal: &mut Terminal) -> Result<()> {
             "the page shows:\n{shown}\nbut the commands print:\n{printed}"
         );
     }
+
     Ok(())
 }

@@ -39,6 +39,7 @@ fn abort_after_power_cut() -> Result<()> {
         leave_transaction_open(&address)?;
         observer.send_numbered(TOPIC, 0, "after", 1)?;
     }
+
     // Its coordinator knows the transaction, so it does not hang yet.
     let report = run(&broker, "status", 0, "[internal-topic-unsynced]")?;
     ensure!(
@@ -52,11 +53,13 @@ fn abort_after_power_cut() -> Result<()> {
     wait_for("the finding", PATIENCE, || {
         run(&broker, "status", 1, "2 hanging transactions").ok()
     })?;
+
     let commands = printed_commands(&format!("status -b {address}"))?;
     ensure!(
         commands.len() == 2
             && commands == printed_commands(&format!("status transactions -b {address}"))?
     );
+
     for subject in ["", "transactions"] {
         let output = start(&format!("status {subject} -b {address} --json"))?
             .finish(PATIENCE)?
@@ -70,6 +73,7 @@ fn abort_after_power_cut() -> Result<()> {
             "{json:#}"
         );
     }
+
     let observer = Observer::new(&address)?;
     ensure!(
         observer.watermarks(TOPIC, 0)? == (0, 1),
@@ -83,13 +87,16 @@ fn abort_after_power_cut() -> Result<()> {
                 .context("the command calls another program")?,
         )?;
     }
+
     let offsets = Vec::from_iter(observer.records(TOPIC)?.iter().map(|record| record.offset));
     ensure!(offsets == [0, 2], "consumers read the offsets {offsets:?}");
+
     let committed = observer.committed(GROUP, TOPIC)?;
     ensure!(
         committed.get(&0).is_some_and(|(offset, _)| *offset == 0),
         "the group has {committed:?}"
     );
+
     run(&broker, "status transactions", 0, "no transaction is open")?;
     run(&broker, "status", 0, "no problems").map(drop)
 }
@@ -98,6 +105,7 @@ fn abort_after_power_cut() -> Result<()> {
 fn leave_transaction_open(address: &str) -> Result<()> {
     let mut settings = ClientConfig::new();
     settings.set("bootstrap.servers", address);
+
     let consumer: BaseConsumer = settings.clone().set("group.id", GROUP).create()?;
     let producer: BaseProducer = settings
         .set("transactional.id", "cashier")
@@ -105,12 +113,15 @@ fn leave_transaction_open(address: &str) -> Result<()> {
         .create()?;
     producer.init_transactions(PATIENCE)?;
     producer.begin_transaction()?;
+
     producer
         .send(BaseRecord::<(), str>::to(TOPIC).payload("unfinished"))
         .map_err(|(error, _)| error)?;
     producer.flush(PATIENCE)?;
+
     let mut offsets = TopicPartitionList::new();
     offsets.add_partition_offset(TOPIC, 0, Offset::Offset(1))?;
+
     let group = consumer
         .group_metadata()
         .context("the consumer has no group")?;
@@ -127,6 +138,7 @@ fn lose_transaction_log(broker: &Broker) -> Result<()> {
             fs::write(segment, [])?;
         }
     }
+
     Ok(())
 }
 

@@ -50,12 +50,14 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             successive_decompression_bombs,
         ),
     ];
+
     let trial = |(name, test): (&'static str, Test)| {
         let suite = Arc::clone(suite);
         trial(format!("hostile_bytes::{name}"), move || {
             run(&suite, name, test)
         })
     };
+
     tests.into_iter().map(trial).collect()
 }
 
@@ -81,6 +83,7 @@ fn run(suite: &Suite, name: &str, test: Test) -> Result<Completion> {
         let witnessed = suite.name(&format!("{name}-witness"));
         observer.create_topic(&topic, 1, &[])?;
         observer.create_topic(&witnessed, 1, &[])?;
+
         let mut records: Vec<Record> = observer.send_numbered(&topic, 0, "before", 10)?;
         let witness = Witness::of(cluster.bootstrap(), &witnessed)?;
         let before = cluster.broker().map(Broker::memory).transpose()?;
@@ -90,8 +93,10 @@ fn run(suite: &Suite, name: &str, test: Test) -> Result<Completion> {
             witness,
             broker: cluster.broker(),
         };
+
         test(&mut target)?;
         target.witness.looks()?;
+
         if let (Some(before), Some(broker)) = (before, cluster.broker()) {
             let grown = broker.memory()?.peak.saturating_sub(before.peak);
             ensure!(
@@ -103,10 +108,12 @@ fn run(suite: &Suite, name: &str, test: Test) -> Result<Completion> {
                 "the broker panicked"
             );
         }
+
         let later = Observer::new(cluster.bootstrap())?;
         records.extend(later.send_numbered(&topic, 0, "after", 10)?);
         same("records", &records, &later.records(&topic)?)
     };
+
     explained_by(&cluster, result())?;
     Ok(Completion::Completed)
 }
@@ -119,6 +126,7 @@ fn connections_are_closed(target: &mut Target<'_>) -> Result<()> {
         .collect();
     let metadata = |version, body: &[u8]| frame(&[&header(METADATA, version)[..], body].concat());
     let elements = "more than 1000000 elements";
+
     // A description, the bytes to send, and the expected log text.
     let cases: [(&str, Vec<u8>, &str); 17] = [
         (
@@ -199,16 +207,20 @@ fn connections_are_closed(target: &mut Target<'_>) -> Result<()> {
             elements,
         ),
     ];
+
     for (what, bytes, why) in cases {
         let mut connection = RawConnection::to(target.bootstrap)?;
         connection.send(&bytes).with_context(|| what.to_owned())?;
+
         let answer = connection.until_closed().with_context(|| what.to_owned())?;
         ensure!(answer.is_empty(), "{what} was answered: {answer:02x?}");
+
         if let Some(broker) = target.broker {
             let name = connection.name()?;
             broker
                 .wait_for_log(&[&name, why])
                 .with_context(|| what.to_owned())?;
+
             let lines = broker
                 .log()
                 .iter()
@@ -216,11 +228,13 @@ fn connections_are_closed(target: &mut Target<'_>) -> Result<()> {
                 .count();
             ensure!(lines == 1, "{what}: {lines} log lines for one connection");
         }
+
         target
             .witness
             .looks()
             .with_context(|| format!("after {what}"))?;
     }
+
     Ok(())
 }
 
@@ -239,6 +253,7 @@ fn join_group_request() -> Vec<u8> {
         // No reason, no tagged fields.
         &[0, 0],
     ];
+
     [&header(JOIN_GROUP, 9)[..], &body.concat()].concat()
 }
 
@@ -252,17 +267,21 @@ fn frames_cut_at_every_byte(target: &mut Target<'_>) -> Result<()> {
         ("Metadata", metadata_request(target.topic), usize::MAX),
         ("JoinGroup", join_group_request(), usize::MAX),
     ];
+
     for (what, request, until) in cases {
         let mut whole = RawConnection::to(target.bootstrap)?;
+
         // The complete request must be valid.
         if what != "Produce" {
             whole
                 .call(&request)
                 .with_context(|| format!("complete {what}"))?;
         }
+
         for length in 0..request.len().min(until) {
             let mut told = RawConnection::to(target.bootstrap)?;
             told.send(&frame(&request[..length]))?;
+
             let answer = told
                 .until_closed()
                 .with_context(|| format!("{length} bytes of {what}"))?;
@@ -270,9 +289,11 @@ fn frames_cut_at_every_byte(target: &mut Target<'_>) -> Result<()> {
                 answer.is_empty(),
                 "{length} bytes of {what} were answered: {answer:02x?}"
             );
+
             let mut broken = RawConnection::to(target.bootstrap)?;
             broken.send(&frame(&request)[..length])?;
             broken.send_no_more()?;
+
             let answer = broken
                 .until_closed()
                 .with_context(|| format!("{length} bytes of {what}, then the end of the stream"))?;
@@ -281,14 +302,17 @@ fn frames_cut_at_every_byte(target: &mut Target<'_>) -> Result<()> {
                 "{length} bytes of {what} were answered: {answer:02x?}"
             );
         }
+
         target
             .witness
             .looks()
             .with_context(|| format!("after {what}"))?;
     }
+
     if let Some(broker) = target.broker {
         // There are so many that most are only counted, not logged.
         broker.wait_for_log(&["malformed request: Produce version 7", "bytes early"])?;
+
         let lines = broker
             .log()
             .iter()
@@ -296,6 +320,7 @@ fn frames_cut_at_every_byte(target: &mut Target<'_>) -> Result<()> {
             .count();
         ensure!(lines < 60, "{lines} lines were logged");
     }
+
     Ok(())
 }
 
@@ -308,28 +333,34 @@ fn frames_that_never_end(target: &mut Target<'_>) -> Result<()> {
     } else {
         100 * 1024 * 1024_u32
     };
+
     let mut connections = Vec::new();
     for number in 0..200 {
         let mut connection = RawConnection::to(target.bootstrap)?;
         let begin = [size.to_be_bytes().to_vec(), header(PRODUCE, 3)].concat();
+
         // Some end within the size, some within the header, some after it.
         connection.send(&begin[..2 + number % (begin.len() - 2)])?;
         connections.push(connection);
+
         if number % 20 == 0 {
             target.witness.looks()?;
         }
     }
+
     let observer = Observer::new(target.bootstrap)?;
     ensure!(
         observer.topics()?.contains_key(target.topic),
         "the topic is gone"
     );
+
     for connection in &mut connections {
         ensure!(
             connection.is_open()?,
             "an incomplete request's connection was closed"
         );
     }
+
     Ok(())
 }
 
@@ -345,9 +376,11 @@ fn requests_sent_byte_by_byte(target: &mut Target<'_>) -> Result<()> {
         }
         target.witness.looks()?;
     }
+
     for connection in &mut connections {
         connection.answer()?;
     }
+
     Ok(())
 }
 
@@ -361,14 +394,17 @@ fn arrays_of_more_than_a_million(target: &mut Target<'_>) -> Result<()> {
         &[0],
     ]
     .concat();
+
     // 1001 topics with 1000 partitions of 16 bytes each.
     let mut deep = [header(FETCH, 4), vec![0xff; 4], vec![0; 13]].concat();
     deep.extend(1001_u32.to_be_bytes());
+
     for _ in 0..1001 {
         deep.extend([0, 1, b't']);
         deep.extend(1000_u32.to_be_bytes());
         deep.extend(vec![0; 16 * 1000]);
     }
+
     for (what, request, why) in [
         ("wide", wide, "Metadata version 4"),
         ("deep", deep, "Fetch version 4"),
@@ -379,6 +415,7 @@ fn arrays_of_more_than_a_million(target: &mut Target<'_>) -> Result<()> {
             connection.send(&frame(&request))?;
             connections.push(connection);
         }
+
         for connection in &mut connections {
             // Brokers without such a limit answer the request.
             if let Some(broker) = target.broker {
@@ -388,11 +425,14 @@ fn arrays_of_more_than_a_million(target: &mut Target<'_>) -> Result<()> {
                     "{what} was answered with {} bytes",
                     answer.len()
                 );
+
                 broker.wait_for_log(&[&connection.name()?, why, "more than 1000000 elements"])?;
             }
         }
+
         target.witness.looks()?;
     }
+
     Ok(())
 }
 
@@ -400,6 +440,7 @@ fn short_lived_connections(target: &mut Target<'_>) -> Result<()> {
     let metadata = frame(&[header(METADATA, 4), vec![0, 0, 0, 0, 1]].concat());
     for number in 0..500 {
         let mut connection = RawConnection::to(target.bootstrap)?;
+
         // Disconnects before the answer, after a complete request or half of one.
         let length = if number % 2 == 0 {
             metadata.len()
@@ -407,10 +448,12 @@ fn short_lived_connections(target: &mut Target<'_>) -> Result<()> {
             metadata.len() / 2
         };
         connection.send(&metadata[..length])?;
+
         if number % 3 == 0 {
             connection.send_no_more()?;
         }
     }
+
     Ok(())
 }
 
@@ -423,18 +466,21 @@ fn future_api_versions(target: &mut Target<'_>) -> Result<()> {
             answer[..2] == UNSUPPORTED_VERSION.to_be_bytes(),
             "unexpected error: {answer:02x?}"
         );
+
         // Version 0: an array of (API, lowest, highest).
         let count = i32::from_be_bytes(answer[2..6].try_into()?);
         ensure!(
             answer.len() == 6 + 6 * usize::try_from(count)?,
             "not version 0: {answer:02x?}"
         );
+
         let mut entries = answer[6..].chunks_exact(6);
         ensure!(
             entries.any(|entry| entry[..2] == API_VERSIONS.to_be_bytes()),
             "ApiVersions is not in {answer:02x?}"
         );
     }
+
     Ok(())
 }
 
@@ -446,6 +492,7 @@ fn names_that_are_not_utf8(target: &mut Target<'_>) -> Result<()> {
         let request = [start, client_id, &[0, 0, 0, 1, 0, 3, 0xc3, 0x28, 0xff, 0]].concat();
         let answer = connection.call(&request)?;
         let error = INVALID_TOPIC_EXCEPTION.to_be_bytes();
+
         // The name is returned with replacement characters.
         let replaced = [&error[..], &[0, 7], "\u{fffd}(\u{fffd}".as_bytes()].concat();
         ensure!(
@@ -455,6 +502,7 @@ fn names_that_are_not_utf8(target: &mut Target<'_>) -> Result<()> {
             "unexpected answer: {answer:02x?}"
         );
     }
+
     Ok(())
 }
 
@@ -522,6 +570,7 @@ fn invalid_batches(target: &mut Target<'_>) -> Result<()> {
             INVALID_RECORD,
         ),
     ];
+
     for (what, batch, expected) in cases {
         let answer = connection
             .call(&produce_request(target.topic, &batch))
@@ -532,6 +581,7 @@ fn invalid_batches(target: &mut Target<'_>) -> Result<()> {
             "{what}: expected error {expected}, got {error}"
         );
     }
+
     Ok(())
 }
 
@@ -544,16 +594,19 @@ const RECORD_OF_2_GIB: [u8; 14] = [
 /// to 128 KiB.
 fn zstd_bomb(block_count: usize) -> Vec<u8> {
     const BLOCK_BYTES: u32 = 128 * 1024;
+
     // Window size: 128 KiB.
     let mut compressed = vec![0x28, 0xb5, 0x2f, 0xfd, 0, 0x38];
     compressed.extend(&(u32::try_from(RECORD_OF_2_GIB.len()).unwrap_or(0) << 3).to_le_bytes()[..3]);
     compressed.extend(RECORD_OF_2_GIB);
+
     // One byte, repeated 131 072 times.
     let block = (BLOCK_BYTES << 3) | (1 << 1);
     for _ in 0..block_count {
         compressed.extend(&block.to_le_bytes()[..3]);
         compressed.push(0);
     }
+
     compressed
 }
 
@@ -571,12 +624,14 @@ fn first_piece() -> Vec<u8> {
 fn gzip_bomb(compressed_bytes: usize, pieces_max: usize) -> Result<Vec<u8>> {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
     gzip.write_all(&first_piece())?;
+
     let zeros = vec![0; PIECE_BYTES];
     let mut pieces = 1;
     while gzip.get_ref().len() < compressed_bytes && pieces < pieces_max {
         gzip.write_all(&zeros)?;
         pieces += 1;
     }
+
     Ok(gzip.finish()?)
 }
 
@@ -592,26 +647,32 @@ fn decompression_bombs(target: &mut Target<'_>) -> Result<()> {
     for connection in &mut connections {
         connection.send(&bomb)?;
     }
+
     target.witness.looks()?;
+
     for connection in &mut connections {
         let (error, _) = produced(target.topic, &connection.answer()?)?;
         ensure!(error != 0, "a bomb was accepted");
     }
+
     Ok(())
 }
 
 /// As much of a record of 2 GiB as fits into a batch of one megabyte, in all codecs except Zstandard.
 fn decompression_bombs_in_every_codec(target: &mut Target<'_>) -> Result<()> {
     const COMPRESSED_BYTES_MAX: usize = 1_000_000;
+
     let zeros = vec![0; PIECE_BYTES];
     let first = first_piece();
     let gzip = gzip_bomb(COMPRESSED_BYTES_MAX - 64 * 1024, usize::MAX)?;
 
     let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
     lz4.write_all(&first)?;
+
     while lz4.get_ref().len() < COMPRESSED_BYTES_MAX - 64 * 1024 {
         lz4.write_all(&zeros)?;
     }
+
     let lz4 = lz4.finish()?;
 
     // Blocks with length prefixes, as all clients frame them, and one block that claims to hold 4 GiB.
@@ -623,8 +684,10 @@ fn decompression_bombs_in_every_codec(target: &mut Target<'_>) -> Result<()> {
             framed.extend(u32::try_from(block.len())?.to_be_bytes());
             framed.extend(block);
         }
+
         Ok(framed)
     };
+
     let block_of = |plain: &[u8]| snap::raw::Encoder::new().compress_vec(plain);
     let begin = block_of(&first)?;
     let block = block_of(&zeros)?;
@@ -638,12 +701,14 @@ fn decompression_bombs_in_every_codec(target: &mut Target<'_>) -> Result<()> {
         ("snappy", 2, snappy),
         ("snappy with a false length", 2, lie),
     ];
+
     for (what, codec, compressed) in cases {
         ensure!(
             compressed.len() <= COMPRESSED_BYTES_MAX,
             "{what}: {} bytes",
             compressed.len()
         );
+
         let request = frame(&produce_request(
             target.topic,
             &batch(codec, 1, &compressed),
@@ -654,12 +719,15 @@ fn decompression_bombs_in_every_codec(target: &mut Target<'_>) -> Result<()> {
         for connection in &mut connections {
             connection.send(&request)?;
         }
+
         target.witness.looks().with_context(|| what.to_owned())?;
+
         for connection in &mut connections {
             let (error, _) = produced(target.topic, &connection.answer()?)?;
             ensure!(error != 0, "{what} was accepted");
         }
     }
+
     Ok(())
 }
 
@@ -668,6 +736,7 @@ fn decompression_bombs_in_every_codec(target: &mut Target<'_>) -> Result<()> {
 fn successive_decompression_bombs(target: &mut Target<'_>) -> Result<()> {
     const CONNECTIONS: usize = 8;
     const BATCHES: usize = 3;
+
     // Slower to decompress than the other codecs.
     let bomb = frame(&produce_request(
         target.topic,
@@ -679,6 +748,7 @@ fn successive_decompression_bombs(target: &mut Target<'_>) -> Result<()> {
     for connection in &mut connections {
         connection.send(&bomb.repeat(BATCHES))?;
     }
+
     let answered = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         let readers: Vec<_> = connections
@@ -690,21 +760,27 @@ fn successive_decompression_bombs(target: &mut Target<'_>) -> Result<()> {
                         ensure!(error != 0, "a bomb was accepted");
                         answered.fetch_add(1, Ordering::Relaxed);
                     }
+
                     Ok(())
                 })
             })
             .collect();
+
         for _ in 0..100 {
             target.witness.looks()?;
         }
+
         let before = answered.load(Ordering::Relaxed);
+
         for reader in readers {
             reader.join().map_err(|_| anyhow!("a reader panicked"))??;
         }
+
         ensure!(
             before <= CONNECTIONS * BATCHES / 2,
             "the other connection had to wait for {before} bombs"
         );
+
         Ok(())
     })
 }

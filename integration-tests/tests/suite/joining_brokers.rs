@@ -46,15 +46,18 @@ pub(crate) fn trials(_suite: &Arc<Suite>) -> Vec<Trial> {
             "joining_brokers::kafka_{}_gets_no_harm_and_denies_clients",
             release.replace('.', "_")
         );
+
         trial_with_brokers(name, move || with_tools(|_| join(release)))
             .with_ignored_flag(release != "4.4")
     };
+
     ["3.9", "4.0", "4.1", "4.2", "4.3", "4.4"].map(trial).into()
 }
 
 fn join(release: &str) -> Result<()> {
     let kafka = kafka_release(release)?;
     let _permit = JvmPermits::acquire(1);
+
     let nodes = nodes::with_roles([(1, Roles::Combined), (2, Roles::Broker)])?
         .quorum(Quorum::Static)
         .listener("USERS", "SASL_PLAINTEXT", Purpose::Clients)
@@ -62,6 +65,7 @@ fn join(release: &str) -> Result<()> {
         .node(1, |node| node.program = kafka)
         .node(2, |node| node.set(LENIENT))
         .start()?;
+
     let outcome = replicate(&nodes).and_then(|()| {
         // Afterwards, Kafka logs an exception for each denied request, whichever broker has forwarded it.
         let traces: Vec<_> = nodes[1]
@@ -73,8 +77,10 @@ fn join(release: &str) -> Result<()> {
             traces.is_empty(),
             "Kafka has logged exceptions: {traces:#?}"
         );
+
         check_rights(&nodes, release)
     });
+
     outcome.with_context(|| nodes.last_words())
 }
 
@@ -89,11 +95,13 @@ fn replicate(nodes: &Nodes) -> Result<()> {
             "--replica-assignment",
             replicas,
         ];
+
         let created = dohle(&[&create[..], &["--bootstrap-server", &nodes[2].address()]].concat())?;
         ensure!(
             created.status.success(),
             "cannot create {topic}: {created:?}"
         );
+
         let mut connection = RawConnection::to(&nodes[leader].address())?;
         wait_for("a record on both replicas", PATIENCE, || {
             let answer = connection
@@ -102,6 +110,7 @@ fn replicate(nodes: &Nodes) -> Result<()> {
             (produced(topic, &answer).ok()?.0 == 0).then_some(())
         })?;
     }
+
     Ok(())
 }
 
@@ -118,6 +127,7 @@ fn log_in(nodes: &Nodes, user: &str) -> Result<RawConnection> {
             "{user} cannot log in"
         );
     }
+
     Ok(connection)
 }
 
@@ -266,8 +276,10 @@ fn check_rights(nodes: &Nodes, release: &str) -> Result<()> {
             },
         ),
     ];
+
     let mut alice = log_in(nodes, "alice")?;
     let mut bob = log_in(nodes, "bob")?;
+
     let mut wrong = Vec::new();
     for (api_key, version, body, position, expected) in denials {
         let answer = alice.call(&[header(api_key, version), body.concat()].concat());
@@ -279,17 +291,20 @@ fn check_rights(nodes: &Nodes, release: &str) -> Result<()> {
             ));
         }
     }
+
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
 
     // Only its owner may renew a token or let it expire. The response ends with its HMAC and the throttle time.
     let token = bob.call(&[&header(38, 1), NONE, HOUR].concat())?;
     ensure!(code_at(&token, 0)? == 0, "bob gets no token: {token:02x?}");
+
     let hmac = &token[token.len() - (4 + 64 + 4)..token.len() - 4];
     // Kafka's controller looks tokens up in a cache, which it fills some time after its response.
     wait_for("the token in the cache of the controller", PATIENCE, || {
         let answer = bob.call(&[&header(39, 1), hmac, HOUR].concat()).ok()?;
         (code_at(&answer, 0).ok()? != DELEGATION_TOKEN_NOT_FOUND).then_some(())
     })?;
+
     for api_key in [39, 40] {
         let request = [&header(api_key, 1), hmac, HOUR].concat();
         let codes = [

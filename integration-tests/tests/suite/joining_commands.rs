@@ -46,6 +46,7 @@ fn node_is_split_and_merged() -> Result<()> {
     let path = nodes[1].settings_file();
     let address = nodes[1].address();
     std::fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+
     // Usually another file system.
     let elsewhere = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
     let file = path.to_string_lossy();
@@ -59,8 +60,10 @@ fn node_is_split_and_merged() -> Result<()> {
         &folder.to_string_lossy(),
     ]
     .map(str::to_owned);
+
     let split = split.each_ref().map(String::as_str);
     let merge = ["storage", "merge", "--config", &file];
+
     let topics = |arguments: &[&str], words| {
         expect(
             &[&["kafka-topics", "--bootstrap-server", &address], arguments].concat(),
@@ -68,12 +71,14 @@ fn node_is_split_and_merged() -> Result<()> {
             words,
         )
     };
+
     topics(&["--create", "--topic", "before"], "Created")?;
     expect(
         &["check-join", "--config", &file],
         true,
         "nothing stands in the way",
     )?;
+
     expect(
         &[
             "check-join",
@@ -85,6 +90,7 @@ fn node_is_split_and_merged() -> Result<()> {
         false,
         "1 obstacle",
     )?;
+
     expect(&split, false, "stop the node first")?;
 
     nodes[1].stop()?;
@@ -95,12 +101,14 @@ fn node_is_split_and_merged() -> Result<()> {
         false,
         "dohle storage merge",
     )?;
+
     let files = ["controller", "broker"]
         .map(|role| path.with_file_name(format!("server-{role}.properties")));
     ensure!(
         std::fs::metadata(&files[1])?.permissions().mode() & 0o777 == 0o600,
         "the settings may contain passwords"
     );
+
     let controller = server(&files[0])?;
     let broker = server(&files[1])?;
     let status = || {
@@ -113,7 +121,9 @@ fn node_is_split_and_merged() -> Result<()> {
         said.output.last().is_some_and(|line| line == "no problems"),
         "{said:?}"
     );
+
     topics(&["--create", "--topic", "between"], "Created")?;
+
     for process in [broker, controller] {
         expect(&merge, false, "stop the node first")?;
         process.terminate();
@@ -125,6 +135,7 @@ fn node_is_split_and_merged() -> Result<()> {
         !files[1].exists(),
         "a service could start with the broker's file"
     );
+
     expect(
         &["server", &format!("{}.merged", files[0].display())],
         false,
@@ -137,18 +148,22 @@ fn node_is_split_and_merged() -> Result<()> {
     nodes[1].stop()?;
     let identity = nodes[1].data().join("meta.properties");
     let nobody = 65534;
+
     if std::fs::metadata(&identity)?.uid() == 0 {
         chown(&identity, Some(nobody), None)?;
     }
+
     expect(
         &["storage", "release", "--config", &file],
         true,
         "Released.",
     )?;
+
     let vote = nodes[1].data().join("__cluster_metadata-0/quorum-state");
     ensure!(
         std::fs::metadata(vote)?.uid() == std::fs::metadata(identity)?.uid(),
         "Kafka could not write its vote"
     );
+
     Ok(())
 }

@@ -25,6 +25,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 fn run() -> Result<()> {
     let kafka = kafka()?;
     let _permits = JvmPermits::acquire(2);
+
     let mut nodes = nodes::with_roles([
         (CONTROLLER, Roles::Controller),
         (KAFKA, Roles::Broker),
@@ -35,12 +36,14 @@ fn run() -> Result<()> {
     .node(CONTROLLER, |node| node.program = kafka.clone())
     .node(KAFKA, |node| node.program = kafka)
     .start()?;
+
     diverge_and_return(&mut nodes).with_context(|| nodes.last_words())
 }
 
 fn diverge_and_return(nodes: &mut Nodes) -> Result<()> {
     let kafka = nodes[KAFKA].address();
     let dohle = nodes[DOHLE].address();
+
     let has_state = |address: &str, leader: i32, in_sync: &[&str]| {
         until(
             &format!("kafka-topics --bootstrap-server {address} --describe --topic t"),
@@ -50,6 +53,7 @@ fn diverge_and_return(nodes: &mut Nodes) -> Result<()> {
                         .iter()
                         .any(|line| line.split('\t').any(|it| it == field))
                 };
+
                 has(format!("Leader: {leader}"))
                     && in_sync
                         .iter()
@@ -57,6 +61,7 @@ fn diverge_and_return(nodes: &mut Nodes) -> Result<()> {
             },
         )
     };
+
     let create = "--create --topic t --replica-assignment 3:2 --config min.insync.replicas=2";
     until(
         &format!("kafka-topics --bootstrap-server {dohle} {create}"),
@@ -81,11 +86,13 @@ fn diverge_and_return(nodes: &mut Nodes) -> Result<()> {
         "kafka-configs --bootstrap-server {kafka} --alter --topic t --add-config min.insync.replicas=1"
     ))?;
     Observer::new(&kafka)?.send_numbered("t", 0, "deleted", 1)?;
+
     let offsets = nodes.folder().join("offsets.json");
     std::fs::write(
         &offsets,
         r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":3}]}"#,
     )?;
+
     let delete = format!(
         "kafka-delete-records --bootstrap-server {kafka} --offset-json-file {}",
         offsets.display()
@@ -96,6 +103,7 @@ fn diverge_and_return(nodes: &mut Nodes) -> Result<()> {
     has_state(&kafka, KAFKA, &["2,3", "3,2"])?;
     nodes[KAFKA].stop()?;
     has_state(&dohle, DOHLE, &["3"])?;
+
     let observer = Observer::new(&dohle)?;
     let expected = observer.send_numbered("t", 0, "after", 1)?;
     same(

@@ -26,6 +26,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             with_tools(|_| body(kafka()?))
         })
     };
+
     vec![
         with_kafka(
             "kafka_under_dohles_controllers_changes_nothing",
@@ -48,9 +49,11 @@ fn start_kafka_by_mistake(kafka: Program) -> Result<()> {
     call(&format!(
         "kafka-topics {at} --create --topic t --replica-assignment 1,2"
     ))?;
+
     let observer = Observer::new(&nodes.bootstrap())?;
     for partition in 0..2 {
         observer.send_numbered("t", partition, "customer", 100)?;
+
         let file = nodes.folder().join("deleted.json");
         std::fs::write(
             &file,
@@ -61,20 +64,25 @@ fn start_kafka_by_mistake(kafka: Program) -> Result<()> {
             file.display()
         ))?;
     }
+
     for (id, last_words) in [(2, "unable to register"), (1, "belong to Dohle")] {
         nodes[id].stop()?;
         nodes[id].program = kafka.clone();
+
         let mut command = nodes.command(id)?;
         command.args(["--override", "initial.broker.registration.timeout.ms=1000"]);
+
         let ended = Running::start("Apache Kafka", command)?.finish(PATIENCE)?;
         ensure!(
             !ended.status.success() && ended.text().contains(last_words),
             "{}",
             ended.text()
         );
+
         nodes[id].program = dohle()?;
         nodes.start(id)?;
     }
+
     nodes[2].wait_for_log(&["restored a checkpoint", "log-start-offset-checkpoint"])?;
     call(&format!("status {at} --wait"))?;
     same(
@@ -102,21 +110,25 @@ fn wait_for_stuck_commit(coordinator: Program) -> Result<()> {
             "kafka-topics {at} --create --topic {topic} --replica-assignment {replicas}"
         ))?;
     }
+
     let producer: BaseProducer = ClientConfig::new()
         .set("bootstrap.servers", nodes[1].address())
         .set("transactional.id", "billing")
         .create()?;
     producer.init_transactions(PATIENCE)?;
     producer.begin_transaction()?;
+
     producer
         .send(BaseRecord::<(), str>::to("t").payload("bill"))
         .map_err(|(error, _)| error)?;
     producer.flush(PATIENCE)?;
+
     // An open transaction is no problem.
     call(&format!("status {at} --wait"))?;
 
     nodes[2].stop()?;
     producer.commit_transaction(PATIENCE)?;
+
     let waiting = start(&format!("status {at} --wait"))?;
     let late = start(&format!("status {at} --wait --timeout 0"))?.finish(PATIENCE)?;
     let text = late.text();
@@ -129,6 +141,7 @@ fn wait_for_stuck_commit(coordinator: Program) -> Result<()> {
         text.contains(&format!("not safe: {stuck}")) == is_migration,
         "{text}"
     );
+
     waiting.wait_for_error(&["waiting: "], PATIENCE)?;
 
     nodes.start(2)?;
@@ -137,5 +150,6 @@ fn wait_for_stuck_commit(coordinator: Program) -> Result<()> {
         text.contains("no problems") && text.contains("  safe") == is_migration,
         "{text}"
     );
+
     Ok(())
 }

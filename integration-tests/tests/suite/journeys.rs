@@ -180,6 +180,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         })
         .with_ignored_flag(true)
     };
+
     PLANS.map(trial).into()
 }
 
@@ -193,6 +194,7 @@ fn run(plan: &Plan) -> Result<()> {
         "\n{}: the time of each step, and its longest pauses\n{report}",
         plan.name
     );
+
     let faults = cluster.close();
     let faults =
         (!faults.is_empty()).then(|| format!("the logs show faults:\n{}", faults.join("\n")));
@@ -201,6 +203,7 @@ fn run(plan: &Plan) -> Result<()> {
         (Ok(()), Some(faults)) => anyhow!(faults),
         (Err(error), faults) => anyhow!("{error:#}\n{}", faults.unwrap_or_default()),
     };
+
     Err(error.context(format!(
         "the logs of all processes are in {}",
         cluster.save_logs(plan.name)?.display()
@@ -215,6 +218,7 @@ fn format(plan: &Plan) -> Result<Cluster> {
         .iter()
         .filter(|(_, roles)| *roles != Controller)
         .count();
+
     let mut builder =
         Builder::new(folder_in_memory()?, &kafka, plan.nodes.iter().copied()).quorum(plan.quorum);
     for topic in [
@@ -225,6 +229,7 @@ fn format(plan: &Plan) -> Result<Cluster> {
     ] {
         builder = builder.settings(&format!("{topic}.replication.factor={replicas}"));
     }
+
     for minimum in [
         "min.insync.replicas",
         "transaction.state.log.min.isr",
@@ -232,16 +237,20 @@ fn format(plan: &Plan) -> Result<Cluster> {
     ] {
         builder = builder.settings(&format!("{minimum}={}", replicas - 1));
     }
+
     builder = builder.settings(SETTINGS);
+
     if plan.has_streams {
         builder = builder.settings(&crate::streams_groups::QUICK_STREAMS.join("\n"));
     }
+
     let nodes = if plan.is_secured {
         secure(builder)?
     } else {
         builder
     }
     .build();
+
     side_by_side(plan.nodes, |(id, _)| {
         // The commands of the page format a new broker, so it only needs its file of settings.
         if *id == NEW_BROKER {
@@ -251,6 +260,7 @@ fn format(plan: &Plan) -> Result<Cluster> {
         }
         .context("format")
     })?;
+
     let entrance = Entrance::new(&nodes, plan.is_secured);
     Ok(Cluster::new(nodes, entrance, kafka))
 }
@@ -277,6 +287,7 @@ fn side_by_side<T: Send>(
             .into_iter()
             .map(|item| scope.spawn(move || work(item)))
             .collect();
+
         threads.into_iter().try_for_each(|thread| {
             thread
                 .join()

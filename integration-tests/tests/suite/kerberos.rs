@@ -63,6 +63,7 @@ fn with_realm(
     {
         return skip(&missing);
     }
+
     with_tools(|_| {
         let mut realm = Realm::new(count, lifetime_s)?;
         test(&mut realm).with_context(|| realm.nodes.last_words())
@@ -76,6 +77,7 @@ impl Realm {
         let kdc = Kdc::start(&builder.folder().join("realm"))?;
         kdc.add(SERVICE, AES, lifetime_s)?;
         kdc.add("admin", AES, HOUR_S)?;
+
         let module = format!(
             "{MODULE} useKeyTab=true storeKey=true keyTab=\"{}\" principal=\"{SERVICE}@{REALM}\";",
             kdc.keytab(SERVICE)
@@ -84,18 +86,21 @@ impl Realm {
             kdc.path("jaas.conf"),
             format!("KafkaServer {{ {module} }};"),
         )?;
+
         let mut wrapper = vec!["env".to_owned()];
         wrapper.extend(
             kdc.variables()
                 .iter()
                 .map(|(name, value)| format!("{name}={value}")),
         );
+
         wrapper.push("KRB5_CONFIG=/dev/null".to_owned());
         wrapper.push(format!(
             "KAFKA_OPTS=-Djava.security.auth.login.config={} -Djava.security.krb5.conf={}",
             kdc.path("jaas.conf"),
             kdc.path("krb5.conf")
         ));
+
         let builder = builder.each(|node| {
             node.set_host("localhost");
             node.listeners[0].name = "CLIENTS";
@@ -107,10 +112,12 @@ impl Realm {
                  authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
             ));
         });
+
         let nodes = builder
             .protocol("CLIENTS", "SASL_PLAINTEXT")
             .protocol("CONTROLLER", "SASL_PLAINTEXT")
             .format()?;
+
         Ok(Self {
             kdc,
             bootstrap: nodes[1].address(),
@@ -142,6 +149,7 @@ impl Realm {
                 "security.protocol=SASL_PLAINTEXT\nsasl.jaas.config={MODULE} {options};\n{service}"
             ),
         )?;
+
         tool.envs(self.kdc.variables())
             .args(["--bootstrap-server", &self.bootstrap, "--command-config"])
             .arg(file);
@@ -180,6 +188,7 @@ impl Realm {
             "-X",
             "sasl.kerberos.min.time.before.relogin=0",
         ]);
+
         Ok(Running::start("kcat", kcat)?.succeed(PATIENCE)?.text())
     }
 
@@ -191,6 +200,7 @@ impl Realm {
             "expected {words}: {}",
             end.text()
         );
+
         Ok(())
     }
 }
@@ -200,25 +210,30 @@ fn outlast_tickets(realm: &mut Realm) -> Result<()> {
     realm.nodes.start_all()?;
     realm.kdc.kinit("load/Admin")?;
     realm.expect("load", CACHED, CREATED)?;
+
     let load = "kafka-producer-perf-test --topic load --num-records 700 --record-size 100 --throughput 100";
     let load = realm
         .start_own(load, &realm.keys_of("load/Admin"))?
         .succeed(PATIENCE)?
         .text();
     ensure!(load.contains("700 records sent"), "{load}");
+
     // One of them was that of `kinit`.
     ensure!(
         realm.kdc.logins_of("load/Admin") > 2,
         "the tool has not replaced its ticket"
     );
+
     realm.expect("late", CACHED, "run kinit")?;
     realm.expect(
         "late",
         &format!("{CACHED} {}", realm.keys_of("load/Admin")),
         CREATED,
     )?;
+
     // The other nodes need new tickets for their new connections.
     realm.nodes.restart(2)?;
+
     let admin = realm.keys_of("admin");
     wait_for("the restarted node to be in sync", PATIENCE, || {
         let described = realm
@@ -227,6 +242,7 @@ fn outlast_tickets(realm: &mut Realm) -> Result<()> {
                 &admin,
             )
             .ok()?;
+
         described
             .succeed(PATIENCE)
             .ok()?
@@ -234,23 +250,27 @@ fn outlast_tickets(realm: &mut Realm) -> Result<()> {
             .is_empty()
             .then_some(())
     })?;
+
     let log: Vec<_> = realm.nodes.iter().flat_map(|node| node.log()).collect();
     ensure!(
         !log.iter()
             .any(|line| line.contains("cannot renew") || line.contains("refusing a Kerberos")),
         "{log:#?}"
     );
+
     Ok(())
 }
 
 fn accept_clients(realm: &mut Realm) -> Result<()> {
     realm.nodes.start_all()?;
+
     let permits = JvmPermits::acquire(1);
     let mut tool = java(&[kafka_jars()?.join("*")]);
     tool.arg(format!(
         "-Djava.security.krb5.conf={}",
         realm.kdc.path("krb5.conf")
     ));
+
     tool.arg(main_class("kafka-topics")?)
         .args(["--create", "--topic", "java"]);
     realm
@@ -259,6 +279,7 @@ fn accept_clients(realm: &mut Realm) -> Result<()> {
     drop(permits);
 
     realm.kdc.kinit("admin")?;
+
     // The second kind of client sends its tokens without a header.
     for arguments in [
         "-L",
@@ -280,11 +301,13 @@ fn accept_clients(realm: &mut Realm) -> Result<()> {
             .add(principal, "aes128-cts-hmac-sha256-128", HOUR_S)?;
         realm.expect("denied", &realm.keys_of(principal), words)?;
     }
+
     realm.expect(
         "denied",
         &format!("{CACHED} serviceName=absent"),
         "not found in Kerberos database",
     )?;
+
     realm.kdc.add("other/localhost", AES, HOUR_S)?;
     realm.expect(
         "denied",
@@ -297,6 +320,7 @@ fn accept_clients(realm: &mut Realm) -> Result<()> {
     let keytab = realm.kdc.keytab(SERVICE);
     let moved = realm.kdc.path("moved");
     fs::rename(&keytab, &moved)?;
+
     let waiting = realm.start_own("kafka-topics --list", CACHED)?;
     realm.nodes[1].wait_for_log(&["WARN", "cannot use the keytab"])?;
     fs::rename(&moved, &keytab)?;
@@ -308,6 +332,7 @@ fn accept_clients(realm: &mut Realm) -> Result<()> {
         "aes256-cts-hmac-sha384-192",
         &realm.kdc.keytab(SERVICE),
     )?;
+
     realm.expect("new-key", &realm.keys_of("admin"), CREATED)?;
     realm
         .kdc
@@ -317,6 +342,7 @@ fn accept_clients(realm: &mut Realm) -> Result<()> {
         &realm.keys_of("guest"),
         "cannot log in as guest with the keytab",
     )?;
+
     realm.kdc.kill();
     realm.expect("without-kdc", CACHED, CREATED)?;
     realm.expect("denied", &realm.keys_of("admin"), "Cannot contact any KDC")
@@ -332,6 +358,7 @@ fn follow_java(realm: &mut Realm) -> Result<()> {
     keytab[service..service + 5].make_ascii_uppercase();
     *keytab.last_mut().context("the keytab is empty")? = 77;
     fs::write(realm.kdc.keytab(SERVICE), keytab)?;
+
     // After a change of the password, `ktutil -k 1` appends the new key with the version of the old one.
     for principal in [SERVICE, "admin"] {
         let current = fs::read(realm.kdc.keytab(principal))?;
@@ -342,6 +369,7 @@ fn follow_java(realm: &mut Realm) -> Result<()> {
             [&former, &current[2..]].concat(),
         )?;
     }
+
     let path = realm.kdc.path("krb5.conf");
     let included = realm.kdc.path("included.conf");
     let text = fs::read_to_string(&path)?;
@@ -359,8 +387,10 @@ fn follow_java(realm: &mut Realm) -> Result<()> {
     )?;
     fs::write(&path, format!("include {included}\n"))?;
     realm.nodes.start_all()?;
+
     // `krb5.conf` forbids the library to look up the name of this address.
     realm.bootstrap = realm.bootstrap.replace("localhost", "127.0.0.1");
+
     realm.expect(
         "translated",
         &realm
@@ -373,6 +403,7 @@ fn follow_java(realm: &mut Realm) -> Result<()> {
         &path,
         "[libdefaults]\ndns_lookup_kdc = false\ndns_uri_lookup = false\nudp_preference_limit = 1\n",
     )?;
+
     let create_with = |java_options: &str| -> Result<String> {
         let mut tool = Command::new(binary()?);
         tool.env("KAFKA_OPTS", java_options).args([
@@ -381,15 +412,18 @@ fn follow_java(realm: &mut Realm) -> Result<()> {
             "--topic",
             "properties",
         ]);
+
         let options = format!("useKeyTab=true keyTab=\"{}\"", realm.kdc.keytab("admin"));
         Ok(realm.start(tool, &options)?.finish(PATIENCE)?.text())
     };
+
     let options = format!("-Dsun.security.krb5.principal=admin -Djava.security.krb5.realm={REALM}");
     let said = create_with(&options)?;
     ensure!(
         said.contains("and -Djava.security.krb5.kdc, or neither"),
         "{said}"
     );
+
     let said = create_with(&format!("{options} -Djava.security.krb5.kdc={kdc}"))?;
     ensure!(said.contains(CREATED), "{said}");
 
@@ -407,9 +441,11 @@ fn spare_account(realm: &mut Realm) -> Result<()> {
         .replace_key(SERVICE, AES, &realm.kdc.path("new.keytab"))?;
     realm.nodes.spawn(1)?;
     realm.nodes.spawn(2)?;
+
     for node in realm.nodes.iter() {
         node.wait_for_log(&["this key is not tried again for 60 minutes"])?;
     }
+
     fs::rename(realm.kdc.path("new.keytab"), realm.kdc.keytab(SERVICE))?;
     realm.nodes[1].wait_until_listening()?;
     realm.nodes[2].wait_until_listening()?;
@@ -419,6 +455,7 @@ fn spare_account(realm: &mut Realm) -> Result<()> {
         "the KDC has seen {} wrong keys",
         realm.kdc.wrong_keys()
     );
+
     Ok(())
 }
 
@@ -429,6 +466,7 @@ fn name_mistakes(realm: &mut Realm) -> Result<()> {
     fs::copy(realm.kdc.keytab("admin"), &keytab)?;
     realm.expect_no_start("No key table entry found for kafka/localhost")?;
     fs::rename(realm.kdc.path("moved"), &keytab)?;
+
     let wrapper = realm.nodes[1].wrapper.clone();
     realm.nodes[1]
         .wrapper
@@ -438,6 +476,7 @@ fn name_mistakes(realm: &mut Realm) -> Result<()> {
     realm.nodes[1]
         .set("listener.name.controller.plain.sasl.jaas.config=Plain required username=kafka password=p user_kafka=p;");
     realm.nodes.start(1)?;
+
     let tool = realm.start_own("kafka-topics --list", &realm.keys_of("admin"))?;
     realm.nodes[1].wait_for_log(&["WARN", "set KRB5RCACHEDIR to a writable folder"])?;
     drop(tool);
@@ -445,6 +484,7 @@ fn name_mistakes(realm: &mut Realm) -> Result<()> {
     realm.nodes[1].wrapper = wrapper;
     realm.nodes[1].set("listener.name.clients.sasl.kerberos.principal.to.local.rules=RULE:[1:$2]");
     realm.expect_no_start("invalid rule RULE:[1:$2]")?;
+
     // The loader finds this file before the system's, and cannot use it.
     fs::write(realm.kdc.path("libgssapi_krb5.so.2"), "")?;
     realm.nodes[1]
@@ -453,10 +493,12 @@ fn name_mistakes(realm: &mut Realm) -> Result<()> {
     realm.expect_no_start("install the package libgssapi-krb5-2")?;
     realm.nodes[1].wrapper.push("KAFKA_OPTS=".to_owned());
     realm.expect_no_start("GSSAPI (Kerberos) is the default of sasl.mechanism")?;
+
     realm.nodes[1]
         .listeners
         .iter_mut()
         .for_each(|listener| listener.protocol = "PLAINTEXT");
     realm.nodes[1].set("super.users=User:ANONYMOUS");
+
     realm.nodes.start(1)
 }

@@ -35,23 +35,27 @@ pub(crate) fn produce_through_kills(
     for left_out in leaves_out {
         ensure!(left_out == "order", "cannot leave out {left_out}");
     }
+
     let _permits = family.permits(2);
     let mut options = BrokerOptions {
         login,
         ..BrokerOptions::with_quick_groups()
     };
+
     // The manual calls held heartbeats safe with Java. All other scenarios have the default pace.
     if family.name().starts_with("java") {
         options
             .overrides
             .push("group.consumer.heartbeat.hold.enable=true".to_owned());
     }
+
     let mut broker = Broker::start(options)?;
     let kills = match protocol {
         Protocol::Consumer => KILLS_FOR_CONSUMER_PROTOCOL,
         Protocol::Classic if family.name() == "librdkafka" => KILLS,
         Protocol::Classic => KILLS_FOR_OTHERS,
     };
+
     play(
         &mut broker,
         family,
@@ -127,10 +131,12 @@ impl Brokers for (Nodes, Access) {
     fn interrupt(&mut self, kill: usize, carries_on: &dyn Fn() -> Result<()>) -> Result<()> {
         let id = 1 + i32::try_from(kill % 3)?;
         self.0[id].kill();
+
         // The only controller is on node 1: without it, no other leader can be elected.
         if id != 1 {
             carries_on()?;
         }
+
         self.0.start(id)
     }
 }
@@ -144,6 +150,7 @@ pub(crate) fn keeps_order(family: &Family) -> Result<bool> {
     let leaves_out = scenario
         .context("scenarios.yaml lacks produce-through-kills")?
         .leaves_out;
+
     Ok(!leaves_out
         .get(family.name())
         .is_some_and(|parts| parts.contains_key("order")))
@@ -162,15 +169,18 @@ pub(crate) fn play(
     let start = |scenario, topic, parameters: &[(&str, String)]| {
         access.start(family, scenario, (topic, GROUP), parameters)
     };
+
     let observer = Observer::new(&brokers.bootstrap())?;
     for topic in ["idempotent", "plain"] {
         observer.create_replicated_topic(topic, 2, brokers.replicas(), &[])?;
     }
+
     let reader = start(
         "group-member",
         "idempotent",
         &protocol.parameters(10_000, 1000),
     )?;
+
     let idempotent = start(
         "produce-until-told",
         "idempotent",
@@ -187,17 +197,20 @@ pub(crate) fn play(
             producer.wait_for_lines("acked\t", so_far + ACKNOWLEDGED_BETWEEN, PATIENCE)
         })
     };
+
     for kill in 1..=kills {
         producers_continue()?;
         carries_on(&observer, &idempotent, &reader)
             .with_context(|| format!("before kill {kill} of {kills}"))?;
         brokers.interrupt(kill, &producers_continue)?;
     }
+
     // A new leader may refuse a repeated batch just before it leads, and then accept the next one, because it has
     // copied the first from its predecessor. As with Kafka, a producer with several requests in flight then learns
     // of the later batch first.
     let idempotent = acknowledged(idempotent, brokers.replicas() == 1)?;
     let plain = acknowledged(plain, true)?;
+
     for partition in 0..2 {
         if let Some(last) = idempotent
             .iter()
@@ -207,6 +220,7 @@ pub(crate) fn play(
             reader.wait_for_line(&Event::Received(last.clone()).to_string(), PATIENCE)?;
         }
     }
+
     let read: BTreeSet<Record> = received(&Event::parse_all(&reader.output())?)
         .into_iter()
         .collect();
@@ -220,6 +234,7 @@ pub(crate) fn play(
         unread.len(),
         unread[0]
     );
+
     reader.succeed(PATIENCE)?;
 
     // An idempotent producer that was told to stop has received all acknowledgements, so the topic must contain nothing
@@ -229,6 +244,7 @@ pub(crate) fn play(
         &idempotent,
         &observer.records("idempotent")?,
     )?;
+
     for partition in 0..2 {
         let values: Vec<i64> = values(&idempotent, partition)?;
         let expected: Vec<i64> = (0..)
@@ -241,6 +257,7 @@ pub(crate) fn play(
             &values,
         )?;
     }
+
     // Without idempotence, records may be duplicated, but each must be at its acknowledged offset, in order.
     let there: BTreeSet<Record> = observer.records("plain")?.into_iter().collect();
     let lost: Vec<&Record> = plain
@@ -253,6 +270,7 @@ pub(crate) fn play(
         lost.len(),
         lost[0]
     );
+
     for partition in 0..2 {
         let values = values(&plain, partition)?;
         let falls = values.windows(2).find(|pair| pair[0] > pair[1]);
@@ -261,6 +279,7 @@ pub(crate) fn play(
             "plain, partition {partition}: out of order: {falls:?}"
         );
     }
+
     Ok(())
 }
 
@@ -273,10 +292,13 @@ fn carries_on(observer: &Observer, producer: &Running, reader: &Running) -> Resu
             .find(|line| line.starts_with("acked\t"))
             .cloned()
     })?;
+
     let Some(Event::Acked(last)) = Event::parse(&last)? else {
         bail!("no acknowledgement: {last}")
     };
+
     reader.wait_for_line(&Event::Received(last.clone()).to_string(), PATIENCE)?;
+
     wait_for(
         "the group to commit what it has read",
         PATIENCE,
@@ -296,6 +318,7 @@ fn carries_on(observer: &Observer, producer: &Running, reader: &Running) -> Resu
 fn acknowledged(producer: Running, is_in_order: bool) -> Result<Vec<Record>> {
     let mut records = acked(&Event::parse_all(&producer.succeed(PATIENCE)?.output)?);
     records.sort_by_key(|record| (record.partition, (!is_in_order).then_some(record.offset)));
+
     let falls = records
         .windows(2)
         .find(|pair| (pair[0].partition, pair[0].offset) >= (pair[1].partition, pair[1].offset));
@@ -303,6 +326,7 @@ fn acknowledged(producer: Running, is_in_order: bool) -> Result<Vec<Record>> {
         falls.is_none(),
         "acknowledged twice, or out of order: {falls:?}"
     );
+
     Ok(records)
 }
 

@@ -21,6 +21,7 @@ pub(crate) fn large_records(scene: &Scene<'_>) -> Result<()> {
         1,
         &[("max.message.bytes", &LIMIT.to_string())],
     )?;
+
     let events = scene.play("large-records", &[("size", VALUE_SIZE.to_string())])?;
     let refused = events.iter().filter_map(|event| match event {
         Event::Refused(error, _) => Some(error.to_lowercase().replace('_', " ")),
@@ -41,6 +42,7 @@ pub(crate) fn large_records(scene: &Scene<'_>) -> Result<()> {
         &[(0, VALUE_SIZE), (1, "after".len())],
         &acknowledged,
     )?;
+
     let lengths = [VALUE_SIZE, "after".len()];
     let there = scene.observer.records(&scene.topic)?;
     same(
@@ -51,10 +53,12 @@ pub(crate) fn large_records(scene: &Scene<'_>) -> Result<()> {
             .map(|record| record.value.len())
             .collect::<Vec<_>>(),
     )?;
+
     ensure!(
         there[0].value.bytes().all(|byte| byte == b'x') && there[1].value == "after",
         "unexpected values"
     );
+
     same(
         "lengths received",
         &lengths.map(|length| length.to_string()),

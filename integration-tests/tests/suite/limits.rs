@@ -53,6 +53,7 @@ pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
         ),
         ("open_files", open_files),
     ];
+
     let trial = |(name, test): (&'static str, Test)| {
         trial_with_brokers(format!("limits::{name}"), move || {
             test().map(|()| Completion::Completed)
@@ -69,6 +70,7 @@ fn start(options: BrokerOptions) -> Result<(Broker, Witness)> {
         observer.create_topic(TOPIC, 1, &[])?;
         observer.create_topic(WITNESSED, 1, &[])?;
     }
+
     let witness = Witness::of(&broker.bootstrap(), WITNESSED)?;
     Ok((broker, witness))
 }
@@ -89,12 +91,14 @@ fn request_size() -> Result<()> {
     let (broker, mut witness) = start(BrokerOptions::with(&["socket.request.max.bytes=10000"]))?;
     explained(&broker, || {
         RawConnection::to(&broker.bootstrap())?.call(&request_of(10_000))?;
+
         let mut connection = RawConnection::to(&broker.bootstrap())?;
         connection.send(&frame(&request_of(10_001)))?;
         ensure!(
             connection.until_closed()?.is_empty(),
             "the request was answered"
         );
+
         broker.wait_for_log(&[&connection.name()?, "invalid frame size 10001"])?;
         witness.looks()
     })
@@ -105,8 +109,10 @@ fn idle_connections() -> Result<()> {
     explained(&broker, || {
         let mut idle = RawConnection::to(&broker.bootstrap())?;
         idle.call(&request_of(10))?;
+
         let mut begun = RawConnection::to(&broker.bootstrap())?;
         begun.send(&frame(&request_of(100))[..50])?;
+
         // The witness is active and therefore not idle.
         wait_for("the idle connections to be closed", PATIENCE, || {
             let looked = witness.looks();
@@ -117,15 +123,18 @@ fn idle_connections() -> Result<()> {
                 Err(error) => Some(Err(error)),
             }
         })??;
+
         broker.wait_for_log(&[
             &begun.name()?,
             "idle for too long, with 50 bytes of a request received",
         ])?;
+
         let name = idle.name()?;
         ensure!(
             !broker.log().iter().any(|line| line.contains(&name)),
             "an idle connection was logged"
         );
+
         witness.looks()
     })
 }
@@ -143,22 +152,26 @@ fn concurrent_connections(setting: &str) -> Result<()> {
                 Ok(())
             });
             let waits = |line: &String| line.contains("connection limit reached");
+
             match connected {
                 Ok(()) => broker.log().iter().any(waits).then_some(Ok(())),
                 Err(error) => Some(Err(error)),
             }
         })??;
+
         ensure!(
             connections.len() >= 6,
             "only {} connections were accepted besides the witness",
             connections.len()
         );
+
         let mut last = connections.pop().context("there are connections")?;
         witness.looks()?;
         ensure!(
             last.is_open()?,
             "a connection above the limit was answered or closed"
         );
+
         connections.clear();
         last.answer().context("wait for a free place")?;
         witness.looks()
@@ -184,6 +197,7 @@ fn connections_per_address(setting: &str) -> Result<()> {
                 Err(error) => Some(Err(error)),
             }
         })??;
+
         ensure!(
             connections.len() <= 3,
             "{} connections were accepted besides the witness",
@@ -193,11 +207,13 @@ fn connections_per_address(setting: &str) -> Result<()> {
             refused.until_closed()?.is_empty(),
             "the refused connection was answered"
         );
+
         broker.wait_for_log(&[
             "rejected a connection: too many from its address",
             "peer=127.0.0.1",
             "address_max=4",
         ])?;
+
         witness.looks()?;
         connections.clear();
         wait_for("a new connection to be accepted", PATIENCE, || {
@@ -205,6 +221,7 @@ fn connections_per_address(setting: &str) -> Result<()> {
                 .and_then(|mut connection| connection.call(&request_of(10)))
                 .ok()
         })?;
+
         Ok(())
     })
 }
@@ -215,6 +232,7 @@ fn connection_rate(setting: &str) -> Result<()> {
     // One second's worth of connections may come at once, plus one that becomes due at that moment.
     const AT_ONCE: u32 = RATE + 1;
     const CONNECTIONS: u32 = 20;
+
     let (broker, mut witness) = start(BrokerOptions::with(&[setting]))?;
     explained(&broker, || {
         let begin = Instant::now();
@@ -224,17 +242,21 @@ fn connection_rate(setting: &str) -> Result<()> {
         for connection in &mut connections {
             connection.send(&frame(&request_of(10)))?;
         }
+
         // Existing connections are not delayed.
         witness.looks()?;
+
         for connection in &mut connections {
             connection.answer()?;
         }
+
         let at_least = Duration::from_secs(1) * (CONNECTIONS - AT_ONCE) / RATE;
         ensure!(
             begin.elapsed() >= at_least,
             "all connections were served within {:?}",
             begin.elapsed()
         );
+
         witness.looks()
     })
 }
@@ -245,6 +267,7 @@ fn request_memory() -> Result<()> {
         "socket.request.max.bytes=200000",
         "queued.max.request.bytes=200000",
     ]))?;
+
     explained(&broker, || {
         // All records have the same offset, so the batch is refused, but only after it was read completely.
         let request = frame(&produce_request(
@@ -254,13 +277,16 @@ fn request_memory() -> Result<()> {
         let mut connections: Vec<RawConnection> = (0..50)
             .map(|_| RawConnection::to(&broker.bootstrap()))
             .collect::<Result<_>>()?;
+
         let (first, rest) = request.split_at(request.len() / 2);
         for connection in &mut connections {
             connection.send(first)?;
         }
+
         for connection in &mut connections {
             connection.send(rest)?;
         }
+
         for connection in &mut connections {
             let (error, _) = produced(TOPIC, &connection.answer()?)?;
             ensure!(
@@ -268,6 +294,7 @@ fn request_memory() -> Result<()> {
                 "a batch whose records have equal offsets was accepted"
             );
         }
+
         witness.looks()
     })
 }
@@ -287,6 +314,7 @@ fn large_request(topic: &str) -> Vec<u8> {
 /// loads, in cgroups.
 fn memory_limit() -> Result<()> {
     const LIMIT_BYTES: u64 = 64 << 20;
+
     let (broker, mut witness) = start(BrokerOptions::with(&[&format!(
         "memory.limit.bytes={LIMIT_BYTES}"
     )]))?;
@@ -297,30 +325,37 @@ fn memory_limit() -> Result<()> {
         let connections = (0..135)
             .map(|_| RawConnection::to(&broker.bootstrap()))
             .collect::<Result<Vec<_>>>()?;
+
         let pause_end = Instant::now() + Duration::from_secs(2);
         let produce = |mut connection: RawConnection| {
             connection.send(first)?;
             std::thread::sleep(pause_end.saturating_duration_since(Instant::now()));
             connection.send(last)?;
+
             let (error, _) = produced(TOPIC, &connection.answer()?)?;
             ensure!(error == 0, "error code {error}");
+
             Ok(())
         };
+
         std::thread::scope(|scope| {
             let producers: Vec<_> = connections
                 .into_iter()
                 .map(|it| scope.spawn(move || produce(it)))
                 .collect();
+
             producers
                 .into_iter()
                 .try_for_each(|producer| producer.join().expect("a producer does not panic"))
         })?;
+
         // The peak includes the pages of the program, whose number depends on the build.
         let growth = broker.memory()?.peak - before.peak;
         ensure!(
             before.own + growth < LIMIT_BYTES,
             "the broker grew by {growth} bytes from {before:?}"
         );
+
         witness.looks()
     })
 }
@@ -338,6 +373,7 @@ fn memory_limit_with_a_paused_follower() -> Result<()> {
         );
         said(&program, &line.split(' ').collect::<Vec<_>>())?;
     }
+
     let replicated = large_request(TOPIC);
     let alone = large_request(WITNESSED);
     let produce = |topic: &str, request: &[u8]| {
@@ -351,6 +387,7 @@ fn memory_limit_with_a_paused_follower() -> Result<()> {
             .ok()
     })?;
     cluster[2].signal(Signal::STOP)?;
+
     // Three times the budget for requests.
     let mut waiting = (0..16)
         .map(|_| RawConnection::to(&address))
@@ -358,12 +395,14 @@ fn memory_limit_with_a_paused_follower() -> Result<()> {
     waiting
         .iter_mut()
         .try_for_each(|connection| connection.send(&replicated))?;
+
     let segment = cluster[1].data().join(format!("{TOPIC}-0/{:020}.log", 0));
     wait_for("the leader to write them", PATIENCE, || {
         (segment.metadata().ok()?.len() > 17_000_000).then_some(())
     })?;
     produce(WITNESSED, &alone)?;
     cluster[2].signal(Signal::CONT)?;
+
     for connection in &mut waiting {
         let (error, _) = produced(TOPIC, &connection.answer()?)?;
         ensure!(
@@ -371,6 +410,7 @@ fn memory_limit_with_a_paused_follower() -> Result<()> {
             "error code {error}: memory became free only when requests timed out"
         );
     }
+
     Ok(())
 }
 
@@ -380,15 +420,18 @@ fn open_files() -> Result<()> {
         open_files_max: Some(800),
         ..BrokerOptions::default()
     })?;
+
     explained(&broker, || {
         broker.wait_for_log(&[
             "limit of open files",
             "open_files_max=800",
             "connections_max=600",
         ])?;
+
         let observer = Observer::new(&broker.bootstrap())?;
         // This connects the observer to the controller before the connection limit is reached.
         observer.create_topic("created-before", 1, &[])?;
+
         let mut connections = Vec::new();
         // More than the limit: some wait in the backlog.
         for _ in 0..630 {
@@ -396,12 +439,15 @@ fn open_files() -> Result<()> {
             connection.send(&frame(&metadata_request(TOPIC)))?;
             connections.push(connection);
         }
+
         broker.wait_for_log(&["connection limit reached"])?;
         observer.create_topic("created-meanwhile", 8, &[])?;
         witness.looks()?;
+
         for line in broker.log() {
             ensure!(!line.contains("Too many open files"), "{line}");
         }
+
         drop(connections);
         observer.send_numbered("created-meanwhile", 7, "record", 10)?;
         Ok(())

@@ -43,6 +43,7 @@ pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
             shares_the_folder_with_the_sample_cluster,
         ),
     ];
+
     let trial = |(name, test): (&str, Test)| {
         trial_with_brokers(format!("log_directories::{name}"), move || {
             test().map(|()| Completion::Completed)
@@ -64,6 +65,7 @@ fn tree(folder: &Path) -> Result<BTreeMap<PathBuf, Option<Vec<u8>>>> {
             found.insert(path, Some(content));
         }
     }
+
     Ok(found)
 }
 
@@ -81,6 +83,7 @@ fn refuses_kafkas_folder() -> Result<()> {
     );
     write(&data.join("meta.properties"), &meta)?;
     write(&data.join("bootstrap.checkpoint"), "x")?;
+
     write(
         &data.join(".kafka_cleanshutdown"),
         "{\"version\":0,\"brokerEpoch\":7}",
@@ -89,6 +92,7 @@ fn refuses_kafkas_folder() -> Result<()> {
         &data.join("recovery-point-offset-checkpoint"),
         "0\n1\norders 0 0\n",
     )?;
+
     for partition in ["__cluster_metadata-0", "orders-0"] {
         write(
             &data.join(partition).join("partition.metadata"),
@@ -96,7 +100,9 @@ fn refuses_kafkas_folder() -> Result<()> {
         )?;
         write(&data.join(partition).join("00000000000000000000.log"), "")?;
     }
+
     write(&data.join("__cluster_metadata-0/quorum-state"), "{}")?;
+
     let before = tree(&data)?;
     let file = settings.file();
     let format = [
@@ -109,6 +115,7 @@ fn refuses_kafkas_folder() -> Result<()> {
         "--standalone",
         "--ignore-formatted",
     ];
+
     for arguments in [&["server", "--config", &file][..], &format] {
         one_line(
             "Kafka's folder",
@@ -120,6 +127,7 @@ fn refuses_kafkas_folder() -> Result<()> {
             "{arguments:?} has changed the folder"
         );
     }
+
     one_line(
         "Kafka's folder, without a file",
         &start_in(&data)?,
@@ -129,6 +137,7 @@ fn refuses_kafkas_folder() -> Result<()> {
         tree(&data)? == before,
         "a start without a file has changed the folder"
     );
+
     Ok(())
 }
 
@@ -141,13 +150,16 @@ fn excludes_java() -> Result<()> {
             .write(true)
             .open(broker.data().join(".lock"))
     };
+
     let taken = fcntl_lock(&lock()?, FlockOperation::NonBlockingLockExclusive);
     ensure!(
         taken.is_err(),
         "a running broker leaves its folder to others"
     );
+
     let data = broker.data();
     broker.stop()?;
+
     // Closing any handle of the file releases the lock, so the folder is read first.
     let before = tree(&data)?;
     let file = std::fs::File::options()
@@ -155,16 +167,19 @@ fn excludes_java() -> Result<()> {
         .write(true)
         .open(data.join(".lock"))?;
     fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive)?;
+
     one_line(
         "a folder in use",
         &start_in(&data)?,
         &["Failed to acquire lock", &data.display().to_string()],
     )?;
     drop(file);
+
     ensure!(
         tree(&data)? == before,
         "the refused start has changed the folder"
     );
+
     broker.start_again()
 }
 
@@ -176,12 +191,14 @@ fn refuses_a_missing_disk() -> Result<()> {
     let file = nodes[1].settings_file().display().to_string();
     let kept = nodes.folder().join("kept");
     let disks = ["one", "two"].map(|name| nodes[1].folder.join(name));
+
     let mut with_server = |look: &dyn Fn(&Observer) -> Result<()>| -> Result<()> {
         nodes.start(1)?;
         nodes[1].wait_for_log(&["ready"])?;
         look(&Observer::new(&nodes.bootstrap())?).with_context(|| nodes.last_words())?;
         nodes[1].stop()
     };
+
     with_server(&|observer| {
         observer.create_topic("spread", 4, &[])?;
         (0..4).try_for_each(|partition| {
@@ -194,12 +211,14 @@ fn refuses_a_missing_disk() -> Result<()> {
     // What is left where a disk was mounted.
     std::fs::rename(&disks[1], &kept)?;
     std::fs::create_dir(&disks[1])?;
+
     let words = [
         "No `meta.properties` found in",
         &disks[1].display().to_string(),
         "not mounted",
         "--ignore-formatted",
     ];
+
     one_line(
         "a missing disk",
         &dohle(&["server", "--config", &file])?,
@@ -209,6 +228,7 @@ fn refuses_a_missing_disk() -> Result<()> {
         std::fs::read_dir(&disks[1])?.next().is_none(),
         "the mount point was written to"
     );
+
     std::fs::remove_dir(&disks[1])?;
     one_line(
         "a missing mount point",
@@ -216,6 +236,7 @@ fn refuses_a_missing_disk() -> Result<()> {
         &words,
     )?;
     std::fs::rename(&kept, &disks[1])?;
+
     with_server(&|observer| {
         ensure!(
             observer.records("spread")?.len() == 40,
@@ -226,6 +247,7 @@ fn refuses_a_missing_disk() -> Result<()> {
 
     // A new disk takes the place of the old one.
     std::fs::rename(&disks[1], &kept)?;
+
     let formatted = dohle(&[
         "storage",
         "format",
@@ -236,17 +258,20 @@ fn refuses_a_missing_disk() -> Result<()> {
         "--standalone",
         "--ignore-formatted",
     ])?;
+
     let words = format!("Formatting data directory {}", disks[1].display());
     ensure!(
         formatted.status.success() && formatted.text().contains(&words),
         "{formatted:?}"
     );
+
     with_server(&|observer| {
         let leaders = observer.leaders("spread")?;
         ensure!(
             leaders.contains(&-1),
             "partitions without any copy must not pass for empty ones: {leaders:?}"
         );
+
         for partition in (0..4)
             .zip(&leaders)
             .filter(|(_, leader)| **leader == 1)
@@ -257,6 +282,7 @@ fn refuses_a_missing_disk() -> Result<()> {
                 "what lies on the other disk is gone"
             );
         }
+
         observer.create_topic("new", 2, &[])
     })
 }
@@ -266,6 +292,7 @@ fn starts_with_damaged_files() -> Result<()> {
     let mut broker = Broker::start(BrokerOptions::default())?;
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic("kept", 1, &[("segment.bytes", "1048576")])?;
+
     for _ in 0..3 {
         observer.send(
             "kept",
@@ -274,10 +301,12 @@ fn starts_with_damaged_files() -> Result<()> {
             &[],
         )?;
     }
+
     broker.kill();
     let data = broker.data();
     let first_index = data.join("kept-0/00000000000000000000.index");
     ensure!(first_index.is_file(), "no index");
+
     let small_files = [
         "recovery-point-offset-checkpoint",
         "log-start-offset-checkpoint",
@@ -288,15 +317,19 @@ fn starts_with_damaged_files() -> Result<()> {
         "kept-0/00000000000000000000.timeindex",
         "__cluster_metadata-0/log-end-checkpoint",
     ];
+
     for name in small_files {
         std::fs::write(data.join(name), "")?;
         broker
             .start_again()
             .with_context(|| format!("{name} is empty"))?;
+
         let found = Observer::new(&broker.bootstrap())?.records("kept")?.len();
         ensure!(found == 1800, "{name} is empty: {found} of 1800 records");
+
         broker.kill();
     }
+
     // Without these nobody knows whose the records are.
     let refused = [
         ("meta.properties", &["meta.properties", "Restore"]),
@@ -309,22 +342,28 @@ fn starts_with_damaged_files() -> Result<()> {
             &["__cluster_metadata-0", "backup"],
         ),
     ];
+
     for (name, words) in refused {
         let path = data.join(name);
         let content = std::fs::read(&path)?;
         std::fs::write(&path, "")?;
+
         let said = start_in(&data)?;
         one_line(name, &said, words)?;
+
         let last = said.errors.last().context("no output")?;
         ensure!(
             last.matches(words[1]).count() == 1,
             "{name}: the message is repeated in {last:?}"
         );
+
         std::fs::write(&path, content)?;
     }
+
     broker.start_again()?;
     let found = Observer::new(&broker.bootstrap())?.records("kept")?.len();
     ensure!(found == 1800, "{found} of 1800 records");
+
     Ok(())
 }
 
@@ -342,8 +381,10 @@ fn survives_kills_during_creation() -> Result<()> {
                     observer.delete_topic(&name)?;
                 }
             }
+
             Ok(())
         });
+
         let reached = broker.data().join(format!(
             "round-{round}-{}-{}",
             3 + 2 * round,
@@ -352,10 +393,12 @@ fn survives_kills_during_creation() -> Result<()> {
         wait_for("a topic is created", PATIENCE, || {
             reached.exists().then_some(())
         })?;
+
         broker.kill();
         broker.start_again()?;
         broker.wait_for_log(&["ready"])?;
     }
+
     Ok(())
 }
 
@@ -368,13 +411,16 @@ fn shares_the_folder_with_the_sample_cluster() -> Result<()> {
             .args(["storage", "format", "--cluster-id", CLUSTER, "--config"])
             .arg(file)
             .current_dir(checkout);
+
         run_to_end(format)
     };
+
     let checkout = TempDir::with_prefix("dohle-test-")?;
     let data = checkout.path().join("data");
     format(checkout.path(), 1)?;
     one_line("a folder above other nodes", &start_in(&data)?, &["data"])?;
     write(&data.join("cluster/cluster-id"), CLUSTER)?;
+
     let before = tree(&data.join("cluster"))?;
     let (mut server, port) = quick_server(&data)?;
     use_broker(&mut server, port)?;
@@ -384,13 +430,16 @@ fn shares_the_folder_with_the_sample_cluster() -> Result<()> {
     );
 
     format(checkout.path(), 2)?;
+
     let (mut server, port) = quick_server(&data)?;
     wait_until_listening(&mut server, port)?;
+
     let records = Observer::new(&format!("localhost:{port}"))?.records("orders")?;
     ensure!(
         records.len() == 3,
         "the single node has {} of its 3 records",
         records.len()
     );
+
     Ok(())
 }

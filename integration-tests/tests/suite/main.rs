@@ -97,10 +97,12 @@ fn main() -> anyhow::Result<ExitCode> {
     let mut arguments = Arguments::from_args();
     family_selection::rename_former(&mut arguments);
     arguments.test_threads.get_or_insert(TESTS_AT_ONCE);
+
     let suite = Arc::new(Suite::new(families(Path::new(env!(
         "CARGO_BIN_EXE_librdkafka-driver"
     )))));
     let mut trials: Vec<Trial> = Vec::new();
+
     // This test takes minutes on one core, so it must not be the last to start.
     trials.extend(packages::trials());
     trials.extend(example::trials(&suite));
@@ -114,6 +116,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(data_tools::trials(&suite));
     trials.extend(dump_log::trials(&suite));
     trials.extend(compaction::trials(&suite));
+
     trials.extend(restart::trials(&suite));
     trials.extend(safe_stop::trials());
     trials.extend(hostile_bytes::trials(&suite));
@@ -126,6 +129,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(failing_jobs::trials(&suite));
     trials.extend(dead_letters::trials());
     trials.extend(dev::trials());
+
     trials.extend(distance::trials());
     trials.extend(command_line::trials(&suite));
     trials.extend(joining_commands::trials(&suite));
@@ -138,6 +142,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(oauth::trials());
     trials.extend(joining_mistakes::trials());
     trials.extend(joining_brokers::trials(&suite));
+
     trials.extend(joining_divergence::trials());
     trials.extend(kerberos::trials());
     trials.extend(delegation_tokens::trials());
@@ -150,6 +155,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(full_disks::trials(&suite));
     trials.extend(stalled_disks::trials());
     trials.extend(configs::trials(&suite));
+
     trials.extend(mirror_reports::trials());
     trials.extend(monitoring::trials());
     trials.extend(telemetry::trials());
@@ -160,6 +166,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(schema_registry::trials());
     trials.extend(guides::trials());
     trials.extend(released_data::trials()?);
+
     let trials = family_selection::apply(trials, &suite.families, &arguments)?;
     let conclusion = libtest_mimic::run(&arguments, trials);
     suite.end();

@@ -29,18 +29,21 @@ fn there_and_back() -> Result<()> {
     let client = Observer::new(&kafka.address())?;
     client.create_replicated_topic("orders", PARTITIONS, 3, &[("retention.ms", "999999999")])?;
     send(&client, "old")?;
+
     // The copy begins at offset 0, so offsets need a translation.
     let file = kafka.nodes.folder().join("expired.json");
     fs::write(
         &file,
         r#"{"partitions": [{"topic": "orders", "partition": 0, "offset": 40}]}"#,
     )?;
+
     call(&format!(
         "kafka-delete-records --bootstrap-server {} --offset-json-file {}",
         kafka.address(),
         file.display()
     ))?;
     drop(client);
+
     let dohle = ToolCluster::start(Server::Dohle, 3, &[])?;
     migrate(kafka, &dohle).context("to Dohle")?;
     migrate(dohle, &ToolCluster::start(Server::Kafka, 3, &[])?).context("back to Kafka")
@@ -96,6 +99,7 @@ fn mirror(source: &ToolCluster, target: &ToolCluster) -> Result<Running> {
         .split("```")
         .find_map(|block| block.strip_prefix("properties"))
         .context("the page has no properties")?;
+
     let file = target.nodes.folder().join("mirror.properties");
     fs::write(
         &file,
@@ -103,16 +107,19 @@ fn mirror(source: &ToolCluster, target: &ToolCluster) -> Result<Running> {
             .replace("old1:9092", &source.address())
             .replace("new1:9092", &target.address()),
     )?;
+
     let mut command = java(&[mirror_maker_jars()?.join("*")]);
     command
         .arg("org.apache.kafka.connect.mirror.MirrorMaker")
         .arg(file)
         .args(["--clusters", "new"]);
+
     Running::start("MirrorMaker", command)
 }
 
 fn migrate(source: ToolCluster, target: &ToolCluster) -> Result<()> {
     const LAG: i64 = 30;
+
     let old = Observer::new(&source.address())?;
     let new = Observer::new(&target.address())?;
     let mirror = mirror(&source, target)?;
@@ -128,6 +135,7 @@ fn migrate(source: ToolCluster, target: &ToolCluster) -> Result<()> {
             )
         })
     };
+
     wait("the topic", &|| Ok(new.topics()?.contains_key("orders")))?;
     send(&old, "during the move")?;
     commit(&old, "billing", 0)?;
@@ -135,12 +143,14 @@ fn migrate(source: ToolCluster, target: &ToolCluster) -> Result<()> {
     wait("the offsets of the group without lag", &|| {
         Ok(lags(&new, "billing")? == [0; 3] && content(&new)? == content(&old)?)
     })?;
+
     wait("the offsets of the slow group", &|| {
         Ok(lags(&new, "slow")?.len() == 3)
     })?;
     mirror.terminate();
     mirror.finish(PATIENCE)?;
     same("the records", &content(&old)?, &content(&new)?)?;
+
     let slow = lags(&new, "slow")?;
     ensure!(
         slow.iter().all(|lag| *lag >= LAG),
@@ -150,7 +160,9 @@ fn migrate(source: ToolCluster, target: &ToolCluster) -> Result<()> {
         new.topic_config("orders", "retention.ms")? == "999999999",
         "the settings were not copied"
     );
+
     send(&new, "after the move")?;
+
     let read = call(&format!(
         "kafka-console-consumer --bootstrap-server {} --topic orders --group billing --max-messages 300",
         target.address()
@@ -159,5 +171,6 @@ fn migrate(source: ToolCluster, target: &ToolCluster) -> Result<()> {
         read.len() == 300 && lags(&new, "billing")? == [0; 3],
         "the group did not continue with the new records: {read:?}"
     );
+
     Ok(())
 }

@@ -27,6 +27,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             body(&mut Pair::start(&[])?).map(|()| Completion::Completed)
         })
     };
+
     vec![
         trial(
             "wrong_settings_change_nothing_and_show_no_secret",
@@ -87,6 +88,7 @@ pub(crate) fn run(broker: &Broker, line: &str, status: i32, words: &str) -> Resu
         finished.status.code() == Some(status) && text.contains(words),
         "{line}: no {status}, {words:?}: {finished:?}"
     );
+
     Ok(text)
 }
 
@@ -103,6 +105,7 @@ impl Pair {
                 &[settings, &["offsets.topic.num.partitions=1", own]].concat(),
             ))
         };
+
         Ok(Self {
             source: start("log.cleaner.backoff.ms=20")?,
             copy: start("log.cleaner.enable=false")?,
@@ -117,13 +120,16 @@ impl Pair {
             0,
             "",
         )?;
+
         self.produce("a\t1\nb\t1\nc\t1\n")?;
+
         let settings = "--config mirror.offsets.sync.interval.ms=100 --config mirror.delete.retention.check.enable=false";
         let line = format!(
             "mirror create --mirror main --source {} {settings}",
             self.source.bootstrap()
         );
         run(&self.copy, &line, 0, "It copies 1 topic.")?;
+
         run(&self.copy, VERIFY, 0, "Compared 3 offsets in 1 partition").map(drop)
     }
 
@@ -145,18 +151,21 @@ fn wrong_settings(Pair { source, copy }: &mut Pair) -> Result<()> {
     let with_file = format!("{create} --mirror-config {}", file.display());
     fs::write(&file, "security.protocol=SSL\nssl.key.password=hunter2\n")?;
     ensure!(!run(copy, &with_file, 1, "ssl.key.password")?.contains("hunter2"));
+
     run(
         copy,
         &format!("{create} --config topic.include=a"),
         1,
         "topic.include",
     )?;
+
     run(
         copy,
         &format!("{create} --topics a --config topics.include=b"),
         1,
         "twice",
     )?;
+
     run(copy, &format!("{create} --force"), 1, "--force")?;
     run(source, &create, 1, "Nothing was changed.")?;
     run(copy, "mirror pause --mirror main", 1, "no mirror main")?;
@@ -166,6 +175,7 @@ fn wrong_settings(Pair { source, copy }: &mut Pair) -> Result<()> {
         &file,
         "\u{feff}# saved on Windows\r\ntopics.include = orders \r\nclient.id=copy",
     )?;
+
     run(copy, &with_file, 0, "Raised dohle.version to 2.")?;
     run(copy, &create, 1, "exists already")?;
     run(
@@ -174,6 +184,7 @@ fn wrong_settings(Pair { source, copy }: &mut Pair) -> Result<()> {
         1,
         "matches odrers",
     )?;
+
     run(copy, "mirror delete --mirror main", 1, "not stopped")?;
     run(
         copy,
@@ -181,12 +192,14 @@ fn wrong_settings(Pair { source, copy }: &mut Pair) -> Result<()> {
         0,
         "",
     )?;
+
     run(
         copy,
         "mirror alter --mirror main --config mirror.topic.properties.exclude=retention.ms",
         0,
         "",
     )?;
+
     let end_archive = "mirror alter --mirror main --delete-config mirror.topic.properties.exclude";
     run(
         copy,
@@ -194,6 +207,7 @@ fn wrong_settings(Pair { source, copy }: &mut Pair) -> Result<()> {
         1,
         "retention.ms, so these topics take that from the source: orders",
     )?;
+
     run(copy, &format!("{end_archive} --yes"), 0, "Changed")?;
     run(
         source,
@@ -201,7 +215,9 @@ fn wrong_settings(Pair { source, copy }: &mut Pair) -> Result<()> {
         0,
         "Read-only: orders",
     )?;
+
     run(source, "mirror writable --topics .*", 0, "Writable: orders")?;
+
     let described: Value = serde_json::from_str(&run(copy, "mirror describe --json", 0, "")?)?;
     let mirror = &described["mirrors"][0];
     let settings = json!({ "bootstrap.servers": source.bootstrap(), "topics.include": "orders", "groups.include": "billing" });
@@ -209,6 +225,7 @@ fn wrong_settings(Pair { source, copy }: &mut Pair) -> Result<()> {
         mirror["settings"] == settings && mirror["topics"][0]["state"] == "mirroring",
         "{mirror}"
     );
+
     Ok(())
 }
 
@@ -220,6 +237,7 @@ fn differences(pair: &mut Pair) -> Result<()> {
         );
         run(broker, &format!("{line} --execute"), 0, "NEW-OFFSET")
     };
+
     pair.create("")?;
     commit(source, 2)?;
     run(copy, VERIFY, 0, "and 1 group")?;
@@ -238,6 +256,7 @@ fn differences(pair: &mut Pair) -> Result<()> {
         3,
         "incomplete: orders-0: The offsets 3 to 3 are not copied yet.",
     )?;
+
     commit(source, 1)?;
     run(
         copy,
@@ -245,18 +264,21 @@ fn differences(pair: &mut Pair) -> Result<()> {
         1,
         "difference: group billing: Its offset in orders-0 is 1 at the source, and 2 here.",
     )?;
+
     run(
         source,
         "kafka-topics --alter --topic orders --partitions 2",
         0,
         "",
     )?;
+
     run(
         copy,
         VERIFY,
         1,
         "difference: orders: The mirror lacks 1 partition.",
     )?;
+
     run(copy, "mirror resume --mirror main", 0, "Resumed")?;
     run(copy, VERIFY, 0, "The mirror equals its source.")?;
 
@@ -264,6 +286,7 @@ fn differences(pair: &mut Pair) -> Result<()> {
         .write(true)
         .open(copy.data().join("orders-0/00000000000000000000.log"))?;
     segment.write_all_at(b"9", segment.metadata()?.len() - 2)?;
+
     run(
         copy,
         VERIFY,
@@ -280,15 +303,18 @@ fn compaction(pair: &mut Pair) -> Result<()> {
         "min.cleanable.dirty.ratio=0",
         "delete.retention.ms=0",
     ];
+
     pair.create(
         &settings
             .map(|setting| format!(" --config {setting}"))
             .concat(),
     )?;
+
     let observer = Observer::new(&pair.source.bootstrap())?;
     let compact_until = |key: &str, count: usize| {
         wait_for("compaction at the source", PATIENCE, || {
             pair.produce("filler\t1\n").ok()?;
+
             let records = observer.payloads("orders").ok()?;
             (records
                 .iter()
@@ -298,6 +324,7 @@ fn compaction(pair: &mut Pair) -> Result<()> {
                 .then_some(())
         })
     };
+
     pair.produce("a\t2\n")?;
     compact_until("a", 1)?;
     run(&pair.copy, VERIFY, 0, "compared by record and key")?;
@@ -306,6 +333,7 @@ fn compaction(pair: &mut Pair) -> Result<()> {
     pair.produce("b\t-\n")?;
     compact_until("b", 0)?;
     run(&pair.copy, "mirror resume --mirror main", 0, "")?;
+
     run(
         &pair.copy,
         VERIFY,
@@ -324,18 +352,22 @@ fn giving_up(pair: &mut Pair) -> Result<()> {
     run(copy, "mirror pause --mirror main", 0, "")?;
     pair.produce("d\t1\ne\t1\n")?;
     pair.produce("f\t1\n")?;
+
     let file = copy.data().with_file_name("offsets.json");
     fs::write(
         &file,
         r#"{"version":1,"partitions":[{"topic":"orders","partition":0,"offset":5}]}"#,
     )?;
+
     run(
         &pair.source,
         &format!("kafka-delete-records --offset-json-file {}", file.display()),
         0,
         "",
     )?;
+
     run(copy, "mirror resume --mirror main", 0, "")?;
+
     wait_for("the failure", PATIENCE, || {
         run(
             copy,
@@ -353,29 +385,36 @@ fn giving_up(pair: &mut Pair) -> Result<()> {
         1,
         "Nothing was changed.",
     )?;
+
     stopping.wait_for_error(&["Waiting", "orders"], PATIENCE)?;
     stopping.signal(Signal::INT);
     ensure!(stopping.finish(PATIENCE)?.status.code() == Some(130));
+
     let plan = run(
         copy,
         "mirror recover --mirror main",
         1,
         "orders-0 overtaken 0 to 2 3 to 4 5",
     )?;
+
     ensure!(plan.contains("Until it has caught up"), "{plan}");
+
     run(
         copy,
         "kafka-get-offsets --topic orders --time earliest",
         0,
         "orders:0:0",
     )?;
+
     run(
         copy,
         "mirror recover --mirror main --truncate",
         0,
         "Recovering: orders",
     )?;
+
     run(copy, VERIFY, 0, "Compared 1 offset")?;
+
     let dry_run = "mirror stop --mirror main --quiet-time 0 --timeout 1 --dry-run";
     wait_for("a dry run", PATIENCE, || {
         run(copy, dry_run, 0, "would stop for good: orders").ok()
@@ -391,19 +430,23 @@ fn giving_up(pair: &mut Pair) -> Result<()> {
         0,
         "now admit producers: orders",
     )?;
+
     let mut dump = Command::new(binary()?);
     dump.args(["kafka-dump-log", "--deep-iteration", "--files"])
         .arg(copy.data().join("orders-0/00000000000000000005.log"));
+
     let dumped = Running::start("kafka-dump-log", dump)?
         .succeed(PATIENCE)?
         .text();
     ensure!(dumped.contains("controlType: PRODUCER_RESET"), "{dumped}");
+
     Ok(())
 }
 
 fn newest_topics(pair: &mut Pair) -> Result<()> {
     let Pair { source, copy } = &*pair;
     pair.create("")?;
+
     let stop = "mirror stop --mirror main --topics orders.* --quiet-time 0";
     run(source, "kafka-topics --create --topic orders2", 0, "")?;
     run(
@@ -412,9 +455,12 @@ fn newest_topics(pair: &mut Pair) -> Result<()> {
         0,
         "would stop for good: orders, orders2",
     )?;
+
     run(source, "kafka-topics --create --topic orders3", 0, "")?;
+
     let reset = "kafka-consumer-groups --group busy --topic orders3 --reset-offsets --to-earliest --execute";
     run(source, reset, 0, "")?;
+
     let _consumer = start(
         source,
         "kafka-console-consumer --topic orders3 --group busy",
@@ -422,18 +468,21 @@ fn newest_topics(pair: &mut Pair) -> Result<()> {
     wait_for("the member", PATIENCE, || {
         run(source, "kafka-consumer-groups --list --state", 0, "Stable").ok()
     })?;
+
     let told = run(
         copy,
         &format!("{stop} --timeout 3"),
         1,
         "busy still has members",
     )?;
+
     // The mirror may have found the topic by itself in the meantime.
     let has_stopped = run(copy, "mirror describe", 0, "")?.contains("orders stopped");
     ensure!(
         told.contains("Nothing was changed.") != has_stopped,
         "{told}"
     );
+
     Ok(())
 }
 
@@ -441,8 +490,10 @@ fn other_cleanup_policy(pair: &mut Pair) -> Result<()> {
     let Pair { source, copy } = &*pair;
     pair.create("")?;
     run(copy, "mirror stop --mirror main --force", 0, "")?;
+
     let compact = "kafka-configs --alter --topic orders --add-config cleanup.policy=compact";
     run(copy, compact, 0, "")?;
+
     let reverse = format!(
         "mirror reverse --mirror back --source {} --yes",
         copy.bootstrap()
@@ -453,6 +504,7 @@ fn other_cleanup_policy(pair: &mut Pair) -> Result<()> {
         1,
         "set the other cluster's cleanup.policy here",
     )?;
+
     run(source, compact, 0, "")?;
     run(source, &reverse, 0, "are read-only: orders").map(drop)
 }
@@ -468,6 +520,7 @@ fn large_batch(pair: &Pair) -> Result<()> {
         [(None, "x".repeat(17 << 20))],
         &[("message.max.bytes", "20000000")],
     )?;
+
     let is_named = || {
         run(
             &pair.copy,
@@ -477,6 +530,7 @@ fn large_batch(pair: &Pair) -> Result<()> {
         )
         .ok()
     };
+
     wait_for("the remedy", PATIENCE, is_named)?;
     pair.produce("d\t1\n")?;
     wait_for("the other topic", PATIENCE, || {
@@ -487,6 +541,7 @@ fn large_batch(pair: &Pair) -> Result<()> {
 
 fn revocations(pair: &Pair) -> Result<()> {
     let Pair { source, copy } = pair;
+
     let change = |broker, verb, user| {
         run(
             broker,
@@ -497,17 +552,20 @@ fn revocations(pair: &Pair) -> Result<()> {
             "",
         )
     };
+
     change(source, "--add", "bob")?;
     change(source, "--add", "eve")?;
     pair.create("")?;
     run(copy, "mirror stop --mirror main --force", 0, "")?;
     change(copy, "--remove --force", "eve")?;
+
     let often = "--config mirror.metadata.refresh.interval.ms=100";
     let reverse = format!(
         "mirror reverse --mirror back --source {} {often}",
         copy.bootstrap()
     );
     ensure!(run(source, &reverse, 1, "--keep-grants")?.contains("User:eve"));
+
     change(source, "--remove --force", "eve")?;
     run(
         source,
@@ -515,6 +573,7 @@ fn revocations(pair: &Pair) -> Result<()> {
         0,
         "will raise dohle.version to 2.",
     )?;
+
     ensure!(
         run(source, &reverse, 0, "are read-only: orders")?.contains("Raised dohle.version to 3.")
     );
@@ -524,6 +583,7 @@ fn revocations(pair: &Pair) -> Result<()> {
         run(source, "kafka-acls --list", 0, "User:carl").ok()
     })?;
     change(copy, "--remove --force", "bob")?;
+
     let is_revoked =
         || run(source, "kafka-acls --list", 0, "").is_ok_and(|acls| !acls.contains("User:bob"));
     wait_for("the revocation", PATIENCE, || is_revoked().then_some(()))?;
@@ -531,6 +591,7 @@ fn revocations(pair: &Pair) -> Result<()> {
     // The second reversal uses the mirror that was stopped.
     run(source, "mirror stop --mirror back --force", 0, "")?;
     change(source, "--remove --force", "carl")?;
+
     ensure!(
         run(
             copy,
@@ -540,6 +601,7 @@ fn revocations(pair: &Pair) -> Result<()> {
         )?
         .contains("User:carl")
     );
+
     run(
         copy,
         "mirror reverse --mirror main --truncate --keep-grants",

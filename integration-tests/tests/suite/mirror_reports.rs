@@ -27,6 +27,7 @@ fn start(address: &str, line: &str) -> Result<Running> {
         .args(words.next())
         .args(["--bootstrap-server", address])
         .args(words);
+
     Running::start(line, command)
 }
 
@@ -37,9 +38,11 @@ pub(crate) fn start_mirror(destination: &str) -> Result<Broker> {
     observer.create_topic("copied", 1, &[("retention.ms", "-1")])?;
     observer.create_topic("moved", 1, &[])?;
     observer.send_numbered("moved", 0, "early", 1)?;
+
     // The lag of this group would raise an alert, because its next record is older than the replica.
     observer.send_at("copied", 0, "old", &[1000, 2000])?;
     observer.commit("remote", "copied", &[(0, 1, "")])?;
+
     let intervals = "--config mirror.metadata.refresh.interval.ms=1000 --config mirror.offsets.sync.interval.ms=500";
     let creation = format!(
         "mirror create --mirror main --source {} {intervals}",
@@ -47,11 +50,13 @@ pub(crate) fn start_mirror(destination: &str) -> Result<Broker> {
     );
     start(destination, &creation)?.succeed(PATIENCE)?;
     start(destination, "mirror verify --mirror main")?.succeed(PATIENCE)?;
+
     start(
         destination,
         "mirror stop --mirror main --topics moved --force",
     )?
     .succeed(PATIENCE)?;
+
     Ok(source)
 }
 
@@ -63,6 +68,7 @@ fn shows(port: u16, path: &str, parts: &[&str]) -> Result<String> {
         parts.iter().all(|part| last.contains(part)).then_some(())
     });
     found.with_context(|| last.clone())?;
+
     Ok(last)
 }
 
@@ -76,6 +82,7 @@ fn operator_sees_each_trouble() -> Result<()> {
     ]))?;
     let address = destination.bootstrap();
     let metric = |line: &str| shows(monitoring, "/metrics", &[line]);
+
     let status = |is_healthy: bool, part: &str| {
         let finished = start(&address, "status")?.finish(PATIENCE)?;
         ensure!(
@@ -83,8 +90,10 @@ fn operator_sees_each_trouble() -> Result<()> {
             "{}",
             finished.text()
         );
+
         Ok(finished.text())
     };
+
     ensure!(!shows(console, "/overview", &["is healthy"])?.contains("Mirror"));
     ensure!(
         !metric("brokerstate 3")?.contains("dohle_mirror_")
@@ -93,21 +102,26 @@ fn operator_sees_each_trouble() -> Result<()> {
 
     let mut source = start_mirror(&address)?;
     metric(r#"dohle_mirror_lag_records{mirror="main",topic="copied"} 0"#)?;
+
     let metrics = metric(r#"kafka_consumergroup_current_offset{consumergroup="remote""#)?;
     ensure!(
         !metrics.contains("kafka_consumergroup_lag{")
             && !metrics.contains("dohle_group_lag_unknown_partitions{")
     );
+
     status(true, "2, 1 stopped")?;
     shows(console, "/topics", &["href=\"/mirrors\""])?;
+
     let page = shows(console, "/topics/copied", &["read-only copy"])?;
     ensure!(!page.contains("Add partitions") && !page.contains("Delete records"));
     ensure!(!shows(console, "/topics/copied/records", &["Export"])?.contains("Produce a record"));
+
     shows(
         console,
         "/topics/moved/records?isolation=markers",
         &["Producer reset", "Produce a record"],
     )?;
+
     let abort = start(
         &address,
         "kafka-transactions abort --topic copied --partition 0 --start-offset 0",
@@ -137,6 +151,7 @@ fn operator_sees_each_trouble() -> Result<()> {
     source.kill();
     metric(r#"dohle_mirror_source_failing{mirror="main"} 1"#)?;
     status(false, "mirror main cannot use its source")?;
+
     shows(
         console,
         "/mirrors",

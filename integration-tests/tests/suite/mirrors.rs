@@ -46,14 +46,17 @@ pub(crate) fn trials(suite: &Suite) -> Vec<Trial> {
                 )
             })
         };
+
         // Beside the other tests, a Kafka can take over a minute to restart. CI runs the short one alone.
         trials.push(trial_with_brokers(format!("mirrors::{name}"), test).with_ignored_flag(true));
     }
+
     trials.extend(suite.families.iter().cloned().map(|family| {
         trial_with_brokers(format!("mirrors::readers::{}", family.name()), move || {
             readers::run(&family)
         })
     }));
+
     let trial = |name: &str, body: fn() -> Result<()>| {
         trial_with_brokers(format!("mirrors::{name}"), move || {
             body().map(|()| Completion::Completed)
@@ -74,6 +77,7 @@ pub(crate) fn trials(suite: &Suite) -> Vec<Trial> {
             other_products::missing_apis_are_named,
         ),
     ]);
+
     let test = || many_partitions::run().map(|()| Completion::Completed);
     trials.push(trial_with_brokers("mirrors::many_partitions", test).with_ignored_flag(true));
     trials

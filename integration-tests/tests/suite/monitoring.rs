@@ -37,8 +37,10 @@ pub(crate) fn get(port: u16, path: &str) -> Result<(String, String)> {
         .with_context(|| format!("connect to port {port}"))?;
     stream.set_read_timeout(Some(PATIENCE))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
+
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
+
     let (head, body) = response
         .split_once("\r\n\r\n")
         .context("a response without a body")?;
@@ -55,17 +57,20 @@ fn metrics_show_the_state_of_a_node() -> Result<()> {
     broker.wait_for_log(&["ready"])?;
     ensure!(get(port, "/health/live")?.0.ends_with("200 OK"));
     ensure!(get(port, "/health/ready")?.0.ends_with("200 OK"));
+
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic("orders", 3, &[])?;
     observer.send_numbered("orders", 1, "order", 7)?;
 
     let (status, text) = get(port, "/metrics")?;
     ensure!(status.ends_with("200 OK"), "{status}");
+
     let samples = text
         .lines()
         .filter(|line| !line.starts_with('#'))
         .filter_map(|line| line.rsplit_once(' '));
     let samples: BTreeMap<&str, &str> = samples.collect();
+
     let expected = [
         (
             "kafka_controller_kafkacontroller_activecontrollercount",
@@ -93,6 +98,7 @@ fn metrics_show_the_state_of_a_node() -> Result<()> {
             "7.0",
         ),
     ];
+
     for (name, value) in expected {
         ensure!(
             samples.get(name) == Some(&value),
@@ -100,10 +106,12 @@ fn metrics_show_the_state_of_a_node() -> Result<()> {
             samples.get(name)
         );
     }
+
     ensure!(
         !text.contains("dohle_memory_budget_used_ratio{"),
         "a node without a limit has budgets"
     );
+
     let page = fs::read_to_string(package_folder().join("../docs/metrics.md"))?;
     for sample in samples.keys() {
         let name = sample.split('{').next().unwrap_or_default();
@@ -111,6 +119,7 @@ fn metrics_show_the_state_of_a_node() -> Result<()> {
         let of_histogram = ["_bucket", "_sum", "_count"]
             .iter()
             .find_map(|suffix| name.strip_suffix(suffix));
+
         let is_listed = |name: &str| page.contains(&format!("`{name}`"));
         ensure!(
             is_listed(name) || of_histogram.is_some_and(is_listed),
@@ -133,6 +142,7 @@ fn metrics_show_the_use_of_memory_budgets() -> Result<()> {
         "memory.limit.bytes=67108864",
     ]))?;
     broker.wait_for_log(&["ready"])?;
+
     let used = |budget: &str| -> Result<f64> {
         let name = format!("dohle_memory_budget_used_ratio{{budget=\"{budget}\"}} ");
         let text = get(port, "/metrics")?.1;
@@ -142,23 +152,30 @@ fn metrics_show_the_use_of_memory_budgets() -> Result<()> {
             .context(name)?
             .parse()?)
     };
+
     for budget in ["partitions", "coordinators", "producers"] {
         ensure!(
             used(budget)? < f64::EPSILON,
             "an empty node uses its budget for {budget}"
         );
     }
+
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic("orders", 500, &[])?;
+
     // The client may cause the creation of the offsets topic at any time before this commit.
     observer.commit("billing", "orders", &[(1, 5, "")])?;
     ensure!(used("coordinators")? > 0.0);
+
     let first = used("partitions")?;
     ensure!((0.2..0.5).contains(&first), "{first}");
+
     // What would take the ratio beyond 1 is refused.
     ensure!(observer.create_topic("payments", 2000, &[]).is_err());
+
     observer.create_topic("payments", 10, &[])?;
     ensure!(used("partitions")? > first);
+
     Ok(())
 }
 
@@ -170,7 +187,9 @@ fn controller_without_a_majority_is_not_ready() -> Result<()> {
             ports[&node.id]
         ))
     });
+
     let mut nodes = nodes.start()?;
+
     let answers = |id: i32, expected: &str| {
         let is_expected =
             || get(ports[&id], "/health/ready").is_ok_and(|(status, _)| status.contains(expected));
@@ -178,6 +197,7 @@ fn controller_without_a_majority_is_not_ready() -> Result<()> {
             is_expected().then_some(())
         })
     };
+
     for (gone, left) in [(1, 2), (2, 1)] {
         answers(left, "200")?;
         nodes[gone].kill();
@@ -185,5 +205,6 @@ fn controller_without_a_majority_is_not_ready() -> Result<()> {
         nodes.start(gone)?;
         answers(gone, "200")?;
     }
+
     Ok(())
 }

@@ -54,6 +54,7 @@ impl Realm {
             classes("issuer", &[package_folder().join("issuer")], &jars)?,
             jars.join("*"),
         ];
+
         let rsa_keys = made_once(
             "issuer-keys",
             &[&class_path[0].display().to_string()],
@@ -63,11 +64,13 @@ impl Realm {
                 run_to_end(generator)
             },
         )?;
+
         let mut issuer = java(&class_path);
         issuer.arg(format!(
             "-Djavax.net.ssl.keyStore={}",
             certificates.path("localhost/node.p12")
         ));
+
         issuer.arg(format!(
             "-Djavax.net.ssl.keyStorePassword={}",
             password.trim()
@@ -77,8 +80,10 @@ impl Realm {
             .arg(port.to_string())
             .arg(builder.folder())
             .arg(rsa_keys);
+
         let issuer = Running::start("issuer", issuer)?;
         let url = format!("https://localhost:{port}");
+
         let nodes = builder
             .protocol("CLIENTS", "SASL_PLAINTEXT")
             .protocol("CONTROLLER", "SASL_PLAINTEXT")
@@ -89,18 +94,22 @@ impl Realm {
             realm.nodes[id].set(&settings);
             realm.nodes.format(id)?;
         }
+
         // Nodes give up after a minute without tokens, and that time must not include the start of the issuer's JVM.
         realm.issuer.wait_for_line("prepared", PATIENCE)?;
+
         for id in 1..=3 {
             realm.nodes.spawn(id)?;
             realm.nodes[id].wait_for_log(&["cannot get the keys"])?;
         }
+
         realm.issuer.write("listen\n")?;
         realm.issuer.wait_for_line("ready", PATIENCE)?;
         realm
             .nodes
             .iter_mut()
             .try_for_each(Node::wait_until_listening)?;
+
         Ok(realm)
     }
 
@@ -124,6 +133,7 @@ impl Realm {
         let lines = format!(
             "{key}\nalgorithm={algorithm}\nclaim.iss={client}\nclaim.sub={client}\nclaim.aud=issuer"
         );
+
         lines
             .lines()
             .map(|line| format!("{prefix}sasl.oauthbearer.assertion.{line}\n"))
@@ -139,6 +149,7 @@ impl Realm {
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n",
             self.url
         );
+
         for prefix in [
             "listener.name.clients.oauthbearer.",
             "listener.name.controller.oauthbearer.",
@@ -148,6 +159,7 @@ impl Realm {
                 "{prefix}sasl.server.callback.handler.class={CLASSES}ValidatorCallbackHandler\n"
             );
         }
+
         text + &self.assertion("listener.name.controller.oauthbearer.", "node", "RS256")
     }
 
@@ -159,6 +171,7 @@ impl Realm {
             &file,
             format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n{login}{more}"),
         )?;
+
         Ok([
             "--bootstrap-server".to_owned(),
             self.nodes[1].address(),
@@ -189,6 +202,7 @@ impl Realm {
             said.contains(words) && !said.contains("-secret"),
             "{name} with {scope}: {said}"
         );
+
         Ok(())
     }
 
@@ -201,11 +215,13 @@ impl Realm {
                 .find_map(|line| line.strip_prefix(&prefix))
                 .map(str::to_owned)
         })?;
+
         let message = frame(format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes());
         let mut connection = RawConnection::to(&self.nodes[1].address())?;
         connection.call(&[&header(17, 1)[..], b"\0\x0bOAUTHBEARER"].concat())?;
         connection.call(&[header(36, 1), message].concat())?;
         connection.call(&metadata_request("any"))?;
+
         Ok(connection)
     }
 
@@ -232,6 +248,7 @@ fn run() -> Result<()> {
 
 fn play(realm: &mut Realm) -> Result<()> {
     realm.expect("admin", "RS256", "", "Created topic")?;
+
     let mut load = java(&[kafka_jars()?.join("*")]);
     load.arg(format!(
         "-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={}/token",
@@ -239,6 +256,7 @@ fn play(realm: &mut Realm) -> Result<()> {
     ));
     load.arg(main_class("kafka-producer-perf-test")?)
         .args(realm.client("load", "rotating", "")?);
+
     load.args([
         "--topic",
         "admin-RS256",
@@ -249,12 +267,15 @@ fn play(realm: &mut Realm) -> Result<()> {
         "--throughput",
         "100",
     ]);
+
     let load = Running::start("load", load)?;
+
     for algorithm in [
         "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA",
     ] {
         realm.expect("admin", algorithm, "", "Created topic")?;
     }
+
     // Only the subject of the assertions may create topics.
     let jwt_bearer = "sasl.oauthbearer.jwt.retriever.class=org.apache.kafka.common.security.oauthbearer.JwtBearerJwtRetriever";
     realm.expect(
@@ -263,12 +284,14 @@ fn play(realm: &mut Realm) -> Result<()> {
         &realm.assertion("", "admin", "ES256"),
         "Created topic",
     )?;
+
     realm.expect(
         "bearer",
         "RS256",
         &(realm.assertion("", "admin", "RS256") + jwt_bearer),
         "Created topic",
     )?;
+
     let elsewhere = realm
         .assertion("", "admin", "ES256")
         .replace("aud=issuer", "aud=another");
@@ -278,7 +301,9 @@ fn play(realm: &mut Realm) -> Result<()> {
         &elsewhere,
         "401 Unauthorized (invalid_client)",
     )?;
+
     realm.expect("guest", "RS256", "", "uthorization failed")?;
+
     let mut guest = realm.connect_as("guest")?;
     realm.expect("stranger", "RS256", "", r#"{"status":"invalid_token"}"#)?;
     realm.expect(
@@ -287,6 +312,7 @@ fn play(realm: &mut Realm) -> Result<()> {
         "sasl.oauthbearer.client.credentials.client.secret=wrong-secret",
         "401 Unauthorized (invalid_client)",
     )?;
+
     let load = load.succeed(PATIENCE)?.text();
     ensure!(
         load.contains("1200 records sent") && !load.contains("AuthenticationException"),
@@ -302,16 +328,19 @@ fn play(realm: &mut Realm) -> Result<()> {
     })?;
 
     realm.silence("/keys")?;
+
     let mut waiting = realm.start_creation("admin", "rotating", "")?;
     realm.expect("load", "RS256", "", "Created topic")?;
     wait_for("a login to give up on the keys", PATIENCE, || {
         realm.log().contains("keys does not answer").then_some(())
     })?;
+
     ensure!(
         waiting.is_running(),
         "a token that may be valid was refused for good: {}",
         waiting.last_words()
     );
+
     realm.silence("/token")?;
     realm.expect(
         "admin",
@@ -319,10 +348,12 @@ fn play(realm: &mut Realm) -> Result<()> {
         "sasl.login.read.timeout.ms=200",
         "timed out",
     )?;
+
     let log = realm.log();
     ensure!(
         log.contains("expected.audience") && !log.contains("-secret") && !log.contains("eyJ"),
         "a reason is missing, or a secret is logged"
     );
+
     Ok(())
 }

@@ -21,6 +21,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             body().map(|()| Completion::Completed)
         })
     };
+
     vec![
         trial("closed_port_fails_at_once_unless_told_to_wait", closed_port),
         trial(
@@ -69,9 +70,11 @@ fn closed_port() -> Result<()> {
             "{line}: {finished:?}"
         );
     }
+
     let waiting = start(&format!("mirror list --wait -b {address}"))?;
     waiting.wait_for_error(&["WARN", &address], PATIENCE)?;
     ensure!(finish("help kafka-topics")?.text().contains("--describe"));
+
     Ok(())
 }
 
@@ -82,60 +85,72 @@ fn json_and_dry_runs() -> Result<()> {
     observer.create_topic("orders", 1, &[])?;
     observer.send_numbered("orders", 0, "order", 3)?;
     observer.commit("billing", "orders", &[(0, 1, "")])?;
+
     let at = |broker: &Broker, line: &str| json(&format!("{line} -b {}", broker.bootstrap()));
 
     let definition = format!("--mirror main --source {}", source.bootstrap());
     ensure!(at(&copy, &format!("mirror check {definition}"))?["topic_count"] == 1);
+
     run(
         &copy,
         &format!("mirror create {definition} --dry-run"),
         0,
         "would be created. Nothing was changed.",
     )?;
+
     ensure!(at(&copy, "mirror list")?["mirrors"][0].is_null());
+
     run(
         &copy,
         &format!("mirror create {definition} --config mirror.offsets.sync.interval.ms=100"),
         0,
         "",
     )?;
+
     ensure!(at(&copy, "mirror verify --mirror main")?["result"] == "equal");
+
     run(
         &copy,
         "mirror pause --mirror main --dry-run",
         0,
         "would be paused: orders",
     )?;
+
     run(
         &copy,
         "mirror alter --mirror main --groups none --dry-run",
         0,
         "would change: groups.include",
     )?;
+
     run(
         &copy,
         "mirror delete --mirror main --dry-run",
         1,
         "until its topics are stopped: orders",
     )?;
+
     run(
         &copy,
         "mirror resume --mirror main --dry-run",
         0,
         "would be resumed: none",
     )?;
+
     run(
         &copy,
         "mirror read-only --topics orders --dry-run",
         1,
         "belongs to a mirror",
     )?;
+
     run(
         &source,
         "mirror read-only --topics orders --dry-run",
         0,
         "would be read-only: orders",
     )?;
+
     let mirror = &at(&copy, "mirror list")?["mirrors"][0];
     ensure!(
         mirror["state"] == "mirroring" && mirror["settings"]["groups.include"].is_null(),
@@ -148,6 +163,7 @@ fn json_and_dry_runs() -> Result<()> {
         source.data().join("orders-0").display()
     );
     ensure!(json(&stored)?["checked"]["partitions"] == 1);
+
     let expected: [(&str, &str, Value); 9] = [
         ("status", "/brokers/0/state", "up".into()),
         (
@@ -171,6 +187,7 @@ fn json_and_dry_runs() -> Result<()> {
             1.into(),
         ),
     ];
+
     for (line, pointer, value) in expected {
         let printed = at(&source, line)?;
         ensure!(
@@ -178,6 +195,7 @@ fn json_and_dry_runs() -> Result<()> {
             "{line} lacks {value} at {pointer}: {printed:#}"
         );
     }
+
     Ok(())
 }
 
@@ -191,6 +209,7 @@ fn notes() -> Result<()> {
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic("scans", 1, &[("max.message.bytes", "1000")])?;
     observer.create_topic("prices", 1, &[("cleanup.policy", "compact")])?;
+
     for topic in ["scans", "prices"] {
         ensure!(
             observer
@@ -199,7 +218,9 @@ fn notes() -> Result<()> {
             "{topic} has taken the record"
         );
     }
+
     observer.commit("billing", "scans", &[(0, 5000, "")])?;
+
     let report = wait_for("the lag", PATIENCE, || {
         run(&broker, "status --wait", 0, "[group-beyond-end]").ok()
     })?;
@@ -212,6 +233,7 @@ fn notes() -> Result<()> {
     ] {
         ensure!(report.contains(words), "no {words:?} in {report}");
     }
+
     run(&broker, "status clients", 0, "REFUSED RECORDS").map(drop)
 }
 
@@ -225,7 +247,9 @@ fn certificates() -> Result<()> {
             .contains("kafka-1: would be new")
             && !folder.exists()
     );
+
     start(&line)?.succeed(PATIENCE)?;
+
     let certificate = || std::fs::read(folder.join("kafka-1/node.pem"));
     let before = certificate()?;
     ensure!(
@@ -237,5 +261,6 @@ fn certificates() -> Result<()> {
         certificate()? == before,
         "a dry run has renewed the certificate"
     );
+
     Ok(())
 }

@@ -89,6 +89,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             with_tools(|_| compare(name))
         })
     });
+
     let complete = trial_with_brokers("own_tools::every_option_is_called", || {
         every_option_is_called().map(|()| Completion::Completed)
     });
@@ -158,6 +159,7 @@ fn steps(script: &str) -> Vec<Step<'_>> {
                 && !line.starts_with("peer ")
         })
         .peekable();
+
     let mut steps = Vec::new();
     while let Some(line) = lines.next() {
         let (line, input) = line.split_once(" < ").unwrap_or((line, ""));
@@ -196,6 +198,7 @@ fn steps(script: &str) -> Vec<Step<'_>> {
                 _ if expected == "same options" => Expectation::SameOptions,
                 _ => Expectation::Same,
             };
+
             Step::Call {
                 line,
                 input,
@@ -203,6 +206,7 @@ fn steps(script: &str) -> Vec<Step<'_>> {
             }
         });
     }
+
     steps
 }
 
@@ -224,6 +228,7 @@ fn run_original(
         output,
         errors,
     } = kafka.run(&class, &arguments[1..], input)?;
+
     Ok(side.outcome(
         status.code().context("the JVM was killed")?,
         &output,
@@ -246,6 +251,7 @@ fn difference(
     else {
         return Ok(None);
     };
+
     let expected = *expected;
     let own = ours.run(line, input)?;
     let says = |words: &str| {
@@ -254,12 +260,14 @@ fn difference(
             .chain(&own.first_error)
             .any(|line| line.contains(words))
     };
+
     let expected = match expected {
         Expectation::Refused(words) if own.status == 1 && says(words) => return Ok(None),
         Expectation::Refused(words) => format!("refused: {words}"),
         Expectation::Identical => {
             let letters = std::mem::take(&mut ours.last_output);
             let said = run_original(kafka, line, input, ours)?;
+
             match same("the output", &ours.last_output, &letters) {
                 Err(difference) => {
                     return Ok(Some(format!(
@@ -273,6 +281,7 @@ fn difference(
         }
         _ => {
             let said = run_original(kafka, line, input, theirs)?;
+
             match expected {
                 Expectation::OwnWords(words) if own.status == said.status && says(words) => {
                     return Ok(None);
@@ -291,6 +300,7 @@ fn difference(
             }
         }
     };
+
     Ok(Some(format!(
         "{line}\n  expected: {expected}\n  ours:     {own:?}"
     )))
@@ -300,6 +310,7 @@ fn compare(name: &str) -> Result<()> {
     let script = script(name)?;
     let _permit = JvmPermits::acquire(1);
     let mut ours = Side::start(&script)?;
+
     let mut theirs = Side::start(&script)?;
     let mut kafka = ToolSession::new(&kafka_jars()?)?;
     let mut differences = Vec::new();
@@ -307,12 +318,15 @@ fn compare(name: &str) -> Result<()> {
         if matches!(step, Step::Call { line, .. } if !ours.can_serve(line)) {
             continue;
         }
+
         for side in [&mut ours, &mut theirs] {
             side.prepare(&step)
                 .with_context(|| differences.join("\n"))?;
         }
+
         differences.extend(difference(&step, &mut ours, &mut theirs, &mut kafka)?);
     }
+
     if differences.is_empty() {
         Ok(())
     } else {
@@ -339,8 +353,10 @@ fn every_option_is_called() -> Result<()> {
             }
         }
     }
+
     let tools: BTreeSet<String> = called.iter().map(|(tool, _)| tool.clone()).collect();
     ensure!(tools.len() == 30, "{tools:?}");
+
     let mut missing = Vec::new();
     for tool in tools {
         let help = help(&[&tool])?;
@@ -351,6 +367,7 @@ fn every_option_is_called() -> Result<()> {
             .skip(1)
             .take_while(|line| !line.is_empty());
         let commands = commands.filter_map(|line| line.split_whitespace().next());
+
         let mut options: BTreeSet<String> =
             help.iter().filter_map(|line| option_of(line)).collect();
         for command in commands.filter(|command| !OWN_COMMANDS.contains(command)) {
@@ -361,7 +378,9 @@ fn every_option_is_called() -> Result<()> {
                     .filter_map(|line| option_of(line)),
             );
         }
+
         ensure!(options.len() > 1, "{tool}: {help:?}");
+
         options.retain(|option| !OWN_OPTIONS.contains(&option.as_str()));
         missing.extend(
             options
@@ -370,10 +389,12 @@ fn every_option_is_called() -> Result<()> {
                 .filter(|it| !called.contains(it)),
         );
     }
+
     ensure!(
         missing.is_empty(),
         "no script in own_tools has a call with {missing:?}"
     );
+
     Ok(())
 }
 

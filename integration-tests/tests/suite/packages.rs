@@ -32,11 +32,13 @@ pub(crate) fn trials() -> Vec<Trial> {
 fn install_and_serve() -> Result<()> {
     let folder = TempDir::with_prefix("dohle-test-")?;
     let packages = folder.path().join("packages");
+
     // Hardened machines have such a mask, and CI services ask for colours.
     let mut pack = Command::new("sh");
     pack.args(["-c", "umask 077 && exec \"$0\" \"$@\""])
         .env("CARGO_TERM_COLOR", "always");
     pack.arg(package_folder().join("../scripts/package"));
+
     // Compression takes a minute.
     pack.arg(binary()?)
         .arg(&packages)
@@ -44,10 +46,12 @@ fn install_and_serve() -> Result<()> {
     run_to_end(pack)?;
     checksums_and_bills_are_right(&packages)?;
     later_glibc_is_refused(&folder.path().join("refused"))?;
+
     static_cpp_library_needs_no_later_glibc(&folder.path().join("libraries"))
         .context("the C++ library")?;
     tarball_runs(&find(&packages, ".tar.gz")?, folder.path()).context("the tarball")?;
     containers::all_ways_lead_to_a_broker(&packages.join("container")).context("the container")?;
+
     let debian_package = find(&packages, ".deb")?;
     debian_package_runs(&debian_package).context("the Debian package")?;
     only_a_standalone_node_is_formatted(&debian_package)
@@ -59,6 +63,7 @@ fn checksums_and_bills_are_right(packages: &Path) -> Result<()> {
     check
         .args(["--check", "--strict", "SHA256SUMS"])
         .current_dir(packages);
+
     let checked = Running::start("sha256sum", check)?
         .succeed(PATIENCE)?
         .output;
@@ -83,6 +88,7 @@ fn checksums_and_bills_are_right(packages: &Path) -> Result<()> {
     ] {
         ensure!(named(name).is_some(), "the bill of the image lacks {name}");
     }
+
     let has_source = named("libc6").is_some_and(|it| it["properties"][0]["value"] == "glibc");
     let has_system = components.iter().any(|it| it["type"] == "operating-system");
     ensure!(
@@ -93,6 +99,7 @@ fn checksums_and_bills_are_right(packages: &Path) -> Result<()> {
         named("proptest").is_none(),
         "the bill has a crate that only tests use"
     );
+
     for it in components.iter().filter(|it| {
         it["purl"]
             .as_str()
@@ -106,6 +113,7 @@ fn checksums_and_bills_are_right(packages: &Path) -> Result<()> {
             "a checksum or licence is missing: {it}"
         );
     }
+
     Ok(())
 }
 
@@ -117,6 +125,7 @@ fn later_glibc_is_refused(out: &Path) -> Result<()> {
         !output.status.success() && message.contains("the packages are for glibc 2.9"),
         "not refused: {message}"
     );
+
     Ok(())
 }
 
@@ -126,8 +135,10 @@ fn static_cpp_library_needs_no_later_glibc(folder: &Path) -> Result<()> {
     let mut make = Command::new(package_folder().join("../scripts/static-libraries"));
     make.arg(folder);
     run_to_end(make)?;
+
     let source = "#include <random>\nint main() { std::random_device device; return device() == device() && device() == device(); }";
     fs::write(folder.join("probe.cc"), source)?;
+
     let mut link = Command::new("c++");
     link.args(
         "probe.cc -o probe -L . -Wl,--whole-archive libstdc++.a -Wl,--no-whole-archive".split(' '),
@@ -135,6 +146,7 @@ fn static_cpp_library_needs_no_later_glibc(folder: &Path) -> Result<()> {
     link.current_dir(folder);
     run_to_end(link)?;
     run_to_end(Command::new(folder.join("probe")))?;
+
     let symbols = said(
         "objdump",
         &[
@@ -142,18 +154,21 @@ fn static_cpp_library_needs_no_later_glibc(folder: &Path) -> Result<()> {
             &folder.join("probe").display().to_string(),
         ],
     )?;
+
     let minor = |text: &str| {
         text.split(|c: char| !c.is_ascii_digit())
             .next()?
             .parse::<u32>()
             .ok()
     };
+
     let needed = symbols
         .split("GLIBC_2.")
         .skip(1)
         .filter_map(minor)
         .max()
         .context("no symbols of glibc")?;
+
     let manual = fs::read_to_string(package_folder().join("../docs/installation.md"))?;
     let promise = manual
         .lines()
@@ -165,6 +180,7 @@ fn static_cpp_library_needs_no_later_glibc(folder: &Path) -> Result<()> {
         needed <= promised && !symbols.contains("GLIBCXX"),
         "it needs more than glibc 2.{promised}:\n{symbols}"
     );
+
     Ok(())
 }
 
@@ -188,6 +204,7 @@ fn ports() -> (u16, Vec<String>) {
         format!("controller.quorum.bootstrap.servers=localhost:{controller}"),
         "monitoring.listener=".to_owned(),
     ];
+
     (
         port,
         settings
@@ -200,6 +217,7 @@ fn ports() -> (u16, Vec<String>) {
 /// Checks that a broker takes and returns records, and stops it.
 pub(crate) fn use_broker(server: &mut Running, port: u16) -> Result<()> {
     wait_until_listening(server, port)?;
+
     let observer = Observer::new(&format!("localhost:{port}"))?;
     observer.create_topic("orders", 1, &[])?;
     observer.send_numbered("orders", 0, "order", 3)?;
@@ -207,6 +225,7 @@ pub(crate) fn use_broker(server: &mut Running, port: u16) -> Result<()> {
         observer.records("orders")?.len() == 3,
         "three records were sent"
     );
+
     stop(server)
 }
 
@@ -217,6 +236,7 @@ fn stop(server: &mut Running) -> Result<()> {
         "no clean shutdown\n{}",
         server.last_words()
     );
+
     Ok(())
 }
 
@@ -224,6 +244,7 @@ fn tarball_runs(tarball: &Path, folder: &Path) -> Result<()> {
     let mut unpack = Command::new("tar");
     unpack.arg("-xzf").arg(tarball).arg("-C").arg(folder);
     run_to_end(unpack)?;
+
     let name = tarball
         .file_name()
         .unwrap_or_default()
@@ -239,6 +260,7 @@ fn tarball_runs(tarball: &Path, folder: &Path) -> Result<()> {
     ] {
         ensure!(unpacked.join(file).exists(), "{file} is missing");
     }
+
     for tool in [
         "kafka-acls",
         "kafka-reassign-partitions",
@@ -249,6 +271,7 @@ fn tarball_runs(tarball: &Path, folder: &Path) -> Result<()> {
         version.arg("--version");
         run_to_end(version)?;
     }
+
     let licences = fs::read_to_string(unpacked.join("THIRD-PARTY-LICENSES.txt"))?;
     for library in ["tokio-", "librocksdb-sys-", "openraft-"] {
         ensure!(
@@ -256,6 +279,7 @@ fn tarball_runs(tarball: &Path, folder: &Path) -> Result<()> {
             "the licence of {library} is missing"
         );
     }
+
     let port = free_port();
     let mut command = Command::new(unpacked.join("dohle"));
     command.args([
@@ -265,6 +289,7 @@ fn tarball_runs(tarball: &Path, folder: &Path) -> Result<()> {
         "--listen",
         &format!("localhost:{port}"),
     ]);
+
     command
         .args(["--override", "monitoring.listener="])
         .current_dir(&unpacked);
@@ -287,6 +312,7 @@ impl Machine {
         command
             .args(["--mount", "sh", "-c", script])
             .current_dir(folder);
+
         let machine = Running::start("a copy of the system", command)?;
         machine.wait_for_line("mounted", PATIENCE)?;
         Ok(Self(machine))
@@ -302,6 +328,7 @@ impl Machine {
             .arg(program)
             .args(arguments)
             .env("DEBIAN_FRONTEND", "noninteractive");
+
         command
     }
 }
@@ -310,12 +337,14 @@ fn debian_package_runs(package: &Path) -> Result<()> {
     let folder = TempDir::with_prefix("dohle-test-")?;
     let released = TempDir::with_prefix("dohle-test-")?;
     let state = package_folder().join("released/e840f18");
+
     // The copy of the system shows only what existed before it.
     let node = unpack(&state, "stopped", released.path())?.remove(0);
     let machine = Machine::start(folder.path())?;
     let run = |program: &str, arguments: &[&str]| {
         run_to_end(machine.command(folder.path(), program, arguments))
     };
+
     let output = |program: &str, arguments: &[&str]| -> Result<Vec<String>> {
         Ok(
             Running::start(program, machine.command(folder.path(), program, arguments))?
@@ -323,8 +352,10 @@ fn debian_package_runs(package: &Path) -> Result<()> {
                 .output,
         )
     };
+
     let package = package.display().to_string();
     let install = ["--install", package.as_str()];
+
     let server = |settings: &[String]| {
         let as_service = [
             "--reuid=dohle",
@@ -333,10 +364,12 @@ fn debian_package_runs(package: &Path) -> Result<()> {
             "/usr/bin/dohle",
             "server",
         ];
+
         let mut command = machine.command(folder.path(), "setpriv", &as_service);
         command
             .args(["--config", "/etc/dohle/server.properties"])
             .args(settings);
+
         Running::start("server from the Debian package", command)
     };
 
@@ -345,6 +378,7 @@ fn debian_package_runs(package: &Path) -> Result<()> {
         notice.contains("all interfaces") && notice.contains("no login"),
         "the installation says: {notice}"
     );
+
     let access = output(
         "stat",
         &["--format", "%a %U:%G", "/etc/dohle/server.properties"],
@@ -353,10 +387,12 @@ fn debian_package_runs(package: &Path) -> Result<()> {
         access == ["640 root:dohle"],
         "the settings have the mode and owner {access:?}"
     );
+
     run(
         "systemd-analyze",
         &["verify", "/usr/lib/systemd/system/dohle.service"],
     )?;
+
     run(
         "test",
         &[
@@ -365,15 +401,19 @@ fn debian_package_runs(package: &Path) -> Result<()> {
         ],
     )
     .context("enable the service")?;
+
     let (port, settings) = ports();
     use_broker(&mut server(&settings)?, port)?;
     run("dpkg", &install).context("upgrade")?;
+
     let mut restarted = server(&settings)?;
     wait_until_listening(&mut restarted, port)?;
+
     let kept = Observer::new(&format!("localhost:{port}"))?
         .records("orders")?
         .len();
     ensure!(kept == 3, "an upgrade keeps {kept} of 3 records");
+
     stop(&mut restarted)?;
     run("dpkg", &["--purge", "dohle"])?;
     run("test", &["-e", "/var/lib/dohle/meta.properties"])
@@ -384,6 +424,7 @@ fn debian_package_runs(package: &Path) -> Result<()> {
     run("cp", &["-r", &node.display().to_string(), "/var/lib/dohle"])?;
     run("dpkg", &install).context("with released data")?;
     run("chown", &["-R", "dohle:", "/var/lib/dohle"])?;
+
     let (port, mut settings) = ports();
     let released = [
         "log.dirs=/var/lib/dohle/one,/var/lib/dohle/two",
@@ -395,13 +436,16 @@ fn debian_package_runs(package: &Path) -> Result<()> {
             .iter()
             .flat_map(|setting| ["--override".to_owned(), (*setting).to_owned()]),
     );
+
     let mut with_released = server(&settings)?;
     wait_until_listening(&mut with_released, port)?;
+
     let found = contents(&Observer::new(&format!("localhost:{port}"))?)?;
     ensure!(
         Some(found) == expected(&state.join("contents.json"))?,
         "the released data differs"
     );
+
     stop(&mut with_released)
 }
 
@@ -412,6 +456,7 @@ fn only_a_standalone_node_is_formatted(package: &Path) -> Result<()> {
                   advertised.listeners=PLAINTEXT://host2:9092,CONTROLLER://host2:9093\n";
     let install = "mkdir -p /etc/dohle /var/lib/dohle/lost+found && \
                    printf %s \"$1\" >/etc/dohle/server.properties && dpkg --force-confold --install \"$0\"";
+
     let package = package.display().to_string();
     for (quorum, is_standalone) in [
         ("controller.quorum.bootstrap.servers=localhost:9093", true),
@@ -441,6 +486,7 @@ fn only_a_standalone_node_is_formatted(package: &Path) -> Result<()> {
             .context(quorum)?
             .output
             .join(" ");
+
         let mut look = machine.command(
             folder.path(),
             "test",
@@ -456,5 +502,6 @@ fn only_a_standalone_node_is_formatted(package: &Path) -> Result<()> {
             "{quorum}: the installation says: {notice}"
         );
     }
+
     Ok(())
 }

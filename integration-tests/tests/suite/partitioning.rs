@@ -14,6 +14,7 @@ pub(crate) fn partitioning(scene: &Scene<'_>) -> Result<()> {
     scene
         .observer
         .create_topic(&scene.topic, i32::try_from(PARTITIONS)?, &[])?;
+
     let events = scene.play("partitioning", &[("keys", KEYS.to_string())])?;
     let mut acknowledged = acked(&events);
     acknowledged.sort();
@@ -33,6 +34,7 @@ pub(crate) fn partitioning(scene: &Scene<'_>) -> Result<()> {
             key,
         ));
     }
+
     expected.sort();
     let place = |record: Record| (record.partition, record.key, record.value);
     let mut found: Vec<_> = acknowledged.into_iter().map(place).collect();

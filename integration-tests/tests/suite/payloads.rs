@@ -24,6 +24,7 @@ const RECORDS: [(Option<&str>, Option<&str>, &[Header]); 6] = [
 
 pub(crate) fn payloads(scene: &Scene<'_>) -> Result<()> {
     scene.observer.create_topic(&scene.topic, 1, &[])?;
+
     let events = scene.play("payloads", &[])?;
     let left_out = facts(&events, "leaves-out");
     ensure!(
@@ -47,10 +48,12 @@ pub(crate) fn payloads(scene: &Scene<'_>) -> Result<()> {
             });
         }
     }
+
     same(
         "in the topic",
         &expected,
         &scene.observer.payloads(&scene.topic)?,
     )?;
+
     same("received", &expected, &received(&events))
 }

@@ -19,34 +19,40 @@ pub(crate) fn hello(scene: &Scene<'_>) -> Result<()> {
         key: None,
         value: "Hello, Kafka!".to_owned(),
     };
+
     same(
         "acknowledged",
         std::slice::from_ref(&record),
         &acked(&events),
     )?;
     same("received", &[record], &received(&events))?;
+
     let partitions = scene.observer.topics()?.get(&scene.topic).copied();
     ensure!(
         partitions == Some(1),
         "expected the default of one partition, got {partitions:?}"
     );
+
     Ok(())
 }
 
 pub(crate) fn callbacks(scene: &Scene<'_>) -> Result<()> {
     const RECORDS: usize = 50;
     const PARTITIONS: i32 = 3;
+
     for left_out in &scene.leaves_out {
         ensure!(
             CODECS.contains(&left_out.as_str()),
             "unknown codec {left_out}"
         );
     }
+
     let codecs: Vec<&str> = CODECS
         .into_iter()
         .filter(|codec| !scene.leaves_out.contains(*codec))
         .collect();
     scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
+
     let events = scene.play(
         "produce-callbacks",
         &[
@@ -54,6 +60,7 @@ pub(crate) fn callbacks(scene: &Scene<'_>) -> Result<()> {
             ("codecs", codecs.join(",")),
         ],
     )?;
+
     let mut partition_of_key = BTreeMap::new();
     for codec in &codecs {
         let records = acked(part(&events, codec));
@@ -64,6 +71,7 @@ pub(crate) fn callbacks(scene: &Scene<'_>) -> Result<()> {
         expected.sort();
         values.sort();
         same(&format!("acknowledged with {codec}"), &expected, &values)?;
+
         let keyed = records
             .iter()
             .filter_map(|record| Some((record.key.clone()?, record.partition)));
@@ -75,10 +83,12 @@ pub(crate) fn callbacks(scene: &Scene<'_>) -> Result<()> {
             );
         }
     }
+
     ensure!(
         partition_of_key.len() == 5,
         "expected five keys: {partition_of_key:?}"
     );
+
     let mut acknowledged = acked(&events);
     // The sort is stable: records of a partition that are out of order remain so.
     acknowledged.sort_by_key(|record| record.partition);
@@ -87,6 +97,7 @@ pub(crate) fn callbacks(scene: &Scene<'_>) -> Result<()> {
         &acknowledged,
         &scene.observer.records(&scene.topic)?,
     )?;
+
     compressed_as_wanted(scene, PARTITIONS, &codecs)
 }
 
@@ -95,11 +106,13 @@ fn compressed_as_wanted(scene: &Scene<'_>, partitions: i32, codecs: &[&str]) -> 
     let Some(data) = scene.cluster.data() else {
         return Ok(());
     };
+
     let mut found = BTreeSet::new();
     for partition in 0..partitions {
         let batches = batches(&data.join(format!("{}-{partition}", scene.topic)))?;
         found.extend(batches.iter().map(|batch| batch.codec));
     }
+
     let missing: Vec<_> = codecs
         .iter()
         .filter(|codec| !found.contains(*codec))
@@ -108,6 +121,7 @@ fn compressed_as_wanted(scene: &Scene<'_>, partitions: i32, codecs: &[&str]) -> 
         missing.is_empty(),
         "no batch is compressed with {missing:?}, only with {found:?}"
     );
+
     Ok(())
 }
 
@@ -121,15 +135,19 @@ pub(crate) fn idempotent(scene: &Scene<'_>) -> Result<()> {
 
 pub(crate) fn in_flight(scene: &Scene<'_>) -> Result<()> {
     const RECORDS: i64 = 500;
+
     scene.observer.create_topic(&scene.topic, 1, &[])?;
+
     let events = scene.play("in-flight", &[("records", RECORDS.to_string())])?;
     in_order(scene, &events, RECORDS)?;
+
     let is_idempotent = facts(&events, "idempotent") != ["false"];
     let is_to_be = !scene.leaves_out.contains("idempotent");
     ensure!(
         is_idempotent == is_to_be,
         "the producer is idempotent: {is_idempotent}, expected {is_to_be}"
     );
+
     in_sequence(scene, is_idempotent)
 }
 
@@ -141,6 +159,7 @@ fn in_order(scene: &Scene<'_>, events: &[Event], records: i64) -> Result<()> {
         key: None,
         value: format!("value-{offset}"),
     };
+
     let expected: Vec<Record> = (0..records).map(record).collect();
     same("acknowledged", &expected, &acked(events))?;
     same(
@@ -155,20 +174,24 @@ fn in_order(scene: &Scene<'_>, events: &[Event], records: i64) -> Result<()> {
 fn in_sequence(scene: &Scene<'_>, is_idempotent: bool) -> Result<()> {
     /// With fewer batches, they would not be small.
     const BATCHES: usize = 10;
+
     let Some(data) = scene.cluster.data() else {
         return Ok(());
     };
+
     let batches = batches(&data.join(format!("{}-0", scene.topic)))?;
     ensure!(
         batches.len() >= BATCHES,
         "{} batches were written",
         batches.len()
     );
+
     let producer_id = batches[0].producer_id;
     ensure!(
         is_idempotent == (producer_id >= 0),
         "unexpected producer id {producer_id}"
     );
+
     for batch in batches {
         let found = (batch.producer_epoch, i64::from(batch.base_sequence));
         // Without idempotence, some clients write zeros.
@@ -178,5 +201,6 @@ fn in_sequence(scene: &Scene<'_>, is_idempotent: bool) -> Result<()> {
             "unexpected sequence number: {batch:?}"
         );
     }
+
     Ok(())
 }

@@ -44,6 +44,7 @@ pub(crate) fn queue_through_kills(
 fn play(nodes: &mut Nodes, access: &Access, family: &Family) -> Result<()> {
     let observer = Observer::new(&nodes.bootstrap())?;
     prepare(&observer, &nodes.bootstrap())?;
+
     let start = |holds: bool| {
         let options = [("holds", holds.to_string()), ("work_ms", 0.to_string())];
         access.start(family, "share-worker", (TOPIC, GROUP), &options)
@@ -53,6 +54,7 @@ fn play(nodes: &mut Nodes, access: &Access, family: &Family) -> Result<()> {
     let mut holder = start(true)?;
     holder.wait_for_lines("received\t", 1, PATIENCE)?;
     holder.kill();
+
     let mut worker = start(false)?;
     wait_until_received(&worker, &first).context("the records of a killed worker")?;
     check_dead_letters(&observer)?;
@@ -61,6 +63,7 @@ fn play(nodes: &mut Nodes, access: &Access, family: &Family) -> Result<()> {
     for node in [2, 3] {
         let before = send(&observer, &format!("before-{node}"))?;
         nodes[node].kill();
+
         let after = send(&observer, &format!("after-{node}"))?;
         wait_until_received(&worker, &[before, after].concat())
             .with_context(|| format!("without broker {node}"))?;
@@ -70,20 +73,24 @@ fn play(nodes: &mut Nodes, access: &Access, family: &Family) -> Result<()> {
     let events = Event::parse_all(&worker.output())?;
     worker.kill();
     nodes[1].kill();
+
     let confirmed: BTreeSet<(i32, i64)> = events.iter().filter_map(confirmation).collect();
     ensure!(
         confirmed.len() >= first.len(),
         "only {} acknowledgements were confirmed",
         confirmed.len()
     );
+
     let successor = start(false)?;
     wait_until_received(&successor, &send(&observer, "last")?).context("without broker 1")?;
+
     let mut again = received(&Event::parse_all(&successor.succeed(PATIENCE)?.output)?);
     again.retain(|record| confirmed.contains(&(record.partition, record.offset)));
     ensure!(
         again.is_empty(),
         "records came again after their acknowledgements were confirmed: {again:?}"
     );
+
     Ok(())
 }
 
@@ -94,6 +101,7 @@ fn prepare(observer: &Observer, bootstrap: &str) -> Result<()> {
         1,
         &[("errors.deadletterqueue.group.enable", "true")],
     )?;
+
     let settings = format!(
         "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name={DEAD_LETTERS},\
          errors.deadletterqueue.copy.record.enable=true"
@@ -108,8 +116,10 @@ fn prepare(observer: &Observer, bootstrap: &str) -> Result<()> {
         "--add-config",
         &settings,
     ];
+
     let finished = dohle(&alter)?;
     ensure!(finished.status.success(), "{finished:?}");
+
     Ok(())
 }
 
@@ -143,12 +153,14 @@ fn check_dead_letters(observer: &Observer) -> Result<()> {
         ["reject", "release"].map(|value| (None, value.to_owned())),
         &[],
     )?;
+
     let letters = wait_for("two dead letters", PATIENCE, || {
         match observer.payloads(DEAD_LETTERS) {
             Ok(letters) if letters.len() < 2 => None,
             read => Some(read),
         }
     })??;
+
     let found: BTreeSet<_> = letters
         .iter()
         .map(|letter| {
@@ -156,12 +168,14 @@ fn check_dead_letters(observer: &Observer) -> Result<()> {
                 .headers
                 .iter()
                 .find(|(name, _)| name == "__dlq.errors.message");
+
             (
                 letter.value.as_deref(),
                 cause.and_then(|(_, cause)| cause.as_deref()),
             )
         })
         .collect();
+
     let expected = BTreeSet::from([
         (Some("reject"), Some("Offset rejected by client.")),
         (
@@ -169,6 +183,8 @@ fn check_dead_letters(observer: &Observer) -> Result<()> {
             Some("Offset delivery count exceeded the threshold."),
         ),
     ]);
+
     ensure!(found == expected, "unexpected dead letters: {letters:?}");
+
     Ok(())
 }

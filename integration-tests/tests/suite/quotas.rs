@@ -55,6 +55,7 @@ fn limit(bootstrap: &str, entity: &[&str], limits: &str) -> Result<()> {
             limits,
         ])
         .args(entity);
+
     run_to_end(command)
 }
 
@@ -73,12 +74,14 @@ fn request_time_is_limited() -> Result<Completion> {
     let broker = Broker::start(BrokerOptions::with(&[&format!(
         "monitoring.listener=127.0.0.1:{port}"
     )]))?;
+
     // The burst is a tenth of a microsecond.
     limit(
         &broker.bootstrap(),
         &["--user", "ANONYMOUS"],
         "request_percentage=0.000001",
     )?;
+
     let mut connection = RawConnection::to(&broker.bootstrap())?;
     let began = Instant::now();
     let delays = (0..3)
@@ -89,9 +92,11 @@ fn request_time_is_limited() -> Result<Completion> {
         began.elapsed() >= Duration::from_secs(1),
         "the connection was not muted"
     );
+
     let sample = r#"kafka_server_quota_throttle_time{resource="Request",user="ANONYMOUS",clientId="",ip=""} 1000.0"#;
     let (_, metrics) = get(port, "/metrics")?;
     ensure!(metrics.contains(sample), "{metrics}");
+
     Ok(Completion::Completed)
 }
 
@@ -106,6 +111,7 @@ fn create_topic(broker: &str, version: i16, name: u8) -> Result<(i32, i16)> {
         &[0, 0],
     ]
     .concat();
+
     let answer = RawConnection::to(broker)?.call(&request)?;
     Ok((
         i32::from_be_bytes(answer[1..5].try_into()?),
@@ -122,8 +128,10 @@ fn nodes_are_not_limited() -> Result<Completion> {
         &["--user-defaults"],
         "consumer_byte_rate=1,controller_mutation_rate=0.001",
     )?;
+
     let observer = Observer::new(&bootstrap)?;
     observer.create_topic("orders", 1, &[("min.insync.replicas", "3")])?;
+
     // Two of them forward to the controller. A muted connection between them would make the second request time out.
     for (broker, name) in bootstrap.split(',').zip(b'a'..) {
         for (version, expected) in [(6, 89), (5, 0)] {
@@ -133,8 +141,10 @@ fn nodes_are_not_limited() -> Result<Completion> {
                 "version {version}: error {error}, {delay_ms} ms"
             );
         }
+
         observer.send_numbered("orders", 0, "replicated", 100)?;
     }
+
     Ok(Completion::Completed)
 }
 
@@ -152,12 +162,15 @@ fn bystander(bootstrap: &str, topic: &str, time: Duration) -> Result<Duration> {
             produced(topic, &answer)?.0 == 0 && answer.ends_with(&[0; 4]),
             "refused or throttled: {answer:?}"
         );
+
         Ok((began.elapsed() >= time).then_some(()))
     };
+
     wait_for("the end of the measurement", time + PATIENCE, || {
         send().transpose()
     })??;
     times.sort_unstable();
+
     Ok(times[times.len() / 2])
 }
 
@@ -176,11 +189,13 @@ fn fill(bootstrap: &str, topic: &str) -> Result<()> {
         ]
         .concat()
     };
+
     let request = produce_request(topic, &batch(0, 4, &[0, 1, 2, 3].map(record).concat()));
     let mut connection = RawConnection::to(bootstrap)?;
     for _ in 0..160 * RECORDS_PER_SECOND / 4 {
         ensure!(produced(topic, &connection.call(&request)?)?.0 == 0);
     }
+
     Ok(())
 }
 
@@ -192,6 +207,7 @@ fn clients_stay_at_their_limits(suite: &Suite) -> Result<Completion> {
             .iter()
             .filter(|family| FAMILIES.contains(&family.name()))
     };
+
     let cluster = Cluster::start(BrokerOptions::with(&[]))?;
     let bootstrap = cluster.bootstrap();
     let observer = Observer::new(bootstrap)?;
@@ -200,11 +216,13 @@ fn clients_stay_at_their_limits(suite: &Suite) -> Result<Completion> {
     observer.create_topic(&written, 1, &[])?;
     observer.create_topic(&read, 1, &[])?;
     fill(bootstrap, &read)?;
+
     for family in families() {
         if let Err(missing) = family.prepare()? {
             return skip(&missing);
         }
     }
+
     let alone = bystander(bootstrap, &written, Duration::from_secs(5))?;
 
     let mut drivers: Vec<(String, Running)> = Vec::new();
@@ -221,6 +239,7 @@ fn clients_stay_at_their_limits(suite: &Suite) -> Result<Completion> {
                 &["--client", &id],
                 &format!("{role}_byte_rate={LIMIT_BYTES}"),
             )?;
+
             let parameters = &[
                 ("role", role.to_owned()),
                 ("clients", clients.to_string()),
@@ -233,13 +252,16 @@ fn clients_stay_at_their_limits(suite: &Suite) -> Result<Completion> {
                 group: &id,
                 parameters,
             })?;
+
             drivers.push((id, driver));
         }
     }
+
     // Well beyond the first burst, which is ten seconds of the quota.
     drivers.iter().try_for_each(|(_, driver)| {
         driver.wait_for_lines(MOVED, 20 * RECORDS_PER_SECOND, PATIENCE)
     })?;
+
     let before: Vec<_> = drivers
         .iter()
         .map(|(_, it)| it.count_lines(MOVED))
@@ -255,6 +277,7 @@ fn clients_stay_at_their_limits(suite: &Suite) -> Result<Completion> {
         writeln!(out, "{id}: {percent:.1} % of the limit")?;
         outside.extend(((percent - 100.0).abs() > 5.0).then_some(id));
     }
+
     writeln!(
         out,
         "a request without a quota: {alone:?} alone, {beside:?} beside them"
@@ -267,5 +290,6 @@ fn clients_stay_at_their_limits(suite: &Suite) -> Result<Completion> {
         beside < alone + Duration::from_millis(1),
         "the client without a quota was slowed down"
     );
+
     Ok(Completion::Completed)
 }

@@ -50,18 +50,22 @@ impl RawConnection {
         self.0
             .read_exact(&mut size)
             .context("read the size of an answer")?;
+
         let size = u32::from_be_bytes(size);
         ensure!(
             (4..ANSWER_BYTES_MAX).contains(&size),
             "an answer of {size} bytes"
         );
+
         let mut answer = vec![0; usize::try_from(size)?];
         self.0.read_exact(&mut answer).context("read an answer")?;
+
         let body = answer.split_off(CORRELATION_ID.len());
         ensure!(
             answer == CORRELATION_ID,
             "unexpected correlation id: {answer:02x?}"
         );
+
         Ok(body)
     }
 
@@ -125,6 +129,7 @@ pub(crate) fn metadata_request(topic: &str) -> Vec<u8> {
 /// A produce request for partition 0 with `acks=all`.
 pub(crate) fn produce_request(topic: &str, batch: &[u8]) -> Vec<u8> {
     let size = u32::try_from(batch.len()).unwrap_or(u32::MAX).to_be_bytes();
+
     // No transactional id; acks=all; a timeout of ten seconds.
     let fixed = [0xff, 0xff, 0xff, 0xff, 0, 0, 0x27, 0x10];
     [
@@ -149,6 +154,7 @@ pub(crate) fn produced(topic: &str, answer: &[u8]) -> Result<(i16, i64)> {
     let offset = answer
         .get(at + 2..at + 10)
         .with_context(|| format!("truncated answer: {answer:02x?}"))?;
+
     Ok((
         i16::from_be_bytes(error.try_into()?),
         i64::from_be_bytes(offset.try_into()?),
@@ -159,16 +165,19 @@ pub(crate) fn produced(topic: &str, answer: &[u8]) -> Result<(i16, i64)> {
 pub(crate) fn batch(codec: u8, record_count: i32, records: &[u8]) -> Vec<u8> {
     let mut checked = vec![0, codec];
     checked.extend((record_count - 1).to_be_bytes());
+
     // Both timestamps are the current time, or retention would delete the records.
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
         .as_millis();
     checked.extend([i64::try_from(now).unwrap_or(i64::MAX).to_be_bytes(); 2].concat());
+
     // Not idempotent: producer id, epoch and sequence are -1.
     checked.extend([0xff; 14]);
     checked.extend(record_count.to_be_bytes());
     checked.extend(records);
+
     let length = u32::try_from(checked.len() + 9).unwrap_or(u32::MAX);
     let crc = crc32c::crc32c(&checked);
     [
@@ -201,6 +210,7 @@ impl Witness {
             next_offset: 0,
         };
         witness.looks()?;
+
         Ok(witness)
     }
 
@@ -215,6 +225,7 @@ impl Witness {
             answer.windows(name.len()).any(|window| window == name),
             "the topic is not in {answer:02x?}"
         );
+
         let answer = self
             .connection
             .call(&produce_request(&self.topic, &batch(0, 1, &RECORD)));
@@ -223,6 +234,7 @@ impl Witness {
             produced(&self.topic, &answer)? == (0, self.next_offset),
             "unexpected answer for the witness: {answer:02x?}"
         );
+
         self.next_offset += 1;
         Ok(())
     }

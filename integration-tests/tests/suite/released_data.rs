@@ -99,6 +99,7 @@ pub(crate) fn trials() -> Result<Vec<Trial>> {
         } else {
             &["stopped", "crashed"]
         };
+
         for end in ends {
             let state = state.clone();
             let test = move || opens(&state, end).map(|()| Completion::Completed);
@@ -108,6 +109,7 @@ pub(crate) fn trials() -> Result<Vec<Trial>> {
             ));
         }
     }
+
     Ok(trials)
 }
 
@@ -125,9 +127,11 @@ fn opens(state: &Path, end: &str) -> Result<()> {
         for (server, node) in servers.iter_mut().zip(&nodes) {
             wait_until_listening(server, node.port)?;
         }
+
         let checked = await_contents(state, &nodes).and_then(|()| check_tools(state, &nodes[0]));
         checked.with_context(|| format!("{start} start\n{}", servers[0].last_words()))?;
         servers.iter().for_each(Running::terminate);
+
         for mut server in servers {
             ensure!(
                 server.wait(PATIENCE)?.success(),
@@ -136,6 +140,7 @@ fn opens(state: &Path, end: &str) -> Result<()> {
             );
         }
     }
+
     Ok(())
 }
 
@@ -156,6 +161,7 @@ fn await_contents(state: &Path, nodes: &[Node]) -> Result<()> {
             Err(error) => Some(Err(error)),
         }
     });
+
     // After a timeout, the contents say more than its error.
     waited.unwrap_or(Ok(()))?;
     ensure!(
@@ -163,6 +169,7 @@ fn await_contents(state: &Path, nodes: &[Node]) -> Result<()> {
         "the contents differ; found {}",
         serde_json::to_string_pretty(&last)?
     );
+
     Ok(())
 }
 
@@ -172,6 +179,7 @@ fn check_tools(state: &Path, node: &Node) -> Result<()> {
     if !file.exists() {
         return Ok(());
     }
+
     for call in fs::read_to_string(file)?.split("$ ").skip(1) {
         let (line, expected) = call.split_once('\n').context("a call has no output")?;
         let words: Vec<&str> = line.split(' ').collect();
@@ -188,12 +196,15 @@ fn check_tools(state: &Path, node: &Node) -> Result<()> {
                 format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\n{jaas}\n"),
             )?;
             command.args(&words[1..]).arg("--command-config").arg(login);
+
             node.sasl_port
         } else {
             command.args(&words);
             node.port
         };
+
         command.args(["--bootstrap-server", &format!("127.0.0.1:{port}")]);
+
         let found = Running::start(line, command)?
             .succeed(PATIENCE)?
             .output
@@ -203,22 +214,27 @@ fn check_tools(state: &Path, node: &Node) -> Result<()> {
             "{line} prints:\n{found}"
         );
     }
+
     Ok(())
 }
 
 /// Unpacks an archive into `folder`. Returns the folders of its nodes, each of which contains the node's settings.
 pub(crate) fn unpack(state: &Path, end: &str, folder: &Path) -> Result<Vec<PathBuf>> {
     let archive = state.join(format!("{end}.tar.zst"));
+
     // Not every tar can read Zstandard.
     let unpacked = folder.join("data.tar");
     zstd::stream::copy_decode(File::open(&archive)?, File::create(&unpacked)?)?;
+
     let status = Command::new("tar")
         .arg("-xf")
         .arg(&unpacked)
         .arg("-C")
         .arg(folder)
         .status()?;
+
     ensure!(status.success(), "cannot unpack {}", archive.display());
+
     let names = ["node", "node-1", "node-2", "node-3"];
     let nodes: Vec<PathBuf> = names
         .iter()
@@ -226,6 +242,7 @@ pub(crate) fn unpack(state: &Path, end: &str, folder: &Path) -> Result<Vec<PathB
         .filter(|node| node.exists())
         .collect();
     ensure!(!nodes.is_empty(), "{} contains no node", archive.display());
+
     Ok(nodes)
 }
 
@@ -248,6 +265,7 @@ impl Node {
                 .find_map(|(stored, free)| Some((free, part.strip_prefix(&stored.to_string())?)));
             found.map_or_else(|| part.to_owned(), |(free, rest)| format!("{free}{rest}"))
         };
+
         let settings =
             Vec::from_iter(fs::read_to_string(&file)?.split(':').map(with_free_port)).join(":");
         let listeners = settings
@@ -259,12 +277,14 @@ impl Node {
             .nth(2)
             .context("no port")?
             .parse()?;
+
         let sasl_port = free_port();
         let with_sasl = format!("{listeners},SASL://127.0.0.1:{sasl_port}");
         fs::write(
             file,
             format!("{}\n{SETTINGS}\n", settings.replace(listeners, &with_sasl)),
         )?;
+
         Ok(Self {
             folder,
             port,
@@ -301,6 +321,7 @@ pub(crate) fn contents(observer: &Observer) -> Result<Contents> {
                 .filter(|(of, _)| *of == partition)
                 .map(|(_, record)| record);
             let (first_offset, end_offset) = observer.watermarks(name, partition)?;
+
             let kept: BTreeMap<i64, &ReadRecord> = if is_compacted {
                 let by_key: BTreeMap<_, _> = own.map(|record| (&record.key, record)).collect();
                 by_key
@@ -311,10 +332,12 @@ pub(crate) fn contents(observer: &Observer) -> Result<Contents> {
             } else {
                 own.map(|record| (record.offset, record)).collect()
             };
+
             let checksum = kept
                 .values()
                 .fold(0, |sum, record| crc32c::crc32c_append(sum, &record.bytes));
             let first_offset = (!is_compacted).then_some(first_offset);
+
             Ok(Partition {
                 first_offset,
                 end_offset,
@@ -322,6 +345,7 @@ pub(crate) fn contents(observer: &Observer) -> Result<Contents> {
                 checksum,
             })
         });
+
         let partitions = partitions.collect::<Result<_>>()?;
         contents.topics.insert(
             name.clone(),
@@ -331,6 +355,7 @@ pub(crate) fn contents(observer: &Observer) -> Result<Contents> {
             },
         );
     }
+
     for group in observer.groups()?.into_keys() {
         let mut offsets = BTreeMap::new();
         for topic in topics.keys() {
@@ -341,8 +366,10 @@ pub(crate) fn contents(observer: &Observer) -> Result<Contents> {
                     .map(|(partition, offset)| (format!("{topic}-{partition}"), offset)),
             );
         }
+
         contents.groups.insert(group, offsets);
     }
+
     Ok(contents)
 }
 
@@ -364,6 +391,7 @@ impl ReadRecord {
         };
         bytes.push(kind);
         bytes.extend(time.to_be_bytes());
+
         let mut field = |content: Option<&[u8]>| {
             bytes.extend(
                 content
@@ -372,12 +400,15 @@ impl ReadRecord {
             );
             bytes.extend(content.unwrap_or_default());
         };
+
         field(message.key());
         field(message.payload());
+
         for header in message.headers().into_iter().flat_map(Headers::iter) {
             field(Some(header.key.as_bytes()));
             field(header.value);
         }
+
         let key = message.key().map(<[u8]>::to_vec);
         Self {
             offset: message.offset(),

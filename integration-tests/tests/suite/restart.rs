@@ -33,11 +33,13 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             test(&suite).map(|()| Completion::Completed)
         })
     };
+
     let mut trials: Vec<Trial> = tests.into_iter().map(trial).collect();
     trials.push(trial_with_brokers(
         "restart::kafka_tools_report_same_state",
         || with_tools(kafka_tools_report_same_state),
     ));
+
     trials
 }
 
@@ -63,18 +65,22 @@ fn contents(bootstrap: &str) -> Result<Contents> {
             (0..i32::try_from(*partitions)?).map(|partition| observer.watermarks(topic, partition));
         offsets.insert(topic.clone(), watermarks.collect::<Result<Vec<_>>>()?);
     }
+
     let configs = ["cleanup.policy", "retention.ms", "max.message.bytes"];
     let configs = configs
         .iter()
         .map(|name| observer.topic_config("keyed", name))
         .collect::<Result<Vec<_>>>()?;
+
     let mut committed = BTreeMap::new();
     for (group, topic) in [("by-hand", "keyed"), ("with-members", "plain")] {
         committed.insert(group.to_owned(), observer.committed(group, topic)?);
     }
+
     let mut groups = observer.groups()?;
     // The observer belongs to no group, but its placeholder group may be listed meanwhile.
     groups.remove("observer");
+
     Ok(Contents {
         topics,
         records,
@@ -97,10 +103,12 @@ fn state_survives_restarts(suite: &Suite) -> Result<()> {
             ("retention.ms", "86400000"),
         ],
     )?;
+
     observer.create_topic("plain", 1, &[])?;
     observer.create_topic("gone", 1, &[])?;
     observer.send_numbered("gone", 0, "gone", 10)?;
     observer.delete_topic("gone")?;
+
     for partition in 0..3 {
         let codec = ["gzip", "zstd", "none"][usize::try_from(partition)?];
         let records = (0..500).map(|number| {
@@ -109,10 +117,13 @@ fn state_survives_restarts(suite: &Suite) -> Result<()> {
                 format!("{partition}-{number}"),
             )
         });
+
         observer.send("keyed", partition, records, &[("compression.codec", codec)])?;
     }
+
     observer.send_numbered("plain", 0, "first", 100)?;
     observer.commit("by-hand", "keyed", &[(0, 17, "seventeen"), (2, 500, "")])?;
+
     let member = reader(suite, &bootstrap, "plain", "with-members")?;
     member.wait_for_lines("received\t", 100, PATIENCE)?;
     member.succeed(PATIENCE)?;
@@ -133,6 +144,7 @@ fn state_survives_restarts(suite: &Suite) -> Result<()> {
         "{:?}",
         before.groups
     );
+
     broker.stop()?;
     broker.start_again()?;
     compare("after a stop", &before, &contents(&bootstrap)?)?;
@@ -143,8 +155,10 @@ fn state_survives_restarts(suite: &Suite) -> Result<()> {
     // The broker continues where it was.
     let more = Observer::new(&bootstrap)?.send_numbered("plain", 0, "second", 10)?;
     ensure!(more[0].offset == 100, "offsets restarted: {:?}", more[0]);
+
     let member = reader(suite, &bootstrap, "plain", "with-members")?;
     member.wait_for_lines("received\t", 10, PATIENCE)?;
+
     let received = member.succeed(PATIENCE)?;
     let second = received
         .output
@@ -154,6 +168,7 @@ fn state_survives_restarts(suite: &Suite) -> Result<()> {
         second.clone().count() == 10 && second.clone().all(|line| line.contains("second-")),
         "{received:?}"
     );
+
     let before = contents(&bootstrap)?;
     broker.stop()?;
     broker.start_again()?;
@@ -168,12 +183,14 @@ fn compare(when: &str, before: &Contents, after: &Contents) -> Result<()> {
             .with_context(|| format!("{when}: {topic} is gone"))?;
         same(&format!("{when}: records of {topic}"), records, found)?;
     }
+
     ensure!(
         before == after,
         "{when}: before {:?}\nafter {:?}",
         without_records(before),
         without_records(after)
     );
+
     Ok(())
 }
 
@@ -187,6 +204,7 @@ fn without_records(contents: &Contents) -> impl std::fmt::Debug {
         groups,
         ..
     } = contents;
+
     format!("{topics:?} {offsets:?} {configs:?} {committed:?} {groups:?}")
 }
 
@@ -198,9 +216,11 @@ fn busy_broker_stops_quickly(suite: &Suite) -> Result<()> {
     let observer = Observer::new(&bootstrap)?;
     observer.create_topic("watched", 1, &[])?;
     observer.send_numbered("watched", 0, "before", 10)?;
+
     let idle = TcpStream::connect(&bootstrap)?;
     let member = reader(suite, &bootstrap, "watched", "watching")?;
     member.wait_for_lines("received\t", 10, PATIENCE)?;
+
     let start = Instant::now();
     broker.stop()?;
     ensure!(
@@ -210,9 +230,11 @@ fn busy_broker_stops_quickly(suite: &Suite) -> Result<()> {
     );
     drop(idle);
     broker.start_again()?;
+
     let observer = Observer::new(&bootstrap)?;
     observer.send_numbered("watched", 0, "after", 10)?;
     member.wait_for_lines("received\t", 20, PATIENCE)?;
+
     let received = received(&Event::parse_all(&member.succeed(PATIENCE)?.output)?);
     same(
         "records received and records in the topic",
@@ -228,10 +250,12 @@ fn reader(suite: &Suite, bootstrap: &str, topic: &str, group: &str) -> Result<Ru
         .iter()
         .find(|family| family.name() == "librdkafka")
         .context("no librdkafka")?;
+
     let parameters = [
         ("session_ms", "30000".to_owned()),
         ("heartbeat_ms", "1000".to_owned()),
     ];
+
     family.start(&Play {
         scenario: "group-member",
         bootstrap,
@@ -248,12 +272,14 @@ fn kafka_tools_report_same_state(tools: &KafkaTools) -> Result<()> {
     observer.create_topic("described", 3, &[("retention.ms", "86400000")])?;
     observer.send_numbered("described", 1, "record", 10)?;
     observer.commit("describing", "described", &[(1, 4, "")])?;
+
     let look = || -> Result<Vec<String>> {
         let topics = tools.succeed(
             "kafka-topics",
             &["--bootstrap-server", &bootstrap, "--describe"],
             "",
         )?;
+
         let groups = [
             "--bootstrap-server",
             &bootstrap,
@@ -261,12 +287,15 @@ fn kafka_tools_report_same_state(tools: &KafkaTools) -> Result<()> {
             "--group",
             "describing",
         ];
+
         let groups = tools.succeed("kafka-consumer-groups", &groups, "")?;
+
         // The order of topics in the output is arbitrary.
         let mut topics = topics.output;
         topics.sort();
         Ok([topics, groups.output].concat())
     };
+
     let before = look()?;
     broker.stop()?;
     broker.start_again()?;

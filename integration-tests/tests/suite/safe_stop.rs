@@ -55,12 +55,14 @@ fn lost_volume_joins() -> Result<()> {
             node.listener("CONTROLLER")?.address()
         ))
     });
+
     let founders = founders.collect::<Result<Vec<_>>>()?.join(",");
     for node in nodes.iter_mut() {
         node.set(&format!(
             "cluster.id={CLUSTER_ID}\ncontroller.quorum.founders={founders}"
         ));
     }
+
     let catches_up = |id: i32| {
         wait_for("a node to catch up", PATIENCE, || {
             passes_check(ports[&id]).then_some(())
@@ -68,6 +70,7 @@ fn lost_volume_joins() -> Result<()> {
     };
     nodes.start_all()?;
     nodes[1].wait_for_log(&["founded the metadata quorum"])?;
+
     let observer = Observer::new(&nodes.bootstrap())?;
     observer.create_replicated_topic("orders", 1, 3, &[])?;
     observer.send_numbered("orders", 0, "before", 2)?;
@@ -84,13 +87,16 @@ fn lost_volume_joins() -> Result<()> {
         !passes_check(ports[&1]),
         "a node without a cluster has caught up"
     );
+
     [2, 3].into_iter().try_for_each(|id| nodes.spawn(id))?;
     [2, 3]
         .into_iter()
         .try_for_each(|id| nodes[id].wait_until_listening())?;
+
     // The check passes over a partition until that has a leader again.
     Observer::new(&nodes[3].address())?.send_numbered("orders", 0, "meanwhile", 2)?;
     [1, 2, 3].into_iter().try_for_each(catches_up)?;
+
     ensure!(
         !nodes[1]
             .log()
@@ -103,8 +109,10 @@ fn lost_volume_joins() -> Result<()> {
     nodes[2].kill();
     let observer = Observer::new(&nodes[1].address())?;
     observer.send_numbered("orders", 0, "after", 2)?;
+
     let count = observer.records("orders")?.len();
     ensure!(count == 8, "{count} records are left");
+
     Ok(())
 }
 
@@ -114,6 +122,7 @@ fn nodes_stop_in_turn() -> Result<()> {
     let has_caught_up = |id: i32| passes_check(ports[&id]);
     let observer = Observer::new(&nodes.bootstrap())?;
     observer.create_replicated_topic("orders", 1, 3, &[])?;
+
     let mut waiting: Vec<i32> = ports.keys().copied().collect();
     for id in &waiting {
         wait_for("a new node to catch up", PATIENCE, || {
@@ -121,6 +130,7 @@ fn nodes_stop_in_turn() -> Result<()> {
         })?;
         nodes[*id].signal(Signal::TERM)?;
     }
+
     while !waiting.is_empty() {
         let stopped = wait_for("a node to stop", PATIENCE, || {
             waiting.iter().position(|id| !nodes[*id].is_running())
@@ -134,6 +144,7 @@ fn nodes_stop_in_turn() -> Result<()> {
                     .any(|line| line.contains("has admitted the stop")),
             "{log:#?}"
         );
+
         for id in &waiting {
             // The controller goes on naming the partitions that it has found earlier, which may be either of the two.
             let obstacle =
@@ -144,6 +155,7 @@ fn nodes_stop_in_turn() -> Result<()> {
                 "node {id} does not serve while it waits"
             );
         }
+
         observer.send_numbered("orders", 0, "order", 3)?;
         nodes.start(stopped)?;
         wait_for("the node to catch up", PATIENCE, || {
@@ -153,17 +165,21 @@ fn nodes_stop_in_turn() -> Result<()> {
 
     let ids: Vec<i32> = ports.keys().copied().collect();
     nodes[ids[0]].kill();
+
     let impatient = &mut nodes[ids[1]];
     impatient.signal(Signal::TERM)?;
     impatient.wait_for_log(&["waiting until the cluster can do without"])?;
+
     // A signal that closely follows the first one counts as the same.
     wait_for("a second signal to end the wait", PATIENCE, || {
         (impatient.signal(Signal::TERM).is_err() || !impatient.is_running()).then_some(())
     })?;
+
     let (status, log) = impatient.wait_for_exit()?;
     ensure!(
         !status.success() && log.iter().any(|line| line.contains("by a second signal")),
         "{log:#?}"
     );
+
     Ok(())
 }

@@ -43,16 +43,20 @@ fn name_of(topic: u32) -> String {
 fn create(connection: &mut RawConnection, topics: Range<u32>) -> Result<u32> {
     let mut request = header(CREATE_TOPICS, 4);
     request.extend((topics.end - topics.start).to_be_bytes());
+
     for topic in topics {
         let name = name_of(topic);
         request.extend(u16::try_from(name.len())?.to_be_bytes());
         request.extend(name.as_bytes());
         request.extend(PARTITIONS.to_be_bytes());
+
         // One replica; no assignments; no configurations.
         request.extend([0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
     }
+
     // A timeout of one minute; not just validation.
     request.extend([0, 0, 0xea, 0x60, 0]);
+
     // Each topic has a name, an error code and a message.
     answered(&connection.call(&request)?, 2)
 }
@@ -61,11 +65,13 @@ fn create(connection: &mut RawConnection, topics: Range<u32>) -> Result<u32> {
 fn delete(connection: &mut RawConnection, topics: Range<u32>) -> Result<u32> {
     let mut request = header(DELETE_TOPICS, 3);
     request.extend((topics.end - topics.start).to_be_bytes());
+
     for topic in topics {
         let name = name_of(topic);
         request.extend(u16::try_from(name.len())?.to_be_bytes());
         request.extend(name.as_bytes());
     }
+
     request.extend([0, 0, 0xea, 0x60]);
     answered(&connection.call(&request)?, 0)
 }
@@ -90,8 +96,10 @@ fn answered(answer: &[u8], rest: usize) -> Result<u32> {
             "{} has error {error}",
             String::from_utf8_lossy(&left[2..2 + length])
         );
+
         left = left.get(4 + length + rest..).context(short)?;
     }
+
     Ok(count)
 }
 
@@ -111,6 +119,7 @@ fn folders(data: &Path) -> Result<usize> {
         let name = name.to_string_lossy();
         count += usize::from(name.starts_with("topic-") && !name.ends_with("-delete"));
     }
+
     Ok(count)
 }
 
@@ -129,7 +138,9 @@ fn play_topics(broker: &mut Broker) -> Result<()> {
             "the answer has {count} topics"
         );
     }
+
     wait_for_folders(broker, TOPICS * PARTITIONS)?;
+
     let observer = Observer::new(&broker.bootstrap())?;
     let topics = observer.topics()?;
     ensure!(topics.len() == TOPICS as usize, "{} topics", topics.len());
@@ -139,12 +150,15 @@ fn play_topics(broker: &mut Broker) -> Result<()> {
             .all(|partitions| *partitions == PARTITIONS as usize),
         "{topics:?}"
     );
+
     let last = name_of(TOPICS - 1);
     observer.send_numbered(&last, 9, "record", 10)?;
     broker.stop()?;
     broker.start_again()?;
+
     // The broker listens before it has opened ten thousand logs.
     broker.wait_for_log(&["ready"])?;
+
     let observer = Observer::new(&broker.bootstrap())?;
     ensure!(
         observer.topics()?.len() == TOPICS as usize,
@@ -154,6 +168,7 @@ fn play_topics(broker: &mut Broker) -> Result<()> {
         observer.records(&last)?.len() == 10,
         "records are gone after a restart"
     );
+
     let mut connection = RawConnection::to(&broker.bootstrap())?;
     for first in (0..TOPICS).step_by(TOPICS_AT_ONCE) {
         let count = delete(&mut connection, first..first + TOPICS_AT_ONCE as u32)?;
@@ -162,8 +177,10 @@ fn play_topics(broker: &mut Broker) -> Result<()> {
             "the answer has {count} topics"
         );
     }
+
     wait_for_folders(broker, 0)?;
     ensure!(observer.topics()?.is_empty(), "topics are left");
+
     Ok(())
 }
 
@@ -178,6 +195,7 @@ fn raise_open_files_limit() -> u64 {
             maximum: limit.maximum,
         },
     );
+
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
@@ -190,6 +208,7 @@ fn ten_thousand_connections() -> Result<Completion> {
             "{needed} open files: the system allows {open_files_max} (ulimit -Hn)"
         )));
     }
+
     let broker = Broker::start(BrokerOptions::default())?;
     play_connections(&broker)
         .with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))?;
@@ -198,17 +217,20 @@ fn ten_thousand_connections() -> Result<Completion> {
 
 fn play_connections(broker: &Broker) -> Result<()> {
     Observer::new(&broker.bootstrap())?.create_topic("witnessed", 1, &[])?;
+
     let mut witness = Witness::of(&broker.bootstrap(), "witnessed")?;
     let connect = || {
         let mut connection = RawConnection::to(&broker.bootstrap())?;
         connection.call(&header(API_VERSIONS, 0))?;
         Ok(connection)
     };
+
     // Memory for the first connections includes the broker's one-time allocations.
     let first: Vec<RawConnection> = (0..100).map(|_| connect()).collect::<Result<_>>()?;
     let before = broker.memory()?;
     let more: Vec<RawConnection> = (0..CONNECTIONS).map(|_| connect()).collect::<Result<_>>()?;
     witness.looks()?;
+
     let after = broker.memory()?;
     let each = after.own.saturating_sub(before.own) / CONNECTIONS as u64;
     ensure!(
@@ -216,6 +238,7 @@ fn play_connections(broker: &Broker) -> Result<()> {
         "a connection costs {each} bytes: {before:?}, {after:?}"
     );
     drop((first, more));
+
     wait_for("a new connection to be accepted", PATIENCE, || {
         connect().ok()
     })?;

@@ -135,6 +135,7 @@ fn judge(id: &str) -> Result<Judge> {
 /// The list contains an unknown scenario or family.
 pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
     let mut trials = Vec::new();
+
     for scenario in scenarios()? {
         let mut named = scenario.not_for.keys().chain(scenario.leaves_out.keys());
         let unknown = named.find(|name| {
@@ -143,12 +144,14 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
                 .iter()
                 .any(|family| family.name() == name.as_str())
         });
+
         ensure!(
             unknown.is_none(),
             "{}: unknown family {unknown:?}",
             scenario.id
         );
     }
+
     for family in &suite.families {
         for scenario in scenarios()? {
             let judge = judge(&scenario.id)?;
@@ -159,6 +162,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
                 let scenario = scenario.clone();
                 move || run(&suite, &family, &scenario, &judge, stage)
             };
+
             // Some scenarios start their own brokers.
             let shares_brokers = matches!(judge, Judge::OnSharedBroker(_));
             if shares_brokers {
@@ -166,6 +170,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
                     trial_with_brokers(format!("{name}::three-brokers"), on(Stage::ThreeBrokers));
                 trials.push(trial.with_ignored_flag(!ON_THREE_BROKERS.contains(&family.name())));
             }
+
             let is_always_secured = ALWAYS_SECURED_SCENARIOS.contains(&scenario.id.as_str())
                 || shares_brokers && family.name() == ALWAYS_SECURED_FAMILY;
             for (login, suffix) in LOGINS {
@@ -175,9 +180,11 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
                 );
                 trials.push(trial.with_ignored_flag(!is_always_secured));
             }
+
             trials.push(trial(name, on(Stage::OneBroker)));
         }
     }
+
     Ok(trials)
 }
 
@@ -194,11 +201,13 @@ fn run(
     if let Err(missing) = family.prepare()? {
         return skip(&missing);
     }
+
     let is_external = external_bootstrap().is_some();
     let leaves_out = scenario.leaves_out.get(family.name());
     let leaves_out = leaves_out
         .map(|reasons| reasons.keys().cloned().collect())
         .unwrap_or_default();
+
     match judge {
         Judge::WithBrokerOfItsOwn(_) if is_external => {
             return Ok(Completion::ignored_with("starts its own brokers"));
@@ -223,9 +232,11 @@ fn run(
                 topic,
                 leaves_out,
             };
+
             let result = play(&scene).with_context(|| scenario.about.clone());
             explained_by(&scene.cluster, result)?;
         }
     }
+
     Ok(Completion::Completed)
 }

@@ -44,6 +44,7 @@ impl Secured {
                  username=\"admin\" password=\"admin-secret\"{more};\n"
             )
         };
+
         let scram = "scram.ScramLoginModule";
         let settings = format!(
             "group.initial.rebalance.delay.ms=0\n\
@@ -60,6 +61,7 @@ impl Secured {
                 " user_bob=\"bob-secret\""
             ),
         );
+
         let builder = builder.each(|node| {
             node.set_host("localhost");
             node.listeners[0].name = "CLIENTS";
@@ -68,6 +70,7 @@ impl Secured {
             .protocol("CLIENTS", protocol)
             .protocol("CONTROLLER", "SASL_SSL")
             .settings(&settings);
+
         Ok(Self {
             nodes: builder
                 .format_options(&["--add-scram", ADMIN, "--add-scram", BOB])
@@ -90,11 +93,13 @@ impl Secured {
              required username=\"{user}\" password=\"{password}\";\n{}",
             self.certificates.trust_settings()?
         );
+
         let file = self
             .nodes
             .folder()
             .join(format!("{user}-{password}.properties"));
         fs::write(&file, text)?;
+
         Ok(file.display().to_string())
     }
 }
@@ -115,11 +120,13 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
             "scram.ScramLoginModule",
         )
     };
+
     let (admin, alice, wrong) = (
         scram("admin", "admin-secret")?,
         scram("alice", "alice-secret")?,
         scram("alice", "guess")?,
     );
+
     let bob = secured.client(
         "bob",
         "bob-secret",
@@ -127,6 +134,7 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
         "PLAIN",
         "plain.PlainLoginModule",
     )?;
+
     let carol = secured.certificates.path("carol/client.properties");
     let bootstrap = secured.nodes.bootstrap();
     let call = |tool: &str, client: &str, arguments: &[&str], input: &str| {
@@ -139,12 +147,15 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
             finished.status.success(),
             "{tool} {arguments:?}: {finished:?}"
         );
+
         anyhow::Ok(())
     };
+
     done(
         "kafka-topics",
         &["--create", "--topic", "orders", "--partitions", "1"],
     )?;
+
     let user = ["--entity-type", "users", "--entity-name", "alice"];
     done(
         "kafka-configs",
@@ -166,18 +177,22 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
             &["--describe", "--topic", "orders"],
             "",
         )?;
+
         ensure!(
             !finished.status.success() && finished.text().contains(words),
             "no {words:?} in {finished:?}"
         );
+
         anyhow::Ok(())
     };
+
     refused(
         &wrong,
         "Authentication failed during authentication due to invalid credentials",
     )?;
     refused(&alice, "Topic 'orders' does not exist as expected")?;
     refused(&bob, "Topic 'orders' does not exist as expected")?;
+
     done(
         "kafka-acls",
         &[
@@ -189,6 +204,7 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
             "orders",
         ],
     )?;
+
     done(
         "kafka-acls",
         &[
@@ -202,16 +218,19 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
             "g",
         ],
     )?;
+
     let sent = call(
         "kafka-console-producer",
         &alice,
         &["--topic", "orders"],
         "hello\n",
     )?;
+
     ensure!(
         sent.status.success() && !sent.text().contains("ERROR"),
         "{sent:?}"
     );
+
     let reading = [
         "--topic",
         "orders",
@@ -221,6 +240,7 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
         "--max-messages",
         "1",
     ];
+
     let read = call("kafka-console-consumer", &alice, &reading, "")?;
     ensure!(read.output.iter().any(|line| line == "hello"), "{read:?}");
 
@@ -233,10 +253,12 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
         "--operation",
         "Describe",
     ];
+
     done(
         "kafka-acls",
         &[&["--add", "--allow-principal", "User:carol"], &prefix[..]].concat(),
     )?;
+
     let to = secured.nodes[1].listener("TLS")?.address();
     let listed = tools.run(
         "kafka-topics",
@@ -249,10 +271,12 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
         ],
         "",
     )?;
+
     ensure!(
         listed.output.iter().any(|line| line == "orders"),
         "{listed:?}"
     );
+
     Ok(())
 }
 
@@ -267,15 +291,19 @@ fn cluster_renews_its_sessions(tools: &KafkaTools) -> Result<()> {
     let mut ended = Vec::new();
     for session_s in [4, 12, 36] {
         ended = sessions_that_end_under_load(tools, session_s)?;
+
         if ended.is_empty() {
             break;
         }
+
         eprintln!(
             "Sessions of {session_s} s have ended before their renewal: {}",
             ended[0]
         );
     }
+
     ensure!(ended.is_empty(), "{}", ended.join("\n"));
+
     Ok(())
 }
 
@@ -292,6 +320,7 @@ fn sessions_that_end_under_load(tools: &KafkaTools, session_s: u64) -> Result<Ve
         "SCRAM-SHA-512",
         "scram.ScramLoginModule",
     )?;
+
     let to = secured.nodes.bootstrap();
     let to = ["--bootstrap-server", &to, "--command-config", &admin];
     tools.succeed(
@@ -303,6 +332,7 @@ fn sessions_that_end_under_load(tools: &KafkaTools, session_s: u64) -> Result<Ve
         .concat(),
         "",
     )?;
+
     let load = format!(
         "--topic orders --num-records 20000 --record-size 100 --throughput {} --print-metrics",
         8000 / session_s
@@ -315,6 +345,7 @@ fn sessions_that_end_under_load(tools: &KafkaTools, session_s: u64) -> Result<Ve
         )?;
         running.succeed(Duration::from_secs(3 * session_s) + PATIENCE)?
     };
+
     ensure!(
         load.output
             .iter()
@@ -327,6 +358,7 @@ fn sessions_that_end_under_load(tools: &KafkaTools, session_s: u64) -> Result<Ve
         "{}",
         load.text()
     );
+
     let log = secured.nodes.iter().flat_map(Node::log);
     let (ended, others): (Vec<_>, Vec<_>) =
         log.partition(|line| line.contains("session has ended"));
@@ -335,9 +367,11 @@ fn sessions_that_end_under_load(tools: &KafkaTools, session_s: u64) -> Result<Ve
         "{}",
         others.join("\n")
     );
+
     if !ended.is_empty() {
         return Ok(ended);
     }
+
     let renewals = metric(&load, "successful-reauthentication-total")?;
     ensure!(
         renewals >= 2.0 && !load.text().contains("Exception"),
@@ -345,6 +379,7 @@ fn sessions_that_end_under_load(tools: &KafkaTools, session_s: u64) -> Result<Ve
         load.text(),
         others.join("\n")
     );
+
     let described = tools.succeed(
         "kafka-topics",
         &[&to[..], &["--describe", "--under-replicated-partitions"]].concat(),
@@ -354,6 +389,7 @@ fn sessions_that_end_under_load(tools: &KafkaTools, session_s: u64) -> Result<Ve
         described.output.iter().all(String::is_empty),
         "{described:?}"
     );
+
     Ok(Vec::new())
 }
 
@@ -364,6 +400,7 @@ fn metric(load: &Finished, name: &str) -> Result<f64> {
         .output
         .iter()
         .find_map(|line| line.strip_prefix(&prefix)?.rsplit(' ').next());
+
     // Java prints the number as the machine's locale has it.
     Ok(value
         .with_context(|| format!("no {name} in {}", load.text()))?

@@ -22,6 +22,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             body().map(|()| Completion::Completed)
         })
     };
+
     vec![
         trial(
             "key_store_changes_with_a_dynamic_setting",
@@ -58,6 +59,7 @@ fn refused(outcome: Result<String>, words: &str) -> Result<()> {
             .is_err_and(|error| error.to_string().contains(words)),
         "no {words:?} in {outcome:?}"
     );
+
     Ok(())
 }
 
@@ -68,6 +70,7 @@ fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
         dohle(&format!(
             "certificates --out {root}/{authority} --node localhost"
         ))?;
+
         let from = |name: &str| {
             format!("{name}=${{file:{root}/{authority}/trust/client.properties:{name}}}\n")
         };
@@ -78,11 +81,13 @@ fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
         ]
         .map(from)
         .concat();
+
         fs::write(
             format!("{root}/{authority}.properties"),
             format!("{PROVIDER}{client}"),
         )?;
     }
+
     let stores = fs::read_to_string(format!("{root}/old/localhost/tls.properties"))?;
     let stores: String = stores
         .split_inclusive('\n')
@@ -96,11 +101,13 @@ node.listeners[0].protocol = "SSL";
             "{stores}ssl.client.auth=none\n{PROVIDER}config.providers.file.param.allowed.paths={root}/new"
         ));
     });
+
     let mut cluster = builder
         .listener("CLIENTS", "SSL", Purpose::Clients)
         .start()?;
     let nodes = &cluster[1].address();
     let clients = &cluster[1].listener("CLIENTS")?.address();
+
     let configs = |address: &str, client: &str, arguments: &str| {
         let to =
             format!("--bootstrap-server {address} --command-config {root}/{client}.properties");
@@ -108,12 +115,14 @@ node.listeners[0].protocol = "SSL";
             "kafka-configs {to} --entity-type brokers --entity-name 1 {arguments}"
         ))
     };
+
     let change = |listener: &str, password: &str| {
         let store = format!("listener.name.{listener}.ssl.keystore");
         let settings =
             format!("{store}.location={root}/new/localhost/node.p12,{store}.password={password}");
         configs(nodes, "old", &format!("--alter --add-config {settings}"))
     };
+
     let password =
         |of: &str| format!("${{file:{root}/{of}/localhost/tls.properties:ssl.keystore.password}}");
 
@@ -122,17 +131,20 @@ node.listeners[0].protocol = "SSL";
         change("clients", &password("old")),
         "not within allowed.paths",
     )?;
+
     refused(change("ssl", &password("new")), "would refuse each other")?;
     refused(
         configs(clients, "new", "--describe"),
         "SSL handshake failed",
     )?;
+
     change("clients", &password("new"))?;
     refused(
         configs(clients, "old", "--describe"),
         "SSL handshake failed",
     )?;
     cluster.restart(1)?;
+
     let described = configs(clients, "new", "--describe")?;
     ensure!(
         described.contains("clients.ssl.keystore.password=null"),
@@ -154,6 +166,7 @@ fn key_store_in_a_folder_is_read_again() -> Result<()> {
         dohle(&format!(
             "certificates --out {root}/{authority} --node localhost"
         ))?;
+
         let trust = format!(
             "ssl.truststore.type=PEM\nssl.truststore.location={root}/{authority}/localhost/ca.pem"
         );
@@ -162,13 +175,16 @@ fn key_store_in_a_folder_is_read_again() -> Result<()> {
             format!("security.protocol=SSL\n{trust}"),
         )?;
     }
+
     fs::create_dir(format!("{root}/secret"))?;
+
     for (name, target) in [
         ("tls.key", "key/node.key"),
         ("tls.crt", "certificate/node.pem"),
     ] {
         symlink(format!("{root}/{target}"), format!("{root}/secret/{name}"))?;
     }
+
     let point = |part: &str, authority: &str| {
         symlink(
             format!("{root}/{authority}/localhost"),
@@ -176,8 +192,10 @@ fn key_store_in_a_folder_is_read_again() -> Result<()> {
         )?;
         fs::rename(format!("{root}/next"), format!("{root}/{part}"))
     };
+
     point("key", "old")?;
     point("certificate", "old")?;
+
     let builder = builder.each(|node| node.set_host("localhost")).listener(
         "CLIENTS",
         "SSL",
@@ -193,6 +211,7 @@ fn key_store_in_a_folder_is_read_again() -> Result<()> {
             "kafka-topics --bootstrap-server {clients} --command-config {root}/{client}.properties --list"
         ))
     };
+
     // A node looks at the files after every change of its settings, and otherwise only twice a minute.
     let change = |retention_ms: u32| {
         let broker = format!("--bootstrap-server {plain} --entity-type brokers --entity-default");
@@ -209,6 +228,7 @@ fn key_store_in_a_folder_is_read_again() -> Result<()> {
     change(2_000_000)?;
     cluster[1].wait_for_log(&["new connections use the renewed certificates"])?;
     list("new")?;
+
     refused(list("old"), "SSL handshake failed")
 }
 
@@ -223,6 +243,7 @@ impl Controllers {
     fn start(quorum: Quorum, listener: &'static str) -> Result<Self> {
         let mut builder = with_roles((0..3).map(|id| (id, Roles::Combined)))?.quorum(quorum).each(|node| {
             node.listeners[1] = listener_for_controllers(listener);
+
             node.set(&format!(
                 "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OLD:PLAINTEXT,NEW:SASL_PLAINTEXT\n\
                  broker.heartbeat.interval.ms=100\nsasl.enabled.mechanisms=SCRAM-SHA-256\nsasl.mechanism.controller.protocol=SCRAM-SHA-256\n\
@@ -231,10 +252,12 @@ impl Controllers {
                 node.id
             ));
         });
+
         for id in 0..3 {
             let account = format!("SCRAM-SHA-256=[name=node{id},password=secret{id}]");
             builder = builder.format_options(&["--add-scram", &account]);
         }
+
         Ok(Self {
             nodes: builder.start()?,
             topics: 0,
@@ -244,6 +267,7 @@ impl Controllers {
     /// Needs an active controller that this node can reach.
     fn create_topic(&mut self, id: i32) -> Result<()> {
         self.topics += 1;
+
         let address = self.nodes[id].address();
         let topic = self.topics;
         dohle(&format!(
@@ -267,12 +291,14 @@ fn listener_for_controllers(name: &'static str) -> Listener {
 
 fn change_listener(quorum: Quorum) -> Result<()> {
     let mut controllers = Controllers::start(quorum, "OLD")?;
+
     // A node reaches the others through the first of its listeners for controllers.
     let steps: [fn(&mut Vec<Listener>); 3] = [
         |listeners| listeners.push(listener_for_controllers("NEW")),
         |listeners| listeners.swap(1, 2),
         |listeners| listeners.retain(|listener| listener.name != "OLD"),
     ];
+
     for step in steps {
         (0..3).for_each(|id| step(&mut controllers.nodes[id].listeners));
         for id in 0..3 {
@@ -280,5 +306,6 @@ fn change_listener(quorum: Quorum) -> Result<()> {
             (0..3).try_for_each(|id| controllers.create_topic(id))?;
         }
     }
+
     Ok(())
 }

@@ -20,8 +20,10 @@ pub(crate) fn seek(scene: &Scene<'_>) -> Result<()> {
             .collect();
         let mut found = received(part(&events, name));
         found.sort_by_key(|record| record.partition);
+
         same(&format!("received in part {name}"), &expected, &found)
     };
+
     expect("beginning", |record| {
         record.partition == 0 && record.offset < 3
     })?;
@@ -29,8 +31,10 @@ pub(crate) fn seek(scene: &Scene<'_>) -> Result<()> {
         record.partition == 1 && record.offset >= 7
     })?;
     expect("end", |_| false)?;
+
     // The requested time is between those of records 4 and 5.
     expect("time", |record| record.offset >= 5)?;
+
     let answers = |name: &str| {
         let mut answers: Vec<Event> = part(&events, name)
             .iter()
@@ -44,8 +48,10 @@ pub(crate) fn seek(scene: &Scene<'_>) -> Result<()> {
                 -1
             }
         });
+
         answers
     };
+
     let answer =
         |question: &str, partition, offset| Event::Offset(question.to_owned(), partition, offset);
     same(
@@ -53,6 +59,7 @@ pub(crate) fn seek(scene: &Scene<'_>) -> Result<()> {
         &[answer("position", 0, RECORDS)],
         &answers("end"),
     )?;
+
     same(
         "offsets for the time",
         &[answer("time", 0, 5), answer("time", 1, 5)],
@@ -75,10 +82,12 @@ pub(crate) fn pause(scene: &Scene<'_>) -> Result<()> {
             &received(part(&events, name)),
         )?;
     }
+
     ensure!(
         received(&events).len() == all.len(),
         "records were received outside of the parts"
     );
+
     Ok(())
 }
 
@@ -88,6 +97,7 @@ fn filled(scene: &Scene<'_>) -> Result<Vec<Record>> {
     scene
         .observer
         .create_topic(&scene.topic, PARTITIONS, &[("retention.ms", "-1")])?;
+
     let times: Vec<i64> = (0..RECORDS)
         .map(|number| 1_000_000_000_000 + 1000 * number)
         .collect();
@@ -100,5 +110,6 @@ fn filled(scene: &Scene<'_>) -> Result<Vec<Record>> {
             &times,
         )?);
     }
+
     Ok(records)
 }

@@ -31,6 +31,7 @@ impl Suite {
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         let [one, three, with_scram, with_certificates] = Default::default();
+
         Self {
             families,
             run: since_1970.as_millis().to_string(),
@@ -68,6 +69,7 @@ impl Suite {
             Login::Scram => &self.with_scram,
             Login::Certificate => &self.with_certificates,
         };
+
         shared(place, || {
             Cluster::start(BrokerOptions {
                 login: Some(login),
@@ -109,6 +111,7 @@ fn shared(
     if let Some(cluster) = shared.as_ref() {
         return Ok(Arc::clone(cluster));
     }
+
     let cluster = Arc::new(start()?);
     *shared = Some(Arc::clone(&cluster));
     Ok(cluster)
@@ -167,6 +170,7 @@ pub(crate) fn same<T: PartialEq + std::fmt::Debug>(
     let at =
         at.or_else(|| (expected.len() != found.len()).then(|| expected.len().min(found.len())));
     let Some(at) = at else { return Ok(()) };
+
     Err(anyhow!(
         "{what}: expected {}, found {}; first difference at {at}:\n  expected {:?}\n  found    {:?}",
         expected.len(),

@@ -51,6 +51,7 @@ fn with_loop_disk(test: fn(&mut LoopDisk) -> Result<()>) -> Result<Completion> {
             "SKIPPED, missing: mkfs.ext4, or the permission to mount a loop device",
         ));
     };
+
     test(&mut disk).map(|()| Completion::Completed)
 }
 
@@ -72,6 +73,7 @@ impl LoopDisk {
         command
             .args(["--mount", "sh", "-c", script])
             .current_dir(folder);
+
         let holder = Running::start("loop disk", command)?;
         holder.wait_for_line("mounted", PATIENCE)?;
         Ok(Self {
@@ -87,6 +89,7 @@ impl LoopDisk {
             .strip_prefix("/")
             .unwrap_or(&self.folder)
             .join(name);
+
         Path::new("/proc")
             .join(self.holder.id().to_string())
             .join("root")
@@ -126,14 +129,17 @@ fn topics_in(
     for number in observer.topics()?.len()..200 {
         let topic = format!("topic-{number}");
         observer.create_replicated_topic(&topic, 1, replicas, &[])?;
+
         // A partition whose folder appears later is only left out.
         if observer.leaders(&topic)? == [leader] && directory.join(format!("{topic}-0")).exists() {
             found.push(topic);
         }
+
         if found.len() == count {
             return Ok(found);
         }
     }
+
     anyhow::bail!(
         "too few partitions in {} are led by {leader}",
         directory.display()
@@ -158,8 +164,10 @@ fn serves_beside_a_frozen_disk(disk: &mut LoopDisk) -> Result<()> {
     wait_for("both brokers", PATIENCE, || {
         observer.brokers().ok().filter(|count| *count == 2)
     })?;
+
     let stalled = topics_in(&observer, &second, (1, 2), PRODUCERS)?;
     let followed = topics_in(&observer, &second, (2, 2), 1)?.remove(0);
+
     let mut witnesses = Vec::new();
     for leader in [1, 2] {
         let topic = topics_in(&observer, &nodes[1].data(), (leader, 2), 1)?.remove(0);
@@ -168,6 +176,7 @@ fn serves_beside_a_frozen_disk(disk: &mut LoopDisk) -> Result<()> {
             Witness::of(&nodes[leader].address(), &topic).ok()
         })?);
     }
+
     let frozen = disk.freeze()?;
     let mut others_are_served = |nodes: &Nodes| {
         witnesses
@@ -184,7 +193,9 @@ fn serves_beside_a_frozen_disk(disk: &mut LoopDisk) -> Result<()> {
             .join(format!("{followed}-0/00000000000000000000.log"));
         segment.metadata().ok().filter(|facts| facts.len() > 0)
     })?;
+
     (0..2).try_for_each(|_| others_are_served(&nodes))?;
+
     let mut waiting = Vec::new();
     for topic in &stalled {
         waiting.push(begin_producing(&nodes[1].address(), topic)?);
@@ -196,9 +207,11 @@ fn serves_beside_a_frozen_disk(disk: &mut LoopDisk) -> Result<()> {
         &second.display().to_string(),
         "no write has finished",
     ])?;
+
     for (topic, mut producer) in stalled.iter().zip(waiting) {
         let (error, _) = produced(topic, &producer.answer()?)?;
         ensure!(error != 0, "a record for the frozen disk was acknowledged");
+
         wait_for("another leader", PATIENCE, || {
             observer
                 .leaders(topic)
@@ -206,6 +219,7 @@ fn serves_beside_a_frozen_disk(disk: &mut LoopDisk) -> Result<()> {
                 .filter(|leaders| *leaders == [2])
         })?;
     }
+
     others_are_served(&nodes)?;
 
     nodes[1].process()?.terminate();
@@ -215,8 +229,10 @@ fn serves_beside_a_frozen_disk(disk: &mut LoopDisk) -> Result<()> {
         "the working disk was not closed cleanly"
     );
     drop(frozen);
+
     let (status, log) = nodes[1].wait_for_exit()?;
     ensure!(status.success(), "{status}: {log:#?}");
+
     Ok(())
 }
 
@@ -231,17 +247,21 @@ fn serves_beside_frozen_metadata(disk: &mut LoopDisk) -> Result<()> {
         (3, Roles::Combined),
         (4, Roles::Broker),
     ];
+
     let builder = with_roles(roles)?
         .settings("replica.lag.time.max.ms=1500\nbroker.session.timeout.ms=12000");
     let mut nodes = builder
         .node(3, |node| node.set(&format!("metadata.log.dir={metadata}")))
         .start()?;
+
     // Among equally complete logs, a controller hands over to the highest id.
     make_active_controller(&mut nodes, 3)?;
+
     let observer = Observer::new(&nodes.bootstrap())?;
     wait_for("all brokers", PATIENCE, || {
         observer.brokers().ok().filter(|count| *count == 4)
     })?;
+
     let topic = topics_in(&observer, &nodes[3].data(), (3, 4), 1)?.remove(0);
     let mut witness = wait_for("the leader of the witness", PATIENCE, || {
         Witness::of(&nodes[3].address(), &topic).ok()
@@ -254,8 +274,10 @@ fn serves_beside_frozen_metadata(disk: &mut LoopDisk) -> Result<()> {
     // As in Kafka, a node cannot go on without its metadata log directory.
     nodes[3].wait_for_log(&["the node has failed", &metadata, "no write has finished"])?;
     drop(frozen);
+
     let (status, log) = nodes[3].wait_for_exit()?;
     ensure!(!status.success(), "{status}: {log:#?}");
+
     Ok(())
 }
 
@@ -268,6 +290,7 @@ fn make_active_controller(nodes: &mut Nodes, wanted: i32) -> Result<()> {
             .rfind(|line| line.contains("the active controller term="));
         latest.is_some_and(|line| !line.contains("no longer"))
     };
+
     for _ in 0..20 {
         let active = wait_for("an active controller", PATIENCE, || {
             (1..=3).find(|id| is_active(nodes, *id))
@@ -275,9 +298,11 @@ fn make_active_controller(nodes: &mut Nodes, wanted: i32) -> Result<()> {
         if active == wanted {
             return Ok(());
         }
+
         nodes.restart(active)?;
         nodes[active].wait_for_log(&["ready"])?;
     }
+
     anyhow::bail!("node {wanted} does not become the active controller")
 }
 
@@ -296,11 +321,13 @@ fn stops_beside_frozen_metadata(disk: &mut LoopDisk) -> Result<()> {
     nodes[1]
         .wait_for_log(&["dohle::server", "stopped"])
         .with_context(|| nodes.last_words())?;
+
     ensure!(
         nodes[1].data().join(".kafka_cleanshutdown").exists(),
         "the working disk was not closed cleanly"
     );
     drop(frozen);
+
     nodes[1].wait_for_exit().map(drop)
 }
 
@@ -317,11 +344,14 @@ fn fetch_request(topics: &[&str]) -> Result<Vec<u8>> {
         &[0],
     ]
     .concat();
+
     request.extend(u32::try_from(topics.len())?.to_be_bytes());
+
     for topic in topics {
         request.extend(u16::try_from(topic.len())?.to_be_bytes());
         request.extend([topic.as_bytes(), &[0, 0, 0, 1], &[0; 4], &[0; 8], &limit].concat());
     }
+
     Ok(request)
 }
 
@@ -332,23 +362,29 @@ fn serves_beside_a_file_that_never_opens() -> Result<()> {
         .log_directories(&["one", "two"])
         .start()?;
     let observer = Observer::new(&nodes.bootstrap())?;
+
     // Each new partition goes to the directory with the fewest.
     let mut topics = ["first", "second"];
     topics
         .iter()
         .try_for_each(|topic| observer.create_topic(topic, 1, &[("segment.bytes", "1048576")]))?;
+
     let folder = nodes[1].folder.join("two");
     topics.sort_by_key(|topic| folder.join(format!("{topic}-0")).exists());
+
     let [healthy, stalled] = topics;
     for _ in 0..2 {
         observer.send_numbered(stalled, 0, &"x".repeat(600_000), 1)?;
     }
+
     // Afterwards no flush is left that needs the segment.
     nodes.restart(1)?;
     nodes[1].wait_for_log(&["ready"])?;
+
     let segment = folder.join(format!("{stalled}-0/00000000000000000000.log"));
     std::fs::remove_file(&segment)?;
     mkfifoat(CWD, &segment, Mode::RUSR | Mode::WUSR)?;
+
     let mut witness = Witness::of(&nodes.bootstrap(), healthy)?;
 
     let mut consumers = Vec::new();
@@ -358,6 +394,7 @@ fn serves_beside_a_file_that_never_opens() -> Result<()> {
         consumers.push(consumer);
         witness.looks().with_context(|| nodes.last_words())?;
     }
+
     // The one whose call has blocked the worker waits with it.
     wait_for("answers for all other consumers", PATIENCE, || {
         let waiting = consumers
@@ -366,6 +403,7 @@ fn serves_beside_a_file_that_never_opens() -> Result<()> {
             .filter(|is_open| *is_open);
         (waiting.count() <= 1).then_some(())
     })?;
+
     for consumer in &mut consumers {
         if !consumer.is_open()? {
             let has_record = consumer
@@ -385,5 +423,6 @@ fn serves_beside_a_file_that_never_opens() -> Result<()> {
         "no read has finished",
     ])?;
     witness.looks()?;
+
     nodes[1].stop()
 }

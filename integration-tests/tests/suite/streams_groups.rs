@@ -53,6 +53,7 @@ fn counts_through_kills() -> Result<()> {
         .settings(QUICK_TIMEOUTS)
         .start()?;
     let mut application = WordCount::new(&nodes.bootstrap())?;
+
     kill_in_turns(&mut application, &mut nodes)
         .with_context(|| format!("the logs end with:\n{}", nodes.last_words()))
 }
@@ -73,6 +74,7 @@ fn kill_in_turns(application: &mut WordCount, nodes: &mut Nodes) -> Result<()> {
     application
         .advance()
         .context("after the standby tasks have taken over")?;
+
     application.start("first")?;
     application.settle()?;
     application
@@ -86,6 +88,7 @@ fn kill_in_turns(application: &mut WordCount, nodes: &mut Nodes) -> Result<()> {
     application
         .advance()
         .context("without an instance and the coordinator")?;
+
     application.finish()
 }
 
@@ -107,18 +110,22 @@ fn views() -> Result<()> {
         &[&QUICK_STREAMS[..], &[&console]].concat(),
     )?;
     cluster.nodes[1].wait_for_log(&["the console is at"])?;
+
     let address = cluster.address();
     let tool = |line: &str| call(&format!("{line} --bootstrap-server {address}"));
+
     let shows = |path: &str, expected: &[&str]| -> Result<String> {
         let text = visible_text(&get(port, path)?.1);
         ensure!(
             expected.iter().all(|words| text.contains(words)),
             "{path} lacks one of {expected:?}: {text}"
         );
+
         Ok(text)
     };
 
     members::act(&address, "app join alone")?;
+
     let cause = "is not ready: the source topic app-input does not exist";
     let status = tool("status")?;
     ensure!(
@@ -127,13 +134,16 @@ fn views() -> Result<()> {
         )),
         "{status:#?}"
     );
+
     shows("/groups/app", &[cause])?;
     members::act(&address, "app leave alone")?;
 
     tool("kafka-topics --create --topic app-input --partitions 2")?;
     members::act(&address, "app run alone")?;
     ensure!(!tool("status")?.concat().contains("streams group"));
+
     shows("/groups?kind=streams", &["app Streams Stable"])?;
+
     shows(
         "/groups/app",
         &[
@@ -142,6 +152,7 @@ fn views() -> Result<()> {
             "app-words-repartition 0 alone",
         ],
     )?;
+
     shows(
         "/groups/app/members",
         &["process-of-alone", "0 (0–1), 1 (0–1)"],
@@ -150,6 +161,7 @@ fn views() -> Result<()> {
         "/groups/app/topology",
         &["app-input", "app-counts-changelog, totals-of-app"],
     )?;
+
     shows(
         "/groups/app/rebalances",
         &["Member alone on 127.0.0.1 joined."],
@@ -162,6 +174,7 @@ fn views() -> Result<()> {
         "kafka-streams-groups --reset-offsets --group app --execute --from-file {}",
         plan.display()
     ))?;
+
     let preview = shows(
         "/groups/app/reset?to=earliest",
         &["kafka-streams-groups", "--all-input-topics", "app-input 0"],
@@ -170,6 +183,7 @@ fn views() -> Result<()> {
         !preview.contains("app-words-repartition 0"),
         "the reset includes an internal topic: {preview}"
     );
+
     shows(
         "/groups/app/delete?topic=app-input",
         &["--input-topic app-input"],

@@ -48,6 +48,7 @@ fn run() -> Result<()> {
         certificates.path("trust/ca.pem")
     );
     let nodes = builder.settings(&settings).start()?;
+
     let address = nodes.bootstrap();
     let subscribe = |metrics: &str| {
         let options =
@@ -56,6 +57,7 @@ fn run() -> Result<()> {
             "kafka-client-metrics --bootstrap-server {address} --alter {options}"
         ))
     };
+
     subscribe(FIRST)?;
     call(&format!(
         "kafka-topics --bootstrap-server {address} --create --topic orders"
@@ -78,11 +80,13 @@ fn run() -> Result<()> {
         "-Djavax.net.ssl.keyStore={}",
         certificates.path("localhost/node.p12")
     ));
+
     command.arg(format!(
         "-Djavax.net.ssl.keyStorePassword={}",
         password.trim()
     ));
     command.arg("Collector").arg(port.to_string()).arg(&address);
+
     let collector = Running::start("the collector", command)?;
     let expect = |metric: &str| {
         CLIENTS.iter().try_for_each(|(id, software)| {
@@ -93,12 +97,14 @@ fn run() -> Result<()> {
                 "node_id=1".to_owned(),
                 "principal=User:ANONYMOUS".to_owned(),
             ];
+
             let is_expected = |line: &String| {
                 line.starts_with(metric)
                     && labels
                         .iter()
                         .all(|it| line.split(' ').any(|word| word == it))
             };
+
             let what = format!("{metric} of {id}");
             let found = collector.wait_for(&what, PATIENCE, |lines| {
                 lines.iter().any(is_expected).then_some(())
@@ -106,12 +112,14 @@ fn run() -> Result<()> {
             found.with_context(|| nodes.last_words())
         })
     };
+
     expect(FIRST)?;
     let lines = collector.output();
     ensure!(
         lines.iter().all(|line| line.starts_with(FIRST)),
         "nobody has asked for some of {lines:?}"
     );
+
     subscribe(LATER)?;
     expect(LATER)
 }

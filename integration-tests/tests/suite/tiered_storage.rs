@@ -53,14 +53,17 @@ pub(crate) fn trials() -> Vec<Trial> {
                 store,
                 tools,
             };
+
             site.play(has_guards)
                 .with_context(|| format!("the logs end with:\n{}", site.nodes.last_words()))
         };
+
         trial_with_brokers(
             format!("tiered_storage::records_survive_kills_of_brokers_and_{name}"),
             move || with_tools(test),
         )
     };
+
     let stores = [
         ("seaweedfs", StoreKind::SeaweedFs, false),
         ("minio", StoreKind::Minio, true),
@@ -82,6 +85,7 @@ impl Site<'_> {
         wait_for("three brokers", PATIENCE, || {
             observer.brokers().ok().filter(|count| *count == 3)
         })?;
+
         if has_guards {
             let raise = [
                 "kafka-features",
@@ -91,12 +95,15 @@ impl Site<'_> {
                 "--feature",
                 "dohle.version=3",
             ];
+
             wait_for("all nodes to support the guards", PATIENCE, || {
                 dohle(&raise).ok().filter(|it| it.status.success())
             })?;
         }
+
         observer.await_tiering()?;
         observer.create_topic(TOPIC, PARTITIONS, &TOPIC_SETTINGS)?;
+
         let written = writing::write_through_kills(self).context("writing")?;
         let ends = wait_for("all records to leave the disks", PATIENCE, || {
             self.offsets("earliest-local")
@@ -104,6 +111,7 @@ impl Site<'_> {
         })?;
         reading::read_through_outage(self, &written.committed).context("reading")?;
         self.check_offsets(&written, &ends)?;
+
         self.check_deletions(&written.committed)
     }
 
@@ -166,11 +174,13 @@ impl Site<'_> {
         let mut acknowledged: Vec<&Record> =
             written.committed.iter().chain(&written.aborted).collect();
         acknowledged.sort();
+
         same(
             "read_uncommitted",
             &acknowledged,
             &Vec::from_iter(stored.iter().map(|(record, _)| record)),
         )?;
+
         for time in &written.times_ms {
             let first = |partition| {
                 stored
@@ -182,6 +192,7 @@ impl Site<'_> {
                 (0..PARTITIONS).map(|index| first(index).map_or(-1, |it| it.0.offset)),
             )?;
         }
+
         Ok(())
     }
 
@@ -197,6 +208,7 @@ impl Site<'_> {
             &file,
             json!({"version": 1, "partitions": [partition]}).to_string(),
         )?;
+
         // Interrupted uploads may have left further objects with these offsets, for a later sweep.
         let first_chunks = || self.count_objects(&format!("/{:020}.log", 0));
         let before = first_chunks()?;
@@ -206,10 +218,12 @@ impl Site<'_> {
             &[&file, "--bootstrap-server", &self.bootstrap],
             "",
         )?;
+
         self.expect_offsets("earliest", [kept[0].offset, 0, 0])?;
         wait_for("deleted records to leave the bucket", PATIENCE, || {
             first_chunks().ok().filter(|now| *now < before)
         })?;
+
         let observer = Observer::new(&self.bootstrap)?;
         same(
             "the records that were not deleted",
@@ -221,6 +235,7 @@ impl Site<'_> {
             self.count_objects("/topics/")? > 0,
             "the topic has no objects"
         );
+
         observer.delete_topic(TOPIC)?;
         wait_for("the topic to leave the bucket", PATIENCE, || {
             (self.count_objects("/topics/").ok()? == 0).then_some(())

@@ -87,6 +87,7 @@ impl ToolCluster {
                 .into();
             node.set(&format!("broker.rack=rack{}", node.id));
         });
+
         let mut ids: Vec<i32> = (1..=count).collect();
         let mut zookeeper = None;
         builder = match server {
@@ -100,21 +101,25 @@ impl ToolCluster {
                 builder.quorum(Quorum::ZooKeeper(port)).settings(authorizer)
             }
         };
+
         for setting in settings {
             builder = match *setting {
                 "secured" => secure(builder)?,
                 _ => builder.settings(&setting.replace("FOLDER", &folder)),
             };
         }
+
         let mut cluster = Self {
             _zookeeper: zookeeper,
             nodes: builder.format()?,
         };
         ids.iter().try_for_each(|id| cluster.nodes.start(*id))?;
+
         until(
             &format!("kafka-cluster list-endpoints -b {}", cluster.address()),
             |lines| lines.len() > ids.len(),
         )?;
+
         Ok(cluster)
     }
 
@@ -138,12 +143,14 @@ pub(crate) fn start_zookeeper(version: &str, folder: &str, port: u16) -> Result<
         &file,
         format!("clientPortAddress=127.0.0.1\nclientPort={port}\ndataDir={folder}/zookeeper\n"),
     )?;
+
     let mut command = java(&[earlier_kafka_jars(version)?.join("*")]);
     command.args([
         "-Dzookeeper.admin.enableServer=false",
         "-Dzookeeper.forceSync=no",
     ]);
     command.args(["org.apache.zookeeper.server.ZooKeeperServerMain", &file]);
+
     let mut zookeeper = Running::start("ZooKeeper", command)?;
     wait_until_listening(&mut zookeeper, port)?;
     Ok(zookeeper)
@@ -162,6 +169,7 @@ fn secure(builder: Builder) -> Result<Builder> {
             account + &certificates.trust_settings()?,
         )?;
     }
+
     let users = format!(
         "listener.name.sasl_ssl.plain.{login} user_admin=\"secret\" user_guest=\"secret\";"
     );
@@ -169,6 +177,7 @@ fn secure(builder: Builder) -> Result<Builder> {
         "sasl.enabled.mechanisms=PLAIN\n{users}\n{}",
         certificates.node_settings()?
     );
+
     Ok(builder
         .listener("SASL_SSL", "SASL_SSL", Purpose::Clients)
         .settings(&settings))

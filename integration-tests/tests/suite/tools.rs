@@ -28,6 +28,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         ("broker_api_versions", broker_api_versions),
         ("verifiable_producer_and_consumer", verifiable),
     ];
+
     let run = |test: Test| {
         let suite = Arc::clone(suite);
         move || {
@@ -37,18 +38,22 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             })
         }
     };
+
     let shared = |(name, test): (&str, Test)| trial(format!("tools::{name}"), run(test));
     let mut trials: Vec<Trial> = tests.into_iter().map(shared).collect();
+
     // Apache Kafka supports these APIs.
     trials.push(trial_with_brokers(
         "tools::unsupported_apis",
         run(unsupported_apis),
     ));
+
     trials
 }
 
 fn topics(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let topic = suite.name("tools-topics");
+
     let run = |arguments: &[&str]| {
         tools.run(
             "kafka-topics",
@@ -56,6 +61,7 @@ fn topics(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
             "",
         )
     };
+
     let create = [
         "--create",
         "--topic",
@@ -65,17 +71,20 @@ fn topics(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         "--config",
         "retention.ms=86400000",
     ];
+
     let created = run(&create)?;
     ensure!(
         created.status.success() && created.text().contains(&format!("Created topic {topic}.")),
         "{created:?}"
     );
+
     let again = run(&create)?;
     let refusal = format!("Topic '{topic}' already exists.");
     ensure!(
         again.status.code() == Some(1) && again.text().contains(&refusal),
         "{again:?}"
     );
+
     let missing = run(&["--describe", "--topic", &format!("not-{topic}")])?;
     ensure!(
         missing.status.code() == Some(1) && missing.text().contains("does not exist as expected"),
@@ -93,6 +102,7 @@ fn topics(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         described.status.success() && described.output.len() == 4,
         "{described:?}"
     );
+
     let summary: Vec<&str> = described.output[0].split('\t').collect();
     for fact in [
         &format!("Topic: {topic}"),
@@ -101,12 +111,14 @@ fn topics(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     ] {
         ensure!(summary.contains(&fact), "{fact} is not in {summary:?}");
     }
+
     ensure!(
         summary
             .iter()
             .any(|field| field.contains("retention.ms=86400000")),
         "no configuration in {summary:?}"
     );
+
     for (partition, line) in described.output[1..].iter().enumerate() {
         let expected = format!(
             "\tTopic: {topic}\tPartition: {partition}\tLeader: 1\tReplicas: 1\tIsr: 1\tElr: "
@@ -119,11 +131,13 @@ fn topics(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
 
     let deleted = run(&["--delete", "--topic", &topic])?;
     ensure!(deleted.status.success(), "{deleted:?}");
+
     let listed = run(&["--list"])?;
     ensure!(
         listed.status.success() && !listed.output.contains(&topic),
         "the topic still exists: {listed:?}"
     );
+
     Ok(())
 }
 
@@ -141,6 +155,7 @@ fn topics_with_replica_assignment(
         .concat();
         tools.run("kafka-topics", &arguments, "")
     };
+
     let refused = run(&["--create", "--replica-assignment", "9,9"])?;
     let words =
         "The manual partition assignment includes broker 9, but no such broker is registered.";
@@ -148,18 +163,21 @@ fn topics_with_replica_assignment(
         refused.status.code() == Some(1) && refused.text().contains(words),
         "{refused:?}"
     );
+
     let settings = [
         "--config",
         "cleanup.policy=compact",
         "--config",
         "segment.ms=70000",
     ];
+
     let created = run(&[
         &["--create", "--replica-assignment", "1,1,1"],
         &settings[..],
     ]
     .concat())?;
     ensure!(created.status.success(), "{created:?}");
+
     let again = run(&["--create", "--if-not-exists"])?;
     ensure!(
         again.status.success() && !again.text().contains("already exists"),
@@ -170,6 +188,7 @@ fn topics_with_replica_assignment(
     let [line] = &overridden.output[..] else {
         anyhow::bail!("{overridden:?}")
     };
+
     for fact in [
         "PartitionCount: 3",
         "ReplicationFactor: 1",
@@ -178,6 +197,7 @@ fn topics_with_replica_assignment(
     ] {
         ensure!(line.contains(fact), "{fact} is not in {line:?}");
     }
+
     // With one replica, all replicas are in sync, and exactly as many as required.
     for (filter, count) in [
         ("--at-min-isr-partitions", 3),
@@ -194,14 +214,17 @@ fn topics_with_replica_assignment(
 
     let deleted = run(&["--delete"])?;
     ensure!(deleted.status.success(), "{deleted:?}");
+
     let gone = run(&["--delete"])?;
     let refusal = format!("Topic '{topic}' does not exist as expected");
     ensure!(
         gone.status.code() == Some(1) && gone.text().contains(&refusal),
         "{gone:?}"
     );
+
     let gone = run(&["--delete", "--if-exists"])?;
     ensure!(gone.status.success() && gone.output.is_empty(), "{gone:?}");
+
     Ok(())
 }
 
@@ -209,6 +232,7 @@ fn console(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let topic = suite.name("tools-console");
     for codec in ["none", "zstd"] {
         let input = format!("key-1:{codec} one\nkey-2:{codec} two\n");
+
         let arguments = [
             &[
                 "--bootstrap-server",
@@ -225,8 +249,10 @@ fn console(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
                 "key.separator=:",
             ],
         ];
+
         tools.succeed("kafka-console-producer", &arguments.concat(), &input)?;
     }
+
     let consume = [
         &[
             "--bootstrap-server",
@@ -250,6 +276,7 @@ fn console(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
             "print.offset=true",
         ],
     ];
+
     let finished = tools.succeed("kafka-console-consumer", &consume.concat(), "")?;
     let record = |number: usize, text: &str| {
         let key = number % 2 + 1;
@@ -261,16 +288,19 @@ fn console(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
         record(2, "zstd one"),
         record(3, "zstd two"),
     ];
+
     same(
         "lines of kafka-console-consumer",
         &expected,
         &finished.output,
     )?;
+
     let offsets = tools.succeed(
         "kafka-get-offsets",
         &["--bootstrap-server", bootstrap, "--topic", &topic],
         "",
     )?;
+
     same(
         "lines of kafka-get-offsets",
         &[format!("{topic}:0:4")],
@@ -284,6 +314,7 @@ fn console_in_a_group(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 1, &[])?;
     observer.send_numbered(&topic, 0, "record", 10)?;
+
     let consume = |count: &str| {
         let arguments = [
             &[
@@ -302,14 +333,17 @@ fn console_in_a_group(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
                 "30000",
             ],
         ];
+
         tools.succeed("kafka-console-consumer", &arguments.concat(), "")
     };
+
     let line = |number| format!("record-{number}");
     same(
         "first run",
         &[line(0), line(1), line(2), line(3)],
         &consume("4")?.output,
     )?;
+
     same(
         "second run",
         &[line(4), line(5), line(6)],
@@ -325,6 +359,7 @@ fn console_in_a_group(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
         listed.output.contains(&group),
         "{group} is not in {listed:?}"
     );
+
     let describe = [
         "--bootstrap-server",
         bootstrap,
@@ -332,6 +367,7 @@ fn console_in_a_group(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
         "--group",
         &group,
     ];
+
     let described = tools.succeed("kafka-consumer-groups", &describe, "")?;
     ensure!(
         described
@@ -339,11 +375,13 @@ fn console_in_a_group(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
             .contains(&format!("Consumer group '{group}' has no active members.")),
         "{described:?}"
     );
+
     let row = [&group, &topic, "0", "7", "10", "3", "-", "-", "-"];
     ensure!(
         row_of(&described.output, &topic)? == row,
         "expected {row:?} in {described:?}"
     );
+
     Ok(())
 }
 
@@ -352,9 +390,11 @@ fn group_with_a_member(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
     let group = suite.name("tools-groups-group");
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 2, &[])?;
+
     for partition in 0..2 {
         observer.send_numbered(&topic, partition, "record", 5)?;
     }
+
     let parameters = [
         ("session_ms", "30000".to_owned()),
         ("heartbeat_ms", "1000".to_owned()),
@@ -371,7 +411,9 @@ fn group_with_a_member(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
         group: &group,
         parameters: &parameters,
     })?;
+
     member.wait_for_lines("received\t", 10, PATIENCE)?;
+
     let tool = |arguments: &[&str]| {
         let arguments = [&["--bootstrap-server", bootstrap][..], arguments].concat();
         tools.succeed("kafka-consumer-groups", &arguments, "")
@@ -379,24 +421,28 @@ fn group_with_a_member(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
     let states = tool(&["--list", "--state"])?;
     let row = row_of(&states.output, &group)?;
     ensure!(row == [group.as_str(), "Stable"], "{states:?}");
+
     let members = tool(&["--describe", "--group", &group, "--members"])?;
     let row = row_of(&members.output, &group)?;
     ensure!(
         row[0] == group && row[3] == "rdkafka" && row[4] == "2",
         "{members:?}"
     );
+
     let members = tool(&["--describe", "--group", &group, "--members", "--verbose"])?;
     let row = row_of(&members.output, &group)?;
     ensure!(
         row[4..] == ["2", "-", &format!("{topic}:0,1"), "-", "-"],
         "{members:?}"
     );
+
     let state = tool(&["--describe", "--group", &group, "--state", "--verbose"])?;
     let row = row_of(&state.output, &group)?;
     ensure!(
         row[2] == "(1)" && row[4..] == ["Stable", "-", "-", "1"],
         "{state:?}"
     );
+
     let described = tool(&["--describe", "--group", &group])?;
     for partition in ["0", "1"] {
         let rows = described
@@ -407,12 +453,14 @@ fn group_with_a_member(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
             .into_iter()
             .find(|row| row.get(1..3) == Some(&[topic.as_str(), partition]))
             .context(partition)?;
+
         // The committed offset depends on timing; the end offset and the owner do not.
         ensure!(
             row[4] == "5" && row[6].starts_with("rdkafka-") && row[8] == "rdkafka",
             "{described:?}"
         );
     }
+
     member.succeed(PATIENCE)?;
     Ok(())
 }
@@ -428,6 +476,7 @@ fn broker_api_versions(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
         first.starts_with(&format!("{bootstrap} (id: 1 rack: ")) && first.ends_with(" -> ("),
         "{first}"
     );
+
     let apis = [
         &[
             "Produce(0)",
@@ -501,6 +550,7 @@ fn broker_api_versions(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
         ],
         &["DescribeTransactions(65)", "ListTransactions(66)"],
     ];
+
     for api in apis.concat() {
         let line = finished
             .output
@@ -511,6 +561,7 @@ fn broker_api_versions(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
             "{api} is not usable: {line:?}"
         );
     }
+
     Ok(())
 }
 
@@ -529,6 +580,7 @@ fn unsupported_apis(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()
             .split_once('(')?;
         Some((key.parse::<i16>().ok()?, api))
     });
+
     let expected = [(71, "GetTelemetrySubscriptions"), (72, "PushTelemetry")];
     same(
         "unsupported APIs",
@@ -539,9 +591,11 @@ fn unsupported_apis(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()
 
 fn verifiable(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     const RECORDS: u64 = 500;
+
     let topic = suite.name("tools-verifiable");
     let group = suite.name("tools-verifiable-group");
     Observer::new(bootstrap)?.create_topic(&topic, 3, &[])?;
+
     let count = RECORDS.to_string();
     let common = [
         "--bootstrap-server",
@@ -551,6 +605,7 @@ fn verifiable(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> 
         "--max-messages",
         &count,
     ];
+
     // The consumer waits for the records of the producer.
     let _permits = JvmPermits::acquire(2);
     let arguments = [
@@ -559,6 +614,7 @@ fn verifiable(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> 
     ]
     .concat();
     let consumer = tools.start("kafka-verifiable-consumer", &arguments)?;
+
     let producer = tools.start(
         "kafka-verifiable-producer",
         &[&common[..], &["--acks", "-1"]].concat(),
@@ -573,6 +629,7 @@ fn verifiable(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> 
         total["sent"] == RECORDS && total["acked"] == RECORDS,
         "{total}"
     );
+
     let said = lines_of_json(&consumer.succeed(PATIENCE)?.output)?;
     let counts = said
         .iter()
@@ -583,6 +640,7 @@ fn verifiable(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> 
         consumed == RECORDS,
         "{consumed} of {RECORDS} records were consumed: {said:?}"
     );
+
     let commits: Vec<&Value> = said
         .iter()
         .filter(|line| line["name"] == "offsets_committed")
@@ -591,6 +649,7 @@ fn verifiable(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> 
         !commits.is_empty() && commits.iter().all(|line| line["success"] == true),
         "{commits:?}"
     );
+
     Ok(())
 }
 
@@ -614,5 +673,6 @@ fn row_of<'a>(lines: &'a [String], word: &str) -> Result<Vec<&'a str>> {
         rows.next().is_none(),
         "more than one row with {word} in {lines:?}"
     );
+
     Ok(row)
 }

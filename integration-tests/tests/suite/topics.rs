@@ -15,6 +15,7 @@ pub(crate) fn topics(scene: &Scene<'_>) -> Result<()> {
         ("retention.ms", "86400000"),
         ("deleted", "true"),
     ];
+
     let facts = facts.map(|(name, value)| Event::Fact(name.to_owned(), value.to_owned()));
     same("facts", &facts, &scene.play("topics", &[])?)
 }

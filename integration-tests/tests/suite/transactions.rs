@@ -45,16 +45,19 @@ pub(crate) fn transactions(
     login: Option<Login>,
 ) -> Result<()> {
     ensure!(leaves_out.is_empty(), "cannot leave out {leaves_out:?}");
+
     let _permits = family.permits(1);
     let mut broker = Broker::start(BrokerOptions {
         login,
         ..BrokerOptions::with_quick_groups()
     })?;
+
     // It sends the version of AddPartitionsToTxn that is meant for brokers, which needs this right in Apache Kafka,
     // too.
     if login.is_some() && family.name() == "platformatic-kafka" {
         allow(&broker.bootstrap(), &["--cluster"], &["ClusterAction"])?;
     }
+
     play(&mut broker, family)
         .with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))
 }
@@ -73,12 +76,14 @@ fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
     for topic in [INPUT, OUTPUT] {
         observer.create_replicated_topic(topic, 1, brokers.replicas(), &[])?;
     }
+
     let records = ADDED * (INTERRUPTIONS.len() + 1);
     let parameters = [
         ("output", OUTPUT.to_owned()),
         ("records", records.to_string()),
     ];
     let access = brokers.access();
+
     let start = || access.start(family, "transactions", (INPUT, GROUP), &parameters);
     let mut input = Vec::with_capacity(records);
     let mut driver = start()?;
@@ -86,6 +91,7 @@ fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
         let so_far = driver.count_lines(event);
         input.extend(observer.send_numbered(INPUT, 0, &format!("part-{number}"), ADDED)?);
         driver.wait_for_lines(event, so_far + 1, PATIENCE)?;
+
         match killed {
             Killed::Driver => {
                 driver.kill();
@@ -96,6 +102,7 @@ fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
             })?,
         }
     }
+
     input.extend(observer.send_numbered(INPUT, 0, "rest", ADDED)?);
     driver.succeed(PATIENCE)?;
 
@@ -108,6 +115,7 @@ fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
             Err(error) => Some(Err(error)),
         }
     })??;
+
     let expected = [values(&input), vec!["last".to_owned()]].concat();
     let committed = values(&observer.records(OUTPUT)?);
     same(
@@ -115,12 +123,14 @@ fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
         &expected,
         &committed,
     )?;
+
     // Otherwise, no transaction was aborted after its records had been written.
     let all = Observer::of_uncommitted(&bootstrap)?.records(OUTPUT)?;
     ensure!(
         all.len() > committed.len(),
         "the output has no records of aborted transactions"
     );
+
     Ok(())
 }
 

@@ -64,6 +64,7 @@ impl<T> Histogram<T> {
                 return smallest_of(bucket);
             }
         }
+
         0
     }
 
@@ -93,6 +94,7 @@ fn bucket_of(value: u64) -> usize {
         let shift = value.ilog2() - SPLIT_BITS;
         u64::from(shift + 1) * SPLIT + (value >> shift) % SPLIT
     };
+
     usize::try_from(bucket).expect("there are at most 496 buckets")
 }
 
@@ -132,6 +134,7 @@ impl fmt::Display for PercentileStats {
             p99_9,
             ..
         } = self;
+
         write!(
             f,
             "{samples} samples: p50 {p50}, p90 {p90}, p99 {p99}, p99.9 {p99_9}"
@@ -196,10 +199,13 @@ mod tests {
     fn percentiles_of_one_hundred_values() {
         let mut histogram = Histogram::<()>::new();
         assert_eq!(histogram.percentile_stats().p99, 0);
+
         for value in 1..=100 {
             histogram.record(value);
         }
+
         histogram.record_n(7, 0);
+
         let stats = histogram.percentile_stats();
         assert_eq!(
             (stats.samples, stats.p1, stats.p5, stats.p50),

@@ -85,6 +85,7 @@ fn write_list(
 ) -> Written {
     let count = elements.len();
     out.write_str("[")?;
+
     for (index, element) in elements.enumerate() {
         if index + 1 == count {
             write!(out, "{}{element}", if count > max { "..," } else { "" })?;
@@ -92,6 +93,7 @@ fn write_list(
             write!(out, "{element},")?;
         }
     }
+
     out.write_str("]")
 }
 

@@ -22,6 +22,7 @@ impl Brokers<'_, '_> {
                 has_moved = true;
             }
         }
+
         has_moved
     }
 
@@ -31,6 +32,7 @@ impl Brokers<'_, '_> {
         let placement = &*self.placement;
         let spread =
             Some(placement.spread(&placement.current[partition])).filter(|spread| *spread > 1)?;
+
         let mut holders = placement.current[partition].clone();
         let mut steps = Vec::new();
         let load = |broker: usize| (self.topic_count(partition, broker), self.held[broker].count);
@@ -43,23 +45,27 @@ impl Brokers<'_, '_> {
             let from = givers
                 .filter(|it| self.may_give(partition, *it))
                 .max_by_key(|it| (placement.is_arrival(partition, *it), load(*it)))?;
+
             let takers = self.open.iter().copied().filter(|it| {
                 placement.nodes[*it].rack != NO_RACK
                     && placement.in_rack_of(&holders, *it) + 1 < spread
                     && !holders.contains(it)
                     && placement.has_room(partition, *it)
             });
+
             let to = takers.min_by_key(|it| (placement.in_rack_of(&holders, *it), load(*it)))?;
             holders
                 .iter_mut()
                 .filter(|it| **it == from)
                 .for_each(|it| *it = to);
+
             steps.push(Step {
                 partition,
                 from,
                 to,
             });
         }
+
         Some(steps)
     }
 
@@ -70,21 +76,26 @@ impl Brokers<'_, '_> {
         for (index, partition) in self.placement.cluster.partitions.iter().enumerate() {
             topics.entry(partition.topic).or_default().push(index);
         }
+
         let mut topics: Vec<Vec<usize>> = topics
             .into_values()
             .filter(|partitions| partitions.len() > 1)
             .collect();
+
         // The large topics offer the most choice, so they come last and make up for the others.
         topics.sort_by_key(Vec::len);
+
         let mut has_moved = false;
         for partitions in topics {
             let mut held = vec![Vec::new(); self.held.len()];
             let mut fruitless = Fruitless::new();
+
             for partition in partitions {
                 self.placement.current[partition]
                     .iter()
                     .for_each(|broker| held[*broker].push(partition));
             }
+
             while let Some(step) = self.next_step(
                 |broker| held[broker].len(),
                 1,
@@ -103,6 +114,7 @@ impl Brokers<'_, '_> {
                 has_moved = true;
             }
         }
+
         has_moved
     }
 
@@ -126,6 +138,7 @@ impl Brokers<'_, '_> {
             self.shift(step);
             has_moved = true;
         }
+
         has_moved
     }
 
@@ -142,10 +155,12 @@ impl Brokers<'_, '_> {
         if counts.clone().max()? <= counts.min()? + slack {
             return None;
         }
+
         let mut order = self.open.clone();
         order.sort_unstable_by_key(|it| {
             (count(*it), self.held[*it].count, self.held[*it].load, *it)
         });
+
         for &from in order.iter().rev() {
             for &to in order
                 .iter()
@@ -159,10 +174,12 @@ impl Brokers<'_, '_> {
                             to,
                         });
                     }
+
                     fruitless.insert((from, to));
                 }
             }
         }
+
         None
     }
 
@@ -177,6 +194,7 @@ impl Brokers<'_, '_> {
     ) -> Option<usize> {
         let giver = &self.held[from];
         let taker = &self.held[to];
+
         let fits = |it: usize| {
             self.may_give(it, from)
                 && self.may_move(it, from, to)
@@ -186,6 +204,7 @@ impl Brokers<'_, '_> {
         if candidates.is_empty() && self.goal != Goal::Drain {
             candidates = sample(all, fits);
         }
+
         let steps = giver.count.saturating_sub(taker.count).max(1) as f64;
         let penalty = |partition: usize| {
             let in_mean_replicas = |resource: Resource| {
@@ -193,6 +212,7 @@ impl Brokers<'_, '_> {
                 (self.weights[partition][resource] as f64 - wanted) * self.mean_count
                     / self.scale[resource]
             };
+
             // Taking from the fullest disk spares moves between the disks.
             let on_its_disk = self
                 .placement
@@ -204,10 +224,12 @@ impl Brokers<'_, '_> {
                 .max()
                 .zip(on_its_disk)
                 .map_or(0, |(most, count)| (most - count).min(2));
+
             in_mean_replicas(Resource::Size).powi(2)
                 + in_mean_replicas(Resource::Traffic).powi(2)
                 + f64::from(shortfall)
         };
+
         let ranked = candidates
             .into_iter()
             .map(|it| (self.placement.added_copies(it, from, to), penalty(it), it));

@@ -15,6 +15,7 @@ pub(super) fn drain(placement: &mut Placement<'_>) -> Vec<Stuck> {
         .iter()
         .map(|node| node.state == BrokerState::Draining)
         .collect();
+
     let mut loads = vec![(0_usize, 0_i128); placement.nodes.len()];
     let mut affected = Vec::new();
     for (partition, holders) in placement.current.iter().enumerate() {
@@ -24,12 +25,15 @@ pub(super) fn drain(placement: &mut Placement<'_>) -> Vec<Stuck> {
                 loads[*broker].1 + placement.size(partition),
             );
         }
+
         if holders.iter().any(|broker| is_draining[*broker]) {
             affected.push(partition);
         }
     }
+
     // The small ones come last, and fill the gaps.
     affected.sort_by_key(|partition| Reverse(weights(placement, *partition)));
+
     let mut stuck = Vec::new();
     for partition in affected {
         let (leaving, staying): (Vec<usize>, Vec<usize>) = placement.current[partition]
@@ -52,6 +56,7 @@ pub(super) fn drain(placement: &mut Placement<'_>) -> Vec<Stuck> {
             }
         }
     }
+
     stuck.sort_by_key(|it| (it.partition, it.broker));
     stuck
 }
@@ -67,6 +72,7 @@ fn successors(
 ) -> Result<Vec<usize>, StuckCause> {
     let before = &placement.current[partition];
     let kept = staying.len();
+
     let rack_count = |brokers: &[usize]| {
         brokers
             .iter()
@@ -75,6 +81,7 @@ fn successors(
             .collect::<BTreeSet<_>>()
             .len()
     };
+
     if open
         .iter()
         .filter(|broker| !staying.contains(broker))
@@ -87,11 +94,13 @@ fn successors(
     } else if placement.is_pinned[partition] {
         return Err(StuckCause::Pinned);
     }
+
     while staying.len() < before.len() {
         let candidates = open
             .iter()
             .copied()
             .filter(|it| !staying.contains(it) && placement.has_room(partition, *it));
+
         // A broker without a rack is worse than a new rack, and better than one that has a replica.
         let rank = |it: &usize| {
             (
@@ -100,7 +109,9 @@ fn successors(
                 loads[*it],
             )
         };
+
         staying.push(candidates.min_by_key(rank).ok_or(StuckCause::NoRoom)?);
     }
+
     Ok(staying.split_off(kept))
 }

@@ -37,11 +37,13 @@ impl Comparison {
         ) {
             return 0.0;
         }
+
         let fall = |resource: Resource| {
             let amount = (heavy[resource] - light[resource]) as f64;
             amount * (self.float_gaps[resource] - amount)
                 / (self.scale[resource] * self.scale[resource])
         };
+
         // The other resource may suffer, but by clearly less than this one gains.
         fall(self.resource) * 0.9 + fall(self.resource.other())
     }
@@ -66,22 +68,26 @@ impl Brokers<'_, '_> {
             // A plan aims well inside the tolerance as long as that is free.
             let strictness = if budget == Budget::Copies { 1 } else { 4 };
             self.passes += 1;
+
             let last_pass =
                 std::mem::replace(&mut self.last_pass[budget as usize][resource], self.passes);
             let mut order = self.open.clone();
             order.sort_by_key(|broker| self.held[*broker].load[resource]);
+
             while let Some(from) = order.pop() {
                 let partner = order.iter().enumerate().find_map(|(at, &to)| {
                     // The last pass has found nothing for these two, and would find the same again.
                     if self.held[from].changed_in.max(self.held[to].changed_in) < last_pass {
                         return None;
                     }
+
                     let [heavy, light] = [from, to].map(|broker| self.held[broker].load[resource]);
                     let is_uneven = (heavy - light) * strictness
                         > tolerated(self.goal, resource, heavy + light);
                     let swap = is_uneven.then(|| self.best_swap(from, to, resource, budget));
                     Some((at, swap.flatten()?))
                 });
+
                 if let Some((at, (given, taken))) = partner {
                     let to = order.remove(at);
                     self.shift(Step {
@@ -89,6 +95,7 @@ impl Brokers<'_, '_> {
                         from,
                         to,
                     });
+
                     if let Some(taken) = taken {
                         self.shift(Step {
                             partition: taken,
@@ -96,10 +103,12 @@ impl Brokers<'_, '_> {
                             to: from,
                         });
                     }
+
                     has_swapped = true;
                 }
             }
         }
+
         has_swapped
     }
 
@@ -113,6 +122,7 @@ impl Brokers<'_, '_> {
             .map_or(0, |partition| self.weights[*partition][resource]);
         let mean = (giver.load[resource] + taker.load[resource]) as f64
             / (giver.count + taker.count) as f64;
+
         // One broker may lose its largest replica while the other gains one as large.
         (2 * largest).min((mean * REPLICA_COUNT_MIN * self.goal.tolerance()) as i128)
     }
@@ -146,12 +156,14 @@ impl Brokers<'_, '_> {
             |limit: i128| &list[..list.partition_point(|it| self.weights[*it][resource] <= limit)];
         let fits = |partition| self.may_move(partition, from, to);
         let mut offers = sample(up_to(gap * 2), fits);
+
         // A few large replicas often make the whole difference, and a sample would miss them.
         let fitting = up_to(gap * 4 / 5);
         offers.extend(sample(
             &fitting[fitting.len().saturating_sub(SAMPLE / 2)..],
             fits,
         ));
+
         offers
     }
 
@@ -160,10 +172,12 @@ impl Brokers<'_, '_> {
         if !self.racks_allow(to, from) {
             return Vec::new();
         }
+
         let list = &self.held[to].movable[resource];
         let fits = |partition| self.placement.keeps_spread(partition, to, from);
         let mut returns = sample(list, fits);
         returns.extend(sample(&list[..list.len().min(SAMPLE / 4)], fits));
+
         returns
     }
 
@@ -185,29 +199,35 @@ impl Brokers<'_, '_> {
         if has_no_swap || !self.racks_allow(from, to) {
             return None;
         }
+
         let comparison = self.compare(from, to, resource);
         let mut offers = self.offers(from, to, resource);
         let mut returns = self.returns(from, to, resource);
+
         if budget == Budget::NoCopies {
             offers.extend(sample(&giver.arrivals, |it| self.may_move(it, from, to)));
             returns.extend(sample(&taker.arrivals, |it| {
                 self.placement.keeps_spread(it, to, from)
             }));
         }
+
         // A drain copies nothing but the replicas of the draining brokers.
         offers.retain(|it| self.may_give(*it, from));
         returns.retain(|it| self.may_give(*it, to));
+
         let as_return = |it: usize| Return {
             partition: Some(it),
             weights: self.narrow_weights(it),
             copies: self.placement.added_copies(it, to, from),
             keeps_topic_even: self.keeps_topic_even(it, to, from),
         };
+
         let mut returns: Vec<Return> = returns.into_iter().map(as_return).collect();
         returns.extend((giver.count > taker.count).then_some(Return {
             keeps_topic_even: true,
             ..Return::default()
         }));
+
         let fewest_back = returns.iter().map(|it| it.copies).min()?;
         let least_free = comparison
             .least_amount
@@ -218,7 +238,9 @@ impl Brokers<'_, '_> {
             if budget == Budget::NoCopies && copies_there + fewest_back > 0 {
                 continue;
             }
+
             let heavy = self.narrow_weights(given);
+
             // Only a swap that relieves a disk may count on the room that it makes there.
             let room = match resource {
                 Resource::Size => self.placement.room_without(given, from),
@@ -239,6 +261,7 @@ impl Brokers<'_, '_> {
                 {
                     continue;
                 }
+
                 let copies = copies_there + copies_back;
                 let is_free_gain =
                     copies <= 0 && i128::from(heavy[resource] - light[resource]) >= least_free;
@@ -247,11 +270,13 @@ impl Brokers<'_, '_> {
                 if !is_worth_it {
                     continue;
                 }
+
                 let gain = comparison.gain(heavy, light) / f64::from(copies.max(1));
                 // Waste only lowers the gain.
                 if gain <= best.0 {
                     continue;
                 }
+
                 // Bytes that go both ways are copied twice, and even out nothing.
                 let bytes =
                     i64::from(copies_there) * heavy.size + i64::from(copies_back) * light.size;
@@ -264,6 +289,7 @@ impl Brokers<'_, '_> {
                 }
             }
         }
+
         best.1
     }
 }

@@ -11,6 +11,7 @@ fn brokers_that_are_not_compared_again_have_nothing_to_swap() {
         let mut brokers = Brokers::new(&mut placement, BALANCE, 1);
         brokers.settle();
         brokers.last_pass = Default::default();
+
         assert!(
             !brokers.even_out_weights(Budget::NoCopies)
                 && !brokers.even_out_weights(Budget::Copies),

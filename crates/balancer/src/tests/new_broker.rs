@@ -39,12 +39,14 @@ fn uneven_cluster(seed: u64, sizes: Sizes, replicas: usize) -> (Cluster, Broker)
         .partitions
         .iter_mut()
         .for_each(|it| (it.size_bytes, it.bytes_in) = (0, 0));
+
     let mut cluster = after(&cluster, BALANCE);
     for partition in &mut cluster.partitions {
         let size = sizes.draw(rng);
         partition.size_bytes = size * MIB;
         partition.bytes_in = [0, size, sizes.draw(rng)][seed as usize % 3] << 10;
     }
+
     (cluster, broker(brokers, racks))
 }
 
@@ -58,6 +60,7 @@ fn least_possible(before: &Cluster, after: &Cluster) -> (usize, u64) {
         it.size_bytes <= ends[&id].size_bytes && it.bytes_in <= ends[&id].bytes_in
     };
     let can_take = |it: &Partition, id| it.replica_on(id).is_none() && fits(it, id);
+
     // No broker can hold a partition that outweighs all that it has in the end. That forces some giants to go, and
     // others to stay.
     before
@@ -70,11 +73,13 @@ fn least_possible(before: &Cluster, after: &Cluster) -> (usize, u64) {
                 .filter(|it| it.replica_on(id).is_some());
             let (mut may_go, must_go): (Vec<_>, Vec<_>) = own.partition(|it| fits(it, id));
             may_go.retain(|it| ends.keys().any(|other| can_take(it, *other)));
+
             let may_come: Vec<_> = before
                 .partitions
                 .iter()
                 .filter(|it| can_take(it, id))
                 .collect();
+
             let gone = |of: fn(&Partition) -> u64| must_go.iter().map(|it| of(it)).sum::<u64>();
             let rest = Load {
                 replicas: old.replicas - must_go.len(),
@@ -82,6 +87,7 @@ fn least_possible(before: &Cluster, after: &Cluster) -> (usize, u64) {
                 bytes_in: old.bytes_in - gone(|it| it.bytes_in),
                 ..old
             };
+
             let least = least_given(rest, ends[&id], &may_go, &may_come);
             (
                 count + must_go.len() + least.0,
@@ -111,13 +117,16 @@ fn least_given(
                 .map(|it| weigh(it.size_bytes, it.bytes_in))
                 .collect();
             weights.sort_unstable();
+
             weights
         });
+
         (
             weigh(new.size_bytes, new.bytes_in) - weigh(old.size_bytes, old.bytes_in),
             sorted,
         )
     });
+
     let least = |weights: &[i128], count| weights.iter().take(count).sum::<i128>();
     let most = |weights: &[i128], count| weights.iter().rev().take(count).sum::<i128>();
     let taken = |given: usize| given + new.replicas - old.replicas;
@@ -128,10 +137,12 @@ fn least_given(
                 .contains(change)
         })
     };
+
     let given = (old.replicas.saturating_sub(new.replicas)..=may_go.len())
         .find(is_enough)
         .unwrap();
     let (change, [own, others]) = &measures[0];
+
     (
         given,
         least(own, given).max(least(others, taken(given)) - change) as u64,
@@ -143,14 +154,18 @@ fn least_given(
 fn costs(seeds: std::ops::Range<u64>, sizes: Sizes, replicas: usize, is_settled: bool) -> Vec<u64> {
     let cost = |seed| {
         let (mut before, new) = uneven_cluster(seed, sizes, replicas);
+
         if is_settled {
             before = after(&before, BALANCE);
         }
+
         before.brokers.push(new.clone());
+
         let moves = plan(&before, BALANCE).moves;
         let mut cluster = before.clone();
         cluster.apply(&moves);
         assert_eq!(plan(&cluster, BALANCE).moves, [], "seed {seed}");
+
         let loads = cluster.loads();
         let share = loads[&new.id];
         let mut peers = cluster.brokers.iter().filter(|it| it.rack == new.rack);
@@ -158,18 +173,22 @@ fn costs(seeds: std::ops::Range<u64>, sizes: Sizes, replicas: usize, is_settled:
             peers.all(|it| loads[&it.id].replicas.abs_diff(share.replicas) <= 1),
             "seed {seed}"
         );
+
         let least = if is_settled {
             (share.replicas, share.size_bytes)
         } else {
             least_possible(&before, &cluster)
         };
+
         let (count, bytes) = copied(&before, &moves);
         assert!(
             count >= least.0 && bytes >= least.1,
             "seed {seed}: the bound is no bound"
         );
+
         ((count * 100).div_ceil(least.0) as u64).max((bytes * 100).div_ceil(least.1))
     };
+
     let mut costs: Vec<u64> = seeds.map(cost).collect();
     costs.sort_unstable();
     costs
@@ -182,12 +201,14 @@ fn cluster_of(sizes: &[&[u64]]) -> Cluster {
             broker: BrokerId(id),
             disk: None,
         }];
+
         sizes.iter().map(move |size| Partition {
             replicas: replicas.clone(),
             size_bytes: size << 30,
             ..Partition::default()
         })
     });
+
     Cluster {
         brokers: (0..sizes.len()).map(|id| broker(id, 0)).collect(),
         partitions: partitions.collect(),
@@ -207,6 +228,7 @@ fn settled_cluster_copies_at_most_half_more_than_the_new_broker_receives() {
     for sizes in Sizes::ALL {
         let many = costs(0..24, sizes, 20, true);
         assert!(many.iter().all(|cost| *cost <= 150), "{sizes:?}: {many:?}");
+
         // With few replicas, even topics leave little choice, and the bound does not know about topics.
         let few = costs(0..24, sizes, 10, true);
         assert!(
@@ -234,6 +256,7 @@ fn new_broker_leaves_other_racks_alone() {
         let new = cluster.brokers.pop().unwrap();
         let mut cluster = after(&cluster, BALANCE);
         cluster.brokers.push(new.clone());
+
         let planned = after(&cluster, BALANCE);
         let elsewhere = |partition: &Partition| -> BTreeSet<_> {
             let brokers = partition.replicas.iter().map(|replica| replica.broker);
@@ -241,6 +264,7 @@ fn new_broker_leaves_other_racks_alone() {
                 .filter(|id| cluster.brokers[id.0 as usize].rack != new.rack)
                 .collect()
         };
+
         assert!(
             cluster
                 .partitions
@@ -257,16 +281,20 @@ fn lower_bound_holds_for_any_moves() {
     for seed in 0..60 {
         let (mut before, new) = uneven_cluster(seed, Sizes::ALL[seed as usize / 3 % 3], 3);
         before.brokers.push(new);
+
         let rng = &mut Rng(seed);
         let mut cluster = before.clone();
+
         // After few moves, the bound is often reached, so any excess would show.
         for _ in 0..8 {
             let partition = &mut cluster.partitions[rng.below(before.partitions.len())];
             let broker = BrokerId(rng.below(before.brokers.len()) as i32);
             let at = rng.below(partition.replicas.len());
+
             if partition.replica_on(broker).is_none() {
                 partition.replicas[at].broker = broker;
             }
+
             let as_move = |(partition, it): (usize, &Partition)| Move {
                 partition,
                 replicas: it.replicas.clone(),
@@ -297,14 +325,17 @@ fn even_bytes_can_take_twice_the_replicas_that_the_new_broker_receives() {
                 replicas: vec![place(partition)],
             })
             .collect();
+
         let mut cluster = before.clone();
         cluster.apply(&moves);
+
         let is_even = cluster
             .loads()
             .values()
             .all(|it| it.replicas == 2 && it.size_bytes == 6 << 30);
         is_even.then(|| copied(&before, &moves))
     });
+
     assert_eq!(copies.min(), Some((4, 9 << 30)));
 }
 
@@ -327,6 +358,7 @@ fn difference_of_one_replica_among_few_is_worth_copies_only_with_a_low_tolerance
 fn broker_with_a_giant_among_many_replicas_is_relieved() {
     let mut sizes = [[1, 9].repeat(50), [1, 9].repeat(50)];
     sizes[0][0] = 300;
+
     let (difference, mean) = range(
         &after(&cluster_of(&[&sizes[0], &sizes[1]]), BALANCE),
         |it| it.size_bytes,

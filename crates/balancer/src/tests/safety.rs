@@ -9,12 +9,14 @@ fn racked_cluster(seed: u64) -> Cluster {
     let rng = &mut Rng(seed);
     let racks = 2 + rng.below(3);
     let factor = 2 + rng.below(3);
+
     let brokers = 5 + rng.below(5);
     let partitions = 10 + rng.below(40);
     let mut cluster = cluster(rng, brokers, 0, partitions, factor);
     for (id, it) in cluster.brokers.iter_mut().enumerate() {
         it.rack = broker(if id < racks { id } else { rng.below(racks) }, racks).rack;
     }
+
     cluster
 }
 
@@ -33,6 +35,7 @@ fn nearly_full_cluster(seed: u64) -> Cluster {
             })
             .collect();
     }
+
     for replica in cluster
         .partitions
         .iter_mut()
@@ -40,6 +43,7 @@ fn nearly_full_cluster(seed: u64) -> Cluster {
     {
         replica.disk = Some(rng.below(cluster.brokers[replica.broker.0 as usize].disks.len()));
     }
+
     cluster
 }
 
@@ -62,10 +66,12 @@ fn carry_out(cluster: &mut Cluster, moves: &[Move]) {
                 Some(0),
                 "a full disk gets a replica"
             );
+
             let room = disk_of(cluster, *new).room_bytes.as_mut().unwrap();
             *room = room.checked_sub(old.size_bytes).expect("the replica fits");
         }
     }
+
     for planned in moves {
         let old = &before.partitions[planned.partition];
         for gone in old
@@ -76,6 +82,7 @@ fn carry_out(cluster: &mut Cluster, moves: &[Move]) {
             *disk_of(cluster, *gone).room_bytes.as_mut().unwrap() += old.size_bytes;
         }
     }
+
     cluster.apply(moves);
     cluster
         .partitions
@@ -93,6 +100,7 @@ fn carry_out_all(cluster: &mut Cluster) {
         }
         carry_out(cluster, &moves);
     }
+
     panic!("the plans do not end");
 }
 
@@ -103,6 +111,7 @@ fn spread(cluster: &Cluster, brokers: impl Iterator<Item = BrokerId>) -> usize {
             .entry(&cluster.brokers[id.0 as usize].rack)
             .or_default() += 1
     });
+
     counts.into_values().max().unwrap()
 }
 
@@ -123,10 +132,12 @@ fn least_spread(
                 .iter()
                 .filter(move |it| set >> it.id.0 & 1 == 1)
         };
+
         let is_allowed = stay.iter().all(|id| set >> id.0 & 1 == 1)
             && chosen().all(|it| stay.contains(&it.id) || may_hold(it));
         is_allowed.then(|| spread(cluster, chosen().map(|it| it.id)))
     });
+
     spreads.min().unwrap_or(usize::MAX)
 }
 
@@ -145,6 +156,7 @@ fn three_brokers(rooms: [u64; 3], topics: &[(u64, &[i32])]) -> Cluster {
             room_bytes: Some(rooms[id] * MIB),
         }]
     };
+
     let partitions = topics.iter().zip(0..).flat_map(|((size, ids), topic)| {
         ids.iter().map(move |id| Partition {
             topic,
@@ -156,10 +168,12 @@ fn three_brokers(rooms: [u64; 3], topics: &[(u64, &[i32])]) -> Cluster {
             ..Partition::default()
         })
     });
+
     let brokers = (0..3).map(|id| Broker {
         disks: disks(id),
         ..broker(id, 0)
     });
+
     Cluster {
         brokers: brokers.collect(),
         partitions: partitions.collect(),
@@ -260,6 +274,7 @@ proptest! {
 fn drain_keeps_two_replicas_at_each_of_two_sites() {
     let mut cluster = after(&cluster(&mut Rng(1), 6, 2, 18, 4), BALANCE);
     cluster.brokers[5].state = BrokerState::Draining;
+
     let cluster = after(&cluster, Goal::Drain);
     assert_eq!(cluster.loads()[&BrokerId(5)].replicas, 0);
     assert!(
@@ -278,6 +293,7 @@ fn full_disk_is_relieved_first_and_gets_its_share_from_the_next_plan() {
         (copied(&cluster, &first.moves), first.deferred),
         ((4, 4 * 28 * MIB), 8)
     );
+
     carry_out_all(&mut cluster);
     assert!(
         cluster

@@ -60,6 +60,7 @@ impl JavaTools {
             .take()
             .map_or_else(|| self.start("RunTools.java", RUN_TOOLS, &[]), Ok)?;
         jvm.write_line(&format!("org.apache.kafka.tools.{line}"))?;
+
         let deadline = Instant::now() + LIMIT;
         let mut lines = Vec::new();
         loop {
@@ -68,6 +69,7 @@ impl JavaTools {
                 line => lines.push(line),
             }
         }
+
         self.jvm.replace(Some(jvm));
         Ok(lines)
     }
@@ -96,6 +98,7 @@ impl JavaTools {
         let mut traffic = self.traffic.take().map_or_else(start, Ok)?;
         let outcome = drive(&mut traffic)?;
         self.traffic.replace(Some(traffic));
+
         Ok(outcome)
     }
 

@@ -58,6 +58,7 @@ impl Librdkafka {
             .context("wait for the producer to settle")?;
         disturb()?;
         process.close_input();
+
         report(process)
     }
 
@@ -72,11 +73,13 @@ impl Librdkafka {
             .args(["round-trip", topic])
             .output()
             .context("start dohle dev")?;
+
         ensure!(
             output.status.success(),
             "{}",
             String::from_utf8_lossy(&output.stderr)
         );
+
         serde_json::from_slice(&output.stdout)
             .with_context(|| format!("read the report of {PROGRAM}"))
     }

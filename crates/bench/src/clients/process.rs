@@ -34,6 +34,7 @@ impl Process {
                 .map_while(Result::ok)
                 .try_for_each(|line| sender.send(line))
         });
+
         Ok(Self { name, child, lines })
     }
 
@@ -59,6 +60,7 @@ impl Process {
                 "{} did not finish in time",
                 self.name
             );
+
             match self.lines.recv_timeout(CHECK_EVERY) {
                 Ok(line) => return Ok(line),
                 Err(RecvTimeoutError::Timeout) => {}

@@ -87,6 +87,7 @@ impl Traffic {
             has_keys,
         } = participants;
         self.phases = 0;
+
         self.call(&format!(
             "open {bootstrap} {topic} {producers} {consumers} {has_keys}"
         ))
@@ -100,6 +101,7 @@ impl Traffic {
         };
         self.call(&format!("send {records} {per_second}"))?;
         self.phases += 1;
+
         Ok(Phase(self.phases - 1))
     }
 
@@ -121,6 +123,7 @@ impl Traffic {
     /// Returns the times of a phase. Call [`Self::await_consumers`] first.
     pub(crate) fn times(&mut self, Phase(phase): Phase) -> Result<Times> {
         self.process.write_line(&format!("times {phase}"))?;
+
         let mut line = || -> Result<Vec<Duration>> {
             let line = self.process.read_line(Instant::now() + LIMIT)?;
             line.split(' ')
@@ -131,6 +134,7 @@ impl Traffic {
                 })
                 .collect()
         };
+
         let times = Times {
             planned: line()?,
             acknowledged: line()?,
@@ -159,6 +163,7 @@ impl Traffic {
             line == "done",
             "expected the end of {command:?}, but read {line:?}"
         );
+
         Ok(())
     }
 }

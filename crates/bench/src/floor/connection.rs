@@ -70,10 +70,13 @@ impl Connection {
             if count == 0 {
                 return Ok(());
             }
+
             self.filled += count;
+
             if self.filled == self.buffer.len() && self.filled < BUFFER_BYTES {
                 self.buffer.resize(BUFFER_BYTES, 0);
             }
+
             self.serve()?;
         }
     }
@@ -90,14 +93,18 @@ impl Connection {
                 }
                 break;
             }
+
             self.frame(start + 4..end, &mut pending)?;
             start = end;
         }
+
         self.write(&mut pending)?;
+
         if !self.out.is_empty() {
             self.stream.write_all(&self.out)?;
             self.out.clear();
         }
+
         self.stream.flush()?;
         self.buffer.copy_within(start..self.filled, 0);
         self.filled -= start;
@@ -110,10 +117,12 @@ impl Connection {
                 .first_chunk()
                 .context("empty frame")?,
         );
+
         // Any other request must be answered after the produce requests before it.
         if key != ApiKey::Produce.code() {
             self.write(pending)?;
         }
+
         // Take the buffer out so that the connection can change while the frame is being read.
         let buffer = std::mem::take(&mut self.buffer);
         let outcome = self.answer(&buffer[range.clone()], range.start, pending);
@@ -131,10 +140,13 @@ impl Connection {
         let mut cursor = Cursor::new(frame);
         let key = cursor.int16()?;
         cursor.int16()?;
+
         let correlation_id = cursor.int32()?;
+
         if key == ApiKey::Produce.code() {
             cursor.short_string()?;
             cursor.tagged_fields()?;
+
             let request = produce::read(&mut cursor, frame_start)?;
             let known = self
                 .topic
@@ -144,6 +156,7 @@ impl Connection {
                 known || pending.is_empty(),
                 "requests for two topics in one read"
             );
+
             self.find(request.topic)?;
             pending.push(Pending {
                 correlation_id,
@@ -152,6 +165,7 @@ impl Connection {
         } else if key == ApiKey::Fetch.code() {
             cursor.short_string()?;
             cursor.tagged_fields()?;
+
             let request = fetch::read(&mut cursor)?;
             let topic = self.find(request.topic)?;
             let partition = topic.get(request.partition).context("no such partition")?;
@@ -167,6 +181,7 @@ impl Connection {
             self.out.extend(u32::try_from(answer.len())?.to_be_bytes());
             self.out.extend(&answer);
         }
+
         Ok(())
     }
 
@@ -176,9 +191,11 @@ impl Connection {
         {
             return Ok(Arc::clone(topic));
         }
+
         let Some(topic) = self.topics.find(name) else {
             bail!("no such topic")
         };
+
         self.topic = Some((name.to_owned(), Arc::clone(&topic)));
         Ok(topic)
     }
@@ -188,10 +205,12 @@ impl Connection {
         if pending.is_empty() {
             return Ok(());
         }
+
         let (name, topic) = self
             .topic
             .as_ref()
             .context("no topic for pending requests")?;
+
         // Split the buffer between batches so that each can be changed in place.
         let mut by_partition: HashMap<usize, Vec<(&mut [u8], i64)>> = HashMap::new();
         let mut rest = &mut self.buffer[..];
@@ -205,12 +224,14 @@ impl Connection {
             rest = after;
             cut = placed.range.end;
         }
+
         for (index, batches) in &mut by_partition {
             topic
                 .get(*index)
                 .context("no such partition")?
                 .append(batches)?;
         }
+
         for request in pending.drain(..) {
             let buffer = &self.buffer;
             let base_offset = |placed: &Placed| {
@@ -220,9 +241,11 @@ impl Connection {
                     bytes.map_or(-1, |bytes| i64::from_be_bytes(*bytes)),
                 )
             };
+
             let partitions = request.batches.iter().map(base_offset);
             produce::respond(&mut self.out, request.correlation_id, name, partitions);
         }
+
         Ok(())
     }
 
@@ -234,6 +257,7 @@ impl Connection {
         correlation_id: i32,
     ) -> Result<()> {
         fetch::head(&mut self.out, correlation_id, request, slice);
+
         if slice.size == 0 {
             self.out.extend(fetch::TAIL);
             return Ok(());
@@ -241,6 +265,7 @@ impl Connection {
         if self.stream.has_tls() {
             return self.send_encrypted(topic[request.partition].file(), slice);
         }
+
         let mut sent = 0;
         while sent < self.out.len() {
             sent += send(
@@ -249,6 +274,7 @@ impl Connection {
                 SendFlags::MORE | SendFlags::NOSIGNAL,
             )?;
         }
+
         self.out.clear();
         let mut position = slice.position;
         let mut left = slice.size;
@@ -259,9 +285,12 @@ impl Connection {
                 Some(&mut position),
                 left,
             )?;
+
             ensure!(count > 0, "the file is shorter than expected");
+
             left -= count;
         }
+
         self.stream.write_all(&fetch::TAIL)?;
         Ok(())
     }
@@ -270,6 +299,7 @@ impl Connection {
     fn send_encrypted(&mut self, file: &File, slice: Slice) -> Result<()> {
         self.piece
             .resize(self.out.len() + PIECE_BYTES + fetch::TAIL.len(), 0);
+
         for start in (0..slice.size).step_by(PIECE_BYTES) {
             let head = self.out.len();
             let count = PIECE_BYTES.min(slice.size - start);
@@ -280,6 +310,7 @@ impl Connection {
             };
             let piece = &mut self.piece[..head + count + tail.len()];
             piece[..head].copy_from_slice(&self.out);
+
             file.read_exact_at(
                 &mut piece[head..head + count],
                 slice.position + start as u64,
@@ -289,6 +320,7 @@ impl Connection {
             self.stream.flush()?;
             self.out.clear();
         }
+
         Ok(())
     }
 }

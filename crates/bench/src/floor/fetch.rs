@@ -29,22 +29,29 @@ pub(super) struct FetchRequest<'a> {
 /// If the request differs from those of the load generator.
 pub(super) fn read<'a>(cursor: &mut Cursor<'a>) -> Result<FetchRequest<'a>> {
     cursor.int32()?;
+
     let wait = Duration::from_millis(u64::try_from(cursor.int32()?)?);
+
     // Minimum bytes.
     cursor.int32()?;
     let response_max_bytes = usize::try_from(cursor.int32()?)?;
+
     // Isolation, session and its epoch.
     cursor.int8()?;
     cursor.take(8)?;
     ensure!(cursor.length()? == Some(1), "expected exactly one topic");
+
     let topic = cursor.compact()?;
     ensure!(
         cursor.length()? == Some(1),
         "expected exactly one partition"
     );
+
     let partition = usize::try_from(cursor.int32()?)?;
     cursor.int32()?;
+
     let offset = cursor.int64()?;
+
     // Last fetched epoch, log start.
     cursor.take(12)?;
     let max_bytes = usize::try_from(cursor.int32()?)?.min(response_max_bytes);
@@ -67,12 +74,14 @@ pub(super) fn head(
     let start = out.len();
     out.extend([0; 4]);
     out.extend(correlation_id.to_be_bytes());
+
     // Tags; throttle time, error, session.
     out.extend([0; 1 + 4 + 2 + 4]);
     put_varint(out, 2);
     put_varint(out, request.topic.len() + 1);
     out.extend(request.topic);
     put_varint(out, 2);
+
     out.extend(
         u32::try_from(request.partition)
             .unwrap_or(u32::MAX)
@@ -82,11 +91,13 @@ pub(super) fn head(
     out.extend(slice.end_offset.to_be_bytes());
     out.extend(slice.end_offset.to_be_bytes());
     out.extend(0_i64.to_be_bytes());
+
     // No aborted transactions; no preferred replica.
     out.push(0);
     out.extend((-1_i32).to_be_bytes());
     put_varint(out, slice.size + 1);
     set_length(out, start);
+
     let length = u32::from_be_bytes([out[start], out[start + 1], out[start + 2], out[start + 3]]);
     let whole = length as usize + slice.size + TAIL.len();
     out[start..start + 4].copy_from_slice(&u32::try_from(whole).unwrap_or(u32::MAX).to_be_bytes());
@@ -112,11 +123,13 @@ mod tests {
                 max_wait_ms: 500,
             },
         );
+
         fetch.set_offset(77);
         let mut cursor = Cursor::new(&fetch.frame()[4..]);
         cursor.take(8).unwrap();
         cursor.short_string().unwrap();
         cursor.tagged_fields().unwrap();
+
         let request = read(&mut cursor).unwrap();
         let wait = Duration::from_millis(500);
         let expected = FetchRequest {
@@ -126,7 +139,9 @@ mod tests {
             max_bytes: 65_536,
             wait,
         };
+
         assert_eq!(request, expected);
+
         let mut out = Vec::new();
         let slice = Slice {
             position: 0,
@@ -134,6 +149,7 @@ mod tests {
             end_offset: 90,
         };
         head(&mut out, CORRELATION_ID, &request, slice);
+
         assert_eq!(
             fetched(&out[4..]).unwrap(),
             Fetched {
@@ -141,6 +157,7 @@ mod tests {
                 records_bytes: 100_000
             }
         );
+
         let length = u32::from_be_bytes(out[..4].try_into().unwrap()) as usize;
         assert_eq!(length, out.len() - 4 + 100_000 + TAIL.len());
     }

@@ -20,16 +20,19 @@ pub(super) fn respond(
 ) -> Result<()> {
     // The group.
     cursor.compact()?;
+
     let member_id = cursor.compact()?;
     let start = out.len();
     out.extend([0; 4]);
     out.extend(correlation_id.to_be_bytes());
+
     // Tags; throttle time, error, no message.
     out.extend([0; 1 + 4 + 2 + 1]);
     put_varint(out, member_id.len() + 1);
     out.extend(member_id);
     out.extend(EPOCH.to_be_bytes());
     out.extend(INTERVAL_MS.to_be_bytes());
+
     // No assignment; tags.
     out.extend([0xff, 0]);
     set_length(out, start);

@@ -54,6 +54,7 @@ impl Partition {
             .create(true)
             .truncate(true)
             .open(path);
+
         let file = file.with_context(|| format!("create {}", path.display()))?;
         let path = path.to_owned();
         Ok(Self {
@@ -84,12 +85,14 @@ impl Partition {
         let mut offset = end.offset;
         let mut position = end.position;
         let first = end.batches.len();
+
         for (batch, records) in batches.iter_mut() {
             batch[..8].copy_from_slice(&offset.to_be_bytes());
             end.batches.push((offset, position));
             offset += *records;
             position += batch.len() as u64;
         }
+
         let parts: Vec<IoSlice<'_>> = batches
             .iter()
             .map(|(batch, _)| IoSlice::new(batch))
@@ -101,16 +104,21 @@ impl Partition {
             if written != size {
                 end.batches.truncate(first);
             }
+
             ensure!(written == size, "the disk is full");
+
             at += size as u64;
         }
+
         if self.flushes {
             self.file.sync_data().context("sync")?;
         }
+
         end.offset = offset;
         end.position = position;
         drop(end);
         self.grown.notify_all();
+
         Ok(())
     }
 
@@ -124,12 +132,14 @@ impl Partition {
             if left.is_zero() {
                 break;
             }
+
             end = self
                 .grown
                 .wait_timeout(end, left)
                 .unwrap_or_else(PoisonError::into_inner)
                 .0;
         }
+
         if end.offset <= offset || end.removed {
             return Slice {
                 position: end.position,
@@ -137,6 +147,7 @@ impl Partition {
                 end_offset: end.offset,
             };
         }
+
         let batch = end
             .batches
             .partition_point(|(base_offset, _)| *base_offset <= offset)
@@ -146,6 +157,7 @@ impl Partition {
             .batches
             .get(batch + 1)
             .map_or(end.position, |(_, position)| *position);
+
         // The first batch is always returned whole, even if it exceeds the limit.
         let size = (end.position - position).min((max_bytes as u64).max(batch_end - position));
         Slice {
@@ -183,6 +195,7 @@ mod tests {
             .unwrap();
         assert_eq!(second[..8], 10_i64.to_be_bytes());
         assert_eq!(partition.end_offset(), 15);
+
         let read = |offset, max_bytes| partition.read(offset, max_bytes, Duration::ZERO);
         assert_eq!(
             read(0, 1000),
@@ -210,6 +223,7 @@ mod tests {
             }
         );
         assert_eq!(read(15, 1000).size, 0);
+
         partition.remove();
         assert_eq!(
             partition.read(15, 1, Duration::from_secs(600)).size,

@@ -35,6 +35,7 @@ pub(super) fn read<'a>(cursor: &mut Cursor<'a>, frame_start: usize) -> Result<Pr
     cursor.compact()?;
     cursor.take(6)?;
     ensure!(cursor.length()? == Some(1), "expected exactly one topic");
+
     let topic = cursor.compact()?;
     let count = cursor.length()?.context("no partitions")?;
     let mut batches = Vec::with_capacity(count.min(1024));
@@ -48,13 +49,16 @@ pub(super) fn read<'a>(cursor: &mut Cursor<'a>, frame_start: usize) -> Result<Pr
                 .and_then(<[u8]>::first_chunk)
                 .context("missing batch")?,
         );
+
         ensure!(crc32c::crc32c(&batch[21..]) == stored, "wrong CRC");
+
         let records = i32::from_be_bytes(
             *batch
                 .get(57..)
                 .and_then(<[u8]>::first_chunk)
                 .context("missing batch")?,
         );
+
         cursor.tagged_fields()?;
         batches.push(Placed {
             partition,
@@ -62,6 +66,7 @@ pub(super) fn read<'a>(cursor: &mut Cursor<'a>, frame_start: usize) -> Result<Pr
             records: records.into(),
         });
     }
+
     Ok(ProduceRequest { topic, batches })
 }
 
@@ -80,15 +85,18 @@ pub(super) fn respond(
     put_varint(out, topic.len() + 1);
     out.extend(topic);
     put_varint(out, partitions.len() + 1);
+
     for (index, base_offset) in partitions {
         out.extend(u32::try_from(index).unwrap_or(u32::MAX).to_be_bytes());
         out.extend(0_i16.to_be_bytes());
         out.extend(base_offset.to_be_bytes());
+
         // Log append time -1, log start offset 0, no record errors, no error message, no tagged fields.
         out.extend((-1_i64).to_be_bytes());
         out.extend(0_i64.to_be_bytes());
         out.extend([1, 0, 0]);
     }
+
     // Tagged fields of the topic, throttle time, tagged fields of the response.
     out.extend([0; 6]);
     set_length(out, start);
@@ -125,6 +133,7 @@ mod tests {
         cursor.take(8).unwrap();
         cursor.short_string().unwrap();
         cursor.tagged_fields().unwrap();
+
         let request = read(&mut cursor, 4).unwrap();
         assert_eq!(request.topic, b"events");
         assert_eq!(
@@ -135,12 +144,14 @@ mod tests {
                 .collect::<Vec<_>>(),
             [0, 200]
         );
+
         for placed in &request.batches {
             assert_eq!(
                 (&frame[placed.range.clone()], placed.records),
                 (&batch.bytes[..], 3)
             );
         }
+
         let mut out = Vec::new();
         respond(
             &mut out,
@@ -148,6 +159,7 @@ mod tests {
             request.topic,
             [(0, 70), (200, 90)].into_iter(),
         );
+
         assert_eq!(check_produce(&out[4..]).unwrap(), 70);
     }
 
@@ -157,6 +169,7 @@ mod tests {
         let mut frame = requests::produce("events", [0], &batch.bytes, 1).to_vec();
         let last = frame.len() - 10;
         frame[last] ^= 1;
+
         let mut cursor = Cursor::new(&frame[4..]);
         cursor.take(8).unwrap();
         cursor.short_string().unwrap();

@@ -64,6 +64,7 @@ impl Topics {
         let version = header.api_version;
         let mut writer = Writer::new();
         encode_response_header(&mut writer, key, version, header.correlation_id);
+
         match key {
             ApiKey::ApiVersions => ApiVersionsResponse::default().encode(&mut writer, version),
             ApiKey::CreateTopics => {
@@ -98,6 +99,7 @@ impl Topics {
             }
             other => anyhow::bail!("the floor server does not support {other:?}"),
         }
+
         Ok(writer.into_bytes())
     }
 
@@ -114,6 +116,7 @@ impl Topics {
                 )
             })
             .collect::<Result<_>>()?;
+
         let mut by_name = self.by_name.write().unwrap_or_else(PoisonError::into_inner);
         by_name.insert(topic.name.clone().into_bytes(), Arc::new(partitions));
         Ok(CreatableTopicResult {
@@ -133,10 +136,12 @@ impl Topics {
         } else {
             ErrorCode::UnknownTopicOrPartition
         };
+
         // Wake the waiting fetches, which will find no more data.
         for partition in removed.iter().flat_map(|partitions| partitions.iter()) {
             partition.remove();
         }
+
         DeletableTopicResult {
             name: Some(name),
             error_code: error.code(),
@@ -157,6 +162,7 @@ impl Topics {
                 } else {
                     ErrorCode::UnknownTopicOrPartition
                 };
+
                 ListOffsetsPartitionResponse {
                     partition_index,
                     error_code: error.code(),
@@ -164,16 +170,19 @@ impl Topics {
                     ..Default::default()
                 }
             };
+
             let partitions = topic
                 .partitions
                 .iter()
                 .map(|asked| partition(asked.partition_index))
                 .collect();
+
             ListOffsetsTopicResponse {
                 name: topic.name,
                 partitions,
             }
         });
+
         ListOffsetsResponse {
             topics: topics.collect(),
             ..Default::default()

@@ -52,6 +52,7 @@ impl Shape {
             }) => builder.producer(producer_id, producer_epoch, 0),
             None => builder,
         };
+
         self.fill(builder, None)
     }
 
@@ -83,6 +84,7 @@ impl Shape {
                 &[],
             );
         }
+
         let uncompressed_bytes = builder.size_bytes();
         Batch {
             bytes: builder.build(),
@@ -150,6 +152,7 @@ impl Words {
 
     fn value(&mut self, size: usize) -> Vec<u8> {
         const KINDS: [&str; 6] = ["view", "click", "purchase", "login", "logout", "search"];
+
         let mut text = String::with_capacity(size + 128);
         while text.len() < size {
             let number = self.next();
@@ -160,6 +163,7 @@ impl Words {
                 r#"{{"event":"{kind}","user":{user},"page":"/items/{page}","agent":"Mozilla/5.0"}},"#
             );
         }
+
         text.truncate(size);
         text.into_bytes()
     }
@@ -198,6 +202,7 @@ mod tests {
                 "{compression:?} {}",
                 batch.bytes.len()
             );
+
             let ratio = batch.uncompressed_bytes as f64 / batch.bytes.len() as f64;
             assert!((2.0..8.0).contains(&ratio), "{compression:?} {ratio}");
         }

@@ -36,6 +36,7 @@ impl<'a> Cursor<'a> {
                 self.bytes.len()
             );
         };
+
         self.position += count;
         Ok(taken)
     }
@@ -85,6 +86,7 @@ impl<'a> Cursor<'a> {
                 return Ok(value);
             }
         }
+
         bail!("the varint is too long")
     }
 
@@ -145,6 +147,7 @@ mod tests {
         writer.unsigned_varint(300);
         writer.unsigned_varint(0);
         writer.int32(5);
+
         let bytes = writer.into_bytes();
         let mut cursor = Cursor::new(&bytes);
         assert_eq!(
@@ -155,6 +158,7 @@ mod tests {
         assert_eq!(cursor.compact().unwrap(), b"");
         assert_eq!(cursor.short_string().unwrap(), b"client");
         assert_eq!(cursor.varint().unwrap(), 300);
+
         cursor.tagged_fields().unwrap();
         assert_eq!(cursor.int32().unwrap(), 5);
         assert_eq!(cursor.position(), bytes.len());

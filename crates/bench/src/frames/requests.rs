@@ -23,14 +23,17 @@ const SEQUENCE_POSITION: usize = 53;
 pub(crate) fn frame(api_key: ApiKey, version: i16, request: &impl Message) -> Bytes {
     let mut writer = Writer::new();
     writer.int32(0);
+
     let header = RequestHeader {
         api_key: api_key.code(),
         api_version: version,
         correlation_id: CORRELATION_ID,
         client_id: Some(CLIENT_ID.to_owned()),
     };
+
     header.encode(&mut writer);
     request.encode(&mut writer, version);
+
     let length = i32::try_from(writer.len() - 4).expect("frames are smaller than 2 GiB");
     writer.as_mut_slice()[..4].copy_from_slice(&length.to_be_bytes());
     writer.into_bytes()
@@ -50,6 +53,7 @@ pub(crate) fn produce(
             records: Some(batch.clone()),
         })
         .collect();
+
     let topic_data = vec![TopicProduceData {
         name: topic.to_owned(),
         partition_data,
@@ -61,6 +65,7 @@ pub(crate) fn produce(
         timeout_ms: TIMEOUT_MS,
         topic_data,
     };
+
     frame(ApiKey::Produce, versions::PRODUCE, &request)
 }
 
@@ -90,6 +95,7 @@ impl SequencedProduce {
                 position += 1;
             }
         }
+
         Self {
             frame: frame.to_vec(),
             batches,
@@ -112,6 +118,7 @@ impl SequencedProduce {
             let crc = crc32c::crc32c(&batch[ATTRIBUTES_POSITION..]);
             batch[CRC_POSITION..ATTRIBUTES_POSITION].copy_from_slice(&crc.to_be_bytes());
         }
+
         // Sequence numbers wrap around from 2^31-1 to 0. A measurement ends long before that.
         self.next_sequence = self.next_sequence.wrapping_add(self.records) & i32::MAX;
     }
@@ -138,6 +145,7 @@ impl Fetch {
     pub(crate) fn new(topic: &str, partition: i32, limits: FetchLimits) -> Self {
         /// A marker offset that occurs nowhere else in the frame.
         const MARK: i64 = 0x5a5a_1234_5678_5a5a;
+
         let request = FetchRequest {
             max_wait_ms: limits.max_wait_ms,
             min_bytes: 1,
@@ -154,11 +162,13 @@ impl Fetch {
             }],
             ..Default::default()
         };
+
         let frame = frame(ApiKey::Fetch, versions::FETCH, &request).to_vec();
         let offset_position = frame
             .windows(8)
             .position(|window| window == MARK.to_be_bytes())
             .expect("the offset is in the request");
+
         Self {
             frame,
             offset_position,
@@ -188,6 +198,7 @@ pub(crate) fn fetch_topic(
         partition_max_bytes: 1 << 20,
         ..Default::default()
     };
+
     FetchTopic {
         topic: topic.to_owned(),
         partitions: positions.into_iter().map(partition).collect(),
@@ -210,6 +221,7 @@ mod tests {
             frame[..4],
             i32::try_from(bytes.len()).unwrap().to_be_bytes()
         );
+
         let mut reader = Reader::new(&bytes);
         let header = RequestHeader::decode(&mut reader).unwrap();
         (header, bytes.slice(reader.position()..))
@@ -220,6 +232,7 @@ mod tests {
         let batch = Shape::plain(2, 10).build().bytes;
         let (header, body) = body(&produce("events", [3, 1], &batch, 1));
         assert_eq!((header.api_key, header.api_version), (0, versions::PRODUCE));
+
         let view = ProduceView::decode(&body, header.api_version).unwrap();
         assert_eq!((view.acks, view.topics[0].name()), (1, "events"));
         assert_eq!(
@@ -248,12 +261,14 @@ mod tests {
             let (header, body) = body(sequenced.frame());
             let view = ProduceView::decode(&body, header.api_version).unwrap();
             assert_eq!(view.partitions.len(), 5);
+
             for partition in view.partitions {
                 let batch = partition.records.unwrap();
                 assert!(crc_is_right(&batch));
                 let header = BatchHeader::decode(&batch).unwrap();
                 assert_eq!((header.base_sequence, header.producer_id), (sequence, 4000));
             }
+
             sequenced.advance();
         }
     }
@@ -268,7 +283,9 @@ mod tests {
                 max_wait_ms: 500,
             },
         );
+
         fetch.set_offset(123_456);
+
         let (header, body) = body(fetch.frame());
         let request = FetchRequest::decode(&mut Reader::new(&body), header.api_version).unwrap();
         let partition = &request.topics[0].partitions[0];

@@ -17,9 +17,11 @@ pub(crate) const FETCH_HEAD_BYTES: usize = 160;
 pub(crate) fn check_produce(response: &[u8]) -> Result<i64> {
     let mut cursor = Cursor::new(response);
     header(&mut cursor)?;
+
     let mut first = None;
     for _ in 0..cursor.length()?.context("no topics")? {
         cursor.compact()?;
+
         for _ in 0..cursor.length()?.context("no partitions")? {
             let index = cursor.int32()?;
             let error_code = cursor.int16()?;
@@ -27,20 +29,26 @@ pub(crate) fn check_produce(response: &[u8]) -> Result<i64> {
                 error_code == 0,
                 "produce to partition {index}: error {error_code}"
             );
+
             let base_offset = cursor.int64()?;
             first.get_or_insert(base_offset);
+
             // Log append time and log start offset.
             cursor.take(16)?;
+
             for _ in 0..cursor.length()?.unwrap_or(0) {
                 cursor.int32()?;
                 cursor.compact()?;
                 cursor.tagged_fields()?;
             }
+
             cursor.compact()?;
             cursor.tagged_fields()?;
         }
+
         cursor.tagged_fields()?;
     }
+
     first.context("no partitions")
 }
 
@@ -61,31 +69,39 @@ pub(crate) struct Fetched {
 pub(crate) fn fetched(head: &[u8]) -> Result<Fetched> {
     let mut cursor = Cursor::new(head);
     header(&mut cursor)?;
+
     // Throttle time.
     cursor.int32()?;
     let error_code = cursor.int16()?;
     ensure!(error_code == 0, "fetch: error {error_code}");
+
     // Session id.
     cursor.int32()?;
     ensure!(cursor.length()? == Some(1), "expected exactly one topic");
+
     cursor.compact()?;
     ensure!(
         cursor.length()? == Some(1),
         "expected exactly one partition"
     );
+
     let index = cursor.int32()?;
     let error_code = cursor.int16()?;
     ensure!(
         error_code == 0,
         "fetch of partition {index}: error {error_code}"
     );
+
     let high_watermark = cursor.int64()?;
+
     // Last stable offset and log start offset.
     cursor.take(16)?;
+
     for _ in 0..cursor.length()?.unwrap_or(0) {
         cursor.take(16)?;
         cursor.tagged_fields()?;
     }
+
     // Preferred read replica.
     cursor.int32()?;
     Ok(Fetched {
@@ -115,16 +131,20 @@ pub(crate) fn check_offset_commit(response: &[u8]) -> Result<()> {
     let mut cursor = Cursor::new(response);
     header(&mut cursor)?;
     cursor.int32()?;
+
     for _ in 0..cursor.length()?.context("no topics")? {
         cursor.compact()?;
+
         for _ in 0..cursor.length()?.context("no partitions")? {
             cursor.int32()?;
             let error_code = cursor.int16()?;
             ensure!(error_code == 0, "commit: error {error_code}");
             cursor.tagged_fields()?;
         }
+
         cursor.tagged_fields()?;
     }
+
     Ok(())
 }
 
@@ -171,12 +191,14 @@ mod tests {
             error_message: (error_code != 0).then(|| "no".to_owned()),
             ..Default::default()
         };
+
         let partition_responses = error_codes
             .iter()
             .copied()
             .enumerate()
             .map(partition)
             .collect();
+
         let topic = TopicProduceResponse {
             name: "events".to_owned(),
             partition_responses,
@@ -192,6 +214,7 @@ mod tests {
     #[test]
     fn errors_of_all_partitions_are_detected() {
         assert_eq!(check_produce(&produced(&[0, 0])).unwrap(), 40);
+
         let error = check_produce(&produced(&[0, 3])).unwrap_err();
         assert_eq!(error.to_string(), "produce to partition 1: error 3");
         assert!(
@@ -210,6 +233,7 @@ mod tests {
                 records: Some(Bytes::from_static(records)),
                 ..Default::default()
             };
+
             let topic = FetchableTopicResponse {
                 topic: "a-topic-of-a-row".to_owned(),
                 partitions: vec![partition],
@@ -222,6 +246,7 @@ mod tests {
             let encoded = encoded(ApiKey::Fetch, versions::FETCH, &response);
             fetched(&encoded[..encoded.len().min(FETCH_HEAD_BYTES - 4)])
         };
+
         assert_eq!(
             check(2, 0, &[1; 100_000]).unwrap(),
             Fetched {
@@ -245,8 +270,10 @@ mod tests {
             };
             check_throttle_then_error(&encoded(ApiKey::Heartbeat, versions::HEARTBEAT, &response))
         };
+
         assert!(heartbeat(0).is_ok());
         assert_eq!(heartbeat(27).unwrap_err().to_string(), "error 27");
+
         let commit = |error_code| {
             let partitions = vec![OffsetCommitResponsePartition {
                 partition_index: 0,
@@ -261,12 +288,14 @@ mod tests {
                 topics,
                 ..Default::default()
             };
+
             check_offset_commit(&encoded(
                 ApiKey::OffsetCommit,
                 versions::OFFSET_COMMIT,
                 &response,
             ))
         };
+
         assert!(commit(0).is_ok());
         assert!(commit(25).is_err());
     }

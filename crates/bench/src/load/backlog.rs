@@ -37,6 +37,7 @@ mod tests {
     fn caller_goes_on_only_after_the_server_has_accepted_its_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let target = Target::from(listener.local_addr().unwrap());
+
         // Nothing accepts these yet, so a wait would not end.
         let open = |opened| {
             await_room(&target, opened).unwrap();
@@ -49,6 +50,7 @@ mod tests {
                 .incoming()
                 .take(PENDING_MAX)
                 .for_each(|stream| accepted.send(stream.unwrap()).unwrap());
+
             let (mut probe, _) = listener.accept().unwrap();
             let mut body = Writer::new();
             encode_response_header(
@@ -57,13 +59,16 @@ mod tests {
                 versions::API_VERSIONS,
                 CORRELATION_ID,
             );
+
             ApiVersionsResponse::default().encode(&mut body, versions::API_VERSIONS);
+
             let body = body.into_bytes();
             probe
                 .write_all(&[&u32::try_from(body.len()).unwrap().to_be_bytes()[..], &body].concat())
                 .unwrap();
             probe.read_to_end(&mut Vec::new()).unwrap();
         });
+
         await_room(&target, pending.len()).unwrap();
         assert_eq!(all_accepted.try_iter().count(), PENDING_MAX);
     }

@@ -113,6 +113,7 @@ impl ConsumerGroup {
             self.poller.add(&link, self.members.len(), Interest::Read)?;
             self.due.push(Reverse((now, self.members.len())));
             self.ownership.add_member();
+
             self.members.push(Member {
                 link,
                 epoch: JOINING,
@@ -123,10 +124,12 @@ impl ConsumerGroup {
                 in_flight: 0,
             });
         }
+
         self.run_until("balanced", |group| {
             group.ownership.is_balanced()
                 && group.members.iter().all(|member| member.epoch != JOINING)
         })?;
+
         Ok(self.ownership.take_gaps())
     }
 
@@ -147,8 +150,10 @@ impl ConsumerGroup {
             for (index, member) in self.members.iter_mut().enumerate() {
                 member.not_before = first + INTERVAL.mul_f64(index as f64 / count);
             }
+
             self.run_for(2 * INTERVAL)?;
         }
+
         self.run_until("stable", |group| {
             group
                 .members
@@ -212,10 +217,12 @@ impl ConsumerGroup {
     /// If the broker does not answer.
     pub(crate) fn leave(mut self) -> Result<()> {
         self.due.clear();
+
         for index in 0..self.members.len() {
             self.members[index].epoch = LEAVING;
             self.send(index)?;
         }
+
         self.run_until("empty", |group| {
             group.members.iter().all(|member| member.in_flight == 0)
         })
@@ -232,11 +239,13 @@ impl ConsumerGroup {
             topic_partitions: member.unacknowledged.clone(),
             ..Default::default()
         };
+
         if member.epoch == JOINING {
             request.rebalance_timeout_ms = REBALANCE_TIMEOUT_MS;
             request.subscribed_topic_names = Some(vec![self.topic.clone()]);
             request.topic_partitions = Some(Vec::new());
         }
+
         frame(ApiKey::ConsumerGroupHeartbeat, VERSION, &request)
     }
 
@@ -250,8 +259,10 @@ impl ConsumerGroup {
                 Instant::now() < limit,
                 "the group is not {state} after {LIMIT:?}"
             );
+
             let pause = self.send_due()?;
             self.poller.wait(&mut ready, Some(pause))?;
+
             for &index in &ready {
                 self.members[index].link.receive(|response| {
                     responses.push(Bytes::copy_from_slice(response));
@@ -262,6 +273,7 @@ impl ConsumerGroup {
                     .try_for_each(|response| self.receive(index, &response))?;
             }
         }
+
         Ok(())
     }
 
@@ -271,12 +283,15 @@ impl ConsumerGroup {
             if let Some(pause) = at.checked_duration_since(Instant::now()) {
                 return Ok(pause.min(WAIT_MAX));
             }
+
             self.due.pop();
+
             match self.members[index].not_before {
                 later if later > at => self.due.push(Reverse((later, index))),
                 _ => self.send(index)?,
             }
         }
+
         Ok(WAIT_MAX)
     }
 
@@ -288,6 +303,7 @@ impl ConsumerGroup {
             "a heartbeat of {} bytes does not fit into its socket",
             frame.len()
         );
+
         member.sent_at = Instant::now();
         member.unacknowledged = None;
         member.in_flight += 1;
@@ -298,19 +314,24 @@ impl ConsumerGroup {
         let member = &mut self.members[index];
         let now = Instant::now();
         ensure!(member.in_flight > 0, "unexpected response");
+
         member.in_flight -= 1;
         self.answered += 1;
+
         if member.epoch == LEAVING {
             return Ok(());
         }
+
         let response: ConsumerGroupHeartbeatResponse =
             decode_response(ApiKey::ConsumerGroupHeartbeat, VERSION, response)?;
         if member.epoch == JOINING && may_pass(response.error_code) {
             self.due.push(Reverse((now + RETRY_AFTER, index)));
             return Ok(());
         }
+
         succeeded("heartbeat", response.error_code)?;
         member.epoch = response.member_epoch;
+
         if let Some(topics) = response
             .assignment
             .map(|assignment| assignment.topic_partitions)
@@ -322,6 +343,7 @@ impl ConsumerGroup {
             let has_changed =
                 self.ownership
                     .assign(index, assigned.collect::<Result<_, _>>()?, now)?;
+
             // The first assignment is acknowledged even if it is empty.
             if !std::mem::replace(&mut member.has_assignment, true) || has_changed {
                 let owned = topics.into_iter().map(|it| TopicPartitions {
@@ -332,6 +354,7 @@ impl ConsumerGroup {
                 return self.send(index);
             }
         }
+
         let interval = Duration::from_millis(u64::try_from(response.heartbeat_interval_ms)?);
         let interval = if self.is_hurried {
             interval.min(HURRIED_INTERVAL)
@@ -339,6 +362,7 @@ impl ConsumerGroup {
             interval
         };
         self.due.push(Reverse((member.sent_at + interval, index)));
+
         Ok(())
     }
 }

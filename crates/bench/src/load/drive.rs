@@ -103,6 +103,7 @@ impl Plan<'_> {
         for closed in self.closed {
             let pace = Pace::InFlight(closed.in_flight);
             await_room(&self.target, lanes.len())?;
+
             lanes.push(Lane::open(
                 &self.target,
                 closed.exchange,
@@ -110,14 +111,19 @@ impl Plan<'_> {
                 &poller,
                 lanes.len(),
             )?);
+
             endings.push(closed.ending);
         }
+
         let first_scheduled = lanes.len();
         let mut per_second = None;
+
         if let Some(scheduled) = self.scheduled {
             per_second = Some(scheduled.per_second);
+
             for exchange in scheduled.exchanges {
                 await_room(&self.target, lanes.len())?;
+
                 lanes.push(Lane::open(
                     &self.target,
                     exchange,
@@ -125,9 +131,11 @@ impl Plan<'_> {
                     &poller,
                     lanes.len(),
                 )?);
+
                 endings.push(Ending::Drained);
             }
         }
+
         let schedule = per_second.map(|per_second| Schedule::new(Instant::now(), per_second));
         let meter = Meter::new(self.window, self.cpu);
         let closed = Tally::default();
@@ -143,6 +151,7 @@ impl Plan<'_> {
             closed,
             scheduled,
         };
+
         drive.run()?;
         let (seconds, cpu_seconds_of_each) = drive.meter.used();
         Ok(Outcome {
@@ -177,18 +186,22 @@ impl Drive<'_> {
         for lane in &mut self.lanes {
             lane.send(&self.poller, false)?;
         }
+
         let mut ready = Vec::new();
         let mut ended = None;
         loop {
             interrupt::check()?;
+
             let now = Instant::now();
             let moved = self.closed.moved_in_all.bytes + self.scheduled.moved_in_all.bytes;
             let over = self.meter.advance(now, moved)? == Phase::Over;
             if over {
                 let ended = *ended.get_or_insert(now);
+
                 if self.is_drained() {
                     return Ok(());
                 }
+
                 ensure!(
                     now < ended + DRAIN_LIMIT,
                     "requests are still in flight after {DRAIN_LIMIT:?}"
@@ -196,8 +209,10 @@ impl Drive<'_> {
             } else {
                 self.send_due(now)?;
             }
+
             let timeout = self.timeout(now, over);
             self.poller.wait(&mut ready, Some(timeout))?;
+
             let now = Instant::now();
             for &token in &ready {
                 self.serve(token, now, over)?;
@@ -222,6 +237,7 @@ impl Drive<'_> {
         let Some(schedule) = self.schedule else {
             return Ok(());
         };
+
         let count = (self.lanes.len() - self.first_scheduled) as u64;
         while schedule.due(self.next_due) <= now {
             let turn = usize::try_from(self.next_due % count)?;
@@ -230,6 +246,7 @@ impl Drive<'_> {
             lane.send(&self.poller, false)?;
             self.next_due += 1;
         }
+
         Ok(())
     }
 
@@ -237,36 +254,44 @@ impl Drive<'_> {
         if over {
             return WAIT_MAX;
         }
+
         let mut next = self.meter.next_change();
+
         if let Some(schedule) = self.schedule {
             next = next.min(schedule.due(self.next_due));
         }
+
         next.saturating_duration_since(now).min(WAIT_MAX)
     }
 
     /// Processes the responses of a lane and sends the requests that may follow.
     fn serve(&mut self, token: usize, now: Instant, over: bool) -> Result<()> {
         let lane = &mut self.lanes[token];
+
         if self.endings[token] == Ending::Uncounted {
             lane.receive(now, |_, _| {})?;
             return lane.send(&self.poller, over);
         }
+
         let on_schedule = lane.pace() == Pace::Scheduled;
         let tally = if on_schedule {
             &mut self.scheduled
         } else {
             &mut self.closed
         };
+
         let meter = &self.meter;
         let counting = meter.phase() == Phase::Counting;
         lane.receive(now, |since, moved| {
             tally.moved_in_all.records += moved.records;
             tally.moved_in_all.bytes += moved.bytes;
+
             if counting {
                 tally.requests += 1;
                 tally.moved.records += moved.records;
                 tally.moved.bytes += moved.bytes;
             }
+
             // A scheduled request counts if it was due within the window, however late its response. For a closed loop,
             // the response must arrive within the window.
             if if on_schedule {
@@ -277,6 +302,7 @@ impl Drive<'_> {
                 tally.latencies.record(now.saturating_duration_since(since));
             }
         })?;
+
         lane.send(
             &self.poller,
             over && self.endings[token] != Ending::Following,

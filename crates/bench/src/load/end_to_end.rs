@@ -23,6 +23,7 @@ pub(crate) struct Sent {
 /// If a record was never seen.
 pub(crate) fn join(mut sent: Vec<Sent>, seen: &[Seen]) -> Result<Latencies> {
     sent.sort_by_key(|sent| sent.offset);
+
     let mut latencies = Latencies::default();
     let mut seen = seen.iter().peekable();
     for Sent { due, offset } in sent {
@@ -32,6 +33,7 @@ pub(crate) fn join(mut sent: Vec<Sent>, seen: &[Seen]) -> Result<Latencies> {
             .with_context(|| format!("the consumer never received offset {offset}"))?;
         latencies.record(found.at.saturating_duration_since(due));
     }
+
     Ok(latencies)
 }
 
@@ -55,6 +57,7 @@ mod tests {
                 at: at(30),
             },
         ];
+
         let sent = [(20, 2), (0, 0), (5, 1)].map(|(due, offset)| Sent {
             due: at(due),
             offset,

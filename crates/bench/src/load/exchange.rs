@@ -163,6 +163,7 @@ impl Consume {
     ) -> Self {
         let mut fetch = Fetch::new(topic, partition, limits);
         fetch.set_offset(offset);
+
         let batch_bytes = batch.bytes.len();
         let batch_records = batch.records;
         Self {
@@ -203,6 +204,7 @@ impl Exchange for Consume {
         let batches = fetched.records_bytes / self.batch_bytes;
         let records = batches * self.batch_records;
         self.next_offset += i64::try_from(records)?;
+
         if records > 0
             && let Some(seen) = &mut self.seen
         {
@@ -211,10 +213,13 @@ impl Exchange for Consume {
                 at: now,
             });
         }
+
         if self.at_end == AtEnd::BeginAgain && self.next_offset >= fetched.high_watermark {
             self.next_offset = 0;
         }
+
         self.fetch.set_offset(self.next_offset);
+
         // Only complete batches count: a broker gets no credit for partial batches that have to be sent again.
         Ok(Moved {
             records: records as u64,

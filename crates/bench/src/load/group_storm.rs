@@ -74,17 +74,20 @@ pub(crate) fn join(
         members: Vec::new(),
         per_group: members,
     };
+
     for group_id in groups {
         for _ in 0..members {
             let link = Link::connect(address, None)?;
             storm
                 .poller
                 .add(&link, storm.members.len(), Interest::Read)?;
+
             let joined = Joined {
                 group_id: group_id.clone(),
                 member_id: String::new(),
                 generation_id: -1,
             };
+
             let state = State::Joining;
             let unsent = None;
             let interest = Interest::Read;
@@ -97,6 +100,7 @@ pub(crate) fn join(
             });
         }
     }
+
     storm.run()?;
     Ok(storm
         .members
@@ -114,10 +118,12 @@ struct Storm {
 impl Storm {
     fn run(&mut self) -> Result<()> {
         let limit = Instant::now() + LIMIT;
+
         for index in 0..self.members.len() {
             self.members[index].ask_join();
             self.flush(index)?;
         }
+
         let mut ready = Vec::new();
         while !self.is_stable() {
             interrupt::check()?;
@@ -125,21 +131,27 @@ impl Storm {
                 Instant::now() < limit,
                 "the groups are not stable after {LIMIT:?}"
             );
+
             self.poller
                 .wait(&mut ready, Some(Duration::from_millis(10)))?;
+
             for index in ready.drain(..) {
                 let mut responses = Vec::new();
                 self.members[index].link.receive(|response| {
                     responses.push(Bytes::copy_from_slice(response));
                     Ok(())
                 })?;
+
                 for response in responses {
                     self.members[index].answered(&response)?;
                 }
+
                 self.flush(index)?;
             }
+
             self.heartbeat()?;
         }
+
         Ok(())
     }
 
@@ -162,6 +174,7 @@ impl Storm {
                 self.flush(index)?;
             }
         }
+
         Ok(())
     }
 
@@ -170,16 +183,19 @@ impl Storm {
         let Some(frame) = &member.unsent else {
             return Ok(());
         };
+
         let interest = if member.link.send(frame)? {
             member.unsent = None;
             Interest::Read
         } else {
             Interest::ReadAndWrite
         };
+
         if interest != member.interest {
             member.interest = interest;
             self.poller.change(&member.link, index, interest)?;
         }
+
         Ok(())
     }
 }
@@ -204,6 +220,7 @@ impl Member {
             protocols: vec![protocol],
             ..Default::default()
         };
+
         self.ask(
             ApiKey::JoinGroup,
             versions::JOIN_GROUP,
@@ -220,6 +237,7 @@ impl Member {
                 assignment: Bytes::from_static(&[0; 10]),
             })
             .collect();
+
         let request = SyncGroupRequest {
             group_id: self.joined.group_id.clone(),
             generation_id: self.joined.generation_id,
@@ -229,6 +247,7 @@ impl Member {
             assignments,
             ..Default::default()
         };
+
         self.ask(
             ApiKey::SyncGroup,
             versions::SYNC_GROUP,
@@ -256,6 +275,7 @@ impl Member {
                     Some(ErrorCode::None) => {
                         self.joined.member_id = response.member_id;
                         self.joined.generation_id = response.generation_id;
+
                         // Only the leader receives the list of members.
                         let members: Vec<String> = response
                             .members
@@ -284,6 +304,7 @@ impl Member {
             }
             State::Stable { .. } => bail!("unexpected response"),
         }
+
         Ok(())
     }
 
@@ -302,6 +323,7 @@ impl Member {
             error if may_pass(error) => self.ask_join(),
             error => bail!("sync or heartbeat: {error}"),
         }
+
         Ok(())
     }
 }
@@ -331,6 +353,7 @@ pub(crate) fn generations(members: &[Joined]) -> BTreeMap<&str, Vec<i32>> {
             .or_default()
             .push(member.generation_id);
     }
+
     generations
 }
 

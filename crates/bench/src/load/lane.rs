@@ -48,6 +48,7 @@ impl<'a> Lane<'a> {
     ) -> Result<Self> {
         let link = Link::connect(target.clone(), exchange.head_bytes())?;
         poller.add(&link, token, Interest::Read)?;
+
         let waiting = VecDeque::new();
         let under_way = VecDeque::new();
         Ok(Self {
@@ -88,11 +89,13 @@ impl<'a> Lane<'a> {
                 Pace::Scheduled => self.waiting.front().copied(),
                 Pace::InFlight(_) => Some(*self.began.get_or_insert_with(Instant::now)),
             };
+
             if self.link.send(self.exchange.request())? {
                 self.exchange.sent();
                 self.under_way
                     .push_back(began.context("no request is due")?);
                 self.began = None;
+
                 if self.pace == Pace::Scheduled {
                     self.waiting.pop_front();
                 }
@@ -100,15 +103,18 @@ impl<'a> Lane<'a> {
                 blocked = true;
             }
         }
+
         let interest = if blocked {
             Interest::ReadAndWrite
         } else {
             Interest::Read
         };
+
         if interest != self.interest {
             self.interest = interest;
             poller.change(&self.link, self.token, interest)?;
         }
+
         Ok(())
     }
 

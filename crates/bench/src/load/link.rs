@@ -41,11 +41,13 @@ impl Link {
     pub(crate) fn connect(target: impl Into<Target>, head_bytes: Option<usize>) -> Result<Self> {
         let stream = Socket::connect(target.into())?;
         stream.tcp().set_nonblocking(true)?;
+
         let sink = if head_bytes.is_some() {
             vec![0; DISCARD_BYTES]
         } else {
             Vec::new()
         };
+
         Ok(Self {
             stream,
             sent: 0,
@@ -109,12 +111,14 @@ impl Link {
                 let free = &mut self.buffer[self.filled..];
                 (wanted, self.stream.read(free))
             };
+
             let count = match received {
                 Ok(0) => bail!("the broker has closed the connection"),
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error).context("receive a response"),
             };
+
             if self.discard > 0 {
                 self.discard -= count;
                 if self.discard == 0 {
@@ -125,6 +129,7 @@ impl Link {
                 self.filled += count;
                 self.deliver(&mut on_response)?;
             }
+
             // A short read means that the socket is empty. epoll reports data that arrives later.
             if count < wanted {
                 return Ok(());
@@ -142,19 +147,23 @@ impl Link {
                 length <= RESPONSE_BYTES_MAX,
                 "the response is too large: {length} bytes"
             );
+
             let end = start + 4 + length;
             if end <= self.filled {
                 on_response(&self.buffer[start + 4..end])?;
                 start = end;
                 continue;
             }
+
             if !self.heads_only && end - start > self.buffer.len() {
                 self.buffer.resize(end - start, 0);
             } else if self.heads_only && start == 0 && self.filled == self.buffer.len() {
                 self.discard = end - self.filled;
             }
+
             break;
         }
+
         self.buffer.copy_within(start..self.filled, 0);
         self.filled -= start;
         Ok(())
@@ -186,6 +195,7 @@ mod tests {
             }
             peer
         });
+
         let responses = collect(&mut link, count);
         drop(writer.join().unwrap());
         responses
@@ -194,6 +204,7 @@ mod tests {
     fn collect(link: &mut Link, count: usize) -> Vec<Vec<u8>> {
         let poller = Poller::new().unwrap();
         poller.add(&*link, 0, Interest::Read).unwrap();
+
         let mut events = Vec::new();
         let mut responses = Vec::new();
         while responses.len() < count {
@@ -204,6 +215,7 @@ mod tests {
             })
             .unwrap();
         }
+
         responses
     }
 
@@ -235,6 +247,7 @@ mod tests {
     fn rest_of_response_is_discarded_if_only_heads_are_kept() {
         let mut large = 3_000_000_i32.to_be_bytes().to_vec();
         large.resize(3_000_004, 7);
+
         let pieces = vec![large, response(10, 8), response(100, 9)];
         assert_eq!(
             received(Some(40), pieces, 3),
@@ -253,6 +266,7 @@ mod tests {
             &response(10, 8),
         ]
         .concat();
+
         let mut echoed = vec![0; frame.len()];
         let echo = std::thread::spawn(move || {
             let config = server_config(&tls.key_store).unwrap();
@@ -261,10 +275,12 @@ mod tests {
             peer.write_all(&echoed).and_then(|()| peer.flush()).unwrap();
             peer
         });
+
         let mut link = Link::connect(tls.target, Some(40)).unwrap();
         while !link.send(&frame).unwrap() {
             std::thread::yield_now();
         }
+
         assert_eq!(collect(&mut link, 2), [vec![7; 36], vec![8; 10]]);
         drop(echo.join().unwrap());
     }
@@ -277,6 +293,7 @@ mod tests {
         let frame: Vec<u8> = (0..20_000_000_u32)
             .map(|index| index.to_le_bytes()[0])
             .collect();
+
         let reader = std::thread::spawn(move || {
             let mut received = vec![0; 20_000_000];
             peer.read_exact(&mut received).unwrap();
@@ -284,11 +301,13 @@ mod tests {
         });
         let poller = Poller::new().unwrap();
         poller.add(&link, 0, Interest::ReadAndWrite).unwrap();
+
         let mut events = Vec::new();
         while !link.send(&frame).unwrap() {
             assert!(link.is_sending());
             poller.wait(&mut events, None).unwrap();
         }
+
         assert!(!link.is_sending());
         assert!(reader.join().unwrap() == frame);
     }

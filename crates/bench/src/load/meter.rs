@@ -88,6 +88,7 @@ impl Meter {
             }
             Phase::Counting if now >= self.phase_end || bytes >= self.window.bytes_max => {
                 self.phase = Phase::Cool;
+
                 let used = self.cpu_now()?.into_iter().zip(&self.cpu_used);
                 self.cpu_used = used
                     .map(|(now, before)| now.saturating_sub(*before))
@@ -98,6 +99,7 @@ impl Meter {
             Phase::Cool if now >= self.phase_end => self.phase = Phase::Over,
             _ => {}
         }
+
         Ok(self.phase)
     }
 
@@ -153,6 +155,7 @@ mod tests {
             cool: second,
             bytes_max,
         };
+
         let meter = Meter::new(window, vec![CpuClock::of(std::process::id()).unwrap()]);
         let start = meter.next_change() - second;
         (meter, start)

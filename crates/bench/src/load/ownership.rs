@@ -45,12 +45,14 @@ impl Ownership {
         now: Instant,
     ) -> Result<bool> {
         assigned.sort_unstable();
+
         for &index in self.members[member]
             .iter()
             .filter(|index| assigned.binary_search(index).is_err())
         {
             self.partitions[index] = Partition::Released { at: now };
         }
+
         for &index in &assigned {
             let partition = self
                 .partitions
@@ -64,6 +66,7 @@ impl Ownership {
                 Partition::New | Partition::Owned { .. } => {}
             }
         }
+
         Ok(std::mem::replace(&mut self.members[member], assigned) != self.members[member])
     }
 
@@ -100,9 +103,11 @@ mod tests {
         let second = Duration::from_secs(1);
         let mut ownership = first_of_two_has_all(now);
         assert!(!ownership.assign(0, vec![2, 1, 0], now).unwrap() && !ownership.is_balanced());
+
         ownership.assign(0, vec![0], now + second).unwrap();
         ownership.assign(1, vec![1], now + 2 * second).unwrap();
         assert!(!ownership.is_balanced(), "partition 2 has no owner");
+
         ownership.assign(1, vec![1, 2], now + 4 * second).unwrap();
         assert!(ownership.is_balanced());
         assert_eq!(ownership.take_gaps(), [second, 3 * second]);

@@ -78,6 +78,7 @@ impl Poller {
     /// If the system refuses.
     pub(crate) fn wait(&self, tokens: &mut Vec<usize>, timeout: Option<Duration>) -> Result<()> {
         tokens.clear();
+
         let timeout = timeout.map(|timeout| Timespec {
             tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
             tv_nsec: timeout.subsec_nanos().into(),
@@ -87,11 +88,13 @@ impl Poller {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error).context("epoll"),
         }
+
         tokens.extend(
             events
                 .iter()
                 .map(|event| usize::try_from(event.data.u64()).unwrap_or(usize::MAX)),
         );
+
         Ok(())
     }
 }

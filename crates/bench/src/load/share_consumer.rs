@@ -60,14 +60,17 @@ impl ShareConsumer {
                 Instant::now() < limit,
                 "no partition is assigned after {LIMIT:?}"
             );
+
             let response =
                 member.heartbeat((member.member_epoch == 0).then(|| vec![topic.to_owned()]))?;
             if may_pass(response.error_code) {
                 pause(RETRY_AFTER)?;
                 continue;
             }
+
             succeeded("heartbeat", response.error_code)?;
             member.member_epoch = response.member_epoch;
+
             match response
                 .assignment
                 .and_then(|assignment| assignment.topic_partitions.into_iter().next())
@@ -81,6 +84,7 @@ impl ShareConsumer {
                 )?,
             }
         }
+
         Ok(member)
     }
 
@@ -119,8 +123,10 @@ impl ShareConsumer {
         };
         let mut partitions = std::mem::take(&mut self.acquired);
         partitions.extend(named.iter().map(|index| (*index, Vec::new())));
+
         let response = self.share_fetch(partitions)?;
         self.session_epoch += 1;
+
         for partition in response
             .responses
             .into_iter()
@@ -128,16 +134,19 @@ impl ShareConsumer {
         {
             succeeded("fetch of a partition", partition.error_code)?;
             succeeded("acknowledgement", partition.acknowledge_error_code)?;
+
             for range in partition.acquired_records {
                 ensure!(
                     range.delivery_count == 1,
                     "offset {} is delivered again",
                     range.first_offset
                 );
+
                 let ranges = self.acquired.entry(partition.partition_index).or_default();
                 ranges.push((range.first_offset, range.last_offset));
             }
         }
+
         Ok(acknowledged)
     }
 
@@ -165,6 +174,7 @@ impl ShareConsumer {
             subscribed_topic_names,
             ..Default::default()
         };
+
         self.connection.call(
             ApiKey::ShareGroupHeartbeat,
             versions::SHARE_GROUP_HEARTBEAT,
@@ -190,6 +200,7 @@ impl ShareConsumer {
             topic_id: self.assignment.topic_id,
             partitions: partitions.into_iter().map(partition).collect(),
         };
+
         let request = ShareFetchRequest {
             group_id: Some(self.group_id.clone()),
             member_id: Some(self.member_id.clone()),
@@ -206,10 +217,12 @@ impl ShareConsumer {
             },
             ..Default::default()
         };
+
         let response: ShareFetchResponse =
             self.connection
                 .call(ApiKey::ShareFetch, versions::SHARE_FETCH, &request)?;
         succeeded("fetch", response.error_code)?;
+
         Ok(response)
     }
 }

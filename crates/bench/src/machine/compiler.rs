@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 pub(crate) fn compiler_cpu(pid: u32) -> Result<Duration> {
     let threads =
         std::fs::read_dir(format!("/proc/{pid}/task")).context("the measured process has ended")?;
+
     // A thread may end while the others are read.
     let stats = threads
         .flatten()
@@ -27,6 +28,7 @@ fn compiler_cpu_in(stat: &str) -> Option<Duration> {
         .take(2)
         .map(|field| field.parse::<u64>().ok())
         .sum();
+
     Some(Duration::from_millis(10 * ticks?))
 }
 

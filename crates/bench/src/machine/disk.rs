@@ -20,6 +20,7 @@ pub(crate) fn sync_latencies(folder: &Path, length: Duration) -> Result<Latencie
     let path = folder.join("syncing");
     let file = File::create(&path)?;
     std::fs::remove_file(&path)?;
+
     let mut latencies = Latencies::default();
     let end = Instant::now() + length;
     while Instant::now() < end || latencies.count() < LEAST_SYNCS {
@@ -28,5 +29,6 @@ pub(crate) fn sync_latencies(folder: &Path, length: Duration) -> Result<Latencie
         file.sync_data()?;
         latencies.record(began.elapsed());
     }
+
     Ok(latencies)
 }

@@ -44,10 +44,12 @@ impl Facts {
                 .find(|line| line.starts_with(name))
                 .unwrap_or_default()
                 .to_owned();
+
             line.split_once(':')
                 .map(|(_, value)| value.trim().to_owned())
                 .unwrap_or_default()
         };
+
         Self {
             processor: field(&text("/proc/cpuinfo"), "model name"),
             cpus: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
@@ -95,6 +97,7 @@ fn first_line(command: &mut Command, wanted: impl Fn(&str) -> bool) -> Option<St
         .ok()
         .filter(|output| output.status.success())?;
     let text = [output.stdout, output.stderr].concat();
+
     String::from_utf8_lossy(&text)
         .lines()
         .find(|line| wanted(line))

@@ -15,11 +15,13 @@ pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     cp.args(["--archive", "--no-target-directory", "--reflink=never"])
         .arg(from)
         .arg(to);
+
     let output = cp.output().context("start cp")?;
     ensure!(
         output.status.success(),
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     Ok(())
 }

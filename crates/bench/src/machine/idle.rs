@@ -20,6 +20,7 @@ pub(crate) fn wait_until_idle(limit: Duration) -> Result<f64> {
     loop {
         let before = Ticks::now()?;
         pause(MOMENT)?;
+
         let share = Ticks::now()?.idle_share_since(before);
         if share >= IDLE_SHARE || Instant::now() > end {
             return Ok(share);
@@ -46,6 +47,7 @@ impl Ticks {
             .split_whitespace()
             .map_while(|number| number.parse().ok())
             .collect();
+
         // user nice system idle iowait irq softirq steal. The fields after these are already included in user and nice.
         Some(Self {
             idle: numbers.get(3)? + numbers.get(4)?,
@@ -77,6 +79,7 @@ mod tests {
                 all: 1000
             }
         );
+
         let after = Ticks::parse("cpu  105 0 55 880 60 0 0 0 9 9\n").unwrap();
         assert!((after.idle_share_since(before) - 0.9).abs() < 1e-9);
         assert_eq!(Ticks::parse("intr 1"), None);

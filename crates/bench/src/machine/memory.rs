@@ -42,6 +42,7 @@ impl PageCache {
                 return Ok(Self::Full(filler));
             }
         }
+
         Ok(Self::Recycled(folder.to_owned()))
     }
 
@@ -75,6 +76,7 @@ pub(super) fn meminfo_bytes(name: &str) -> Result<u64> {
             .strip_prefix(':')?
             .strip_suffix(" kB")
     });
+
     Ok(value
         .with_context(|| format!("/proc/meminfo has no {name}"))?
         .trim()
@@ -95,6 +97,7 @@ fn fill(mut filler: &File) -> Result<()> {
             .read_exact(&mut piece)
             .context("fill the page cache")?;
     }
+
     Ok(())
 }
 

@@ -24,7 +24,9 @@ pub(crate) fn isolate() -> Result<String> {
             congestion_control()
         ));
     }
+
     bring_loopback_up().context("bring up loopback in the new network namespace")?;
+
     let refused = fs::write(CONGESTION_CONTROL, WANTED).err();
     let refused = refused.map_or_else(String::new, |error| format!(" ({WANTED}: {error})"));
     Ok(format!(
@@ -55,14 +57,18 @@ fn bring_loopback_up() -> Result<()> {
         SendFlags::empty(),
         &SocketAddrNetlink::new(0, 0),
     )?;
+
     let mut answer = [0; 256];
     let (_, size) = recv(&netlink, &mut answer[..], RecvFlags::empty())?;
+
     // The answer is an error message: a 16-byte header followed by 0 or a negative errno.
     anyhow::ensure!(size >= 20, "the netlink response is truncated");
+
     let code = i32::from_ne_bytes(answer[16..20].try_into()?);
     if code != 0 {
         return Err(std::io::Error::from_raw_os_error(-code).into());
     }
+
     Ok(())
 }
 
@@ -71,10 +77,12 @@ fn set_link_up(index: u32) -> Vec<u8> {
     const RTM_NEWLINK: u16 = 16;
     const NLM_F_REQUEST_AND_ACK: u16 = 1 | 4;
     const IFF_UP: u32 = 1;
+
     let mut message = Vec::with_capacity(32);
     message.extend(32_u32.to_ne_bytes());
     message.extend(RTM_NEWLINK.to_ne_bytes());
     message.extend(NLM_F_REQUEST_AND_ACK.to_ne_bytes());
+
     // Sequence number and sender. They are followed by family and padding, type, index, flags, and the mask of flags to
     // change.
     message.extend([0; 8]);
@@ -82,6 +90,7 @@ fn set_link_up(index: u32) -> Vec<u8> {
     message.extend(index.to_ne_bytes());
     message.extend(IFF_UP.to_ne_bytes());
     message.extend(IFF_UP.to_ne_bytes());
+
     message
 }
 

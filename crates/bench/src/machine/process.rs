@@ -60,6 +60,7 @@ mod tests {
         while clock.now().unwrap() == before {
             sum = std::hint::black_box(sum + 1);
         }
+
         assert!(clock.now().unwrap() > before);
         assert!(resident_bytes(std::process::id()).unwrap() > 100_000.0);
     }

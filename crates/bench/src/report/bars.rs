@@ -34,6 +34,7 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
     };
     let all = || stable().flat_map(|ratio| [ratio.low, ratio.high]);
     let low = all().fold(1.0_f64, f64::min).max(0.001) * 0.9;
+
     let high = all().fold(1.0_f64, f64::max) * 1.1;
     let scale = LogScale::new(low, high, LABELS, WIDTH - FIGURES);
     let end = height - BOTTOM;
@@ -42,10 +43,12 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
         svg.line((x, TOP - 8.0), (x, end), GRID, 1.0);
         svg.text((x, TOP - 12.0), Anchor::Middle, &format!("{tick}x"));
     }
+
     let one = scale.place(1.0);
     for (index, bar) in bars.iter().enumerate() {
         let y = TOP + STEP * index as f64;
         svg.text((LABELS - 8.0, y + 13.0), Anchor::End, &bar.label);
+
         if let Some(value) = bar.ratio.claim() {
             let x = scale.place(value);
             svg.rectangle(one.min(x), y + 2.0, (x - one).abs().max(1.0), 14.0, BAR);
@@ -56,12 +59,14 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
                 2.0,
             );
         }
+
         svg.text(
             (WIDTH - 12.0, y + 13.0),
             Anchor::End,
             &ratio(Some(bar.ratio)),
         );
     }
+
     svg.line((one, TOP - 8.0), (one, end), SPREAD, 1.0);
     svg.legend(&[("spread".to_owned(), SPREAD)]);
     svg.finish()

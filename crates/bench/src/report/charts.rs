@@ -64,6 +64,7 @@ pub(super) fn charts(results: &Results) -> Vec<Chart> {
             ));
         }
     }
+
     let title =
         "Dohle's cost relative to the floor, in the metric beside each bar (lower is better)";
     let found = bars_of(results, |judged, metric| judged.over_floor(metric));
@@ -74,12 +75,14 @@ pub(super) fn charts(results: &Results) -> Vec<Chart> {
             bars(title, &found),
         ));
     }
+
     charts.extend(
         results
             .cases
             .iter()
             .filter_map(|case| distribution(results, case)),
     );
+
     charts.extend(results.cases.iter().flat_map(|case| curves(results, case)));
     charts
 }
@@ -94,6 +97,7 @@ fn bars_of(results: &Results, ratio: impl Fn(&Judged<'_>, &Metric) -> Option<Fin
             ratio: ratio(&Judged::new(results, case), metric)?,
         })
     };
+
     results.cases.iter().filter_map(bar).collect()
 }
 
@@ -111,6 +115,7 @@ fn distribution(results: &Results, case: &CaseResult) -> Option<Chart> {
                 by_place.entry(place).or_default().push(*point);
             }
         }
+
         let points: Vec<(f64, f64)> = by_place
             .values()
             .filter(|points| points[0].percentile < 100.0)
@@ -119,6 +124,7 @@ fn distribution(results: &Results, case: &CaseResult) -> Option<Chart> {
                 Some((one_in(points[0].percentile), micros / 1000.0))
             })
             .collect();
+
         if !points.is_empty() {
             drawn.push(Line {
                 name: server.name.clone(),
@@ -127,6 +133,7 @@ fn distribution(results: &Results, case: &CaseResult) -> Option<Chart> {
             });
         }
     }
+
     let ticks: Ticks = [0.0, 50.0, 90.0, 99.0, 99.9, 99.99]
         .map(|percentile| (one_in(percentile), format!("{percentile} %")))
         .into();
@@ -155,6 +162,7 @@ fn curves(results: &Results, case: &CaseResult) -> Vec<Chart> {
                 .push((number.max(1.0), metric));
         }
     }
+
     let mut charts = Vec::new();
     for (name, points) in by_name {
         let mut drawn = Vec::new();
@@ -165,7 +173,9 @@ fn curves(results: &Results, case: &CaseResult) -> Vec<Chart> {
                     Some((*number, case.figures(metric, &server.name)?.median))
                 })
                 .collect();
+
             placed.sort_by(|one, other| one.0.total_cmp(&other.0));
+
             if !placed.is_empty() {
                 drawn.push(Line {
                     name: server.name.clone(),
@@ -174,9 +184,11 @@ fn curves(results: &Results, case: &CaseResult) -> Vec<Chart> {
                 });
             }
         }
+
         if drawn.is_empty() {
             continue;
         }
+
         let label = case.spec.metric(name).map_or(name, |metric| &metric.label);
         let unit = points.first().map_or("", |(_, metric)| &metric.unit);
         let counted = if case.spec.name.starts_with("partitions") {
@@ -184,6 +196,7 @@ fn curves(results: &Results, case: &CaseResult) -> Vec<Chart> {
         } else {
             "idle connections"
         };
+
         let ticks = [1.0, 10.0, 100.0, 1000.0, 10_000.0]
             .map(|number: f64| (number, number.to_string()))
             .into();
@@ -195,11 +208,13 @@ fn curves(results: &Results, case: &CaseResult) -> Vec<Chart> {
             lines(&title, (counted, unit), &ticks, &drawn),
         ));
     }
+
     charts
 }
 
 fn color(role: Role, index: usize) -> &'static str {
     const PEERS: [&str; 3] = ["#4e6fae", "#9a6fb0", "#b08a2e"];
+
     match role {
         Role::Floor => "#8a8f98",
         Role::Ours => "#1a7f5a",
@@ -225,6 +240,7 @@ mod tests {
     fn charts_cover_the_available_measurements() {
         let mut results = results(&[(1.0, 2.0, 12.0)]);
         assert_eq!(names(&results), ["vs-kafka.svg", "vs-floor.svg"]);
+
         let sample = results.cases[0].rounds[0].samples.get_mut("dohle").unwrap();
         sample.latencies = vec![
             CurvePoint {
@@ -240,10 +256,12 @@ mod tests {
                 micros: 9000.0,
             },
         ];
+
         assert_eq!(
             names(&results),
             ["vs-kafka.svg", "vs-floor.svg", "case.svg"]
         );
+
         let spec = &mut results.cases[0].spec;
         let mut point = spec.metrics[0].clone();
         point.name = "cpu@10".into();
@@ -253,6 +271,7 @@ mod tests {
             3,
             "there are no measurements for the curve"
         );
+
         let sample = results.cases[0].rounds[0].samples.get_mut("dohle").unwrap();
         *sample = Sample::default().with("cpu", 2.0).with("cpu@10", 3.0);
         assert_eq!(

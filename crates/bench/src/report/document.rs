@@ -39,15 +39,18 @@ pub(super) fn details(results: &Results, charts: &[Named]) -> String {
         &shortfalls::behind(results),
         "No other broker is ahead in any metric.",
     );
+
     page += &list(
         "Gaps in the measurement",
         &shortfalls::doubts(results),
         "There are none.",
     );
     page += "## Charts\n\nThe section of each case names its machine and its build.\n\n";
+
     for chart in charts {
         let _ = write!(page, "![{}]({})\n\n", chart.title, chart.file);
     }
+
     page += &rows(results);
     page += &conditions(results);
     page += METHOD;
@@ -62,11 +65,13 @@ fn overview(results: &Results) -> String {
         1 => format!("- The measurement has [one gap]({page}#gaps-in-the-measurement).\n"),
         count => format!("- The measurement has [{count} gaps]({page}#gaps-in-the-measurement).\n"),
     };
+
     let stable = match shortfalls::stably_behind(results) {
         0 if shortfalls::behind(results).is_empty() => String::new(),
         0 => ", but only with figures that are unstable".to_owned(),
         count => format!(", and in {count} of them with stable figures"),
     };
+
     format!(
         "\n`make bench` repeats the measurement, with a live Apache Kafka.\n\n\
          - In {} of the {} cases, [Kafka is ahead]({page}#where-kafka-is-ahead) in some metric by more than 2 %{stable}.\n\
@@ -106,32 +111,38 @@ fn rows(results: &Results) -> String {
             "### Row {}: {}\n\n{}.\n\n",
             spec.row, spec.name, spec.about
         );
+
         let names: Vec<&str> = results
             .servers
             .iter()
             .map(|server| server.name.as_str())
             .collect();
+
         let others: Vec<&str> = results
             .servers
             .iter()
             .filter(|server| matches!(server.role, Role::Kafka | Role::Peer))
             .map(|server| server.name.as_str())
             .collect();
+
         let vs: String = others
             .iter()
             .map(|name| format!(" improvement over {name} |"))
             .collect();
         let rule = " --- |".repeat(2 + names.len() + others.len());
         let _ = writeln!(text, "| | {} | vs floor |{vs}\n|{rule}", names.join(" | "));
+
         for metric in &spec.metrics {
             text += &figure(results, case, metric, &names, &others);
         }
+
         let _ = write!(
             text,
             "\n{}; {}.",
             rounds(results, case),
             results.setup(case)
         );
+
         for (server, warm_up) in &case.warm_ups {
             let passes = warm_up.costs.len();
             let seconds = warm_up.seconds;
@@ -145,11 +156,14 @@ fn rows(results: &Results) -> String {
                 " Warming of {server}: {outcome} after pass {passes} ({seconds:.0} s before the rounds)."
             );
         }
+
         if let Some(measured) = &case.measured {
             let _ = write!(text, " Measured in a run of its own: {measured}.");
         }
+
         text += "\n\n";
     }
+
     text
 }
 
@@ -165,16 +179,19 @@ fn figure(
         .iter()
         .map(|name| figures::with_spread(case.figures(metric, name)))
         .collect();
+
     let unit = if metric.unit.is_empty() {
         String::new()
     } else {
         format!(", {}", metric.unit)
     };
+
     let floor = figures::ratio(judged.over_floor(metric));
     let vs: String = others
         .iter()
         .map(|name| format!(" {} |", figures::ratio(judged.times_better(metric, name))))
         .collect();
+
     format!(
         "| {}{unit} | {} | {floor} |{vs}\n",
         metric.label,
@@ -188,6 +205,7 @@ fn conditions(results: &Results) -> String {
     for case in &results.cases {
         runs.entry(case.measured.as_deref()).or_default().push(case);
     }
+
     let mut text = "## The machines\n\n".to_owned();
     for (measured, cases) in &runs {
         let _ = if let Some(when) = measured {
@@ -199,6 +217,7 @@ fn conditions(results: &Results) -> String {
             } else {
                 "all cases"
             };
+
             let end = if results.finished {
                 ""
             } else {
@@ -206,12 +225,16 @@ fn conditions(results: &Results) -> String {
             };
             writeln!(text, "- {}{end}: {which}.", results.when())
         };
+
         text += &machine(results.machine_of(cases[0]));
     }
+
     text += "\nThe servers:\n\n";
+
     for server in &results.servers {
         let _ = writeln!(text, "- {}: `{}`", server.name, server.description);
     }
+
     text + "\n"
 }
 
@@ -222,16 +245,19 @@ fn machine(machine: &Facts) -> String {
         network,
         ..
     } = machine;
+
     let gibibytes = machine.memory_bytes as f64 / (1_u64 << 30) as f64;
     let cache = if machine.has_full_page_cache {
         "full"
     } else {
         "not full; free pages were recycled"
     };
+
     let java = machine
         .java
         .as_ref()
         .map_or_else(String::new, |java| format!("  - Java: {java}\n"));
+
     format!(
         "  - {}, {gibibytes:.0} GiB\n  - Linux {kernel}, {file_system}\n  - network: {network}\n  - page cache: {cache}\n{java}",
         machine.short_name()
@@ -243,6 +269,7 @@ fn parts() -> String {
     for (part, row) in Part::all_rows() {
         rows.entry(part).or_default().push(row.to_string());
     }
+
     let lines: String = rows
         .iter()
         .map(|(part, rows)| format!("| `{}` | {} |\n", part.name(), rows.join(", ")))
@@ -302,6 +329,7 @@ mod tests {
             details(&results, &[])
                 .contains("- Row 1, case: it had fewer than the five rounds that its ratios need.")
         };
+
         assert_eq!(
             [is_gap(3, true), is_gap(5, true), is_gap(1, false)],
             [true, false, false]
@@ -319,6 +347,7 @@ mod tests {
         });
         case.add_once("dohle", &Sample::default().with("create", 2.0));
         case.add_once("kafka", &Sample::default().with("create", 8.0));
+
         let page = details(&results, &[]);
         assert!(
             page.contains("| creation, us | - | 2.00 | 8.00 | - | - |"),

@@ -18,6 +18,7 @@ pub(super) fn round_number(value: f64) -> String {
     if value < 0.0 {
         return format!("-{}", round_number(-value));
     }
+
     let step = if value == 0.0 {
         1.0
     } else {
@@ -31,6 +32,7 @@ pub(super) fn round_number(value: f64) -> String {
         .skip(2)
         .step_by(3)
         .for_each(|place| text.insert(place, ','));
+
     text
 }
 
@@ -39,6 +41,7 @@ pub(super) fn median(summary: Option<Summary>) -> String {
     let Some(summary) = summary else {
         return "-".to_owned();
     };
+
     format!(
         "{}{}",
         number(summary.median),
@@ -66,6 +69,7 @@ pub(super) fn ratio(finding: Option<Finding>) -> String {
     let Some(finding) = finding else {
         return "-".to_owned();
     };
+
     finding.claim().map_or_else(
         || reason_for_no_claim(finding).to_owned(),
         |value| format!("{}x", number(value)),
@@ -114,12 +118,14 @@ fn smallest_ratio(
     } else {
         (1.0 / high, "worse")
     };
+
     // Rounded down, because it is a lower bound.
     let (times, decimals) = if times < 10.0 {
         ((times * 10.0).floor() / 10.0, 1)
     } else {
         (times.floor(), 0)
     };
+
     if has_bounds && times > PAR {
         format!("at least {times:.decimals$}x {word}")
     } else {
@@ -152,6 +158,7 @@ fn unit(spec: &Spec, goal: &Goal) -> Option<String> {
 /// Describes a goal.
 pub(super) fn goal(spec: &Spec, goal: &Goal) -> String {
     let unit = unit(spec, goal).unwrap_or_default();
+
     match goal.wanted {
         Wanted::TimesKafka(times) => format!("{times}x better than Kafka"),
         Wanted::TimesKafkaOrFloor(times, within) => {
@@ -172,6 +179,7 @@ pub(super) fn verdict(spec: &Spec, goal: &Goal, verdict: Verdict) -> (&'static s
             unit(spec, goal).as_deref().unwrap_or("x")
         )
     };
+
     match verdict {
         Verdict::Met(value) => ("met", found(value)),
         Verdict::MetAtFloor {
@@ -209,6 +217,7 @@ mod tests {
             (1234.5, "1235"),
             (-2.0, "-2.00"),
         ];
+
         for (value, expected) in cases {
             assert_eq!(number(value), expected);
         }
@@ -227,6 +236,7 @@ mod tests {
             1_260_000.0,
             -5432.0,
         ];
+
         let expected = [
             "0",
             "0.058",
@@ -238,6 +248,7 @@ mod tests {
             "1,300,000",
             "-5,400",
         ];
+
         assert_eq!(values.map(round_number), expected);
     }
 
@@ -249,6 +260,7 @@ mod tests {
             with_spread(Summary::of([1.0, 2.0, 3.0])),
             "2.00~ (1.00 to 3.00)"
         );
+
         let unstable = Finding {
             value: 2.0,
             low: 1.0,
@@ -257,6 +269,7 @@ mod tests {
             has_bounds: true,
             is_saturated: false,
         };
+
         assert_eq!(ratio(Some(unstable)), "unstable");
         assert_eq!(
             ratio(Some(Finding {

@@ -36,26 +36,31 @@ pub(super) fn lines(title: &str, axes: (&str, &str), ticks: &Ticks, lines: &[Lin
             values().fold(0.0, f64::max),
         )
     };
+
     let (left, right) = range(|point| point.0);
     let (low, high) = range(|point| point.1);
     let across = LogScale::new(left, right, LEFT, WIDTH - RIGHT);
+
     let up = LogScale::new(low * 0.8, high * 1.2, HEIGHT - BOTTOM, TOP);
     for tick in up.ticks() {
         let y = up.place(tick);
         svg.line((LEFT, y), (WIDTH - RIGHT, y), GRID, 1.0);
         svg.text((LEFT - 8.0, y + 4.0), Anchor::End, &number(tick));
     }
+
     for (value, label) in ticks {
         let x = across.place(*value);
         svg.line((x, TOP), (x, HEIGHT - BOTTOM), GRID, 1.0);
         svg.text((x, HEIGHT - BOTTOM + 18.0), Anchor::Middle, label);
     }
+
     svg.text(
         ((LEFT + WIDTH - RIGHT) / 2.0, HEIGHT - BOTTOM + 38.0),
         Anchor::Middle,
         axes.0,
     );
     svg.text((LEFT, TOP - 8.0), Anchor::End, axes.1);
+
     for line in lines {
         let placed: Vec<(f64, f64)> = line
             .points
@@ -64,10 +69,12 @@ pub(super) fn lines(title: &str, axes: (&str, &str), ticks: &Ticks, lines: &[Lin
             .collect();
         svg.polyline(&placed, line.color);
     }
+
     let legend: Vec<(String, &str)> = lines
         .iter()
         .map(|line| (line.name.clone(), line.color))
         .collect();
     svg.legend(&legend);
+
     svg.finish()
 }

@@ -17,6 +17,7 @@ pub(super) fn behind(results: &Results) -> Vec<String> {
                 Some(times) => format!("{label} ({}x)", number(1.0 / times)),
                 None => format!("{label} ({})", figures::reason_for_no_claim(*times)),
             });
+
         format!(
             "{}: {} is ahead in {}.",
             title(lead.case),
@@ -24,6 +25,7 @@ pub(super) fn behind(results: &Results) -> Vec<String> {
             metrics.collect::<Vec<_>>().join("; ")
         )
     };
+
     leads(results).into_iter().map(line).collect()
 }
 
@@ -58,6 +60,7 @@ fn leads(results: &Results) -> Vec<Lead<'_>> {
                     times.filter(|times| figures::is_behind(*times))?,
                 ))
             });
+
             leads.push(Lead {
                 case,
                 server: &server.name,
@@ -65,6 +68,7 @@ fn leads(results: &Results) -> Vec<Lead<'_>> {
             });
         }
     }
+
     leads.retain(|lead| !lead.metrics.is_empty());
     leads
 }
@@ -76,12 +80,14 @@ pub(super) fn doubts(results: &Results) -> Vec<String> {
     for case in &results.cases {
         let failed = |(server, failure)| format!("{}: {server} failed: {failure}", title(case));
         lines.extend(case.failures.iter().map(failed));
+
         for (server, _) in case.warm_ups.iter().filter(|(_, warm_up)| !warm_up.steady) {
             lines.push(format!(
                 "{}: warming ended before the cost of {server} was seen to be steady.",
                 title(case)
             ));
         }
+
         let measured = results
             .servers
             .iter()
@@ -94,18 +100,21 @@ pub(super) fn doubts(results: &Results) -> Vec<String> {
             }
             Need::Required | Need::Wanted | Need::None => continue,
         };
+
         lines.push(format!(
             "{}: {gap}. `--rows {}` repeats it.",
             title(case),
             case.spec.name
         ));
     }
+
     lines.extend(
         results
             .left_out
             .iter()
             .map(|left_out| format!("Row {}: {}.", left_out.row, left_out.reason)),
     );
+
     lines
 }
 

@@ -46,6 +46,7 @@ pub(super) fn into_readme(readme: &str, results: &Results) -> Result<String> {
     let (_, after) = rest
         .split_once(END)
         .with_context(|| format!("there is no line {END} after {BEGIN}"))?;
+
     Ok(format!(
         "{before}{BEGIN}\n\n{}\n{END}{after}",
         table(results, &HEADLINES)
@@ -68,6 +69,7 @@ fn table(results: &Results, lines: &[Headline]) -> String {
         let Some(metric) = case.spec.metric(line.metric) else {
             continue;
         };
+
         let setup = results.setup(case);
         let index = setups
             .iter()
@@ -76,6 +78,7 @@ fn table(results: &Results, lines: &[Headline]) -> String {
                 setups.push(setup);
                 setups.len() - 1
             });
+
         let cell = |role| {
             figure(
                 results
@@ -84,15 +87,18 @@ fn table(results: &Results, lines: &[Headline]) -> String {
                 metric,
             )
         };
+
         let times = Judged::new(results, case).times_kafka(metric);
         has_saturated |= times.is_some_and(|times| times.is_saturated);
         has_cold |= !is_warm(case);
+
         // A label in lower case continues the line above it.
         let indent = if line.label.starts_with(char::is_lowercase) {
             "&emsp;"
         } else {
             ""
         };
+
         let ours = cell(Role::Ours);
         let kafka = cell(Role::Kafka);
         let mark = if is_warm(case) { "" } else { " †" };
@@ -104,20 +110,27 @@ fn table(results: &Results, lines: &[Headline]) -> String {
             "| {indent}{label} | {ours} | {kafka}{mark} | {comparison} | {setup} |"
         );
     }
+
     let _ = writeln!(text, "\n{LOADS}");
+
     if has_saturated {
         text += "Where either broker saturates the machine, latencies are not compared, and the machine caps its CPU.\n";
     }
+
     if has_cold {
         text += "† Kafka's cost was not yet steady.\n";
     }
+
     if results.scale < 1.0 {
         text += "**This was not a full run, so its figures mean little.**\n";
     }
+
     text += "All brokers and clients share one machine:\n\n";
+
     for (number, setup) in (1..).zip(setups) {
         let _ = writeln!(text, "{number}. {setup}.");
     }
+
     text
 }
 
@@ -156,6 +169,7 @@ mod tests {
         case.spec.name = name.into();
         case.spec.metrics[0].name = metric.into();
         case.spec.metrics[0].unit = "ms".into();
+
         for sample in case
             .rounds
             .iter_mut()
@@ -163,6 +177,7 @@ mod tests {
         {
             *sample = sample.clone().with(metric, sample.metrics["cpu"]);
         }
+
         results
     }
 
@@ -200,6 +215,7 @@ mod tests {
         results.cases[0]
             .warm_ups
             .insert("kafka".to_owned(), WarmUp::default());
+
         let text = page(&results);
         assert!(
             text.contains("9.0 ms † | unstable: no claim") && text.contains("not yet steady"),
@@ -216,6 +232,7 @@ mod tests {
         ] {
             let mut results = measured("cluster-10k", "p99_ms", [3.0; 5]);
             results.cases[0].spec.metrics.push(machine_idle());
+
             for (server, sample) in results.cases[0]
                 .rounds
                 .iter_mut()
@@ -226,6 +243,7 @@ mod tests {
                     if server == "kafka" { kafka } else { ours },
                 );
             }
+
             let text = page(&results);
             assert!(
                 text.contains(&format!("| 3.0 ms | 9.0 ms | {expected} |")),
@@ -248,6 +266,7 @@ mod tests {
         later.machine.cpus = 4;
         later.build = Build::Quick;
         all.add_of_any_setup(later).unwrap();
+
         let text = page(&all);
         for expected in [
             "p99 | 3.0 ms | 9.0 ms | 3.0x better | 1 |",

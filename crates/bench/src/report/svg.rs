@@ -27,10 +27,12 @@ impl Svg {
             body: String::new(),
         };
         svg.rectangle(0.0, 0.0, width, height, "#ffffff");
+
         svg.push(&format!(
             r##"<text x="16" y="26" font-size="15" font-weight="600" fill="#1c1e21">{}</text>"##,
             escaped(title)
         ));
+
         svg
     }
 
@@ -57,6 +59,7 @@ impl Svg {
         self.push(&format!(
             r#"<polyline points="{list}" fill="none" stroke="{color}" stroke-width="2"/>"#
         ));
+
         for (x, y) in points {
             self.push(&format!(
                 r#"<circle cx="{x:.1}" cy="{y:.1}" r="2.5" fill="{color}"/>"#
@@ -142,10 +145,12 @@ impl LogScale {
         } else {
             &[1.0, 2.0, 5.0]
         };
+
         let first = self.low.log10().floor() as i32;
         let last = self.high.log10().ceil() as i32;
         let all = (first..=last)
             .flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)));
+
         all.filter(|tick| (self.low * 0.999..=self.high * 1.001).contains(tick))
             .collect()
     }

@@ -19,23 +19,28 @@ pub(super) fn table(results: &Results) -> String {
             lines.push(line(results, case, metric));
         }
     }
+
     let mut text = aligned(&lines);
     text += "~ unstable: the spread is more than a fifth of the median\n\n";
     text += &aligned(&goals(results));
+
     for left_out in &results.left_out {
         text += &format!("not measured: row {}, {}\n", left_out.row, left_out.reason);
     }
+
     for case in &results.cases {
         for (server, failure) in &case.failures {
             text += &format!("FAILED: {server} in {}: {failure}\n", case.spec.name);
         }
     }
+
     if results.scale < 1.0 {
         text += &format!(
             "reduced scale ({} of the full length): the figures mean little\n",
             results.scale
         );
     }
+
     text
 }
 
@@ -66,6 +71,7 @@ fn line(results: &Results, case: &CaseResult, metric: &Metric) -> Vec<String> {
             .iter()
             .map(|server| figures::median(case.figures(metric, &server.name))),
     );
+
     cells.push(figures::ratio(judged.over_floor(metric)));
     cells.extend(others(results).map(|name| figures::ratio(judged.times_better(metric, name))));
     cells.push(case.rounds.len().to_string());
@@ -92,6 +98,7 @@ fn goals(results: &Results) -> Vec<Vec<String>> {
                 .metrics
                 .first()
                 .is_some_and(|metric| metric.name == goal.metric);
+
             if verdict == Verdict::NotMeasured
                 && first
                 && matches!(goal.wanted, crate::rows::spec::Wanted::TimesKafka(_))
@@ -102,6 +109,7 @@ fn goals(results: &Results) -> Vec<Vec<String>> {
                     figures::number(times)
                 );
             }
+
             let label = case
                 .spec
                 .metric(&goal.metric)
@@ -115,12 +123,14 @@ fn goals(results: &Results) -> Vec<Vec<String>> {
             ]);
         }
     }
+
     lines
 }
 
 /// Pads each column to the width of its widest cell.
 fn aligned(lines: &[Vec<String>]) -> String {
     let columns = lines.iter().map(Vec::len).max().unwrap_or(0);
+
     let width = |column: usize| {
         lines
             .iter()
@@ -129,6 +139,7 @@ fn aligned(lines: &[Vec<String>]) -> String {
             .max()
             .unwrap_or(0)
     };
+
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let shown = |line: &Vec<String>| {
         let cells = line
@@ -137,6 +148,7 @@ fn aligned(lines: &[Vec<String>]) -> String {
             .map(|(cell, width)| format!("{cell:width$}"));
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
     };
+
     lines.iter().map(shown).collect()
 }
 
@@ -156,6 +168,7 @@ mod tests {
         results.cases[0]
             .failures
             .insert("kafka".to_owned(), "it ended".to_owned());
+
         let text = table(&results);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
@@ -177,6 +190,7 @@ mod tests {
         let mut results = results(&[(1.0, 2.0, 12.0)]);
         results.servers.pop();
         results.cases[0].spec.recorded_kafka_over_floor = Some(9.0);
+
         let text = table(&results);
         assert!(
             text.contains("not measured  4.50x, based on the recorded ratio of Kafka to the floor"),

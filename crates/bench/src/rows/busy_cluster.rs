@@ -87,6 +87,7 @@ impl Load {
         } else {
             "without keys"
         };
+
         let rate = match self.rate {
             Rate::PerSecond(per_second) => format!("{per_second} records a second"),
             Rate::FullSpeed => "full speed".to_owned(),
@@ -96,6 +97,7 @@ impl Load {
              {consumers}; {more}",
             self.partitions
         );
+
         for metric in [
             cpu_cores(),
             machine_idle(),
@@ -105,6 +107,7 @@ impl Load {
                 metrics.push(metric);
             }
         }
+
         Spec {
             floor: false,
             rounds: LONG_ROUNDS,
@@ -128,8 +131,10 @@ impl Load {
             &topic,
             &Vec::from_iter(Cluster::SPREAD.into_iter().cycle().take(self.partitions)),
         )?;
+
         let sample = context.clients.java()?.with_traffic(|traffic| {
             traffic.open(context.running.address(), &topic, self.participants)?;
+
             let per_second = if let Rate::PerSecond(per_second) = self.rate {
                 per_second
             } else {
@@ -141,12 +146,15 @@ impl Load {
                 } else {
                     COLD_LEAD_IN_SECONDS
                 };
+
             context.prime_for((lead_in + records) * STORED_BYTES)?;
             traffic.send(lead_in, Rate::PerSecond(per_second))?;
             traffic.await_consumers()?;
+
             let sample = measure(traffic, &topic)?;
             traffic.close().map(|()| sample)
         })?;
+
         context.running.admin()?.delete_topic(&topic)?;
         pause(UNTIL_DELETION).map(|()| sample)
     }
@@ -165,12 +173,14 @@ impl Load {
         let began = Instant::now();
         let phase = traffic.send(records, self.rate)?;
         traffic.await_consumers()?;
+
         let costs = Costs {
             elapsed: began.elapsed(),
             idle_share: Ticks::now()?.idle_share_since(ticks),
             cpu: context.cpu_of_all()?.saturating_sub(cpu),
             compiler_cpu: cluster.compiler_cpu()?.saturating_sub(compiler),
         };
+
         Ok((phase, costs))
     }
 }
@@ -218,6 +228,7 @@ fn latency_sample(prefix: &str, planned: &[Duration], ends: &[Duration]) -> Samp
         .iter()
         .zip(ends)
         .for_each(|(planned, end)| latencies.record(end.saturating_sub(*planned)));
+
     let p99 = (latencies.count() >= P99_SAMPLES_MIN).then_some(("p99", 99.0));
     [("p50", 50.0), ("max", 100.0)].into_iter().chain(p99).fold(
         Sample::default(),

@@ -38,6 +38,7 @@ impl Case for Compaction {
             higher(MB_PER_CPU, "compacted per second of broker CPU", "MB/s"),
             lower("compaction_s", "time until the log is compacted", "s"),
         ];
+
         Spec {
             goals: vec![Goal {
                 metric: MB_PER_CPU.into(),
@@ -66,6 +67,7 @@ impl Case for Compaction {
             .running
             .admin()?
             .alter_config(ConfigOwner::Brokers, BACKOFF.0, BACKOFF.1)?;
+
         context.with_topic("compaction", 1, &configs, |topic| {
             let records = u64::try_from(SHAPE.records)?;
             let keys = context.count(KEYS, records) / records * records;
@@ -76,6 +78,7 @@ impl Case for Compaction {
                 .iter()
                 .map(|batch| requests::produce(topic, [0], &batch.bytes, 1))
                 .collect();
+
             let unique: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
             let bytes_max = context.count(BYTES, 8 * SEGMENT_BYTES);
             let mut producer = Produce::new(frames, &batches[0], 1);
@@ -85,6 +88,7 @@ impl Case for Compaction {
                 cool: Duration::ZERO,
                 bytes_max,
             };
+
             context
                 .plan(
                     window,
@@ -99,12 +103,14 @@ impl Case for Compaction {
 
             let folder = context.partition_folder(topic, 0)?;
             let before = bytes_in(&folder)?;
+
             // The active segment is not compacted, and the one before it may have been sealed in the meantime.
             let compacted = unique * 11 / 10 + 2 * SEGMENT_BYTES;
             ensure!(
                 before > compacted,
                 "the log is too small to be compacted: {before} bytes"
             );
+
             let cpu = context.running.cpu();
             let started = Instant::now();
             let cpu_before = cpu.now()?;
@@ -113,9 +119,11 @@ impl Case for Compaction {
                 "cleanup.policy",
                 "compact",
             )?;
+
             wait_for("the compaction", LIMIT, LOOK_EVERY, || {
                 Ok((bytes_in(&folder)? <= compacted).then_some(()))
             })?;
+
             let used = (cpu.now()? - cpu_before).as_secs_f64();
             Ok(Sample::default()
                 .with(MB_PER_CPU, before as f64 / 1e6 / used)

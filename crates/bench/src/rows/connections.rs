@@ -39,7 +39,9 @@ impl Case for Connections {
                 "KB",
             ),
         ];
+
         metrics.extend(percentiles());
+
         metrics.extend(IDLE.map(|count| {
             lower(
                 format!("{CPU}@{count}"),
@@ -47,11 +49,13 @@ impl Case for Connections {
                 "us",
             )
         }));
+
         let goal = |metric: &'static str, times| Goal {
             metric: metric.into(),
             wanted: Wanted::TimesKafka(times),
         };
         let about = "50 connections produce single records of 1 KiB, one request at a time; 5000 more are idle";
+
         Spec {
             goals: vec![goal(CPU, 5.0), goal("resident_mb", 10.0)],
             floor: false,
@@ -83,11 +87,13 @@ impl Case for Connections {
                     context.count(count, 1)
                 };
                 open_more(context.running.address(), count, &mut idle)?;
+
                 let outcome = context.run_closed(context.window(0.5), 1, &mut producers(topic)?)?;
                 let cpu = outcome.cpu_micros_per_request();
                 sample = sample.with(&format!("{CPU}@{count}"), cpu).with(CPU, cpu);
                 sample = with_percentiles(sample, &outcome.closed.latencies);
             }
+
             sample = sample.with("resident_mb", context.running.resident_bytes()? / 1e6);
             Ok(sample)
         })
@@ -101,6 +107,7 @@ fn producers(topic: &str) -> Result<Vec<Box<dyn Exchange>>> {
         let frame = requests::produce(topic, [i32::try_from(connection % 4)?], &batch.bytes, 1);
         exchanges.push(Box::new(Produce::new(vec![frame], &batch, 1)));
     }
+
     Ok(exchanges)
 }
 
@@ -112,5 +119,6 @@ fn open_more(address: SocketAddr, count: u64, idle: &mut Vec<Admin>) -> Result<(
         connection.api_versions()?;
         idle.push(connection);
     }
+
     Ok(())
 }

@@ -57,10 +57,13 @@ fn form(context: &Context<'_>, partitions: u64, holds_heartbeats: bool) -> Resul
             .await_coordinators(std::slice::from_ref(&group_id))?;
         usize::try_from(partitions)?
     };
+
     let mut group = ConsumerGroup::new(context.running.address(), group_id, TOPIC, partitions)?;
+
     if !holds_heartbeats {
         group.hurry();
     }
+
     group.join(group.connect(members(context))?)?;
     Ok(group)
 }
@@ -93,6 +96,7 @@ impl Case for Rebalance {
             ),
             lower(MOVES, "moves of partitions", ""),
         ];
+
         let goal = |metric: &'static str, limit| Goal {
             metric: metric.into(),
             wanted: Wanted::AtMost(limit),
@@ -109,9 +113,11 @@ impl Case for Rebalance {
             warming_seconds: 0.0,
             ..Spec::new(24, "consumer-rebalance", about, metrics)
         };
+
         if !self.holds_heartbeats {
             return spec;
         }
+
         Spec {
             name: "consumer-rebalance-held".into(),
             about: format!("as consumer-rebalance, but Dohle has `{HOLDING}`").into(),
@@ -135,12 +141,14 @@ impl Case for Rebalance {
         )?;
         let newcomers = group.connect(context.count(NEWCOMERS, 1))?;
         group.settle()?;
+
         let before = context.running.cpu().now()?;
         let began = Instant::now();
         let gaps = group.join(newcomers)?;
         let took = began.elapsed();
         let cpu = context.running.cpu().now()?.saturating_sub(before);
         group.leave()?;
+
         let milliseconds = |time: Duration| time.as_secs_f64() * 1e3;
         Ok(Sample::default()
             .with(MOVED, took.as_secs_f64())
@@ -170,10 +178,12 @@ impl Heartbeats {
         let mut groups = self.groups.borrow_mut();
         // No session may expire during a measurement. A group that fails here is formed again in its own server's turn.
         groups.retain(|_, group| group.renew_sessions().is_ok());
+
         if let Some(mut group) = groups.remove(&context.running.address()) {
             group.resume();
             return Ok(group);
         }
+
         let mut group = form(context, members(context), false)?;
         group.settle()?;
         Ok(group)
@@ -190,6 +200,7 @@ impl Case for Heartbeats {
             metric: metric.into(),
             wanted: Wanted::WithinFloor(1.3),
         };
+
         let about = "1000 stable members of a group (KIP-848) send a heartbeat every 5 s, where the broker's idle work counts, too; \
                      then 50 of them send heartbeats without pauses";
         Spec {
@@ -218,14 +229,17 @@ impl Case for Heartbeats {
                 check_throttle_then_error,
             )) as Box<dyn Exchange>
         };
+
         let mut heartbeats: Vec<_> = (0..BUSY_MEMBERS).map(repeat).collect();
         // This warms the code for the load that is measured next.
         context.run_closed(context.window(1.0), 1, &mut heartbeats)?;
+
         let busy = context.run_closed(context.window(0.6), 1, &mut heartbeats)?;
         ensure!(
             paced > 0 && busy.closed.requests > 0,
             "no heartbeats were answered"
         );
+
         self.groups
             .borrow_mut()
             .insert(context.running.address(), group);

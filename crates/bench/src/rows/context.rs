@@ -148,6 +148,7 @@ impl Context<'_> {
         self.running
             .admin()?
             .create_topic(&topic, partitions, configs)?;
+
         let outcome = measure(&topic)?;
         self.running.admin()?.delete_topic(&topic)?;
         Ok(outcome)
@@ -171,6 +172,7 @@ impl Context<'_> {
                 ending: Ending::Drained,
             })
             .collect();
+
         self.plan(window, closed, None).run()
     }
 
@@ -217,10 +219,12 @@ impl Context<'_> {
         if folder.exists() {
             std::fs::remove_dir_all(&folder)?;
         }
+
         std::fs::create_dir_all(&folder)?;
         self.launcher
             .format(&folder, self.own_address)
             .context("prepare the data folder")?;
+
         Ok(folder)
     }
 }

@@ -25,6 +25,7 @@ impl Case for Failover {
                      connection to another broker, librdkafka itself takes one or two seconds to look for one.) Kafka waits for its \
                      default broker.session.timeout.ms of 9 s, as Dohle does if a machine fails without closing its \
                      connections";
+
         Spec {
             floor: false,
             headline: true,
@@ -48,6 +49,7 @@ impl Case for Failover {
         let topic = format!("failover-{}", context.round);
         cluster.create_topic(&topic, &[REPLICAS, [3, 1, LEADER], [1, LEADER, 3]])?;
         cluster.await_in_sync(&topic)?;
+
         let bootstrap: Vec<String> = (1..=Cluster::SIZE)
             .map(|id| cluster.address(id).to_string())
             .collect();
@@ -55,16 +57,19 @@ impl Case for Failover {
             .clients
             .librdkafka()?
             .pause(&bootstrap.join(","), &topic, || cluster.kill(LEADER))?;
+
         let written = cluster.end_offset(&topic, &REPLICAS[1..])?;
         ensure!(
             written >= i64::try_from(report.records)?,
             "{written} of {} acknowledged records are left",
             report.records
         );
+
         cluster.restart(context.launcher, LEADER)?;
         cluster.await_ready()?;
         cluster.await_in_sync(&topic)?;
         context.running.admin()?.delete_topic(&topic)?;
+
         Ok(Sample::default().with(PAUSE, report.seconds))
     }
 }

@@ -66,6 +66,7 @@ fn fill(context: &Context<'_>, topic: &str, batch: &Batch, bytes: u64) -> Result
         in_flight: IN_FLIGHT,
         ending: Ending::Drained,
     }];
+
     // The window ends at its byte limit, not at this time.
     let length = std::time::Duration::from_secs(600);
     let window = Window {
@@ -83,12 +84,14 @@ fn fill(context: &Context<'_>, topic: &str, batch: &Batch, bytes: u64) -> Result
             None,
         )
         .run()?;
+
     let records = i64::try_from(outcome.closed.moved_in_all.records)?;
     let end = context.running.admin()?.end_offsets(topic, 1)?;
     ensure!(
         end == [records],
         "{records} records were acknowledged, but the log ends at {end:?}"
     );
+
     Ok(records)
 }
 
@@ -110,6 +113,7 @@ impl Hot {
         let records = i64::try_from(batch.records).unwrap_or(i64::MAX);
         let batches = end_offset / records;
         let consumers = i64::try_from(self.consumers).unwrap_or(1);
+
         // Spread the starting offsets evenly.
         (0..consumers)
             .map(|number| batches * number / consumers * records)
@@ -128,17 +132,20 @@ impl Case for Hot {
         ];
         metrics.extend(percentiles());
         metrics.push(memory());
+
         let about = format!(
             "reading from the page cache, {} KiB per fetch, {} consumer{}",
             self.max_bytes / 1024,
             self.consumers,
             if self.consumers > 1 { "s" } else { "" }
         );
+
         let goal = |wanted| Goal {
             metric: CPU_PER_GB.into(),
             wanted,
         };
         let plain = self.name == "fetch-hot";
+
         Spec {
             goals: vec![
                 goal(Wanted::TimesKafka(2.5)),
@@ -160,6 +167,7 @@ impl Case for Hot {
             // half a minute.
             let bytes = context.count(HOT_BYTES, 4 << 20);
             context.prime_for(bytes)?;
+
             let end_offset = fill(context, topic, &stored_batch(), bytes)?;
             let window = Window {
                 bytes_max: u64::MAX,
@@ -199,6 +207,7 @@ impl Case for Cold {
                 "ms",
             ),
         ];
+
         let about = "2000 requests/s of 1 KiB at a fixed rate, while a consumer reads a log that is not in memory";
         Spec {
             goals: vec![Goal {
@@ -219,16 +228,19 @@ impl Case for Cold {
             let bytes = context.count(COLD_BYTES, 8 << 20);
             context.prime_for(bytes)?;
             fill(context, cold, &batch, bytes)?;
+
             context.with_topic("fetch-cold-live", 1, &[], |live| {
                 // This comes first, because the machine is not quiet while it writes the log to the disk.
                 evict(&context.partition_folder(cold, 0)?)?;
                 wait_until_idle(context.seconds(SETTLING_SECONDS))?;
+
                 let quiet = producing(context, live, None, u64::MAX)?;
                 let limits = FetchLimits {
                     max_bytes: MIB,
                     max_wait_ms: 500,
                 };
                 let mut reader = Consume::new(cold, 0, limits, &batch, 0, AtEnd::Wait);
+
                 // The window ends when all cold data has been read.
                 let cold = producing(context, live, Some(&mut reader), bytes)?;
                 let quiet_latencies = &quiet.scheduled.latencies;
@@ -236,6 +248,7 @@ impl Case for Cold {
                 let over = |percentile| {
                     latencies.micros_at(percentile) / quiet_latencies.micros_at(percentile)
                 };
+
                 Ok(Sample::default()
                     .with(UNHURT, over(99.0))
                     .with(UNHURT_999, over(99.9))
@@ -263,6 +276,7 @@ fn producing(
         .iter_mut()
         .map(|producer| producer as &mut dyn Exchange)
         .collect();
+
     let closed = reader
         .into_iter()
         .map(|exchange| Closed {
@@ -271,10 +285,12 @@ fn producing(
             ending: Ending::Dropped,
         })
         .collect();
+
     let window = Window {
         bytes_max,
         ..context.scheduled_window(1.5)
     };
+
     context
         .plan(
             window,
@@ -298,6 +314,7 @@ fn evict(folder: &Path) -> Result<()> {
             fadvise(&file, 0, None, Advice::DontNeed)?;
         }
     }
+
     Ok(())
 }
 
@@ -315,10 +332,12 @@ impl Case for FanOut {
             higher("delivered_mb_per_s", "delivered", "MB/s"),
         ];
         metrics.extend(percentiles());
+
         let goal = |wanted| Goal {
             metric: CPU_PER_DELIVERED.into(),
             wanted,
         };
+
         Spec {
             goals: vec![
                 goal(Wanted::TimesKafka(3.0)),
@@ -345,10 +364,12 @@ impl Case for FanOut {
                 .iter_mut()
                 .map(|consumer| Closed { exchange: consumer, in_flight: 1, ending: Ending::Dropped })
                 .collect();
+
             let per_second = BYTES_PER_SECOND / batch.bytes.len() as f64;
             let scheduled = Scheduled { per_second, exchanges: vec![&mut producer] };
             let window = context.scheduled_window(1.5);
             context.prime_for((BYTES_PER_SECOND * (window.warm + window.length).as_secs_f64()) as u64)?;
+
             let outcome = context.plan(window, closed, Some(scheduled)).run()?;
             let delivered = outcome.closed.moved.bytes;
 let produced = outcome.scheduled.moved.bytes;
@@ -356,10 +377,12 @@ let produced = outcome.scheduled.moved.bytes;
                 delivered >= produced * CONSUMERS / 2,
                 "{CONSUMERS} consumers received only {delivered} bytes, with {produced} bytes produced"
             );
+
             let gigabytes = delivered as f64 / 1e9;
             let sample = Sample::default()
                 .with(CPU_PER_DELIVERED, outcome.cpu_seconds / gigabytes)
                 .with("delivered_mb_per_s", gigabytes * 1000.0 / outcome.seconds);
+
             // The producer's latency until the acknowledgement.
             Ok(with_percentiles(sample, &outcome.scheduled.latencies))
         })

@@ -38,12 +38,14 @@ impl Case for Flush {
         ];
         metrics.extend(percentiles());
         metrics.push(lower("raw_sync_p50_us", "raw fdatasync, p50", "us"));
+
         let many = self.connections > 1;
         let name = if many {
             "produce-fsync-16"
         } else {
             "produce-fsync-1"
         };
+
         let about = format!(
             "flush.messages=1, 1 KiB per request, {} connection(s) x 1 in flight",
             self.connections
@@ -52,6 +54,7 @@ impl Case for Flush {
             metric: APPENDS.into(),
             wanted: Wanted::TimesKafka(3.0),
         }];
+
         if many {
             // Group commit must exceed the rate of individual syncs.
             goals.push(Goal {
@@ -59,6 +62,7 @@ impl Case for Flush {
                 wanted: Wanted::AtLeast(1.0),
             });
         }
+
         Spec {
             goals,
             seconds: 1.3,

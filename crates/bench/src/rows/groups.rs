@@ -41,11 +41,13 @@ impl Case for Groups {
             lower("commit_p99_us", "p99 of offset commits", "us"),
             lower("resident_mb", "resident memory", "MB"),
         ];
+
         let goal = |metric: &'static str, times| Goal {
             metric: metric.into(),
             wanted: Wanted::TimesKafka(times),
         };
         let about = "200 groups x 4 members, one connection each: all join at once, send heartbeats and commit offsets";
+
         Spec {
             goals: vec![
                 goal(COMMIT_CPU, 5.0),
@@ -70,8 +72,10 @@ impl Case for Groups {
         let groups: Vec<String> = (0..count)
             .map(|number| format!("group-{}-{number}", context.round))
             .collect();
+
         // Looking up the first coordinator creates the offsets topic, which is not part of the measurement.
         context.running.admin()?.await_coordinators(&groups)?;
+
         let before = context.running.cpu().now()?;
         let began = Instant::now();
         let members = join(context.running.address(), &groups, MEMBERS)?;
@@ -82,6 +86,7 @@ impl Case for Groups {
             .now()?
             .saturating_sub(before)
             .as_secs_f64();
+
         let joined: Vec<Joined> = members.iter().map(|(joined, _)| joined.clone()).collect();
         let generations = generations(&joined);
         ensure!(
@@ -95,6 +100,7 @@ impl Case for Groups {
             Box::new(Repeat::new(frame, check_throttle_then_error)) as Box<dyn Exchange>
         });
         let beats = context.run_closed(context.window(0.5), 1, &mut beats.collect::<Vec<_>>())?;
+
         let commits = joined.iter().enumerate().map(|(number, member)| {
             let request = commit(member, i32::try_from(number % 4).unwrap_or(0));
             let frame = frame(ApiKey::OffsetCommit, versions::OFFSET_COMMIT, &request);
@@ -106,6 +112,7 @@ impl Case for Groups {
             beats.closed.requests > 0 && commits.closed.requests > 0,
             "no requests were answered"
         );
+
         let sample = Sample::default()
             .with(COMMIT_CPU, commits.cpu_micros_per_request())
             .with(STABLE, took)
@@ -113,6 +120,7 @@ impl Case for Groups {
             .with("cpu_us_per_heartbeat", beats.cpu_micros_per_request())
             .with("commit_p99_us", commits.closed.latencies.micros_at(99.0))
             .with("resident_mb", context.running.resident_bytes()? / 1e6);
+
         // Keep the connections open until here.
         drop(members);
         Ok(sample)
@@ -130,11 +138,13 @@ fn commit(member: &Joined, partition_index: i32) -> OffsetCommitRequest {
         committed_leader_epoch: -1,
         committed_metadata: Some(String::new()),
     };
+
     let topic = OffsetCommitRequestTopic {
         name: "groups".to_owned(),
         partitions: vec![partition],
         ..Default::default()
     };
+
     OffsetCommitRequest {
         group_id: member.group_id.clone(),
         generation_id_or_member_epoch: member.generation_id,

@@ -62,6 +62,7 @@ impl Topics {
         let topics = &self.0[application];
         let busy = BUSY / APPLICATIONS;
         let oldest = record / REPLACED_AFTER;
+
         // The application's busy partitions have the numbers from `oldest` on. Each keeps its place in the turn.
         let number = oldest + (record / APPLICATIONS - oldest) % busy;
         let index = number * STRIDE % (topics.len() * PARTITIONS_PER_TOPIC);
@@ -78,22 +79,27 @@ impl Topics {
         if cluster.controller().admin()?.isr_size(&self.0[0][0])? > 0 {
             return Ok(());
         }
+
         let replicas: Vec<_> = Cluster::SPREAD
             .into_iter()
             .cycle()
             .take(PARTITIONS_PER_TOPIC)
             .collect();
+
         if context.launcher.wants_warming() {
             raw::warm(context, &replicas)?;
         }
+
         self.all()
             .try_for_each(|topic| cluster.create_topic(topic, &replicas))?;
+
         let batch = Shape::plain(1, VALUE_BYTES).build();
         for (node, [leader, ..]) in Cluster::SPREAD.into_iter().enumerate() {
             let mut leader = Admin::connect(cluster.address(leader))?;
             for topic in self.all() {
                 leader.produce(&requests::produce(topic, led_by(node), &batch.bytes, 1))?;
             }
+
             // Waits for the followers.
             leader.produce(&requests::produce(
                 &self.0[0][0],
@@ -102,6 +108,7 @@ impl Topics {
                 ACKS_ALL,
             ))?;
         }
+
         Ok(())
     }
 }

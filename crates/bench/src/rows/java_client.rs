@@ -30,6 +30,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         times_kafka: 3.0,
         same_batches: Some("produce-default"),
     };
+
     let consume = Workload {
         name: "java-consume",
         about: "Kafka's `ConsumerPerformance` joins a group and reads records of 100 B from the page cache",
@@ -40,6 +41,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         same_batches: Some("fetch-hot"),
         ..full
     };
+
     vec![
         Box::new(JavaClient { workload: full }),
         Box::new(JavaClient { workload: consume }),
@@ -63,6 +65,7 @@ impl JavaClient {
         );
         let mut lines = self.call(context, &tool, topic)?;
         lines.retain(|line| line.contains("steady state records sent"));
+
         Ok(Sample::default()
             .with(RECORDS_PER_SECOND, number_before(&lines, " records/sec")?)
             .with(P99_MS, number_before(&lines, " ms 99th")?))
@@ -77,6 +80,7 @@ impl JavaClient {
             read >= records as f64,
             "only {read} of {records} records were consumed"
         );
+
         Ok(Sample::default().with(RECORDS_PER_SECOND, column(&lines, "fetch.nMsg.sec")?))
     }
 }
@@ -90,6 +94,7 @@ impl Case for JavaClient {
         } else {
             45.0
         };
+
         Spec {
             client: Some(Client::Java),
             warming_seconds,
@@ -100,10 +105,12 @@ impl Case for JavaClient {
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
         self.workload
             .prepare(context, |topic| self.produce(context, topic))?;
+
         // The client must be warm even for a broker that is not warmed.
         if !context.launcher.wants_warming() {
             self.measure(context)?;
         }
+
         Ok(Sample::default())
     }
 

@@ -47,6 +47,7 @@ impl Case for ToAcknowledgement {
     fn spec(&self) -> Spec {
         let mut metrics = percentiles();
         metrics.push(cpu_per_request());
+
         Spec {
             goals: goals(),
             seconds: 2.1,
@@ -78,6 +79,7 @@ impl Case for ToAcknowledgement {
             let outcome = context
                 .plan(context.scheduled_window(1.5), Vec::new(), Some(scheduled))
                 .run()?;
+
             let mut sample =
                 Sample::default().with(CPU_PER_REQUEST, outcome.cpu_micros_per_request());
             sample.latencies = outcome.scheduled.latencies.curve();
@@ -98,10 +100,12 @@ impl Case for EndToEnd {
     fn spec(&self) -> Spec {
         let mut metrics = percentiles();
         metrics.push(cpu_per_request());
+
         let about = format!(
             "{} records/s of 1 KiB at a fixed rate, one per request, to a consumer waiting at the end of the log",
             Self::PER_SECOND
         );
+
         Spec {
             goals: goals(),
             seconds: 2.1,
@@ -122,6 +126,7 @@ impl Case for EndToEnd {
                 per_second: Self::PER_SECOND,
                 exchanges,
             };
+
             let closed = vec![Closed {
                 exchange: &mut consumer,
                 in_flight: 1,
@@ -132,6 +137,7 @@ impl Case for EndToEnd {
                 .run()?;
             let (begin, end) = outcome.counted;
             let mut sent = Vec::new();
+
             if let Some(schedule) = outcome.schedule {
                 for (connection, producer) in producers.iter().enumerate() {
                     // The connections take turns in sending the requests.
@@ -143,11 +149,14 @@ impl Case for EndToEnd {
                     }));
                 }
             }
+
             sent.retain(|sent| (begin..end).contains(&sent.due));
+
             let latencies = join(sent, consumer.seen())?;
             let cpu = outcome.cpu_seconds * 1e6 / outcome.scheduled.requests as f64;
             let mut sample = Sample::default().with(CPU_PER_REQUEST, cpu);
             sample.latencies = latencies.curve();
+
             Ok(with_percentiles(sample, &latencies))
         })
     }

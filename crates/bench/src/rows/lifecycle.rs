@@ -38,10 +38,12 @@ impl Case for StartStop {
             lower("idle_cpu_percent", "CPU when idle, share of one core", "%"),
             lower("stop_ms", "time from SIGTERM to exit", "ms"),
         ];
+
         let goal = |metric: &'static str, times| Goal {
             metric: metric.into(),
             wanted: Wanted::TimesKafka(times),
         };
+
         Spec {
             goals: vec![goal(START, 20.0), goal(MEMORY, 10.0)],
             headline: true,
@@ -71,6 +73,7 @@ impl Case for StartStop {
         let mut admin = running.await_ready()?;
         admin.create_topic(TOPIC, 1, &[])?;
         admin.produce(&one_record())?;
+
         let first_start = running.started().elapsed();
         running.stop()?;
         Ok(Sample::default().with("first_start_ms", first_start.as_secs_f64() * 1e3))
@@ -82,23 +85,29 @@ impl Case for StartStop {
             .launcher
             .start(&context.own_folder(), context.own_address)?;
         let mut admin = running.await_ready()?;
+
         // The floor server does not keep topics.
         if context.launcher.role() == crate::server::Role::Floor {
             admin.create_topic(TOPIC, 1, &[])?;
         }
+
         super::recovery::await_acknowledged(&mut running, &mut admin, &frame)?;
+
         let start = running.started().elapsed();
         let start_cpu = running.cpu().now()?;
         drop(admin);
 
         pause(context.seconds(SETTLE))?;
+
         let before = running.cpu().now()?;
         let began = Instant::now();
         pause(context.seconds(IDLE))?;
+
         let idle = running.cpu().now()?.saturating_sub(before).as_secs_f64()
             / began.elapsed().as_secs_f64();
         let resident = running.resident_bytes()?;
         let stop = running.stop()?;
+
         Ok(Sample::default()
             .with(START, start.as_secs_f64() * 1e3)
             .with("start_cpu_ms", start_cpu.as_secs_f64() * 1e3)

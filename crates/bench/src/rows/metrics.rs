@@ -77,10 +77,12 @@ pub(super) fn throughput(headline: Metric) -> Vec<Metric> {
             metrics.push(metric);
         }
     }
+
     metrics.push(higher("gb_per_s", "throughput", "GB/s"));
     metrics.push(higher("requests_per_s", "requests", "1/s"));
     metrics.extend(percentiles());
     metrics.push(memory());
+
     metrics
 }
 
@@ -111,6 +113,7 @@ pub(super) fn throughput_sample(
         "no requests were answered within {} s",
         outcome.seconds
     );
+
     let gigabytes = tally.moved.bytes as f64 / 1e9;
     let sample = Sample::default()
         .with(CPU_PER_GB, outcome.cpu_seconds / gigabytes)
@@ -122,5 +125,6 @@ pub(super) fn throughput_sample(
         .with("gb_per_s", gigabytes / outcome.seconds)
         .with("requests_per_s", tally.requests as f64 / outcome.seconds)
         .with("resident_mb", context.running.resident_bytes()? / 1e6);
+
     Ok(with_percentiles(sample, &tally.latencies))
 }

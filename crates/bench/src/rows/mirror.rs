@@ -46,11 +46,13 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             clusters: RefCell::default(),
         })
     };
+
     let small = Shape {
         records: 500,
         value_bytes: 100,
         compression: Compression::Lz4,
     };
+
     vec![
         case("mirror", "none", Shape::plain(16, 1000), 25_000),
         case("mirror-lz4", "lz4", small, 100_000),
@@ -74,6 +76,7 @@ impl Case for Mirroring {
              records of {} bytes a second with the codec {}",
             self.records_per_second, self.shape.value_bytes, self.codec
         );
+
         let mut metrics = vec![
             higher(CPU_RATIO, "CPU with MirrorMaker 2 relative to a mirror", ""),
             lower(CPU_PER_GB, "CPU per GB with a mirror", "s"),
@@ -83,6 +86,7 @@ impl Case for Mirroring {
             metric: CPU_RATIO.into(),
             wanted: Wanted::AtLeast(10.0),
         }];
+
         if self.measures_speed() {
             about += "; the lag is that of a record every 7 ms; the throughput is that of a burst of 200 MB, and \
                       needs a larger socket.send.buffer.bytes at a real source, which the delaying relay hides";
@@ -92,6 +96,7 @@ impl Case for Mirroring {
                 higher(RATE, "throughput of a mirror", "MB/s"),
                 higher(MAKER_RATE, "throughput of MirrorMaker 2", "MB/s"),
             ]);
+
             goals.push(Goal {
                 metric: LAG.into(),
                 wanted: Wanted::AtMost((ROUND_TRIP_MS + 50) as f64),
@@ -101,6 +106,7 @@ impl Case for Mirroring {
                 wanted: Wanted::AtLeast(50.0),
             });
         }
+
         Spec {
             goals,
             floor: false,
@@ -128,6 +134,7 @@ impl Case for Mirroring {
             .round(context, &clusters)
             .map_err(|error| clusters.explained(&error))?;
         self.clusters.replace(Some(clusters));
+
         Ok(sample)
     }
 
@@ -145,11 +152,13 @@ impl Mirroring {
 
     fn warm(&self, context: &Context<'_>, clusters: &Clusters) -> Result<()> {
         self.round(context, clusters)?;
+
         let spec = Spec {
             headline: true,
             metrics: vec![cpu_per_gb()],
             ..self.spec()
         };
+
         let mut warm_up = WarmUp::default();
         let began = Instant::now();
         while !warm_up.steady || began.elapsed() < context.seconds(WARMING_SECONDS_MIN) {
@@ -159,9 +168,11 @@ impl Mirroring {
                 "the cost of MirrorMaker does not become steady: {:?}",
                 warm_up.costs
             );
+
             let cost = self.cpu_s_per_gb(context, clusters, Copier::MirrorMaker)?;
             warm_up.record(&spec, &Sample::default().with(CPU_PER_GB, cost));
         }
+
         Ok(())
     }
 
@@ -171,6 +182,7 @@ impl Mirroring {
             (Copier::MirrorMaker, MAKER_CPU, MAKER_LAG, MAKER_RATE),
         ];
         turns.rotate_left(context.round % 2);
+
         let mut sample = Sample::default();
         for (copier, cpu, lag, rate) in turns {
             sample = sample.with(cpu, self.cpu_s_per_gb(context, clusters, copier)?);
@@ -179,6 +191,7 @@ impl Mirroring {
                 sample = sample.with(rate, self.mb_per_s(context, clusters, copier)?);
             }
         }
+
         let ratio = sample.metrics[MAKER_CPU] / sample.metrics[CPU_PER_GB];
         Ok(sample.with(CPU_RATIO, ratio))
     }
@@ -194,6 +207,7 @@ impl Mirroring {
         let count = context.seconds(3.0).div_duration_f64(interval).ceil() as u64;
         let bytes = count * batch.bytes.len() as u64;
         context.prime_for(2 * bytes)?;
+
         let before = clusters.cpu(copier)?;
         copy(clusters, copier, &batch, count, interval)?;
         Ok((clusters.cpu(copier)? - before).as_secs_f64() * 1e9 / bytes as f64)
@@ -209,6 +223,7 @@ impl Mirroring {
         let count = context.count(BURST_BYTES / batch.bytes.len() as u64, 1);
         let bytes = count * batch.bytes.len() as u64;
         context.prime_for(2 * bytes)?;
+
         let began = Instant::now();
         copy(clusters, copier, &batch, count, Duration::ZERO)?;
         Ok(bytes as f64 / 1e6 / began.elapsed().as_secs_f64())
@@ -222,6 +237,7 @@ impl Mirroring {
     ) -> Result<f64> {
         let mut source = clusters.source.admin()?;
         let mut destination = clusters.destination.admin()?;
+
         let frame = requests::produce(
             copier.topic(),
             [0],
@@ -233,6 +249,7 @@ impl Mirroring {
             .bytes,
             1,
         );
+
         let mut sent = Vec::new();
         let mut seen = Vec::new();
         let mut due = Instant::now();
@@ -249,17 +266,20 @@ impl Mirroring {
                     });
                     due += LAG_INTERVAL;
                 }
+
                 let next_offset = destination.await_end_offset(copier.topic(), 0)?;
                 seen.push(Seen {
                     next_offset,
                     at: Instant::now(),
                 });
+
                 Ok(
                     (due >= end && sent.last().is_some_and(|last| last.offset < next_offset))
                         .then_some(()),
                 )
             },
         )?;
+
         Ok(join(sent, &seen)?.micros_at(50.0) / 1000.0)
     }
 }
@@ -274,6 +294,7 @@ fn copy(
 ) -> Result<()> {
     let mut source = clusters.source.admin()?;
     let mut destination = clusters.destination.admin()?;
+
     let topic = copier.topic();
     let frame = requests::produce(topic, [0], &batch.bytes, 1);
     let mut due = Instant::now();
@@ -282,6 +303,7 @@ fn copy(
         source.produce(&frame)?;
         due += interval;
     }
+
     let end = source.await_end_offset(topic, 0)?;
     // More frequent questions would add to the destination's CPU.
     wait_for(

@@ -63,6 +63,7 @@ impl Case for Partitions {
                 "us",
             ),
         ];
+
         metrics.extend(CURVE.map(|count| {
             let label = format!(
                 "broker CPU per record, across {count} partition{}",
@@ -70,21 +71,25 @@ impl Case for Partitions {
             );
             lower(format!("{CPU}@{count}"), label, "us")
         }));
+
         metrics.push(lower(
             format!("{CPU}@{OURS}"),
             format!("broker CPU per record, across {OURS} partitions"),
             "us",
         ));
+
         metrics.push(lower(
             format!("{CPU}@{PEERS}"),
             format!("broker CPU per record, across {PEERS} partitions"),
             "us",
         ));
+
         let goal = |metric: &'static str, times| Goal {
             metric: metric.into(),
             wanted: Wanted::TimesKafka(times),
         };
         let about = "10 000 partitions (2000 on others): single records of 100 B to each in turn, Metadata, a fetch session";
+
         Spec {
             goals: vec![goal(CPU, 5.0), goal("resident_mb", 10.0)],
             floor: false,
@@ -101,6 +106,7 @@ impl Case for Partitions {
         let before = context.running.resident_bytes()?;
         let began = Instant::now();
         context.running.admin()?.create_topic(TOPIC, count, &[])?;
+
         let took = began.elapsed().as_secs_f64();
         let grown = context.running.resident_bytes()? - before;
         Ok(Sample::default()
@@ -115,10 +121,12 @@ impl Case for Partitions {
             let count = i32::try_from(count)?.min(all);
             let cpu = produce(context, count)?;
             sample = sample.with(&format!("{CPU}@{count}"), cpu);
+
             if count == all {
                 sample = sample.with(CPU, cpu);
             }
         }
+
         let mut admin = context.running.admin()?;
         sample = sample.with(METADATA, metadata(&mut admin, all)?);
         sample = sample.with("resident_mb", context.running.resident_bytes()? / 1e6);
@@ -148,6 +156,7 @@ fn produce(context: &Context<'_>, count: i32) -> Result<f64> {
             .collect();
         exchanges.push(Box::new(Produce::new(frames, &batch, 1)));
     }
+
     let outcome = context.run_closed(context.window(0.4), IN_FLIGHT, &mut exchanges)?;
     Ok(outcome.cpu_micros_per_request())
 }
@@ -159,11 +168,13 @@ fn metadata(admin: &mut Admin, partitions: i32) -> Result<f64> {
         versions::METADATA,
         &MetadataRequest::default_all(),
     );
+
     let mut latencies = Latencies::default();
     for _ in 0..METADATA_ASKED {
         let began = Instant::now();
         let response = admin.exchange(&frame)?;
         latencies.record(began.elapsed());
+
         let response: MetadataResponse =
             decode_response(ApiKey::Metadata, versions::METADATA, &response)?;
         let topic = response
@@ -176,6 +187,7 @@ fn metadata(admin: &mut Admin, partitions: i32) -> Result<f64> {
             "Metadata lists {found} of {partitions} partitions"
         );
     }
+
     Ok(latencies.micros_at(50.0) / 1000.0)
 }
 
@@ -202,13 +214,16 @@ fn session(context: &Context<'_>, admin: &mut Admin, all: i32) -> Result<f64> {
     let frames: Vec<_> = (0..count)
         .map(|partition| requests::produce(TOPIC, [partition], &batch.bytes, 1))
         .collect();
+
     let everything: Vec<(i32, i64)> = (0..count).zip(ends.iter().copied()).collect();
     let first = fetch(admin, 0, 0, &everything)?;
     let session_id = first.session_id;
     ensure!(session_id != 0, "the broker did not create a fetch session");
+
     let end = Instant::now() + context.seconds(0.4);
     let before = context.running.cpu().now()?;
     let mut turns = 0_i32;
+
     // An incremental fetch lists only the partitions whose offset has changed: the one from the previous iteration.
     let mut moved = Vec::new();
     while Instant::now() < end || turns == 0 {
@@ -220,6 +235,7 @@ fn session(context: &Context<'_>, admin: &mut Admin, all: i32) -> Result<f64> {
             "partition {partition} ends at {offset} instead of {}",
             ends[index]
         );
+
         let response = fetch(admin, session_id, turns + 1, &moved)?;
         let brought = response
             .responses
@@ -231,6 +247,7 @@ fn session(context: &Context<'_>, admin: &mut Admin, all: i32) -> Result<f64> {
                 .as_ref()
                 .is_some_and(|records| !records.is_empty())
         });
+
         let indexes: Vec<i32> = with_records
             .map(|partition| partition.partition_index)
             .collect();
@@ -238,10 +255,12 @@ fn session(context: &Context<'_>, admin: &mut Admin, all: i32) -> Result<f64> {
             indexes == [partition],
             "produced a record to partition {partition}, but the fetch returned {indexes:?}"
         );
+
         ends[index] += 1;
         moved = vec![(partition, ends[index])];
         turns += 1;
     }
+
     let used = context.running.cpu().now()?.saturating_sub(before);
     Ok(used.as_secs_f64() * 1e6 / f64::from(turns))
 }
@@ -267,5 +286,6 @@ fn fetch(
         },
         ..Default::default()
     };
+
     admin.fetch(&request)
 }

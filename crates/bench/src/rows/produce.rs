@@ -63,6 +63,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         "1 record of 100 B per request, 4 connections x 5 in flight, 4 partitions",
         { throughput(cpu_per_request()) },
     );
+
     tiny.goals = goals(CPU_PER_REQUEST, 8.0);
     tiny.guard = guard(CPU_PER_REQUEST, 2.0);
     tiny.recorded_kafka_over_floor = Some(6.5);
@@ -73,6 +74,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         "batches of 16 x 1 KiB, 1 connection x 5 in flight, 1 partition",
         { throughput(cpu_per_gb()) },
     );
+
     default.goals = goals(CPU_PER_GB, 5.0);
     default.guard = guard(CPU_PER_GB, 2.0);
     default.recorded_kafka_over_floor = Some(5.8);
@@ -83,6 +85,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         "batches of 150 x 100 B, 4 connections x 5 in flight, 4 partitions",
         { throughput(cpu_per_million()) },
     );
+
     small.goals = goals(CPU_PER_MILLION, 5.0);
     small.recorded_kafka_over_floor = Some(4.5);
 
@@ -100,6 +103,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         "batches of 1 MiB (1000 x 1 KiB), 4 connections x 5 in flight",
         { throughput(cpu_per_gb()) },
     );
+
     large.goals = goals(CPU_PER_GB, 2.5);
     large.guard = guard(CPU_PER_GB, 2.0);
     large.recorded_kafka_over_floor = Some(1.6);
@@ -110,6 +114,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         "1 record of 100 KB per batch, 4 connections x 5 in flight",
         { throughput(cpu_per_gb()) },
     );
+
     hundred_kb.goals = goals(CPU_PER_GB, 2.0);
 
     let mut cases = vec![
@@ -144,6 +149,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             layout: FOUR,
         },
     ];
+
     for (name, about, batch) in [
         (
             "produce-lz4",
@@ -162,17 +168,20 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             "s",
         )];
         metrics.extend(throughput(cpu_per_gb()));
+
         let mut spec = spec(6, name, about, metrics);
         spec.goals = vec![Goal {
             metric: CPU_PER_PLAIN_GB.into(),
             wanted: Wanted::TimesKafka(2.0),
         }];
+
         cases.push(ProduceCase {
             spec,
             batch,
             layout: FOUR,
         });
     }
+
     for (name, about, idempotent) in [
         (
             "produce-100p",
@@ -190,6 +199,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             metric: CPU_PER_MILLION.into(),
             wanted: Wanted::TimesKafka(5.0),
         }];
+
         let layout = Layout {
             idempotent,
             ..HUNDRED
@@ -200,6 +210,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             layout,
         });
     }
+
     cases
         .into_iter()
         .map(|case| Box::new(case) as Box<dyn Case>)
@@ -250,6 +261,7 @@ impl ProduceCase {
         };
         let frame = |batch: &Batch| requests::produce(topic, first..first + count, &batch.bytes, 1);
         let count = usize::try_from(count)?;
+
         if self.layout.idempotent {
             let producer = context.running.admin()?.init_producer_id()?;
             let batch = Shape::plain(9, 100).build_for(Some(producer));
@@ -259,6 +271,7 @@ impl ProduceCase {
                 count,
             )));
         }
+
         let batch = (self.batch)();
         Ok(Box::new(Produce::new(vec![frame(&batch)], &batch, count)))
     }
@@ -280,11 +293,13 @@ impl Case for ProduceCase {
                 .map(|connection| self.exchange(context, topic, connection))
                 .collect::<Result<_>>()?;
             context.prime()?;
+
             let outcome = context.run_closed(
                 context.window(SECONDS),
                 self.layout.in_flight,
                 &mut exchanges,
             )?;
+
             let batch = (self.batch)();
             let per_wire_gb = throughput_sample(context, &outcome)?;
             let plain = batch.uncompressed_bytes as f64 / batch.bytes.len() as f64;
@@ -292,6 +307,7 @@ impl Case for ProduceCase {
                 .metrics
                 .get(CPU_PER_GB)
                 .map_or(f64::NAN, |cpu| cpu / plain);
+
             Ok(if self.spec.metric(CPU_PER_PLAIN_GB).is_some() {
                 per_wire_gb.with(CPU_PER_PLAIN_GB, per_plain_gb)
             } else {

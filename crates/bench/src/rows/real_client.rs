@@ -26,6 +26,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         times_kafka: 3.0,
         same_batches: Some("produce-100B-large"),
     };
+
     let consume = Workload {
         name: "librdkafka-consume",
         about: "librdkafka consumes records of 100 B from the page cache",
@@ -33,6 +34,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         same_batches: Some("fetch-hot"),
         ..small
     };
+
     let large = Workload {
         name: "librdkafka-1KiB",
         about: "librdkafka produces records of 1 KiB in batches of 1 MB, acks=all",
@@ -42,6 +44,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         same_batches: Some("produce-large"),
         ..small
     };
+
     let lz4 = Workload {
         name: "librdkafka-lz4",
         about: "librdkafka produces very compressible records of 1 KiB with LZ4, 1 MB in a batch before \
@@ -52,12 +55,14 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         same_batches: None,
         ..large
     };
+
     let cases = [
         (small, "none"),
         (large, "none"),
         (lz4, "lz4"),
         (consume, "none"),
     ];
+
     cases
         .map(|(workload, compression)| {
             Box::new(RealClient {
@@ -81,6 +86,7 @@ impl RealClient {
             "{} of {records} records",
             report.records
         );
+
         let sample = Sample::default().with(RECORDS_PER_SECOND, records as f64 / report.seconds);
         Ok(report
             .p99_ms

@@ -81,6 +81,7 @@ impl Case for Recovery {
             lower(RESTART, "time from start to first acknowledgement", "ms"),
             lower("restart_cpu_ms", "broker CPU until then", "ms"),
         ];
+
         Spec {
             goals: vec![Goal {
                 metric: RESTART.into(),
@@ -103,21 +104,26 @@ impl Case for Recovery {
         running
             .await_ready()?
             .create_topic(TOPIC, partitions, &[])?;
+
         let acknowledged = fill(
             &running,
             partitions,
             &(self.batch)(),
             context.count(self.bytes, 1_000_000),
         )?;
+
         let ends = running.admin()?.end_offsets(TOPIC, partitions)?;
         running.kill()?;
+
         let records = u64::try_from(ends.iter().sum::<i64>())?;
         ensure!(
             records == acknowledged,
             "the logs have {records} records, but {acknowledged} were acknowledged"
         );
+
         self.clean(context)?;
         std::fs::rename(&folder, killed_folder(context))?;
+
         // Otherwise the kernel would write these files during a round.
         rustix::fs::syncfs(std::fs::File::open(context.work)?)?;
         self.ends.borrow_mut().insert(context.own_address, ends);
@@ -132,6 +138,7 @@ impl Case for Recovery {
             .get(&context.own_address)
             .context("the case is not prepared")?
             .clone();
+
         let folder = context.own_folder();
         let batch = (self.batch)();
         copy(&killed_folder(context), &folder)?;
@@ -140,10 +147,12 @@ impl Case for Recovery {
         let mut admin = running.await_ready()?;
         let frame = requests::produce(TOPIC, [0], &batch.bytes, 1);
         await_acknowledged(&mut running, &mut admin, &frame)?;
+
         let restart = running.started().elapsed();
         let cpu = running.cpu().now()?;
 
         expected[0] += i64::try_from(batch.records)?;
+
         let partitions = i32::try_from(expected.len())?;
         let found = wait_for("all partitions", LIMIT, Duration::from_millis(5), || {
             Ok(admin.end_offsets(TOPIC, partitions).ok())
@@ -152,9 +161,11 @@ impl Case for Recovery {
             found == expected,
             "the end offsets differ from those before the kill"
         );
+
         if self.verified.borrow_mut().insert(context.own_address) {
             read_back(&running, &batch, &found)?;
         }
+
         running.kill()?;
         std::fs::remove_dir_all(&folder)?;
         Ok(Sample::default()
@@ -184,6 +195,7 @@ fn fill(running: &Running, partitions: i32, batch: &Batch, bytes: u64) -> Result
         .collect();
     let mut producer = Produce::new(frames, batch, 1);
     let window = until_bytes(bytes.max(batch.bytes.len() as u64 * u64::try_from(partitions)?));
+
     let closed = vec![Closed {
         exchange: &mut producer,
         in_flight: 5,
@@ -196,6 +208,7 @@ fn fill(running: &Running, partitions: i32, batch: &Batch, bytes: u64) -> Result
         closed,
         scheduled: None,
     };
+
     Ok(plan.run()?.closed.moved_in_all.records)
 }
 
@@ -214,13 +227,16 @@ fn read_back(running: &Running, batch: &Batch, ends: &[i64]) -> Result<()> {
             0,
             AtEnd::Wait,
         );
+
         let bytes = u64::try_from(*end)? / batch.records as u64 * batch.bytes.len() as u64;
+
         // The window ends with the last complete batch. Partial batches that are fetched again do not count.
         let closed = vec![Closed {
             exchange: &mut reader,
             in_flight: 1,
             ending: Ending::Dropped,
         }];
+
         let window = Window {
             bytes_max: bytes,
             ..until_bytes(bytes)
@@ -232,6 +248,7 @@ fn read_back(running: &Running, batch: &Batch, ends: &[i64]) -> Result<()> {
             closed,
             scheduled: None,
         };
+
         plan.run()?;
         ensure!(
             reader.next_offset() == *end,
@@ -239,6 +256,7 @@ fn read_back(running: &Running, batch: &Batch, ends: &[i64]) -> Result<()> {
             reader.next_offset()
         );
     }
+
     Ok(())
 }
 
@@ -268,5 +286,6 @@ pub(super) fn await_acknowledged(
         || Ok(admin.produce(frame).ok()),
     )
     .map_err(|error| running.explained(&error))?;
+
     Ok(())
 }

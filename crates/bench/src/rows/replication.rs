@@ -49,10 +49,12 @@ impl Case for Replication {
             lower(P99, "p99 at 1000 requests/s", "us"),
             lower("p999_us", "p99.9 at 1000 requests/s", "us"),
         ];
+
         let goal = |metric: &'static str, wanted| Goal {
             metric: metric.into(),
             wanted,
         };
+
         Spec {
             goals: vec![
                 goal(ALL_CPU, Wanted::TimesKafka(4.0)),
@@ -82,9 +84,11 @@ impl Case for Replication {
                     topic,
                 }
                 .produce(true)?;
+
                 Ok(Sample::default().with(LEADER_CPU, outcome.cpu_seconds / gigabytes(&outcome)))
             });
         }
+
         with_load(context, |load| {
             let sample = load.cost()?;
             let outcome = load.on_schedule()?;
@@ -105,6 +109,7 @@ impl Case for CatchUp {
             "time until a restarted follower is in sync, per GB that it lacks",
             "s",
         )];
+
         let about = "three brokers and replicas: a follower is stopped, misses 200 MB, and is started again";
         Spec {
             floor: false,
@@ -131,6 +136,7 @@ fn with_load(
     let cluster = context.cluster()?;
     let topic = format!("{TOPIC}-{}", context.round);
     cluster.create_topic(&topic, &Cluster::SPREAD[..1])?;
+
     // The acknowledgement shows that the followers have begun to fetch.
     context.running.admin()?.produce(&requests::produce(
         &topic,
@@ -138,12 +144,14 @@ fn with_load(
         &Shape::plain(1, 100).build().bytes,
         ACKS_ALL,
     ))?;
+
     let sample = measure(&Load {
         context,
         address: cluster.address(1),
         servers: cluster.cpu(),
         topic: &topic,
     })?;
+
     context.running.admin()?.delete_topic(&topic)?;
     Ok(sample)
 }
@@ -153,16 +161,20 @@ fn catch_up(context: &Context<'_>, topic: &str) -> Result<f64> {
     let cluster = context.cluster()?;
     let follower = Cluster::SIZE;
     cluster.stop(follower)?;
+
     let load = Load {
         context,
         address: cluster.address(1),
         servers: cluster.cpu(),
         topic,
     };
+
     let outcome = load.produce_bytes(context.count(MISSED_BYTES, 1 << 20))?;
     cluster.restart(context.launcher, follower)?;
+
     let began = Instant::now();
     cluster.await_in_sync(topic)?;
+
     let took = began.elapsed().as_secs_f64();
     cluster.await_ready()?;
     Ok(took / (outcome.closed.moved_in_all.bytes as f64 / 1e9))
@@ -188,6 +200,7 @@ impl Load<'_> {
         let mut producers: Vec<_> = (0..CONNECTIONS)
             .map(|_| Produce::new(vec![frame.clone()], &batch, 1))
             .collect();
+
         let followers = if are_followed { COPIES - 1 } else { 0 };
         let follower = |_| Consume::new(self.topic, 0, FOLLOWING, &batch, 0, AtEnd::Wait);
         let mut followers: Vec<_> = (0..followers).map(follower).collect();
@@ -196,6 +209,7 @@ impl Load<'_> {
             in_flight: IN_FLIGHT,
             ending: Ending::Drained,
         });
+
         let following = followers.iter_mut().map(|follower| Closed {
             exchange: follower as &mut dyn Exchange,
             in_flight: 1,
@@ -254,6 +268,7 @@ impl Load<'_> {
             per_second: 1000.0,
             exchanges,
         };
+
         self.plan(
             self.context.scheduled_window(1.5),
             Vec::new(),
@@ -265,12 +280,14 @@ impl Load<'_> {
     /// Measures CPU time and throughput at full speed.
     fn cost(&self) -> Result<Sample> {
         self.context.prime()?;
+
         let outcome = self.produce(false)?;
         let per_gigabyte = |cpu_seconds: f64| cpu_seconds / gigabytes(&outcome);
         let leader = outcome
             .cpu_seconds_of_each
             .first()
             .context("the leader's CPU time")?;
+
         Ok(Sample::default()
             .with(ALL_CPU, per_gigabyte(outcome.cpu_seconds))
             .with(LEADER_CPU, per_gigabyte(*leader))

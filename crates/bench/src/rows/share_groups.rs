@@ -59,6 +59,7 @@ fn side_by_side<T: Send, R: Send>(
             .into_iter()
             .map(|item| scope.spawn(move || work(item)))
             .collect();
+
         threads
             .into_iter()
             .map(|thread| thread.join().map_err(|_| anyhow!("a worker panicked"))?)
@@ -78,7 +79,9 @@ fn drain(workers: Vec<ShareConsumer>, records: u64) -> Result<(Vec<ShareConsumer
                 began.elapsed() < LIMIT,
                 "the queue is not empty after {LIMIT:?}"
             );
+
             confirmed.fetch_add(worker.fetch()?, Ordering::Relaxed);
+
             if worker.records_acquired() > 0 {
                 last_acquired_us.fetch_max(
                     u64::try_from(began.elapsed().as_micros())?,
@@ -86,13 +89,16 @@ fn drain(workers: Vec<ShareConsumer>, records: u64) -> Result<(Vec<ShareConsumer
                 );
             }
         }
+
         Ok(worker)
     })?;
+
     let confirmed = confirmed.into_inner();
     ensure!(
         confirmed == records,
         "{confirmed} instead of {records} records were acknowledged"
     );
+
     Ok((
         workers,
         Duration::from_micros(last_acquired_us.into_inner()),
@@ -109,6 +115,7 @@ impl Case for Queue {
             metric: CPU_PER_MILLION.into(),
             wanted: Wanted::TimesKafka(5.0),
         }];
+
         if self.workers == 1 {
             metrics.push(lower(
                 FIRST_RECORD,
@@ -120,16 +127,19 @@ impl Case for Queue {
                 wanted: Wanted::AtMost(0.3),
             });
         }
+
         let about = format!(
             "a new share group with {} worker{} accepts a million records of 100 B from 10 partitions, 500 with each fetch",
             self.workers,
             if self.workers > 1 { "s" } else { "" }
         );
+
         let (seconds, warming_seconds) = if self.workers == 1 {
             (6.0, 25.0)
         } else {
             (4.0, 35.0)
         };
+
         Spec {
             goals,
             floor: false,
@@ -142,11 +152,13 @@ impl Case for Queue {
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
         let mut admin = context.running.admin()?;
         admin.create_topic(self.name, PARTITIONS, &[])?;
+
         let batch = Shape::plain(RECORDS_OF_BATCH, 100).build();
         for partition in 0..PARTITIONS {
             let frame = requests::produce(self.name, [partition], &batch.bytes, 1);
             (0..batches(context)).try_for_each(|_| admin.produce(&frame).map(drop))?;
         }
+
         Ok(Sample::default())
     }
 
@@ -159,9 +171,11 @@ impl Case for Queue {
             "earliest",
         )?;
         admin.await_coordinators(std::slice::from_ref(&group_id))?;
+
         let connections = (0..self.workers).map(|number| Ok((number, context.running.admin()?)));
         let connections = connections.collect::<Result<Vec<_>>>()?;
         let joined = Instant::now();
+
         // Only the join of a single worker is measured, so the others need not keep the broker's pace.
         let interval_max = if self.workers == 1 {
             Duration::MAX
@@ -180,6 +194,7 @@ impl Case for Queue {
         }
 
         let before = context.running.cpu().now()?;
+
         while workers[0].records_acquired() == 0 {
             ensure!(
                 joined.elapsed() < LIMIT,
@@ -187,11 +202,13 @@ impl Case for Queue {
             );
             workers[0].fetch()?;
         }
+
         let first_record = joined.elapsed();
         let records = batches(context) * RECORDS_OF_BATCH as u64 * u64::try_from(PARTITIONS)?;
         let (workers, took) = drain(workers, records)?;
         let cpu = context.running.cpu().now()?.saturating_sub(before);
         workers.into_iter().try_for_each(ShareConsumer::leave)?;
+
         let sample = Sample::default()
             .with(CPU_PER_MILLION, cpu.as_secs_f64() * 1e6 / records as f64)
             .with(RECORDS_PER_SECOND, records as f64 / took.as_secs_f64());

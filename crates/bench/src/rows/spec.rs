@@ -125,6 +125,7 @@ impl Spec {
                     || HEADLINES
                         .iter()
                         .any(|line| line.case == self.name && line.metric == metric.name);
+
                 is_decisive.then_some(metric)
             })
     }

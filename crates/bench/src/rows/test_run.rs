@@ -35,10 +35,12 @@ impl Case for TestRun {
              the nodes and delete their data. Dohle runs as `dohle dev`; Kafka has no rebalance delay either, and as few \
              partitions for offsets"
         );
+
         let metrics = vec![
             lower(TOTAL, "time of the whole run", "s"),
             lower(CLIENT, "of that, in the client", "s"),
         ];
+
         Spec {
             goals: vec![Goal {
                 metric: TOTAL.into(),
@@ -57,6 +59,7 @@ impl Case for TestRun {
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let began = Instant::now();
+
         let report = match context.launcher.dev_command() {
             Some(mut dev) => {
                 dev.args([
@@ -64,6 +67,7 @@ impl Case for TestRun {
                     format!("--topic={TOPIC}"),
                 ])
                 .env("TMPDIR", context.work);
+
                 context
                     .clients
                     .librdkafka()?
@@ -75,6 +79,7 @@ impl Case for TestRun {
                 report?
             }
         };
+
         Ok(Sample::default()
             .with(TOTAL, began.elapsed().as_secs_f64())
             .with(CLIENT, report.seconds))
@@ -90,13 +95,16 @@ impl TestRun {
             "offsets.topic.num.partitions={0}\noffsets.topic.replication.factor={0}",
             self.nodes
         );
+
         let round_trip = |address| {
             context
                 .clients
                 .librdkafka()?
                 .call(&format!("round-trip {TOPIC} {address}"))
         };
+
         std::fs::create_dir_all(&folder)?;
+
         if self.nodes == 1 {
             let command = launcher
                 .single(&folder, context.own_address)?
@@ -108,6 +116,7 @@ impl TestRun {
             running.await_ready()?.create_topic(TOPIC, 1, &[])?;
             return round_trip(running.address());
         }
+
         let cluster = Cluster::start(launcher, &folder, context.cluster_address, false, &settings)?;
         cluster.create_topic(TOPIC, &Cluster::SPREAD[..1])?;
         round_trip(cluster.address(1))

@@ -34,6 +34,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             Box::new(leader_change::LeaderChange(speed)),
         ]
     };
+
     [Speed::Limited, Speed::Unlimited]
         .into_iter()
         .flat_map(with)
@@ -62,6 +63,7 @@ impl Speed {
             DELAY.as_millis()
         );
         let spec = Spec::new(row, format!("{name}{suffix}"), about, metrics);
+
         Spec {
             floor: false,
             only_dohle: true,
@@ -84,6 +86,7 @@ fn with_broker<T>(
             .launcher
             .start_with_own_settings(&folder, context.own_address, &settings)?;
     broker.await_ready()?;
+
     work(&broker).map_err(|error| broker.explained(&error))
 }
 

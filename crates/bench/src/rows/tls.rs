@@ -27,6 +27,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         .map(|case| Box::new(Encrypted(case)) as Box<dyn Case>)
         .collect();
     cases.push(Box::new(Handshakes));
+
     cases
 }
 
@@ -51,6 +52,7 @@ impl Case for Encrypted {
             seconds,
             ..
         } = self.0.spec();
+
         let about = format!("{about}; TLS 1.3 with AES-256-GCM, on the floor with Dohle's library");
         Spec {
             goals: goals(CPU_PER_GB),
@@ -78,6 +80,7 @@ impl Case for Handshakes {
                 "1/s",
             ),
         ];
+
         let about = "4 clients connect, make a full handshake (TLS 1.3, X25519, ECDSA P-256), send ApiVersions and close; the floor \
                      starts a thread for each connection";
         Spec {
@@ -98,6 +101,7 @@ impl Case for Handshakes {
         };
         let before = context.running.cpu().now()?;
         let began = Instant::now();
+
         std::thread::scope(|scope| {
             let clients: Vec<_> = (0..CLIENTS)
                 .map(|_| scope.spawn(|| (0..each).try_for_each(connect)))
@@ -106,6 +110,7 @@ impl Case for Handshakes {
                 .into_iter()
                 .try_for_each(|client| client.join().map_err(|_| anyhow!("a client panicked"))?)
         })?;
+
         let cpu = context.running.cpu().now()?.saturating_sub(before);
         let count = (each * CLIENTS) as f64;
         Ok(Sample::default()

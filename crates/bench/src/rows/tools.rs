@@ -60,11 +60,14 @@ fn spec(name: &'static str, about: &'static str, metrics: Vec<Metric>) -> Spec {
 /// Runs a tool against the shared server, and returns the lines of its output. `line` has words without blanks.
 fn call(context: &Context<'_>, line: &str) -> Result<Vec<String>> {
     interrupt::check()?;
+
     let mut words: Vec<&str> = line.split(' ').collect();
     let address = context.running.address().to_string();
+
     // This one takes the option after its command, the others before.
     let at = if words[0] == "kafka-cluster" { 2 } else { 1 };
     words.splice(at..at, ["--bootstrap-server", &address]);
+
     let output = Command::new(&context.clients.dohle)
         .args(words)
         .stdin(Stdio::null())
@@ -75,6 +78,7 @@ fn call(context: &Context<'_>, line: &str) -> Result<Vec<String>> {
         "{line}: {}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     Ok(String::from_utf8_lossy(&output.stdout)
         .lines()
         .map(str::to_owned)
@@ -104,6 +108,7 @@ impl Case for Throughput {
                 "1/s",
             ),
         ];
+
         let about = "`dohle kafka-producer-perf-test --num-records 1000000 --record-size 100 --throughput -1` on 4 partitions, then \
                      `dohle kafka-consumer-perf-test`";
         Spec {
@@ -116,6 +121,7 @@ impl Case for Throughput {
         context.with_topic("tools-throughput", 4, &[], |topic| {
             let records = context.count(RECORDS, 1000);
             context.prime_for(records * STORED_BYTES)?;
+
             let run = |tool: &str| {
                 let before = context.running.cpu().now()?;
                 let lines = call(
@@ -125,6 +131,7 @@ impl Case for Throughput {
                 let used = context.running.cpu().now()?.saturating_sub(before);
                 anyhow::Ok((lines, used.as_secs_f64() * 1e6 / records as f64))
             };
+
             let (produced, cpu_to_produce) =
                 run("kafka-producer-perf-test --record-size 100 --throughput -1")?;
             let (consumed, cpu_to_consume) = run("kafka-consumer-perf-test")?;
@@ -133,6 +140,7 @@ impl Case for Throughput {
                 read >= records as f64,
                 "only {read} of {records} records were consumed"
             );
+
             Ok(Sample::default()
                 .with(CPU_TO_PRODUCE, cpu_to_produce)
                 .with(PRODUCED, number_before(&produced, " records/sec")?)
@@ -179,10 +187,12 @@ impl Case for Calls {
         ];
         let about = "13 of Dohle's tools list or describe something, 10 times each; the median time from the start of the process to \
                      its exit";
+
         let goals = vec![Goal {
             metric: SLOWEST_CALL.into(),
             wanted: Wanted::AtMost(10.0),
         }];
+
         Spec {
             goals,
             seconds: 1.5,
@@ -198,12 +208,14 @@ impl Case for Calls {
                     let began = Instant::now();
                     call(context, &line).map(|_| began.elapsed().as_secs_f64() * 1000.0)
                 };
+
                 median(
                     (0..context.count(CALLS_OF_EACH, 1))
                         .map(time_ms)
                         .collect::<Result<_>>()?,
                 )
             };
+
             let times: Vec<f64> = CALLS.into_iter().map(median_ms).collect::<Result<_>>()?;
             let slowest = times.iter().copied().fold(0.0, f64::max);
             Ok(Sample::default()

@@ -60,10 +60,12 @@ impl Case for Transactions {
             lower(COMMIT_P99, "p99 of commits", "us"),
             higher("transactions_per_s", "transactions", "1/s"),
         ];
+
         let goal = |metric: &'static str, times| Goal {
             metric: metric.into(),
             wanted: Wanted::TimesKafka(times),
         };
+
         Spec {
             goals: vec![goal(CPU, 3.0), goal(COMMIT_P99, 2.0)],
             floor: false,
@@ -88,6 +90,7 @@ impl Case for Transactions {
                     ))
                 })
                 .collect();
+
             let mut producers = producers?;
             let loops = producers
                 .iter_mut()
@@ -97,6 +100,7 @@ impl Case for Transactions {
                     ending: Ending::Drained,
                 })
                 .collect();
+
             let outcome = context.plan(context.window(1.5), loops, None).run()?;
             let transactions =
                 outcome.closed.moved.records as f64 / (self.shape.records * self.batches) as f64;
@@ -105,10 +109,12 @@ impl Case for Transactions {
                 "no transaction was committed within {} s",
                 outcome.seconds
             );
+
             let mut commits = Latencies::default();
             producers
                 .iter()
                 .for_each(|producer| commits.add(&producer.commits));
+
             Ok(Sample::default()
                 .with(CPU, outcome.cpu_seconds * 1e6 / transactions)
                 .with("commit_p50_us", commits.micros_at(50.0))
@@ -153,6 +159,7 @@ impl Transact {
             sent: Instant::now(),
             commits: Latencies::default(),
         };
+
         transact.frame = transact.next();
         transact
     }
@@ -163,6 +170,7 @@ impl Transact {
             producer_id,
             producer_epoch,
         } = self.producer;
+
         if self.written == self.batches {
             let request = EndTxnRequest {
                 transactional_id,
@@ -170,8 +178,10 @@ impl Transact {
                 producer_epoch,
                 committed: true,
             };
+
             return frame(ApiKey::EndTxn, versions::END_TXN, &request);
         }
+
         let sequence = i32::try_from(self.written * self.shape.records).unwrap_or(0);
         let records = Some(
             self.shape
@@ -187,12 +197,14 @@ impl Transact {
             partition_data,
             ..Default::default()
         }];
+
         let request = ProduceRequest {
             transactional_id: Some(transactional_id),
             acks: -1,
             timeout_ms: 30_000,
             topic_data,
         };
+
         frame(ApiKey::Produce, versions::PRODUCE, &request)
     }
 }
@@ -237,11 +249,14 @@ impl Exchange for Transact {
                 self.commits.record(now.duration_since(self.sent));
                 moved.records = (self.shape.records * self.batches) as u64;
             }
+
             response.error_code
         };
+
         if error_code != 0 && !is_early(error_code) {
             bail!("{}: error {error_code}", self.transactional_id);
         }
+
         self.frame = self.next();
         Ok(moved)
     }

@@ -28,6 +28,7 @@ pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
     if let Some(cluster) = context.cluster {
         return warm_cluster(context, cluster, seconds);
     }
+
     let length = context.seconds(seconds / STRETCHES);
     let window = Window {
         warm: Duration::ZERO,
@@ -35,6 +36,7 @@ pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
         cool: Duration::ZERO,
         bytes_max: 2_000_000_000,
     };
+
     let shapes: [(Batch, i32); 6] = [
         (Shape::plain(1, 100).build(), 1),
         (Shape::plain(16, 1024).build(), 1),
@@ -43,6 +45,7 @@ pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
         (Shape::plain(62, 1024).build(), 1),
         (Shape::plain(9, 100).build(), PARTITIONS),
     ];
+
     for (number, (batch, count)) in shapes.iter().enumerate() {
         context.with_topic(&format!("{TOPIC}-{number}"), PARTITIONS, &[], |topic| {
             let exchange = |partition: i32| {
@@ -53,6 +56,7 @@ pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
             let connections = if *count == 1 { 4 } else { 1 };
             let mut exchanges: Vec<_> = (0..connections).map(exchange).collect();
             context.run_closed(window, 5, &mut exchanges)?;
+
             if number == READ_SHAPE {
                 fetch(context, topic, batch, window)
             } else {
@@ -60,6 +64,7 @@ pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
             }
         })?;
     }
+
     Ok(())
 }
 
@@ -67,6 +72,7 @@ pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
 fn warm_cluster(context: &Context<'_>, cluster: &Cluster, seconds: f64) -> Result<()> {
     const ACKS_ALL: i16 = -1;
     const TURNS: usize = 9;
+
     let length = context.seconds(seconds / TURNS as f64);
     let window = Window {
         warm: Duration::ZERO,
@@ -74,8 +80,10 @@ fn warm_cluster(context: &Context<'_>, cluster: &Cluster, seconds: f64) -> Resul
         cool: Duration::ZERO,
         bytes_max: u64::MAX,
     };
+
     let batch = Shape::plain(4, 1024).build();
     cluster.create_topic(TOPIC, &Cluster::SPREAD)?;
+
     for (partition, replicas) in (0..).zip(Cluster::SPREAD).cycle().take(TURNS) {
         let frame = requests::produce(TOPIC, [partition], &batch.bytes, ACKS_ALL);
         let mut producers: Vec<_> = (0..4)
@@ -86,6 +94,7 @@ fn warm_cluster(context: &Context<'_>, cluster: &Cluster, seconds: f64) -> Resul
             in_flight: 5,
             ending: Ending::Drained,
         });
+
         let target = cluster.address(replicas[0]).into();
         Plan {
             target,
@@ -96,6 +105,7 @@ fn warm_cluster(context: &Context<'_>, cluster: &Cluster, seconds: f64) -> Resul
         }
         .run()?;
     }
+
     context.running.admin()?.delete_topic(TOPIC)
 }
 
@@ -117,6 +127,7 @@ fn fetch(context: &Context<'_>, topic: &str, batch: &Batch, window: Window) -> R
         }];
         context.plan(window, closed, None).run()?;
     }
+
     // A consumer at the end of a previously empty partition, with production at a fixed rate.
     let last = PARTITIONS - 1;
     let single = Shape::plain(1, 1024).build();
@@ -125,6 +136,7 @@ fn fetch(context: &Context<'_>, topic: &str, batch: &Batch, window: Window) -> R
         &single,
         1,
     );
+
     let limits = FetchLimits {
         max_bytes: 1 << 20,
         max_wait_ms: 500,
@@ -135,10 +147,12 @@ fn fetch(context: &Context<'_>, topic: &str, batch: &Batch, window: Window) -> R
         in_flight: 1,
         ending: Ending::Dropped,
     }];
+
     let scheduled = Scheduled {
         per_second: 2000.0,
         exchanges: vec![&mut producer],
     };
     context.plan(window, closed, Some(scheduled)).run()?;
+
     Ok(())
 }

@@ -43,6 +43,7 @@ impl Workload {
         ];
         metrics.extend((!self.consumes).then(|| lower(P99_MS, "p99", "ms")));
         metrics.push(memory());
+
         let wanted = match self.same_batches {
             Some(_) => Wanted::TimesKafkaOrFloor(self.times_kafka, WITHIN_FLOOR),
             None => Wanted::TimesKafka(self.times_kafka),
@@ -51,6 +52,7 @@ impl Workload {
             "{}; {} records in a round; one node, {PARTITIONS} partitions",
             self.about, self.records
         );
+
         Spec {
             goals: vec![Goal {
                 metric: CPU_PER_MILLION.into(),
@@ -84,6 +86,7 @@ impl Workload {
                 .create_topic(self.name, PARTITIONS, &[])?;
             produce(self.name)?;
         }
+
         Ok(())
     }
 
@@ -118,6 +121,7 @@ impl Workload {
         let records = self.count(context);
         let sample = context.with_topic(self.name, PARTITIONS, &[], |topic| {
             context.prime_for(records * self.stored_bytes)?;
+
             let sample = self.with_costs(context, || produce(topic))?;
             let written: i64 = context
                 .running
@@ -125,12 +129,15 @@ impl Workload {
                 .end_offsets(topic, PARTITIONS)?
                 .iter()
                 .sum();
+
             ensure!(
                 u64::try_from(written)? == records,
                 "{written} instead of {records} records are in the log"
             );
+
             Ok(sample)
         })?;
+
         pause(UNTIL_DELETION)?;
         Ok(sample)
     }

@@ -55,6 +55,7 @@ impl Cluster {
         settings: &str,
     ) -> Result<Self> {
         std::fs::create_dir_all(folder)?;
+
         let tls = has_tls
             .then(|| TlsListener::new(&absolute(folder)?, tls_address(first, 1)))
             .transpose()?;
@@ -68,6 +69,7 @@ impl Cluster {
             .builder(folder, &roles)?
             .settings("min.insync.replicas=2")
             .settings(settings);
+
         for id in 1..=Self::SIZE {
             builder = builder.node(id.into(), |node| {
                 listen_at(
@@ -75,22 +77,26 @@ impl Cluster {
                     address(first, id),
                     address(first, 2 * Self::SIZE + id).port(),
                 );
+
                 if let Some(tls) = &tls {
                     secure(node, tls, tls_address(first, id));
                     node.set("offsets.topic.replication.factor=3");
                 }
             });
         }
+
         let nodes = builder.format()?;
         let started = (1..=Self::SIZE).map(|id| Ok((id, start(launcher, &nodes, first, id)?)));
         let mut brokers: BTreeMap<u16, Running> = started.collect::<Result<_>>()?;
         for running in brokers.values_mut() {
             running.await_ready()?;
         }
+
         let controller = brokers.remove(&1).context("node 1 is not running")?;
         wait_for("registration of all brokers", LIMIT, ASK_EVERY, || {
             Ok((controller.admin()?.broker_count()? == usize::from(Self::SIZE)).then_some(()))
         })?;
+
         Ok(Self {
             controller,
             brokers: RefCell::new(brokers),
@@ -177,16 +183,19 @@ impl Cluster {
         self.controller
             .admin()?
             .create_replicated_topic(topic, replicas)?;
+
         for id in 1..=Self::SIZE {
             let led: Vec<i32> = (0..)
                 .zip(replicas)
                 .filter(|(_, it)| it[0] == id)
                 .map(|(index, _)| index)
                 .collect();
+
             if !led.is_empty() {
                 Admin::connect(self.address(id))?.await_end_offsets(topic, &led)?;
             }
         }
+
         Ok(())
     }
 
@@ -280,9 +289,11 @@ fn secure(node: &mut Node, tls: &TlsListener, address: SocketAddr) {
     {
         listener.protocol = "SSL";
     }
+
     let mut listener = Listener::new("SSL", "SSL", Purpose::Brokers).on(&address.ip().to_string());
     listener.port = address.port();
     node.listeners.push(listener);
+
     for (store, file) in [
         ("keystore", &tls.key_store),
         ("truststore", &tls.trust_store),

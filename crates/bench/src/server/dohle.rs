@@ -30,6 +30,7 @@ impl Dohle {
             "there is no binary {}: build it with `make build`, or specify another one with --dohle",
             binary.display()
         );
+
         Ok(Self {
             name: "dohle".to_owned(),
             role: Role::Ours,
@@ -45,6 +46,7 @@ impl Dohle {
         let (name, binary) = text.split_once('=').context("expected NAME=FILE")?;
         check_name(name)?;
         ensure!(Path::new(binary).is_file(), "there is no binary {binary}");
+
         Ok(Self {
             name: name.to_owned(),
             role: Role::Peer,
@@ -83,6 +85,7 @@ impl Launcher for Dohle {
             .single(folder, address)?
             .quorum(Quorum::BuiltIn)
             .each(|node| node.listeners.truncate(1));
+
         Running::start(
             self.name(),
             builder.settings(&settings.join("\n")).build().command(1)?,

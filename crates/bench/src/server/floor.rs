@@ -44,6 +44,7 @@ impl Launcher for Floor {
             .arg(tls.target.address.to_string())
             .arg("--key-store")
             .arg(&tls.key_store);
+
         Running::start(self.name(), command, folder, address)
     }
 }
@@ -57,6 +58,7 @@ impl Floor {
             .arg(address.to_string())
             .arg("--data")
             .arg(self.data(folder));
+
         Ok(command)
     }
 }

@@ -45,10 +45,12 @@ impl Kafka {
             succeeds(Command::new("java").arg("-version")),
             "java is not installed"
         );
+
         let jars = match home {
             Some(home) => home.join("libs"),
             None => fetched_jars()?,
         };
+
         Ok(Self {
             version: version_in(&jars)?,
             jars: absolute(jars)?,
@@ -91,6 +93,7 @@ impl Launcher for Kafka {
             self.single(folder, address)?.format()?;
             std::fs::rename(self.data(folder), &formatted)?;
         }
+
         copy(&formatted, &self.data(folder))
     }
 
@@ -108,8 +111,10 @@ impl Launcher for Kafka {
         let logging = folder.join("log4j2.yaml");
         std::fs::create_dir_all(&folder)?;
         std::fs::write(&logging, LOGGING)?;
+
         let mut jvm_options: Vec<String> = STOCK_JVM.map(Into::into).into();
         jvm_options.push(format!("-Dlog4j2.configurationFile={}", logging.display()));
+
         let builder = Builder::new(
             folder,
             &Program::Kafka {
@@ -118,6 +123,7 @@ impl Launcher for Kafka {
             },
             nodes.iter().copied(),
         );
+
         Ok(builder
             .settings(STOCK_PROPERTIES)
             .settings(&common_settings()))
@@ -141,6 +147,7 @@ fn version_in(jars: &Path) -> Result<String> {
                 .to_owned(),
         )
     });
+
     versions
         .find(|version| !version.ends_with("-test"))
         .with_context(|| format!("{} has no jars of Kafka", jars.display()))
@@ -155,18 +162,22 @@ fn fetched_jars() -> Result<PathBuf> {
         )
         .join(".cache"),
     };
+
     let parent = cache.join("dohle").join("bench");
     let folder = parent.join(format!("kafka-{VERSION}-with-mirror-maker"));
     if folder.is_dir() {
         return Ok(folder);
     }
+
     std::fs::create_dir_all(&parent)?;
+
     // Uses a temporary name first, so that a folder with the final name is always complete.
     let making = tempfile::Builder::new()
         .prefix(".making-")
         .tempdir_in(&parent)?;
     let pom = making.path().join("pom.xml");
     std::fs::write(&pom, include_str!("../../kafka/pom.xml"))?;
+
     let jars = making.path().join("jars");
     let mut maven = Command::new("mvn");
     maven
@@ -176,12 +187,14 @@ fn fetched_jars() -> Result<PathBuf> {
     maven
         .arg(format!("-Dkafka.version={VERSION}"))
         .arg(format!("-DoutputDirectory={}", jars.display()));
+
     let output = maven.output().context("start mvn")?;
     ensure!(
         output.status.success(),
         "mvn: {}",
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
     );
+
     std::fs::rename(&jars, &folder)?;
     Ok(folder)
 }
@@ -202,6 +215,7 @@ mod tests {
     fn release_is_that_of_the_jars() {
         let jars = tempfile::tempdir().unwrap();
         assert!(version_in(jars.path()).is_err());
+
         for name in [
             "kafka-clients-3.9.1-test.jar",
             "kafka-clients-3.9.1.jar",
@@ -209,6 +223,7 @@ mod tests {
         ] {
             std::fs::write(jars.path().join(name), "").unwrap();
         }
+
         assert_eq!(version_in(jars.path()).unwrap(), "3.9.1");
     }
 }

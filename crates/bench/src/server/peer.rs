@@ -26,6 +26,7 @@ impl std::str::FromStr for Peer {
             command.contains("{port}"),
             "the command does not contain {{port}}"
         );
+
         Ok(Self {
             name: name.to_owned(),
             command: command.to_owned(),
@@ -65,9 +66,11 @@ impl Launcher for Peer {
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running> {
         let data = self.data(folder);
         std::fs::create_dir_all(&data)?;
+
         let line = self.command.replace("{port}", &address.port().to_string());
         let line = line.replace("{data}", &data.display().to_string());
         let mut command = Command::new("sh");
+
         // The broker replaces the shell, so that its CPU time is measured.
         command.arg("-c").arg(format!("exec {line}"));
         Running::start(&self.name, command, folder, address)

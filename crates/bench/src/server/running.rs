@@ -44,19 +44,23 @@ impl Running {
         address: SocketAddr,
     ) -> Result<Self> {
         std::fs::create_dir_all(folder)?;
+
         let log = folder.join(LOG);
         let output = File::options().create(true).append(true).open(&log)?;
         command
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output);
+
         // A separate process group: Ctrl-C must reach only the benchmark, which then stops its servers.
         command.process_group(0);
+
         let started = Instant::now();
         let child = command
             .spawn()
             .with_context(|| format!("start {name}: {:?}", command.get_program()))?;
         let cpu = CpuClock::of(child.id())?;
+
         Ok(Self {
             name: name.to_owned(),
             child,
@@ -116,11 +120,14 @@ impl Running {
             if let Some(status) = self.child.try_wait()? {
                 bail!("{} has ended with {status}", self.name);
             }
+
             let Ok(mut admin) = Admin::connect(self.address) else {
                 return Ok(None);
             };
+
             Ok(admin.api_versions().is_ok().then_some(admin))
         });
+
         outcome.map_err(|error| self.explained(&error))
     }
 
@@ -131,6 +138,7 @@ impl Running {
     pub(crate) fn stop(mut self) -> Result<Duration> {
         let began = Instant::now();
         self.signal(Signal::TERM)?;
+
         wait_for(
             &format!("end of {}", self.name),
             STOP_LIMIT,
@@ -138,6 +146,7 @@ impl Running {
             || Ok(self.child.try_wait()?),
         )
         .map_err(|error| self.explained(&error))?;
+
         Ok(began.elapsed())
     }
 

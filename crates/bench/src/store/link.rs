@@ -61,6 +61,7 @@ impl Link {
                 "the connection has ended"
             );
         }
+
         Ok(Head(text))
     }
 
@@ -110,15 +111,19 @@ impl Link {
         let mut done = 0;
         while done < size_bytes {
             let end = size_bytes.min(done + PIECE_BYTES);
+
             if let Some(rate) = self.bytes_per_second {
                 std::thread::sleep(
                     Duration::from_secs_f64(end as f64 / rate).saturating_sub(began.elapsed()),
                 );
             }
+
             let moved = step(&mut self.stream, &mut self.piece[..end - done])?;
             ensure!(moved > 0, "a body ends after {done} of {size_bytes} bytes");
+
             done += moved;
         }
+
         Ok(())
     }
 }

@@ -40,10 +40,13 @@ pub(super) fn answer(link: &mut Link, contents: &Contents) -> Result<()> {
         ("POST", "") => delete(link, contents, &head)?,
         _ => refusal(501, "NotImplemented"),
     };
+
     std::thread::sleep(DELAY);
+
     let start = |status: u16, size_bytes: usize| {
         format!("HTTP/1.1 {status} \r\nContent-Length: {size_bytes}\r\n")
     };
+
     match response {
         Response::Text(status, text) => {
             link.write(&format!("{}\r\n{text}", start(status, text.len())))
@@ -61,10 +64,12 @@ pub(super) fn answer(link: &mut Link, contents: &Contents) -> Result<()> {
                     .served_chunk_bytes
                     .fetch_add(size_bytes, Ordering::Relaxed);
             }
+
             link.write(&format!(
                 "{}ETag: {version}\r\n\r\n",
                 start(200, size_bytes)
             ))?;
+
             link.write_body(size_bytes, &file)
         }
     }
@@ -72,11 +77,13 @@ pub(super) fn answer(link: &mut Link, contents: &Contents) -> Result<()> {
 
 fn put(link: &mut Link, contents: &Contents, key: &str, head: &Head) -> Result<Response> {
     let object = Object::new(head.body_bytes()?)?;
+
     if contents.chunks == Chunks::Counted && key.ends_with(CHUNK_SUFFIX) {
         link.skip_body(object.size_bytes)?;
     } else {
         link.read_body(object.size_bytes, &mut &*object.file)?;
     }
+
     let mut objects = contents.objects();
     let former = objects.get(key).map(|former| former.version.as_str());
     if head.header("if-none-match").and(former).is_some()
@@ -84,6 +91,7 @@ fn put(link: &mut Link, contents: &Contents, key: &str, head: &Head) -> Result<R
     {
         return Ok(refusal(412, "PreconditionFailed"));
     }
+
     objects.insert(key.to_owned(), object.clone());
     Ok(Response::Written(object.version))
 }
@@ -96,6 +104,7 @@ fn list(contents: &Contents, query: &str) -> Response {
             .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
         Some(value.replace("%2F", "/"))
     };
+
     let prefix = parameter("prefix").unwrap_or_default();
     let delimiter = parameter("delimiter");
     let entry = |(key, Object { size_bytes, .. }): (&String, &Object)| {
@@ -104,6 +113,7 @@ fn list(contents: &Contents, query: &str) -> Response {
         let folder = delimiter
             .as_deref()
             .and_then(|delimiter| Some(&name[..name.find(delimiter)? + delimiter.len()]));
+
         Some(match folder {
             Some(folder) => {
                 format!("<CommonPrefixes><Prefix>{prefix}{folder}</Prefix></CommonPrefixes>")
@@ -111,6 +121,7 @@ fn list(contents: &Contents, query: &str) -> Response {
             None => format!("<Contents><Key>{key}</Key><Size>{size_bytes}</Size>{time}</Contents>"),
         })
     };
+
     let entries: BTreeSet<String> = contents.objects().iter().filter_map(entry).collect();
     Response::Text(
         200,
@@ -125,6 +136,7 @@ fn delete(link: &mut Link, contents: &Contents, head: &Head) -> Result<Response>
     let mut body = Vec::new();
     let mut deleted = String::new();
     link.read_body(head.body_bytes()?, &mut body)?;
+
     for (key, _) in str::from_utf8(&body)?
         .split("<Key>")
         .filter_map(|rest| rest.split_once("</Key>"))
@@ -132,6 +144,7 @@ fn delete(link: &mut Link, contents: &Contents, head: &Head) -> Result<Response>
         contents.objects().remove(key);
         deleted += &format!("<Deleted><Key>{key}</Key></Deleted>");
     }
+
     Ok(Response::Text(
         200,
         format!("<DeleteResult>{deleted}</DeleteResult>"),

@@ -113,6 +113,7 @@ impl<'a> Admission<'a> {
         } else {
             self.body_bytes
         };
+
         let weight = if self.key == ApiKey::DescribeConfigs {
             CONFIG_RESOURCE_ELEMENTS
         } else {
@@ -124,13 +125,16 @@ impl<'a> Admission<'a> {
         } else {
             EXEMPT_ELEMENTS_MAX
         };
+
         if elements <= exempt_max {
             return Ok(());
         }
+
         let mut permit = self.permit.lock();
         if permit.is_some() {
             return Ok(());
         }
+
         let elements = u32::try_from(elements)
             .unwrap_or(u32::MAX)
             .min(self.budget.elements);
@@ -140,6 +144,7 @@ impl<'a> Admission<'a> {
             .try_acquire_many_owned(elements)
             .ok();
         *permit = acquired.filter(|_| !self.lacks_response_memory(elements));
+
         if permit.is_some() {
             Ok(())
         } else {
@@ -154,12 +159,14 @@ impl<'a> Admission<'a> {
             while self.lacks_response_memory(elements) {
                 tokio::time::sleep(RESPONSE_MEMORY_WAIT).await;
             }
+
             let permit = self
                 .budget
                 .permits(self.key)
                 .acquire_many_owned(elements)
                 .await
                 .expect("never closed");
+
             if !self.lacks_response_memory(elements) {
                 *self.permit.lock() = Some(permit);
                 return;
@@ -266,6 +273,7 @@ mod tests {
             ApiKey::ListOffsets,
         ];
         let _first = keys.map(|key| waiting(&budget, key, 16_000));
+
         assert!(keys.iter().all(|key| {
             Admission::new(&budget, &CONNECTION, *key, 0)
                 .admit(129)

@@ -51,6 +51,7 @@ mod tests {
             ..Default::default()
         };
         errors.count_all(ApiKey::CreateTopics, &created);
+
         let partition = OffsetFetchResponsePartitions {
             error_code: 3,
             ..Default::default()
@@ -64,6 +65,7 @@ mod tests {
             error_code: 15,
             ..Default::default()
         };
+
         errors.count_all(
             ApiKey::OffsetFetch,
             &OffsetFetchResponse {
@@ -71,6 +73,7 @@ mod tests {
                 ..Default::default()
             },
         );
+
         let expected = [
             ((ApiKey::OffsetFetch, 3), 1),
             ((ApiKey::OffsetFetch, 15), 1),

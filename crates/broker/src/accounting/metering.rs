@@ -28,6 +28,7 @@ pub(crate) async fn mutation_usage(controller: &ControllerHandle) -> Vec<Usage> 
     if !controller.image().accounts().quota_table().limits_clients() {
         return Vec::new();
     }
+
     timeout(
         CONTROLLER_WAIT_MAX,
         controller.inspect(Controller::mutation_usage),
@@ -53,6 +54,7 @@ impl ClientQuotaManager {
         let [produced, fetched, worked] =
             [QuotaKind::Produce, QuotaKind::Fetch, QuotaKind::Request]
                 .map(|kind| ShardedLedger::new(kind, window));
+
         Self {
             origin: Instant::now(),
             produced,
@@ -77,11 +79,13 @@ impl ClientQuotaManager {
                 header.client_id.as_deref(),
             )
         };
+
         let bytes = match ApiKey::from_code(header.api_key) {
             Some(ApiKey::Produce) => quota(QuotaKind::Produce),
             Some(ApiKey::Fetch | ApiKey::ShareFetch) => quota(QuotaKind::Fetch),
             _ => None,
         };
+
         let time = quota(QuotaKind::Request);
         let is_limited = bytes.is_some() || time.is_some();
         Meter(is_limited.then(|| {
@@ -142,6 +146,7 @@ impl Meter {
         let Some((quota_manager, quota)) = self.time() else {
             return work();
         };
+
         let began = quota_manager.now();
         let result = work();
         let now = quota_manager.now();
@@ -150,6 +155,7 @@ impl Meter {
             now.saturating_sub(began).as_secs_f64() * 100.0,
             now,
         );
+
         result
     }
 
@@ -162,6 +168,7 @@ impl Meter {
         let outcome =
             poll_fn(|context| self.time_work(|| stage_one.as_mut().poll(context))).await?;
         let meter = self.clone();
+
         Ok(outcome.map_later(|mut later| {
             Box::pin(poll_fn(move |context| {
                 meter.time_work(|| later.as_mut().poll(context))
@@ -196,6 +203,7 @@ impl Meter {
         let Some((quota_manager, quota)) = self.bytes() else {
             return Duration::ZERO;
         };
+
         quota_manager
             .produced
             .lock(quota)
@@ -213,6 +221,7 @@ impl Meter {
         else {
             return usize::MAX;
         };
+
         quota_manager
             .fetched
             .lock(quota)
@@ -235,6 +244,7 @@ impl Meter {
         else {
             return Ok(());
         };
+
         let amount = size_bytes() as f64;
         quota_manager.fetched.lock(quota).admit_in_turn(
             quota,

@@ -51,6 +51,7 @@ mod tests {
             "producer_byte_rate",
             Some(100.0),
         );
+
         let quota = |number: u32| {
             table
                 .of_client(QuotaKind::Produce, "", Some(&number.to_string()))
@@ -61,9 +62,11 @@ mod tests {
                 .lock(&quota(number))
                 .charge(&quota(number), amount, now)
         };
+
         for number in 0..3000 {
             charge(number, if number < 1000 { 1500.0 } else { 1.0 });
         }
+
         assert!((0..1000).all(|number| charge(number, 0.0) == Duration::from_secs(5)));
         assert!(
             ledger
@@ -71,6 +74,7 @@ mod tests {
                 .iter()
                 .all(|shard| !shard.lock().usage(now).is_empty())
         );
+
         let usage = ledger.usage(now);
         assert_eq!(usage.len(), 1000);
         assert!(usage.iter().all(|usage| !usage.delay.is_zero()));

@@ -61,6 +61,7 @@ impl Telemetry {
             offload: Arc::clone(&context.environment.offload),
             permits: Semaphore::new(CONCURRENCY_MAX),
         });
+
         Ok(Self(shared.map(Arc::new)))
     }
 
@@ -81,6 +82,7 @@ impl Telemetry {
                 None
             }
         });
+
         match &self.0 {
             Some(shared) => shared
                 .service
@@ -127,6 +129,7 @@ impl Telemetry {
                 shared: Arc::downgrade(shared),
             });
         }
+
         let _permit = shared.permits.acquire().await.expect("never closed");
         let working = Arc::clone(shared);
         let client = client_of(connection, header);
@@ -144,6 +147,7 @@ fn client_of(connection: &Connection, header: &RequestHeader) -> Client {
         .map_or((UNKNOWN_SOFTWARE, UNKNOWN_SOFTWARE), |it| {
             (it.name.as_str(), it.version.as_str())
         });
+
     Client {
         connection: connection.id(),
         id: header.client_id.clone().unwrap_or_default(),

@@ -64,6 +64,7 @@ impl Authenticators {
             let authenticator = Authenticator::new(&listener.name, config, users.clone(), oauth)?;
             Ok((listener.name.clone(), Arc::new(authenticator)))
         });
+
         Ok(Self(Arc::new(
             authenticators.collect::<Result<_, SaslConfigError>>()?,
         )))
@@ -97,6 +98,7 @@ impl Authenticators {
                 form,
             )
         };
+
         match action {
             Action::Serve => None,
             Action::Reply(reply) => Some(Box::pin(authenticator.apply(connection, reply, form))),
@@ -120,6 +122,7 @@ impl Authenticators {
         if self.0.is_empty() {
             return None;
         }
+
         let new_login = || {
             let authenticator = Arc::clone(self.0.get(connection.listener_name())?);
             Some(ConnectionLogin {
@@ -127,6 +130,7 @@ impl Authenticators {
                 login: Mutex::default(),
             })
         };
+
         connection.remember(new_login).as_ref()
     }
 }
@@ -145,6 +149,7 @@ impl Authenticator {
                 .filter(|value| *value > 0)
                 .map(Duration::from_millis)
         };
+
         let mut enabled = Vec::new();
         let mut mechanisms = Vec::new();
         for name in config.list_of_listener(listener, "sasl.enabled.mechanisms") {
@@ -154,17 +159,20 @@ impl Authenticator {
                     SaslMechanism::SUPPORTED
                 ))
             })?;
+
             let session_max = milliseconds(config.text_of_mechanism(
                 listener,
                 &name,
                 "connections.max.reauth.ms",
             ));
+
             enabled.push(mechanism);
             mechanisms.push((
                 Mechanism::new(mechanism, config, listener, &users, oauth)?,
                 session_max,
             ));
         }
+
         Ok(Self {
             enabled,
             mechanisms,
@@ -198,6 +206,7 @@ impl Authenticator {
         let evaluation = mechanism
             .evaluate(exchange, token, &self.users, &*self.randomness)
             .await;
+
         login
             .lock()
             .on_evaluation(evaluation, *session_max, Instant::now())
@@ -219,6 +228,7 @@ impl Authenticator {
             | Reply::AlreadyAuthenticated
             | Reply::Close(_) => {}
         }
+
         frames::outcome(reply, form, &self.enabled)
     }
 }

@@ -46,10 +46,12 @@ pub fn check_logins(
                 .filter_map(|name| check_mechanism(config, &listener.name, name, &oauth).err()),
         );
     }
+
     let own = Dialer::new(oauth, config, "")
         .err()
         .filter(|own| errors.iter().all(|error| error.0 != own.0));
     errors.extend(own);
+
     errors
 }
 
@@ -70,6 +72,7 @@ fn check_mechanism(
             "listener {listener}: the login module {class} is a Java class that Dohle lacks"
         )));
     }
+
     match SaslMechanism::from_name(name) {
         None => Err(SaslConfigError(format!(
             "listener {listener}: the SASL mechanism {name} is not supported. Dohle has {}",

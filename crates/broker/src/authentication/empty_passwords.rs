@@ -27,6 +27,7 @@ impl EmptyPasswords {
         if let Some(is_empty) = self.0.lock().get(&keys.stored_key) {
             return *is_empty;
         }
+
         let is_empty = hash.has_empty_password(keys);
         if is_empty {
             tracing::warn!(
@@ -35,10 +36,12 @@ impl EmptyPasswords {
                 "a user cannot log in, because its password is empty"
             );
         }
+
         let mut results = self.0.lock();
         if results.len() >= RESULTS_MAX {
             results.pop_first();
         }
+
         results.insert(keys.stored_key.clone(), is_empty);
         is_empty
     }

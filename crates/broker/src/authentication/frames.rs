@@ -49,6 +49,7 @@ pub(super) fn decode(frame: &Bytes, framing: Framing) -> (Input, ResponseForm) {
     if framing == Framing::Raw {
         return (Input::Token(frame.clone()), ResponseForm::Raw);
     }
+
     let key = frame
         .first_chunk()
         .and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
@@ -56,6 +57,7 @@ pub(super) fn decode(frame: &Bytes, framing: Framing) -> (Input, ResponseForm) {
     else {
         return (Input::OtherRequest, ResponseForm::Raw);
     };
+
     let mut reader = Reader::new(frame);
     let Ok(RequestHeader {
         api_version: version,
@@ -65,6 +67,7 @@ pub(super) fn decode(frame: &Bytes, framing: Framing) -> (Input, ResponseForm) {
     else {
         return (Input::Malformed("invalid header"), ResponseForm::Raw);
     };
+
     let body = frame.slice(reader.position()..);
     let input = match key {
         ApiKey::SaslHandshake => handshake(&body, version),
@@ -75,6 +78,7 @@ pub(super) fn decode(frame: &Bytes, framing: Framing) -> (Input, ResponseForm) {
             is_supported_version: version <= ApiVersionsRequest::MAX_VERSION,
         },
     };
+
     (
         input,
         ResponseForm::Message {
@@ -92,11 +96,13 @@ fn handshake(body: &Bytes, version: i16) -> Input {
     let Ok(request) = SaslHandshakeRequest::decode(&mut Reader::new(body), version) else {
         return Input::Malformed("invalid SaslHandshake");
     };
+
     let framing = if version < TOKEN_REQUESTS_FROM {
         Framing::Raw
     } else {
         Framing::Requests
     };
+
     Input::Handshake {
         mechanism: SaslMechanism::from_name(&request.mechanism),
         framing,
@@ -123,6 +129,7 @@ pub(super) fn outcome(reply: Reply, form: ResponseForm, enabled: &[SaslMechanism
         Reply::Failed(failure) => Some(failure.to_string()),
         _ => None,
     };
+
     let (error, error_message, token, lifetime) = match reply {
         Reply::Close(reason) => return close(reason.to_owned()),
         Reply::MechanismAccepted => (ErrorCode::None, None, Vec::new(), None),
@@ -152,6 +159,7 @@ pub(super) fn outcome(reply: Reply, form: ResponseForm, enabled: &[SaslMechanism
             None,
         ),
     };
+
     let error_code = error.code();
     let response = match form {
         ResponseForm::Raw | ResponseForm::RawChallenge if error != ErrorCode::None => {
@@ -171,6 +179,7 @@ pub(super) fn outcome(reply: Reply, form: ResponseForm, enabled: &[SaslMechanism
                 .iter()
                 .map(|mechanism| mechanism.name().to_owned())
                 .collect();
+
             encode(
                 key,
                 version,
@@ -193,6 +202,7 @@ pub(super) fn outcome(reply: Reply, form: ResponseForm, enabled: &[SaslMechanism
                 session_lifetime_ms: lifetime
                     .map_or(0, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX)),
             };
+
             encode(key, version, correlation_id, &response)
         }
         ResponseForm::Message {
@@ -212,6 +222,7 @@ pub(super) fn outcome(reply: Reply, form: ResponseForm, enabled: &[SaslMechanism
             )
         }
     };
+
     Outcome::Now(match failure {
         Some(reason) => response.with_failed_login(reason),
         None => response,

@@ -199,6 +199,7 @@ impl Login {
             }
             (_, _, None) => Reply::Close("a request before the login is complete"),
         };
+
         Action::Reply(self.ending_on_failure(reply))
     }
 
@@ -213,6 +214,7 @@ impl Login {
         let State::Evaluate { mechanism, framing } = self.state else {
             return self.ending_on_failure(Reply::Close("no token is being evaluated"));
         };
+
         let former = self
             .authenticated
             .as_ref()
@@ -224,6 +226,7 @@ impl Login {
                     framing,
                     exchange: Some(exchange),
                 };
+
                 Reply::Challenge(token)
             }
             Evaluation::Success { principal, .. }
@@ -249,6 +252,7 @@ impl Login {
                     state: State::Complete,
                     authenticated: Some((mechanism, session.clone())),
                 };
+
                 Reply::Authenticated {
                     session,
                     token,
@@ -259,6 +263,7 @@ impl Login {
             // The credentials may be valid, and an error would make the client give up.
             Evaluation::Unavailable => Reply::Close("the token cannot be validated now"),
         };
+
         self.ending_on_failure(reply)
     }
 
@@ -290,6 +295,7 @@ impl Login {
                 authenticated: None,
             };
         }
+
         reply
     }
 }
@@ -385,6 +391,7 @@ mod tests {
                     ..
                 }
             ));
+
             self.login
                 .on_evaluation(evaluation, self.session_max, self.now)
         }
@@ -402,9 +409,11 @@ mod tests {
             Fixture::after_handshake().reply(handshake(Plain)),
             TOO_EARLY
         );
+
         let mut challenged = Fixture::after_handshake();
         assert_eq!(challenged.evaluate(challenge()), Reply::Challenge(vec![1]));
         assert_eq!(challenged.reply(Input::OtherRequest), TOO_EARLY);
+
         let mut evaluating = Fixture::after_handshake();
         evaluating.send(token());
         assert_eq!(evaluating.reply(Input::OtherRequest), TOO_EARLY);
@@ -441,6 +450,7 @@ mod tests {
     fn mechanism_gets_its_exchange_back_with_the_next_token() {
         let mut fixture = Fixture::after_handshake();
         fixture.evaluate(challenge());
+
         assert!(matches!(
             fixture.send(token()),
             Action::Evaluate {
@@ -460,6 +470,7 @@ mod tests {
         fixture.reply(raw());
         fixture.evaluate(challenge());
         assert_eq!(fixture.login.framing(), Framing::Raw);
+
         fixture.evaluate(success("alice", Some(seconds(10))));
         assert_eq!(fixture.login.framing(), Framing::Requests);
         assert_eq!(fixture.reply(raw()), Reply::MechanismAccepted);
@@ -481,8 +492,10 @@ mod tests {
             assert!(
                 matches!(reply, Reply::Authenticated { lifetime, .. } if lifetime == Some(seconds(expected)))
             );
+
             fixture.now += seconds(expected - 1);
             assert!(fixture.serves(Input::OtherRequest));
+
             fixture.now += seconds(1);
             assert_eq!(fixture.reply(Input::OtherRequest), ENDED);
         }
@@ -494,6 +507,7 @@ mod tests {
             let mut fixture = Fixture::of_alice(Some(seconds(10)));
             assert_eq!(fixture.reply(handshake(Plain)), Reply::MechanismAccepted);
             assert!(fixture.serves(Input::OtherRequest));
+
             fixture.now += seconds(10);
             fixture.evaluate(if is_completed {
                 success("alice", Some(seconds(10)))
@@ -511,6 +525,7 @@ mod tests {
             limited().reply(handshake(OAuthBearer)),
             Reply::Close("another mechanism than before")
         );
+
         let mut fixture = limited();
         fixture.reply(handshake(Plain));
         assert!(matches!(
@@ -542,6 +557,7 @@ mod tests {
             let mut fixture = Fixture::of_alice(Some(seconds(10)));
             fixture.reply(handshake(Plain));
             assert_eq!(fixture.evaluate(evaluation), expected);
+
             for input in [Input::OtherRequest, VERSIONS, handshake(Plain), token()] {
                 assert_eq!(fixture.reply(input), TOO_EARLY);
             }

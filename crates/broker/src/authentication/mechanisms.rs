@@ -115,6 +115,7 @@ impl Mechanism {
         oauth: &OAuthContext,
     ) -> Result<Self, SaslConfigError> {
         let name = mechanism.name();
+
         match mechanism {
             SaslMechanism::OAuthBearer => with_oauth_settings(config, listener, |settings| {
                 Validator::start(settings, oauth)
@@ -141,6 +142,7 @@ impl Mechanism {
                 if let Some((user, _)) = own_account.take_if(|(_, password)| password.is_empty()) {
                     warn_of_empty_password(listener, name, user);
                 }
+
                 let tokens = TokenLogins::new(hash, config, &oauth.environment.clock);
                 Ok(Self::Scram(Box::new(ScramMechanism {
                     tokens,
@@ -205,6 +207,7 @@ impl ScramMechanism {
                 ),
             )
         });
+
         Self {
             hash,
             own_account,
@@ -224,6 +227,7 @@ impl ScramMechanism {
             .own_account
             .as_ref()
             .filter(|(name, _)| name == user && is_unknown());
+
         users
             .find(user, self.hash)
             .or_else(|| own_account.map(|(_, keys)| keys.clone()))
@@ -240,6 +244,7 @@ impl ScramMechanism {
             let decoy = users.decoy(user, self.hash);
             Some(self.keys(user, users).unwrap_or(decoy))
         };
+
         match ScramServer::begin(
             self.hash,
             token,
@@ -267,6 +272,7 @@ impl ScramMechanism {
             self.keys(user, users).as_ref() == Some(&keys)
                 && !self.empty_passwords.includes(user, self.hash, &keys)
         };
+
         match server.finish(token) {
             Ok((user, signature)) if is_valid(&user) => Evaluation::user(&user, signature, None),
             Ok(_) => self.failure(&ScramError::InvalidCredentials),
@@ -286,6 +292,7 @@ impl ScramMechanism {
             );
             return self.failure(&ScramError::InvalidCredentials);
         };
+
         match tokens.begin(message, &nonce(randomness), &|id| users.token(id)) {
             Ok((server, challenge)) => {
                 Evaluation::Challenge(challenge, Exchange::DelegationToken(Box::new(server)))
@@ -486,6 +493,7 @@ mod tests {
             Some(("alice", "own")),
             &Alice(None),
         )));
+
         for (typed, at_challenge, at_proof, is_accepted) in [
             ("pencil", Some("pencil"), Some("pencil"), true),
             ("pen", Some("pencil"), Some("pencil"), false),
@@ -501,10 +509,12 @@ mod tests {
                 password: typed.to_owned(),
             }
             .begin("nonce");
+
             let first = evaluate(&mechanism, None, &client.token(), &Alice(at_challenge));
             let Evaluation::Challenge(challenge, exchange) = first else {
                 panic!("{first:?}")
             };
+
             let proof = client.advance(&challenge).unwrap().unwrap().token();
             let found = text(evaluate(
                 &mechanism,
@@ -512,6 +522,7 @@ mod tests {
                 &proof,
                 &Alice(at_proof),
             ));
+
             let expected = if is_accepted {
                 "User:alice"
             } else {

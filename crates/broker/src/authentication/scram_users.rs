@@ -42,6 +42,7 @@ impl ScramUsers {
                 keys(&it.salt, it.iterations, &it.stored_key, &it.server_key),
             )
         };
+
         let bootstrap_users = bootstrap_users.iter().map(bootstrap_user).collect();
         Self {
             metadata: metadata.clone(),
@@ -66,6 +67,7 @@ impl ScramCredentials for ScramUsers {
                 .find(|(name, code, _)| name == user && *code == hash.code());
             return bootstrap_user.map(|(.., keys)| keys.clone());
         }
+
         let stored = image.accounts().credential(user, hash.code())?;
         Some(keys(
             &stored.salt,

@@ -86,6 +86,7 @@ impl TokenLogins {
         let (token_id, signature) = server.finish(message)?;
         let token = find(&token_id).ok_or(ScramError::InvalidCredentials)?;
         let left_ms = valid_until_ms(&token).saturating_sub(self.clock.now_ms());
+
         // Clients take a lifetime of 0 for a session without an end.
         if left_ms <= 0 {
             tracing::info!(
@@ -95,6 +96,7 @@ impl TokenLogins {
             );
             return Err(ScramError::InvalidCredentials);
         }
+
         // As in Kafka, the client is a user, whatever kind of principal the owner is.
         let owner = parse_principal(&token.owner).ok_or(ScramError::InvalidCredentials)?;
         let lifetime = Duration::from_millis(left_ms.unsigned_abs()).min(SESSION_MAX);
@@ -109,12 +111,15 @@ impl TokenLogins {
         if let Some(keys) = self.keys.lock().get(token_id) {
             return keys.clone();
         }
+
         let keys = self.secret.scram_keys(token_id, self.hash);
         let mut known = self.keys.lock();
+
         // Dropping single entries by their order would keep those of removed tokens forever.
         if known.len() >= KEYS_MAX {
             known.clear();
         }
+
         known.insert(token_id.to_owned(), keys.clone());
         keys
     }

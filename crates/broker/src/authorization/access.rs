@@ -53,6 +53,7 @@ impl AuditedAuthorizer {
             super_users,
             allow_everyone_if_no_acl_found: settings.allow_everyone_if_no_acl_found,
         };
+
         let audit_log = settings
             .audit_log
             .map(|path| AuditLog::new(path, environment));
@@ -69,6 +70,7 @@ impl AuditedAuthorizer {
             allow_everyone_if_no_acl_found: false,
             ..self.standard.clone()
         };
+
         Arc::new(Self {
             standard,
             audit_log: self.audit_log.clone(),
@@ -222,6 +224,7 @@ impl Access {
             tracing::info!(target: LOGGER, "{}", self.describe(&result, operation, resource, name));
             self.keep_denial(result.reason, operation, resource, name);
         }
+
         self.record(result.is_allowed, operation, resource, name);
         result.is_allowed
     }
@@ -281,6 +284,7 @@ impl Access {
             "Denied"
         };
         let api = self.api.name();
+
         let rule = match result.reason {
             Reason::SuperUser => "SuperUser".to_owned(),
             Reason::Default => format!(
@@ -299,6 +303,7 @@ impl Access {
                 acl.permission
             ),
         };
+
         format!(
             "Principal = {} is {outcome} operation = {operation} from host = {} on resource = {resource}:LITERAL:{name} for \
              request = {api} with resourceRefCount = 1 based on rule {rule}",
@@ -390,6 +395,7 @@ impl Access {
                 && Operation::from_code(*code)
                     .is_some_and(|operation| self.permits(operation, resource, name))
         };
+
         (0..31)
             .filter(is_allowed)
             .fold(0, |field, code| field | (1 << code))
@@ -405,5 +411,6 @@ pub(crate) fn message(error: ErrorCode) -> Option<String> {
         ErrorCode::TransactionalIdAuthorizationFailed => "Transactional Id",
         _ => return None,
     };
+
     Some(format!("{subject} authorization failed."))
 }

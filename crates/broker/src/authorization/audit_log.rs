@@ -48,6 +48,7 @@ impl PendingLines {
     /// Adds a decision, given as a JSON object.
     fn add(&mut self, decision: String, now_ms: i64) {
         let mut repeated = 0;
+
         if let Some((written_ms, times)) = self.recent.get_mut(&decision) {
             if now_ms - *written_ms < REPEATED_WITHIN_MS {
                 *times += 1;
@@ -57,12 +58,15 @@ impl PendingLines {
         } else if self.recent.len() >= RECENT_MAX {
             self.recent.clear();
         }
+
         if self.lines.len() >= PENDING_BYTES_MAX {
             self.lost += 1;
             return;
         }
+
         let time = DateTime::from_timestamp_millis(now_ms).unwrap_or_default();
         let time = time.to_rfc3339_opts(SecondsFormat::Millis, true);
+
         let count = |name: &str, count: u64| {
             if count > 0 {
                 format!("\"{name}\":{count},")
@@ -70,6 +74,7 @@ impl PendingLines {
                 String::new()
             }
         };
+
         let counts = count("repeated", repeated) + &count("lost", std::mem::take(&mut self.lost));
         let line = format!(
             "{{\"time\":\"{time}\",{counts}{}\n",
@@ -105,8 +110,10 @@ impl AuditLog {
         let Ok(text) = serde_json::to_string(decision) else {
             return;
         };
+
         let mut pending = self.pending.lock();
         pending.add(text, self.environment.clock.now_ms());
+
         if !pending.is_writing && !pending.lines.is_empty() {
             pending.is_writing = true;
             let log = Arc::clone(self);
@@ -121,9 +128,11 @@ impl AuditLog {
                 pending.is_writing = !pending.lines.is_empty();
                 std::mem::take(&mut pending.lines)
             };
+
             if lines.is_empty() {
                 return;
             }
+
             if let Err(error) = self.append(&lines) {
                 tracing::error!(%error, file = %self.path.display(), "cannot write to the audit log");
             }
@@ -132,6 +141,7 @@ impl AuditLog {
 
     fn append(&self, lines: &[u8]) -> io::Result<()> {
         let disk = &self.environment.disk;
+
         if let Some(folder) = self
             .path
             .parent()
@@ -139,6 +149,7 @@ impl AuditLog {
         {
             disk.create_directories(folder)?;
         }
+
         let mut file = disk.open(&self.path, OpenMode::CreateOrOpen)?;
         let mut end = file.size_bytes()?;
         if end >= FILE_BYTES_MAX {
@@ -148,6 +159,7 @@ impl AuditLog {
             file = disk.open(&self.path, OpenMode::CreateOrOpen)?;
             end = 0;
         }
+
         file.write_vectored_at(&[IoSlice::new(lines)], end)
     }
 }
@@ -162,15 +174,19 @@ mod tests {
         for second in 0..12 {
             pending.add("{\"name\":\"a\"}".to_owned(), second * 1000);
         }
+
         pending.add("{\"name\":\"b\"}".to_owned(), 12_000);
         pending.lines.resize(PENDING_BYTES_MAX, b'\n');
         pending.add("{\"name\":\"c\"}".to_owned(), 12_000);
+
         let text = String::from_utf8(std::mem::take(&mut pending.lines)).unwrap();
         let expected = "{\"time\":\"1970-01-01T00:00:00.000Z\",\"name\":\"a\"}\n\
                         {\"time\":\"1970-01-01T00:00:10.000Z\",\"repeated\":9,\"name\":\"a\"}\n\
                         {\"time\":\"1970-01-01T00:00:12.000Z\",\"name\":\"b\"}";
         assert_eq!(text.trim_end(), expected);
+
         pending.add("{\"name\":\"d\"}".to_owned(), 13_000);
+
         let text = String::from_utf8(pending.lines).unwrap();
         assert_eq!(
             text,

@@ -33,6 +33,7 @@ pub(super) fn denying_acl(reason: Reason<'_>) -> Option<String> {
     else {
         return None;
     };
+
     let name = shortened(name);
     let principal = shortened(principal);
     Some(format!(

@@ -45,6 +45,7 @@ impl ClusterView for PublishedCluster {
                 .filter_map(|id| rack(&image, *id).cloned())
                 .collect()
         };
+
         replicas(&image, id).map(racks_of).collect()
     }
 
@@ -72,6 +73,7 @@ impl ClusterView for PublishedCluster {
             &self.settings.load(),
             &self.image.load().group_overrides(group_id),
         );
+
         GroupSettings {
             session_timeout,
             heartbeat_interval,
@@ -91,6 +93,7 @@ impl ClusterView for PublishedCluster {
             assignment_interval,
             ..
         } = config;
+
         StreamsSettings {
             timing: GroupSettings {
                 session_timeout,
@@ -114,6 +117,7 @@ impl ClusterView for PublishedCluster {
                 u64::try_from(group_number(&server, &overrides, name)).unwrap_or(0),
             )
         };
+
         GroupSettings {
             session_timeout: time("consumer.session.timeout.ms"),
             heartbeat_interval: time("consumer.heartbeat.interval.ms"),
@@ -142,6 +146,7 @@ pub(crate) fn change_for_groups(
         }
         _ => !replicas(from, *id).eq(replicas(to, *id)),
     };
+
     let ids = touched.topics().filter(has_other_replicas);
     let topics = ids.filter_map(|id| to.topic_by_id(id).or_else(|| from.topic_by_id(id)));
     let change = MetadataChange {
@@ -149,6 +154,7 @@ pub(crate) fn change_for_groups(
         racks: touched.brokers().any(|id| rack(from, id) != rack(to, id)),
         acls: touched.acls(),
     };
+
     let has_other_settings =
         touched.group_configs().next().is_some() || touched.broker_configs().next().is_some();
     (has_other_settings || change != MetadataChange::default()).then_some(change)

@@ -88,6 +88,7 @@ impl CoordinatorLogs {
             .replicas
             .topic(self.topic)
             .ok_or(LogAccessError::UnknownPartition)?;
+
         topic
             .partition(PartitionIndex(index))
             .cloned()
@@ -185,8 +186,10 @@ pub(crate) fn read_records(
                     Ok(bytes)
                 }
             });
+
             whole.map_err(|error| reader.slice_error(offset, error))
         });
+
     let records = Bytes::from(records.map_err(|error| partition.read_error(error))?);
     let mut intact_bytes = 0;
     for header in batch_headers(&records) {
@@ -199,17 +202,20 @@ pub(crate) fn read_records(
             return Err(ReadError::Damaged(offset..offset.plus(1)).into());
         }
     }
+
     Ok(records)
 }
 
 /// Deletes the records before `offset`. Blocks.
 fn delete_redundant_records(partition: &Partition, offset: Offset) {
     let topic_partition = partition.topic_partition();
+
     // A power failure must not take the old records together with those that replace them.
     if let Err(error) = partition.flush_log() {
         tracing::debug!(%topic_partition, %error, "cannot flush a coordinator's log before pruning it");
         return;
     }
+
     match partition.delete_records(Some(offset)) {
         Ok(_) => tracing::debug!(%topic_partition, %offset, "pruned a coordinator's log"),
         // The log grows without a limit until an operator changes this.
@@ -237,12 +243,15 @@ impl PartitionLogs for CoordinatorLogs {
             if batch.len() > usize::try_from(partition.config().max_message_bytes).unwrap_or(0) {
                 return Err(LogAccessError::TooLarge);
             }
+
             // The batch was just built by the coordinator, so only its header is checked.
             let batch = ValidatedBatch::own(batch, transaction);
             let mut batch = batch.map_err(|error| LogAccessError::Storage(error.to_string()))?;
+
             // All of a coordinator's batches in transactions are stored with the sequence 0. The log's checks must not
             // see it, or they would take the second batch for a repetition of the first.
             batch.header.base_sequence = -1;
+
             let completion = AppendCompletion::new(1);
             let epoch = LeaderEpoch(led.leader_epoch);
             partition.enqueue_append(
@@ -252,8 +261,10 @@ impl PartitionLogs for CoordinatorLogs {
                 0,
                 Some(epoch),
             );
+
             partition.drain_appends();
             completion.wait().await;
+
             match completion.take_results().remove(0) {
                 Ok(appended) => Ok(AppendedRange {
                     base_offset: appended.base_offset.0,
@@ -305,6 +316,7 @@ impl PartitionLogs for CoordinatorLogs {
         let Ok(partition) = self.led_partition(led) else {
             return;
         };
+
         if partition.reader().log_start_offset().0 < offset {
             let pool = Arc::clone(&partition.directory().pools().upkeep);
             pool.spawn(Box::new(move || {

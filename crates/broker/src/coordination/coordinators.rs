@@ -134,6 +134,7 @@ impl Coordinators {
         let budget = config
             .memory_budget()
             .map(|budget| Arc::new(CoordinatorBudget::new(budget.coordinators_bytes)));
+
         let logs = |topic, codec| {
             Arc::new(CoordinatorLogs::new(
                 topic,
@@ -142,6 +143,7 @@ impl Coordinators {
                 Arc::clone(image),
             ))
         };
+
         let groups = GroupCoordinator::new(
             GroupCoordinatorConfig {
                 budget: budget.clone(),
@@ -157,6 +159,7 @@ impl Coordinators {
             }),
             environment.clone(),
         );
+
         let topics = Arc::clone(image);
         let features = Arc::clone(image);
         let partition_count = move || {
@@ -176,6 +179,7 @@ impl Coordinators {
                     .unwrap_or(0)
             }),
         };
+
         let transactions = TransactionCoordinator::new(
             TransactionCoordinatorConfig {
                 budget: budget.clone(),
@@ -183,6 +187,7 @@ impl Coordinators {
             },
             dependencies,
         );
+
         let shares = ShareCoordinator::new(
             ShareCoordinatorConfig {
                 budget: budget.clone(),
@@ -195,6 +200,7 @@ impl Coordinators {
             Arc::new(PublishedTopics(Arc::clone(image))),
             environment.clone(),
         );
+
         let coordinators = Self {
             groups,
             transactions,
@@ -203,11 +209,13 @@ impl Coordinators {
             replicas: Arc::clone(replicas),
             environment: environment.clone(),
         };
+
         for (name, shards) in coordinators.by_topic() {
             if let Some(topic) = image.load().topic(name) {
                 coordinators.lead(shards, config.node_id, topic);
             }
         }
+
         coordinators
     }
 
@@ -235,6 +243,7 @@ impl Coordinators {
                         .for_each(|(index, _)| shards.resigned(index.0, None));
                 }
             }
+
             for id in delta.touched.topics() {
                 if let Some(topic) = delta.to.topic_by_id(id).filter(is_meant) {
                     self.lead(shards, node_id, topic);
@@ -250,12 +259,14 @@ impl Coordinators {
     ) -> Option<impl Future<Output = ()> + use<>> {
         let mut truncations =
             Some(delta.new_truncations()).filter(|truncations| !truncations.is_empty())?;
+
         // Until now, this broker has taken offsets for the former records, whatever the controller's clock says.
         let now_ms = self.environment.clock.now_ms();
         truncations
             .values_mut()
             .flatten()
             .for_each(|truncation| truncation.at_ms = truncation.at_ms.max(now_ms));
+
         let groups = self.groups.clone();
         let shares = self.shares.clone();
         let truncations = Arc::new(truncations);
@@ -283,6 +294,7 @@ impl Coordinators {
         let hosted = self.replicas.topic_by_id(topic.id);
         for (index, partition) in topic.partitions() {
             let led_in = || hosted.as_ref()?.partition(index)?.leader_epoch();
+
             if partition.leader != Some(node_id) {
                 shards.resigned(index.0, Some(partition.leader_epoch.0));
             } else if led_in() >= Some(partition.leader_epoch) {
@@ -325,6 +337,7 @@ fn group_coordinator_config(config: &ServerConfig) -> GroupCoordinatorConfig {
         .iter()
         .filter_map(|entry| built_in_assignor(entry));
     let assignors: Vec<_> = assignors.filter_map(Assignor::named).collect();
+
     let allows = |way| {
         [way, "bidirectional"].iter().any(|it| {
             config
@@ -332,6 +345,7 @@ fn group_coordinator_config(config: &ServerConfig) -> GroupCoordinatorConfig {
                 .eq_ignore_ascii_case(it)
         })
     };
+
     GroupCoordinatorConfig {
         offsets_topic_partitions: config.offsets_topic_num_partitions,
         session_timeout_min: milliseconds(config.group_min_session_timeout_ms),

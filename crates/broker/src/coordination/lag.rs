@@ -73,6 +73,7 @@ impl LagMonitor {
         let history = Mutex::new(LagHistory::new(Instant::now()));
         let denied_topics = DeniedTopics::default();
         let searches = Mutex::default();
+
         Self {
             image,
             replicas,
@@ -105,6 +106,7 @@ pub(crate) async fn measure(
         .iter()
         .flatten()
         .filter(|group| !group.share_partitions.is_empty());
+
     let sharing: Vec<&GroupSummary> = sharing.copied().collect();
     let mut started = share_states::positions(monitor, image, &sharing, deadline)
         .await
@@ -123,8 +125,10 @@ pub(crate) async fn measure(
                 .searches
                 .lock()
                 .resume(&group.group_id, &mut partitions);
+
             partitions
         });
+
         for progress in partitions
             .iter()
             .flatten()
@@ -137,6 +141,7 @@ pub(crate) async fn measure(
                 question.offsets.insert(progress.search.reached);
             }
         }
+
         measured.push(partitions);
         consume_budget().await;
     }
@@ -152,20 +157,24 @@ pub(crate) async fn measure(
             )
         })
         .collect();
+
     for (group, partitions) in groups.iter().zip(&mut measured) {
         let Some(partitions) = partitions else {
             continue;
         };
+
         for progress in &mut *partitions {
             let log = known.get(&(progress.topic_id, progress.partition));
             progress.lag = log.and_then(|log| log.lag_at(progress.position, &mut progress.search));
         }
+
         monitor
             .searches
             .lock()
             .keep(&group.group_id, partitions, Instant::now());
         consume_budget().await;
     }
+
     measured
 }
 
@@ -182,6 +191,7 @@ fn committed_positions(image: &Image, group: &GroupSummary) -> Vec<PartitionProg
                 .map(|(index, _)| ((&topic.name, index.0), Position::Uncommitted)),
         );
     }
+
     for (topic, index, offset) in &group.offsets {
         positions.insert(
             (topic, *index),
@@ -191,6 +201,7 @@ fn committed_positions(image: &Image, group: &GroupSummary) -> Vec<PartitionProg
             },
         );
     }
+
     let progress = positions
         .into_iter()
         .filter_map(|((name, index), position)| {
@@ -211,6 +222,7 @@ pub(crate) async fn end_offsets(
     for partition in partitions {
         wanted.add(&image, *partition);
     }
+
     let end = |(
         topic,
         _,
@@ -228,6 +240,7 @@ pub(crate) async fn end_offsets(
         };
         ((topic, PartitionIndex(partition_index)), end)
     };
+
     ask_all(monitor, wanted, deadline).await.map(end).collect()
 }
 
@@ -244,6 +257,7 @@ async fn ask_all(
             let response = ask(monitor, leader, &request, deadline).await?;
             Some(request.topics.into_iter().zip(response.topics))
         });
+
     join_all(calls)
         .await
         .into_iter()
@@ -268,6 +282,7 @@ async fn ask(
             .await
             .ok();
     }
+
     let response = match monitor.peers.runs_kafka(leader) {
         true => {
             kafka_leaders::describe(
@@ -281,6 +296,7 @@ async fn ask(
         }
         false => monitor.peers.describe_lag(leader, request, deadline).await,
     };
+
     response
         .inspect_err(|error| tracing::debug!(%leader, %error, "the lag in partitions of this leader is not known"))
         .ok()
@@ -331,6 +347,7 @@ impl WantedOffsets {
         let request = |topics: BTreeMap<_, _>| DescribeLagRequest {
             topics: topics.into_iter().map(topic).collect(),
         };
+
         self.0
             .into_iter()
             .map(|(leader, topics)| (leader, request(topics)))
@@ -344,6 +361,7 @@ pub(crate) async fn describe(
     request: &DescribeLagRequest,
 ) -> DescribeLagResponse {
     type RequestedPartition = (LagPartition, Option<Arc<Partition>>);
+
     let topic = |asked: &LagTopic| {
         let hosted = replicas.topic_by_id(TopicId(asked.topic_id));
         let partition = |asked: &LagPartition| -> RequestedPartition {
@@ -352,11 +370,13 @@ pub(crate) async fn describe(
                 .and_then(|topic| topic.partition(PartitionIndex(asked.partition_index)));
             (asked.clone(), hosted.cloned())
         };
+
         (
             asked.topic_id,
             asked.partitions.iter().map(partition).collect::<Vec<_>>(),
         )
     };
+
     let manager = Arc::clone(replicas);
     let batches_left = Arc::new(AtomicI64::new(BATCHES_MAX));
     let describe = move |(asked, hosted): RequestedPartition| {
@@ -368,11 +388,13 @@ pub(crate) async fn describe(
             error_code: error.error_code().code(),
             ..Default::default()
         });
+
         LagPartitionResult {
             partition_index: asked.partition_index,
             ..result
         }
     };
+
     let topics: Vec<(_, Vec<RequestedPartition>)> = request.topics.iter().map(topic).collect();
     let described = run_for_topics(
         topics,
@@ -381,6 +403,7 @@ pub(crate) async fn describe(
         describe,
     )
     .await;
+
     let topics = described
         .into_iter()
         .map(|(topic_id, partitions)| LagTopicResult {
@@ -388,6 +411,7 @@ pub(crate) async fn describe(
             partitions,
         })
         .collect();
+
     DescribeLagResponse { topics }
 }
 
@@ -400,6 +424,7 @@ fn describe_partition(
     batches_left: &AtomicI64,
 ) -> Result<LagPartitionResult, PartitionError> {
     partition.check_leadership(None)?;
+
     // With a high watermark that is too low, a group would seem to have less to do than it has.
     let wants_lag = epochs.is_empty() || !offsets.is_empty();
     if wants_lag
@@ -412,6 +437,7 @@ fn describe_partition(
             ..Default::default()
         });
     }
+
     // Read first, so that the last stable offset is not past the high watermark.
     let last_stable_offset = partition.last_stable_offset().0;
     let end = partition.high_watermark();
@@ -420,6 +446,7 @@ fn describe_partition(
         last_stable_offset,
         ..Default::default()
     };
+
     for offset in offsets.iter().copied().map(Offset) {
         let next = match offset > partition.reader().log_end_offset() {
             true => NextRecord {
@@ -429,12 +456,15 @@ fn describe_partition(
             },
             false => replicas.next_record(partition, offset, end, batches_left)?,
         };
+
         result.next_offsets.push(next.offset.0);
+
         let unknown = if next.is_cut_short { CUT_SHORT } else { -1 };
         result.ages_ms.push(next.age.map_or(unknown, |age| {
             i64::try_from(age.as_millis()).unwrap_or(i64::MAX)
         }));
     }
+
     // The coordinators themselves follow the truncations of a mirror.
     let end_of = |epoch| {
         partition
@@ -445,6 +475,7 @@ fn describe_partition(
         .iter()
         .map(|epoch| end_of(LeaderEpoch(*epoch)).map_or(-1, |end| end.0))
         .collect();
+
     // Read last, so that records which were deleted during a search do not pass for markers.
     Ok(LagPartitionResult {
         log_start_offset: partition.reader().log_start_offset().min(end).0,

@@ -54,11 +54,13 @@ impl Destination for MirrorDestination {
             controller,
             ..
         } = &*self.peers;
+
         let request = UpdateMirrorRequest {
             broker_id: node_id.0,
             broker_epoch: broker_epoch.0,
             ..request
         };
+
         Box::pin(async move {
             let unconfirmed =
                 |error: &dyn Display| DestinationError::Unconfirmed(error.to_string());
@@ -67,6 +69,7 @@ impl Destination for MirrorDestination {
                 .await
                 .map_err(|error| unconfirmed(&error))?;
             DestinationError::check(response.error_code, response.error_message.as_deref())?;
+
             let offset = controller
                 .committed_offset()
                 .await
@@ -91,6 +94,7 @@ impl Destination for MirrorDestination {
             } else {
                 CHANGE_TIMEOUT
             };
+
         Box::pin(async move {
             tokio::select! {
                 biased;
@@ -109,6 +113,7 @@ impl Destination for MirrorDestination {
                 .create_in_background(&[CONSUMER_OFFSETS.into()], None);
             return None;
         };
+
         topic
             .partition(PartitionIndex(self.groups.partition_for(group_id)))?
             .leader
@@ -129,6 +134,7 @@ impl Destination for MirrorDestination {
                 reason,
             })
             .collect();
+
         let mirrored = TopicFilter::new(fence);
         Box::pin(async move {
             refused.extend(
@@ -136,6 +142,7 @@ impl Destination for MirrorDestination {
                     .copy_offsets(groups, &mirrored, &self.share_group_states)
                     .await,
             );
+
             refused
         })
     }

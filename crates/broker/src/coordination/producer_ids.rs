@@ -41,6 +41,7 @@ impl ProducerIds {
                 end: first.0 + i64::from(count),
             };
         }
+
         let id = ProducerId(block.next);
         block.next += 1;
         Ok(id)

@@ -50,6 +50,7 @@ impl SharePersister for ShareGroupStates {
             .read_summary(&key)
             .await
             .map_err(group_error)?;
+
         self.0
             .share_state
             .initialize(
@@ -61,9 +62,11 @@ impl SharePersister for ShareGroupStates {
             )
             .await
             .map_err(group_error)?;
+
         if earlier != StateSummary::UNINITIALIZED {
             self.outlast_leases().await;
         }
+
         Ok(())
     }
 
@@ -125,6 +128,7 @@ impl SharePersister for ShareGroupStates {
             ))
             .await
             .map_err(group_error)?;
+
         self.outlast_leases().await;
         Ok(())
     }
@@ -147,6 +151,7 @@ pub(crate) async fn describe_offsets(
 ) -> DescribedGroup {
     let RequestedGroup { group_id, topics } = group;
     let mut requested = BTreeMap::<String, BTreeSet<i32>>::new();
+
     if let Some(topics) = topics {
         for topic in topics {
             requested
@@ -167,6 +172,7 @@ pub(crate) async fn describe_offsets(
                 };
             }
         };
+
         for (topic_id, index) in partitions {
             if let Some(topic) = image.topic_by_id(topic_id) {
                 requested
@@ -189,6 +195,7 @@ pub(crate) async fn describe_offsets(
             .filter(|index| topic.partition(*index).is_some());
         existing.extend(indexes.map(|index| (topic.id, index)));
     }
+
     let mut described = describe_partitions(monitor, &group_id.as_str().into(), existing).await;
 
     let mut topics = Vec::new();
@@ -208,6 +215,7 @@ pub(crate) async fn describe_offsets(
             partitions: indexes.into_iter().map(describe).collect(),
         });
     }
+
     // Kafka reports unknown topics last.
     topics.sort_by_key(|topic| topic.topic_id.is_zero());
     DescribedGroup {
@@ -245,6 +253,7 @@ async fn describe_partitions(
         .map(|it| it.0)
         .collect();
     let ends = lag::end_offsets(monitor, &started, Instant::now() + END_OFFSET_TIMEOUT).await;
+
     let describe = |(partition, summary): (Partition, _)| {
         let end = ends
             .get(&partition)
@@ -252,6 +261,7 @@ async fn describe_partitions(
             .unwrap_or(Err(ErrorCode::LeaderNotAvailable.code()));
         (partition, describe_partition(partition.1.0, summary, end))
     };
+
     summaries.into_iter().map(describe).collect()
 }
 
@@ -283,11 +293,13 @@ fn describe_partition(
         delivery_complete_count,
         ..
     } = summary;
+
     let described = DescribedPartition {
         start_offset,
         leader_epoch: leader_epoch.0,
         ..without_offset(index)
     };
+
     match end_offset {
         _ if !has_lag(&summary) => described,
         Ok(end) => {
@@ -323,6 +335,7 @@ mod tests {
         };
         assert_eq!(described(Ok(summary), Ok(25)), (10, 12, 0));
         assert_eq!(described(Ok(summary), Err(NO_LEADER)), (-1, -1, NO_LEADER));
+
         let uncounted = StateSummary {
             delivery_complete_count: UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
             ..summary

@@ -96,11 +96,13 @@ impl ShareStatePersister {
                  gets another leader or a group's last member leaves"
             );
         }
+
         let write_timeout = Duration::from_millis(
             u64::try_from(config.share_coordinator_write_timeout_ms).unwrap_or(0),
         );
         let runtime = &peers.runtime;
         let timeout = write_timeout + RESPONSE_MARGIN;
+
         Self(Arc::new(Shared {
             stores_state,
             node_id: config.node_id,
@@ -188,6 +190,7 @@ impl Shared {
         if !self.stores_state {
             return Ok(O::output_without_state());
         }
+
         let started = Instant::now();
         let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         loop {
@@ -200,8 +203,10 @@ impl Shared {
                 tracing::warn!(share_partition = %key, code = ?error.code, %error, "gave up on a share coordinator");
                 return Err(error);
             }
+
             let mut published = self.published.clone();
             published.mark_unchanged();
+
             tokio::select! {
                 () = sleep(pause) => {}
                 changed = published.changed() => {
@@ -241,6 +246,7 @@ impl Shared {
                 .create_in_background(&[SHARE_GROUP_STATE.into()], None);
             return None;
         };
+
         topic
             .partition(PartitionIndex(self.local.coordinator().partition_for(key)))?
             .leader
@@ -250,6 +256,7 @@ impl Shared {
     async fn wait_for_successor(&self, key: &SharePartitionKey, coordinator: BrokerId) {
         let mut published = self.published.clone();
         published.mark_unchanged();
+
         while self.find_coordinator(key) == Some(coordinator) {
             if published.changed().await.is_err() {
                 return std::future::pending().await;

@@ -105,8 +105,10 @@ impl RunningSends {
             }
             send.await;
         });
+
         self.latest
             .insert(Arc::clone(transactional_id), (coordinator_epoch, task));
+
         if self.latest.len() > self.remembered_max {
             self.latest.retain(|_, (_, task)| !task.is_finished());
             self.remembered_max = 100 + 2 * self.latest.len();
@@ -125,6 +127,7 @@ pub(crate) async fn run(
     else {
         return;
     };
+
     let sender = weak.clone();
     let send = move |leader, markers| -> BoxFuture<'static, _> {
         Box::pin(deliver(sender.clone(), leader, markers))
@@ -150,6 +153,7 @@ async fn write(weak: Weak<MarkerWriter>, calls: Arc<PendingMarkers>, mut markers
         let Some(writer) = weak.upgrade() else { return };
         let image = writer.metadata.image.load_full();
         drop(writer);
+
         let by_leader = by_leader(&image, &mut markers.partitions).into_iter();
         let call = |partitions| PendingMarker {
             marker: marker_of(&markers, partitions),
@@ -158,6 +162,7 @@ async fn write(weak: Weak<MarkerWriter>, calls: Arc<PendingMarkers>, mut markers
         let answers: Vec<_> = by_leader
             .map(|(leader, partitions)| calls.call(leader, call(partitions)))
             .collect();
+
         let mut is_fenced = false;
         for topic in join_all(answers)
             .await
@@ -170,9 +175,11 @@ async fn write(weak: Weak<MarkerWriter>, calls: Arc<PendingMarkers>, mut markers
                 .partitions
                 .iter()
                 .any(|partition| fenced(partition.error_code));
+
             let Some(left) = markers.partitions.get_mut(topic.name.as_str()) else {
                 continue;
             };
+
             for partition in topic
                 .partitions
                 .iter()
@@ -181,20 +188,24 @@ async fn write(weak: Weak<MarkerWriter>, calls: Arc<PendingMarkers>, mut markers
                 left.remove(&partition.partition_index);
             }
         }
+
         markers
             .partitions
             .retain(|_, partitions| !partitions.is_empty());
+
         if markers.partitions.is_empty() {
             let Some(writer) = weak.upgrade() else { return };
             let transactions = writer.coordinators.transactions.clone();
             drop(writer);
             return transactions.markers_written(&markers).await;
         }
+
         if is_fenced && !std::mem::replace(&mut was_fenced, true) {
             let transactional_id = &markers.transactional_id;
             let coordinator_epoch = markers.marker.coordinator_epoch;
             tracing::warn!(%transactional_id, coordinator_epoch, "partitions know a later coordinator of this transaction");
         }
+
         sleep(if is_fenced {
             FENCED_RETRY_AFTER
         } else {
@@ -223,6 +234,7 @@ fn by_leader(image: &Image, partitions: &mut Partitions) -> BTreeMap<BrokerId, P
             else {
                 return false;
             };
+
             if let Some(leader) = partition.leader {
                 by_leader
                     .entry(leader)
@@ -231,9 +243,11 @@ fn by_leader(image: &Image, partitions: &mut Partitions) -> BTreeMap<BrokerId, P
                     .or_default()
                     .insert(*index);
             }
+
             true
         });
     }
+
     by_leader
 }
 
@@ -243,6 +257,7 @@ fn marker_of(markers: &OutgoingMarkers, partitions: Partitions) -> WritableTxnMa
             name: name.as_str().to_owned(),
             partition_indexes: partitions.into_iter().collect(),
         };
+
     WritableTxnMarker {
         producer_id: markers.producer.id,
         producer_epoch: markers.producer.epoch,
@@ -262,6 +277,7 @@ async fn deliver(
     let Some(writer) = weak.upgrade() else {
         return Vec::new();
     };
+
     // Some markers may have waited for so long that they are not needed any more. Each of the others has its own
     // producer, by which the response tells them apart.
     let mut markers = Vec::new();
@@ -271,6 +287,7 @@ async fn deliver(
         producers.push(is_needed.then_some(marker.producer_id));
         markers.extend(is_needed.then_some(marker));
     }
+
     let in_order = |results: Vec<WritableTxnMarkerResult>| {
         let results = results
             .into_iter()
@@ -285,14 +302,17 @@ async fn deliver(
                 topics,
             }
         };
+
         producers.into_iter().map(result_of).collect()
     };
+
     if markers.is_empty() {
         return in_order(Vec::new());
     }
     if leader == writer.peers.node_id {
         return in_order(write_here(&writer, markers).await);
     }
+
     let deadline = Instant::now() + 2 * COMMIT_TIMEOUT;
     let request = WriteTxnMarkersRequest { markers };
     tokio::select! {
@@ -331,6 +351,7 @@ async fn write_one(writer: &MarkerWriter, marker: WritableTxnMarker) -> Writable
                     .groups
                     .end_transaction(*partition, ended)
             };
+
             let ended = join_all(topic.partition_indexes.iter().map(end)).await;
             ended
                 .into_iter()
@@ -339,11 +360,13 @@ async fn write_one(writer: &MarkerWriter, marker: WritableTxnMarker) -> Writable
         } else {
             append(writer, &marker, topic).await
         };
+
         let result =
             |(partition_index, error): (&i32, ErrorCode)| WritableTxnMarkerPartitionResult {
                 partition_index: *partition_index,
                 error_code: error.code(),
             };
+
         WritableTxnMarkerTopicResult {
             name: topic.name.clone(),
             partitions: topic
@@ -354,6 +377,7 @@ async fn write_one(writer: &MarkerWriter, marker: WritableTxnMarker) -> Writable
                 .collect(),
         }
     });
+
     WritableTxnMarkerResult {
         producer_id: marker.producer_id,
         topics: join_all(topics).await,
@@ -366,6 +390,7 @@ fn ended_transaction(marker: &WritableTxnMarker) -> EndedTransaction {
     } else {
         TransactionCheck::Nothing
     };
+
     let producer_id = marker.producer_id;
     let producer_epoch = marker.producer_epoch;
     EndedTransaction {
@@ -404,18 +429,22 @@ async fn append(
             partition
                 .check_leadership(None)
                 .map_err(|error| error.error_code())?;
+
             Ok(partition)
         })
         .collect();
+
     let completion = AppendCompletion::new(found.iter().filter(|found| found.is_ok()).count());
     for (index, partition) in found.iter().flatten().enumerate() {
         partition.enqueue_append(batch.clone(), RequiredAcks::All, &completion, index, None);
         // Few tasks write the markers of all transactions.
         partition.drain_appends_without_blocking();
     }
+
     if timeout(COMMIT_TIMEOUT, completion.wait()).await.is_err() {
         completion.expire();
     }
+
     let mut results = completion.take_results().into_iter();
     let error_of = |found: Result<_, ErrorCode>| match found {
         Err(error) => error,
@@ -424,6 +453,7 @@ async fn append(
             _ => ErrorCode::None,
         },
     };
+
     found.into_iter().map(error_of).collect()
 }
 
@@ -455,11 +485,13 @@ mod tests {
                 sent.send(name).unwrap();
             }
         };
+
         let (end, until) = oneshot::channel();
         sends.start(&Handle::current(), &id, 1, send("first", Some(until)));
         sends.start(&Handle::current(), &id, 1, send("same coordinator", None));
         sends.start(&Handle::current(), &id, 2, send("next coordinator", None));
         assert_eq!(seen.recv().await, Some("next coordinator"));
+
         end.send(()).unwrap();
         assert_eq!(
             (seen.recv().await, seen.recv().await),

@@ -61,6 +61,7 @@ impl TransactionVerifier {
     ) -> Self {
         let node_id = peers.node_id;
         let runtime = peers.runtime.clone();
+
         let send = move |coordinator, transactions| -> BoxFuture<'static, _> {
             let peers = Arc::clone(&peers);
             let deadline = Instant::now() + REQUEST_TIMEOUT;
@@ -73,6 +74,7 @@ impl TransactionVerifier {
                 }
             }))
         };
+
         Self {
             node_id,
             effective,
@@ -97,10 +99,12 @@ impl TransactionVerifier {
         {
             return Some(TransactionCheck::Nothing);
         }
+
         let has_own_epoch = client == ClientKind::WritesOnly;
         if let Ok(check) = partition.try_begin_verification(header, has_own_epoch) {
             return check;
         }
+
         let directory = Arc::clone(partition.directory());
         let partition = Arc::clone(partition);
         let header = *header;
@@ -108,6 +112,7 @@ impl TransactionVerifier {
             .pools()
             .reads
             .run(move || partition.begin_verification(&header, has_own_epoch));
+
         // In a directory that has failed, the append is refused anyway.
         directory.unless_failed(check).await.flatten()
     }
@@ -129,12 +134,14 @@ impl TransactionVerifier {
                     .map_or(-1, |it| it.0),
             );
         }
+
         let verify_only = client != ClientKind::WritesOnly;
         let partitions: Vec<&TopicPartition> = asked
             .iter()
             .map(|partition| partition.topic_partition())
             .collect();
         let all = |error: ErrorCode| vec![for_client(error, client); partitions.len()];
+
         let mut by_topic = Partitions::new();
         for TopicPartition { topic, partition } in &partitions {
             by_topic
@@ -142,6 +149,7 @@ impl TransactionVerifier {
                 .or_default()
                 .insert(partition.0);
         }
+
         let coordinators = &self.local;
         let index = PartitionIndex(coordinators.partition_for(transactional_id));
         let image = self.metadata.image.load();
@@ -152,7 +160,9 @@ impl TransactionVerifier {
         let Some(leader) = leader else {
             return all(ErrorCode::CoordinatorNotAvailable);
         };
+
         drop(image);
+
         if leader != self.node_id {
             let topics = by_topic
                 .into_iter()
@@ -160,6 +170,7 @@ impl TransactionVerifier {
                     name: name.as_str().to_owned(),
                     partitions: partitions.into_iter().collect(),
                 });
+
             let transaction = AddPartitionsToTxnTransaction {
                 transactional_id: transactional_id.to_owned(),
                 producer_id: producer.id,
@@ -168,6 +179,7 @@ impl TransactionVerifier {
                 topics: topics.collect(),
                 logged_epoch,
             };
+
             let answer = tokio::select! {
                 answer = self.ask_remote(leader, transaction) => answer,
                 () = self.metadata.wait_for_fencing(leader) => Err(ErrorCode::CoordinatorNotAvailable),
@@ -180,6 +192,7 @@ impl TransactionVerifier {
                             .copied()
                             .unwrap_or(ErrorCode::CoordinatorNotAvailable)
                     };
+
                     partitions
                         .into_iter()
                         .map(|partition| for_client(error_of(partition), client))
@@ -188,6 +201,7 @@ impl TransactionVerifier {
                 Err(error) => all(error),
             };
         }
+
         let missing = coordinators
             .confirm_partitions(
                 transactional_id,
@@ -197,6 +211,7 @@ impl TransactionVerifier {
                 verify_only,
             )
             .await;
+
         let missing = match missing {
             Ok(missing) => missing,
             Err(error) => return all(error),
@@ -213,6 +228,7 @@ impl TransactionVerifier {
                 ErrorCode::None
             }
         };
+
         partitions
             .into_iter()
             .map(|partition| for_client(error_of(partition), client))
@@ -244,6 +260,7 @@ impl TransactionVerifier {
                 )
             })
         });
+
         Ok(errors.collect())
     }
 }
@@ -253,6 +270,7 @@ async fn epoch_in(partition: &Arc<Partition>, producer_id: ProducerId) -> Option
     if let Ok(epoch) = partition.try_producer_epoch(producer_id) {
         return epoch;
     }
+
     let directory = Arc::clone(partition.directory());
     let partition = Arc::clone(partition);
     let epoch = directory
@@ -287,6 +305,7 @@ where
             })
             .map(|(_, transaction)| transaction)
             .collect();
+
         let response = match send(AddPartitionsToTxnRequest {
             transactions,
             ..Default::default()
@@ -299,18 +318,21 @@ where
                 break;
             }
         };
+
         if response.error_code != ErrorCode::None.code() {
             let error =
                 ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
             tracing::warn!(%coordinator, ?error, "a transaction coordinator refuses this broker's requests");
             break;
         }
+
         for result in response.results_by_transaction {
             if let Some(position) = positions.get(&result.transactional_id) {
                 results[*position] = result;
             }
         }
     }
+
     results
 }
 
@@ -348,11 +370,13 @@ mod tests {
                 name: first.topics[0].name.clone(),
                 ..Default::default()
             };
+
             AddPartitionsToTxnResult {
                 transactional_id: asked.transactional_id.clone(),
                 topic_results: vec![topic],
             }
         });
+
         AddPartitionsToTxnResponse {
             results_by_transaction: results.collect(),
             ..Default::default()
@@ -367,6 +391,7 @@ mod tests {
             ("a", "payments"),
             ("c", "refunds"),
         ];
+
         let transactions = asked.map(|(id, topic)| AddPartitionsToTxnTransaction {
             transactional_id: id.to_owned(),
             topics: vec![AddPartitionsToTxnTopic {
@@ -375,6 +400,7 @@ mod tests {
             }],
             ..Default::default()
         });
+
         let send = |request| std::future::ready(Ok(answer_like_kafka(&request)));
         let results = send_all(BrokerId(1), transactions.into(), send).await;
         let answered: Vec<_> = results

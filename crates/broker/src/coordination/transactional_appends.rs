@@ -38,6 +38,7 @@ impl TransactionalRequest {
                 id: batch.header.producer_id,
                 epoch: batch.header.producer_epoch,
             });
+
         let Some(producer) = producers.next() else {
             return Ok(None);
         };
@@ -47,11 +48,13 @@ impl TransactionalRequest {
         if producers.any(|other| other != producer) {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }
+
         let client = match version {
             WRITES_ONLY_FROM.. => ClientKind::WritesOnly,
             ABORTABLE_FROM.. => ClientKind::AddsPartitions,
             _ => ClientKind::Old,
         };
+
         Ok(Some(Self {
             transactional_id: transactional_id.to_owned(),
             producer,
@@ -71,6 +74,7 @@ impl TransactionalRequest {
             batch.transaction = check.unwrap_or(TransactionCheck::IsOpen);
             must_ask |= is_verification(batch.transaction);
         }
+
         must_ask
     }
 
@@ -92,6 +96,7 @@ impl TransactionalRequest {
                 self.client,
             )
             .await;
+
         let mut answers = answers.into_iter();
         let mut error_of = |batch: &ValidatedBatch| {
             if is_verification(batch.transaction) {
@@ -100,6 +105,7 @@ impl TransactionalRequest {
                 ErrorCode::None
             }
         };
+
         batches.iter().map(|(_, batch)| error_of(batch)).collect()
     }
 }
@@ -125,6 +131,7 @@ mod tests {
             builder
         };
         builder.record(1, None, Some(b"v"), &[]);
+
         ValidatedBatch::own(builder.build(), TransactionCheck::default()).unwrap()
     }
 

@@ -40,6 +40,7 @@ impl BrokerApis {
             size_bytes,
             ..
         } = request;
+
         let image = self.0.image.load_full();
         let access = self.0.authorizer.as_ref().map(|authorizer| {
             let creates_topics = self.0.static_config.auto_create_topics_enable;
@@ -51,6 +52,7 @@ impl BrokerApis {
                 creates_topics,
             )
         });
+
         // Neither quotas nor the requests of clients may hold up replication or transactions. Nodes never produce.
         let is_from_node = || {
             (matches!(request.sender, Sender::Node(_))
@@ -60,6 +62,7 @@ impl BrokerApis {
                     .as_ref()
                     .is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction))
         };
+
         let admission = admission.filter(|_| !is_from_node());
         let is_metered = image.accounts().quota_table().limits_clients() && !is_from_node();
         let meter = if is_metered {
@@ -67,6 +70,7 @@ impl BrokerApis {
         } else {
             Meter::default()
         };
+
         RequestContext {
             broker: &self.0,
             connection,
@@ -116,6 +120,7 @@ impl Apis for BrokerApis {
                     dispatch(&context, request.key, &request.body, turn).await
                 }
             };
+
             match outcome {
                 Ok(outcome) => {
                     return Ok(match admission {
@@ -209,6 +214,7 @@ async fn dispatch_after_election(
     if broker.suspected.is_empty() && context.connection.follows_records() {
         sleep(FIRST_SIGN_MAX).await;
     }
+
     let may_wait_long = key == ApiKey::Metadata && !context.connection.has_carried_records();
     let age_max = if may_wait_long {
         DECISION_MAX
@@ -219,6 +225,7 @@ async fn dispatch_after_election(
         .suspected
         .settled(&broker.image, broker.published.offset.clone(), age_max)
         .await;
+
     let access = context.access.clone();
     let meter = context.meter.clone();
     let context = RequestContext {
@@ -227,5 +234,6 @@ async fn dispatch_after_election(
         meter,
         ..*context
     };
+
     handlers::handle(&context, key, body).await
 }

@@ -125,6 +125,7 @@ impl Apis for ControllerApis {
                 .way_back()
                 .and(kafka_voters::APIS.into_iter().find(|(api, _)| *api == key))
         };
+
         SERVED
             .get(&key)
             .copied()
@@ -140,6 +141,7 @@ impl Apis for ControllerApis {
             body,
             ..
         } = request;
+
         let access = self.0.access(connection, key);
         let precedes_metadata = access.as_ref().is_some_and(Access::lacks_metadata);
         let is_for_active = matches!(sender, Sender::Node(_)) && key != ApiKey::Consensus;
@@ -157,6 +159,7 @@ impl Apis for ControllerApis {
                 ..
             }
         );
+
         let access = match &requester {
             Requester::Client {
                 is_forwarded: false,
@@ -170,12 +173,14 @@ impl Apis for ControllerApis {
             }),
             Requester::Node | Requester::ThisProcess => None,
         };
+
         let meter = is_direct.then(|| {
             self.0
                 .quota_manager
                 .meter(&self.0.controller.image(), connection, header)
         });
         let timing = meter.clone().filter(Meter::is_timed);
+
         let RequestHeader {
             api_version: version,
             correlation_id,
@@ -194,7 +199,9 @@ impl Apis for ControllerApis {
             correlation_id,
             body,
         };
+
         let stage_one = Box::pin(dispatch(context));
+
         match timing {
             Some(meter) => meter.time_request(stage_one).await,
             None => stage_one.await,
@@ -237,12 +244,14 @@ async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, Decode
     let request = ApiVersionsRequest::decode(&mut Reader::new(&context.body), context.version)
         .unwrap_or_default();
     let is_own_client = request.client_software_name == CLIENT_SOFTWARE_NAME;
+
     // Kafka's controllers do not check whom a client expects (KIP-1242), so only our own nodes and tools are told.
     let is_meant = request.cluster_id.is_none_or(|cluster_id| {
         cluster_id == context.state.cluster_id
             && [context.state.config.node_id.0, ExpectedNode::ANY_CONTROLLER]
                 .contains(&request.node_id)
     });
+
     if is_own_client && !is_meant {
         let error_code = ErrorCode::RebootstrapRequired.code();
         return Ok(context.answer_now(ApiVersionsResponse {
@@ -250,6 +259,7 @@ async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, Decode
             ..ApiVersionsResponse::default()
         }));
     }
+
     // Messages of our own are between our own nodes, which take the two oldest for granted.
     let is_hidden = |key: ApiKey| {
         matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus)
@@ -257,11 +267,13 @@ async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, Decode
     };
     let mut apis = SERVED.clone();
     apis.retain(|key, _| !is_hidden(*key));
+
     // Our own nodes and tools recognize a controller of Apache Kafka by its Fetch.
     let has_way_back = context.state.replica.way_back().is_some();
     if has_way_back && !is_own_client {
         apis.extend(kafka_voters::APIS);
     }
+
     // The authenticator serves these.
     if context
         .state
@@ -272,17 +284,21 @@ async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, Decode
         apis.insert(ApiKey::SaslHandshake, SaslHandshakeRequest::VERSIONS);
         apis.insert(ApiKey::SaslAuthenticate, SaslAuthenticateRequest::VERSIONS);
     }
+
     let mut response = api_versions::describe(
         apis.into_iter(),
         &image,
         &context.state.config,
         context.version,
     );
+
     response.founding = image.founding_state().to_field().filter(|_| is_own_client);
+
     // The first active controller asks the other voters which of the levels of a new cluster they support.
     if !(is_own_client && image.is_empty()) {
         api_versions::hide_own_feature(&mut response, &image);
     }
+
     Ok(context.answer_now(response))
 }
 
@@ -306,15 +322,18 @@ mod tests {
             correlation_id: 0,
             client_id: client_id.clone(),
         };
+
         let requester = |sender| requester(&connection, &header, sender, true);
 
         assert_eq!(requester(Sender::Node(None)), Ok(Requester::Node));
+
         let client = ClientIdentity {
             principal: Principal::anonymous(),
             address: address.ip(),
             client_id,
             knows_quota_errors: true,
         };
+
         assert_eq!(
             requester(Sender::Client),
             Ok(Requester::Client {
@@ -322,6 +341,7 @@ mod tests {
                 is_forwarded: false
             })
         );
+
         let other = ClientIdentity {
             principal: Principal::new("Team", "a"),
             ..client
@@ -334,6 +354,7 @@ mod tests {
                 is_forwarded: true
             })
         );
+
         let nowhere = ForwardedClient {
             address: String::new(),
             ..forwarded

@@ -62,12 +62,14 @@ impl<A: Apis> Service for Dispatcher<A> {
         if let Some(login_step) = self.authenticators.intercept(connection, &frame) {
             return login_step.await;
         }
+
         let mut reader = Reader::new(&frame);
         let (header, sender) = match RequestHeader::decode_with_sender(&mut reader) {
             Ok(decoded) => decoded,
             Err(error) => return malformed_header(&error),
         };
         connection.note_client_id(header.client_id.as_deref());
+
         let api_key = header.api_key;
         let version = header.api_version;
         let listener = connection.listener_name();
@@ -78,6 +80,7 @@ impl<A: Apis> Service for Dispatcher<A> {
             listener,
             "request"
         );
+
         let served =
             ApiKey::from_code(api_key).and_then(|key| Some((key, self.apis.versions(key)?)));
         let key = match served {
@@ -98,6 +101,7 @@ impl<A: Apis> Service for Dispatcher<A> {
                 };
             }
         };
+
         let body = frame.slice(reader.position()..);
         let request = Request {
             connection,
@@ -107,6 +111,7 @@ impl<A: Apis> Service for Dispatcher<A> {
             body,
             size_bytes: frame.len(),
         };
+
         self.apis
             .serve(request, turn)
             .await
@@ -132,6 +137,7 @@ fn not_served(header: &RequestHeader) -> CloseReason {
         api_version,
         ..
     } = header;
+
     CloseReason::UnsupportedVersion(match ApiKey::from_code(*api_key) {
         Some(key) => format!("{} (API key {api_key}) version {api_version}", key.name()),
         None => format!("API key {api_key} version {api_version}"),

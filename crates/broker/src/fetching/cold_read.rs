@@ -79,6 +79,7 @@ pub(crate) async fn offset_for_timestamp(
                 |timestamp| reader.offset_for_timestamp(timestamp, end),
             )
         };
+
         let found = partition
             .directory()
             .read_for(Fetcher::Consumer, None, search)

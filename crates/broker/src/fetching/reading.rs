@@ -163,6 +163,7 @@ impl FetchOperation {
             readable_bytes: 0,
             is_urgent: false,
         };
+
         for (target, partition) in operation.context.targets.iter().zip(partitions) {
             let error = partition.as_ref().err().copied().unwrap_or(ErrorCode::None);
             // As in Kafka, an unknown or denied partition does not end the wait for the others.
@@ -173,12 +174,14 @@ impl FetchOperation {
                     | ErrorCode::UnknownTopicOrPartition
                     | ErrorCode::TopicAuthorizationFailed
             );
+
             let mut result = ReadResult::failed(target.partition, error, is_urgent);
             // Kafka includes an empty list of aborted transactions if there is no log.
             result.head.aborted_transactions = (!is_urgent).then(Vec::new);
             operation.results.push(result);
             operation.partitions.push(partition.ok());
         }
+
         operation.read(None);
         operation
     }
@@ -219,15 +222,18 @@ impl FetchOperation {
             PartitionWatch::new(self.partitions.iter().flatten().cloned().collect(), awaited);
         loop {
             self.add_marked(&mut watch);
+
             // Checked again after registering, because earlier changes do not wake this request.
             if self.has_moved() || self.is_downloading() {
                 self.read_where(None, |operation, partition, index| {
                     !operation.is_still_at_end(partition, index)
                 });
             }
+
             if self.is_ready() || self.has_unread() {
                 return;
             }
+
             tokio::select! {
                 biased;
                 () = watch.woken() => if self.is_ready_with_new_records() { return },
@@ -264,6 +270,7 @@ impl FetchOperation {
                 || partition.high_watermark().0 != head.high_watermark
                 || partition.reader().log_start_offset().0 != head.log_start_offset
         });
+
         self.is_ready()
     }
 
@@ -278,10 +285,12 @@ impl FetchOperation {
             );
             self.results
                 .push(ReadResult::failed(target.partition, error, true));
+
             match &partition {
                 Some(partition) => watch.add(Arc::clone(partition)),
                 None => self.is_urgent = true,
             }
+
             self.partitions.push(partition);
             self.snapshots.push(None);
         }
@@ -306,6 +315,7 @@ impl FetchOperation {
             {
                 return None;
             }
+
             let remaining = RemainingLimits {
                 bytes: 0,
                 files: 0,
@@ -314,6 +324,7 @@ impl FetchOperation {
             let result = self
                 .read_partition(partition, target, end, remaining, Waiting::Never)
                 .ok()?;
+
             (self.limits.follower.is_none() || !result.has_new_high_watermark)
                 .then(|| result.summary())
         });
@@ -367,12 +378,14 @@ impl FetchOperation {
         let mut files_left = self.limits.files_max;
         self.readable_bytes = 0;
         self.is_urgent = false;
+
         for index in 0..self.results.len() {
             let remaining = RemainingLimits {
                 bytes: bytes_left,
                 files: files_left,
                 is_first: self.readable_bytes == 0,
             };
+
             match &self.partitions[index] {
                 Some(partition) if is_selected(self, partition, index) => {
                     let snapshot = self.snapshot(partition);
@@ -382,6 +395,7 @@ impl FetchOperation {
                     } else {
                         Waiting::Never
                     };
+
                     let _reading = directory.map(|directory| directory.reading());
                     let result =
                         self.read_partition(partition, target, snapshot.end, remaining, waiting);
@@ -401,6 +415,7 @@ impl FetchOperation {
                     }
                 }
             }
+
             let result = &self.results[index];
             let size_bytes = result.size_bytes();
             self.readable_bytes += size_bytes;
@@ -408,6 +423,7 @@ impl FetchOperation {
             bytes_left = bytes_left.saturating_sub(size_bytes);
             files_left = files_left.saturating_sub(usize::from(size_bytes > 0));
         }
+
         // KafkaJS discards a whole response for one error, so an outage of the bucket would hold up its local records.
         if self.readable_bytes > 0 {
             let outage = ErrorCode::ReplicaNotAvailable.code();
@@ -419,6 +435,7 @@ impl FetchOperation {
                 result.head.error_code = ErrorCode::None.code();
             }
         }
+
         // A follower should soon have the current high watermark, in case it becomes the leader.
         if let Some(follower) = self.limits.follower
             && self.readable_bytes < self.limits.min_bytes
@@ -450,6 +467,7 @@ impl FetchOperation {
         } else {
             partition.check_leadership(known_epoch)?
         };
+
         if let Some(follower) = self.limits.follower
             && !partition.has_follower(follower.id)
         {
@@ -458,13 +476,16 @@ impl FetchOperation {
                 PartitionError::UnknownLeaderEpoch { requested, current }
             }));
         }
+
         let reads_committed = self.limits.read_committed && self.limits.follower.is_none();
         let reader = partition.reader();
         let last_fetched =
             (position.last_fetched_epoch >= 0).then_some(LeaderEpoch(position.last_fetched_epoch));
+
         // Read before the start, by which a follower learns that the epoch of its last record may have been deleted.
         let known_epoch_end = last_fetched.and_then(|epoch| partition.end_offset_for_epoch(epoch));
         let log_start_offset = reader.log_start_offset();
+
         // Read before the records: concurrent appends belong to the next response.
         let high_watermark = partition.high_watermark();
         let mut result = ReadResult {
@@ -481,7 +502,9 @@ impl FetchOperation {
             is_unread: false,
             is_downloading: false,
         };
+
         let offset = Offset(position.offset);
+
         if let Some(last_fetched) = last_fetched {
             // Such records are from another quorum, whose node has joined this one. The follower sets them aside.
             let has_foreign_epoch =
@@ -492,6 +515,7 @@ impl FetchOperation {
                 // It is unknown where the two logs diverge.
                 _ => return Err(out_of_range(offset, log_start_offset, end)),
             };
+
             // `@platformatic/kafka` sends the epoch of its metadata, which a mirror has not entered in its log.
             let is_own_epoch = self.limits.follower.is_none() && last_fetched == current;
             if (epoch < last_fetched && !is_own_epoch) || epoch_end < offset {
@@ -500,6 +524,7 @@ impl FetchOperation {
                 return Ok(result);
             }
         }
+
         if !self.nearby.is_empty()
             && let Some(replica) = partition.nearest_replica(&self.nearby, offset)
         {
@@ -507,11 +532,13 @@ impl FetchOperation {
             result.is_urgent = true;
             return Ok(result);
         }
+
         // Also if nothing is read: Kafka's follower gives up on a partition whose start lies beyond its own end, or
         // beyond the high watermark, unless it gets this error.
         if offset < log_start_offset {
             return Err(out_of_range(offset, log_start_offset, end));
         }
+
         if self.limits.follower.is_some() && reader.is_remote(offset) {
             return Ok(ReadResult::failed(
                 target.partition,
@@ -519,12 +546,14 @@ impl FetchOperation {
                 true,
             ));
         }
+
         if self.is_throttled(partition) {
             // The high watermark alone is no reason to respond: a follower that lags would ask again at once, without
             // end.
             result.has_new_high_watermark = false;
             return Ok(result);
         }
+
         // The client usually has all records already.
         if offset == end
             || self
@@ -534,39 +563,47 @@ impl FetchOperation {
         {
             return Ok(result);
         }
+
         if remaining.files == 0 {
             // For the next request, which the client should send at once.
             result.is_urgent = true;
             return Ok(result);
         }
+
         let max_bytes = usize::try_from(position.max_bytes)
             .unwrap_or(0)
             .min(remaining.bytes);
         if max_bytes == 0 && !remaining.is_first && reader.is_remote(offset) {
             return Ok(result);
         }
+
         let mut read = || {
             if !reads_committed {
                 return reader.read(offset, max_bytes, end, remaining.is_first, waiting);
             }
+
             let (slice, aborted) =
                 reader.read_committed(offset, max_bytes, end, remaining.is_first, waiting)?;
             let aborted = aborted
                 .iter()
                 .map(|it| (it.producer_id.0, it.first_offset.0));
             result.head.aborted_transactions = Some(aborted.collect());
+
             Ok(slice)
         };
+
         let read = match waiting {
             Waiting::ForDisk => read(),
             Waiting::Never => partition
                 .try_disk(read)
                 .unwrap_or(Err(ReadError::NotInMemory)),
         };
+
         match read {
             Ok(slice) => {
                 result.is_urgent |= slice.size_bytes > 0 && slice.more_follows;
                 result.records = Some(slice).filter(|slice| slice.size_bytes > 0);
+
                 if self.limits.follower.is_some() {
                     // It is raised before the append, so it must be read after the records.
                     result.head.flush_offset =
@@ -579,6 +616,7 @@ impl FetchOperation {
             Err(ReadError::Remote(error)) => result.head.error_code = error.error_code().code(),
             Err(error) => return Err(partition.read_error(error)),
         }
+
         Ok(result)
     }
 
@@ -597,6 +635,7 @@ impl FetchOperation {
         let Some(throttle) = &self.throttle else {
             return;
         };
+
         let throttled = self
             .partitions
             .iter()
@@ -607,6 +646,7 @@ impl FetchOperation {
                         .as_ref()
                         .is_some_and(|partition| throttle.covers(partition))
             });
+
         throttle.record(throttled.map(|(_, result)| result.size_bytes()).sum());
     }
 
@@ -631,7 +671,9 @@ impl FetchOperation {
                 requests += 1;
                 bytes += result.size_bytes();
             }
+
             traffic.add(TopicCount::FetchRequests, requests);
+
             if bytes > 0 {
                 traffic.add(bytes_out, bytes);
             }
@@ -656,6 +698,7 @@ impl FetchOperation {
         else {
             return;
         };
+
         for ((target, partition), result) in self
             .context
             .targets
@@ -677,6 +720,7 @@ impl FetchOperation {
                     is_eligible,
                     ..FollowerFetch::new(id, followed_epoch, Offset(target.position.offset))
                 };
+
                 replicas.on_follower_fetch(partition, &fetch);
             }
         }

@@ -162,6 +162,7 @@ impl FetchContext {
         else {
             return Vec::new();
         };
+
         let mut session = session.lock();
         if session.epoch != *epoch {
             // The marks are for the newer request.
@@ -170,12 +171,14 @@ impl FetchContext {
             }
             return Vec::new();
         }
+
         let mut partitions = Vec::new();
         while let Some((place, target, partition)) = session.take_marked() {
             places.push(place);
             self.targets.push(target.clone());
             partitions.push(partition);
         }
+
         partitions
     }
 
@@ -195,6 +198,7 @@ impl FetchContext {
         else {
             return;
         };
+
         let mut session = session.lock();
         if session.epoch == *epoch {
             session.note_idle(
@@ -272,6 +276,7 @@ impl FetchSessions {
             partitions: 0,
             sessions: BTreeMap::new(),
         };
+
         Self {
             cache: RwLock::new(cache),
             waiting_room: WaitingRoom::default(),
@@ -287,6 +292,7 @@ impl FetchSessions {
             self.cache.get_mut().partitions_max = PARTITIONS_MAX.min(fetched_partitions);
             self.waiting_room = WaitingRoom::new(fetched_partitions);
         }
+
         self
     }
 
@@ -305,6 +311,7 @@ impl FetchSessions {
                 // Without the lock, because this visits its idle partitions.
                 drop(closed);
             }
+
             let kind = if request.session_epoch == FINAL_EPOCH {
                 FetchKind::Sessionless
             } else {
@@ -313,11 +320,13 @@ impl FetchSessions {
                     privileged: request.terms.follower.is_some(),
                 }
             };
+
             return Ok(FetchContext {
                 targets: request.targets,
                 kind,
             });
         }
+
         let session = self
             .cache
             .read()
@@ -327,11 +336,14 @@ impl FetchSessions {
         if locked.epoch != request.session_epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
+
         if locked.by_id != request.by_id {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
+
         let size_before = locked.size();
         locked.update(request.terms, request.targets, &request.forgotten);
+
         if locked.is_empty() {
             self.cache.write().remove(locked.id);
             return Ok(FetchContext {
@@ -339,15 +351,19 @@ impl FetchSessions {
                 kind: FetchKind::Sessionless,
             });
         }
+
         if locked.size() != size_before && !self.cache.write().resize(locked.id, locked.size()) {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
+
         locked.epoch = next_epoch(locked.epoch);
+
         let epoch = locked.epoch;
         let size = locked.size();
         let marks = locked.marks();
         let (places, targets) = locked.active().unzip();
         drop(locked);
+
         Ok(FetchContext {
             targets,
             kind: FetchKind::Incremental {
@@ -374,6 +390,7 @@ impl FetchSessions {
             session_id,
             included: None,
         };
+
         match &context.kind {
             FetchKind::Sessionless => all(NO_SESSION),
             FetchKind::Full { by_id, privileged } => {
@@ -385,6 +402,7 @@ impl FetchSessions {
                 else {
                     return all(NO_SESSION);
                 };
+
                 let session = FetchSession::new(id, *by_id, &context.targets, found);
                 cache.insert(session, *privileged, now_ms);
                 all(id)
@@ -405,11 +423,13 @@ impl FetchSessions {
                         included: None,
                     };
                 }
+
                 let included = places
                     .iter()
                     .zip(found)
                     .map(|(place, found)| session.must_respond(*place, found))
                     .collect();
+
                 SessionResponse {
                     error: ErrorCode::None,
                     session_id: session.id,
@@ -479,11 +499,13 @@ impl Cache {
         let Some(slot) = self.remove(id) else {
             return true;
         };
+
         let fits = size <= slot.size || self.has_room_for(size, slot.privileged);
         if fits {
             self.partitions += size;
             self.sessions.insert(id, Slot { size, ..slot });
         }
+
         fits
     }
 
@@ -509,6 +531,7 @@ impl Cache {
         let session = Arc::new(Mutex::new(session));
         let last_used_ms = AtomicI64::new(now_ms);
         self.partitions += size;
+
         self.sessions.insert(
             id,
             Slot {
@@ -535,16 +558,19 @@ impl Cache {
             let id = self.evictable(privileged, size, now_ms)?;
             evicted.extend(self.remove(id));
         }
+
         if !self.has_room_for(size, privileged) {
             let unused = self
                 .sessions
                 .extract_if(.., |_, slot| now_ms - slot.last_used_ms() > EVICTION_MS);
             evicted.extend(unused.map(|(_, slot)| slot));
             self.partitions = self.sessions.values().map(|slot| slot.size).sum();
+
             if !self.has_room_for(size, privileged) {
                 return None;
             }
         }
+
         loop {
             let id = random_id();
             if id != NO_SESSION && !self.sessions.contains_key(&id) {
@@ -563,6 +589,7 @@ impl Cache {
         if now_ms - slot.last_used_ms() > EVICTION_MS {
             return Some(*stalest);
         }
+
         let evictable = self
             .sessions
             .iter()
@@ -587,6 +614,7 @@ mod tests {
             current_leader_epoch: -1,
             last_fetched_epoch: -1,
         };
+
         FetchTarget {
             topic: FetchTopicKey::Name("t".into()),
             partition,
@@ -660,17 +688,21 @@ mod tests {
         let id = open(&sessions, 3, false, 0);
         let context = sessions.begin(request(id, 1, vec![]), 1).unwrap();
         assert_eq!(order(&context), [0, 1, 2]);
+
         let error = ReadSummary {
             is_irregular: true,
             high_watermark: -1,
             log_start_offset: -1,
             has_records: false,
         };
+
         let answer = sessions.finish(&context, &[records(11), quiet(10), error], 1, ids());
         assert_eq!(answer.included, Some(vec![true, false, true]));
+
         // Partitions that had records come last. One that had an error is included again once it has recovered.
         let context = sessions.begin(request(id, 2, vec![]), 1).unwrap();
         assert_eq!(order(&context), [1, 2, 0]);
+
         let answer = sessions.finish(&context, &[quiet(12), quiet(10), quiet(11)], 1, ids());
         assert_eq!(
             (answer.session_id, answer.included),
@@ -688,6 +720,7 @@ mod tests {
         };
         let context = sessions.begin(changed, 1).unwrap();
         assert_eq!(context.targets, [target(1, 7), target(5, 8)]);
+
         let answer = sessions.finish(&context, &[quiet(10), quiet(0)], 1, ids());
         assert_eq!(
             answer.included,
@@ -735,6 +768,7 @@ mod tests {
             }),
             ErrorCode::FetchSessionTopicIdError
         );
+
         // A full request closes the session that it names.
         sessions
             .begin(request(id, FINAL_EPOCH, vec![target(0, 0)]), 1)
@@ -821,12 +855,15 @@ mod tests {
     fn total_number_of_partitions_is_limited() {
         let sessions = FetchSessions::new(10);
         sessions.cache.write().partitions_max = 5;
+
         let id = open(&sessions, 3, false, 0);
         assert_eq!(open(&sessions, 3, false, 0), NO_SESSION);
         assert_ne!(open(&sessions, 1, false, 0), NO_SESSION);
+
         sessions
             .begin(request(id, 1, vec![target(3, 0)]), 0)
             .unwrap();
+
         let grown = sessions.begin(request(id, 2, vec![target(4, 0)]), 0);
         assert_eq!(
             grown.unwrap_err(),

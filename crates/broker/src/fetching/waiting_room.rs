@@ -30,6 +30,7 @@ impl WaitingRoom {
         else {
             return Some(WaitingPlace::default());
         };
+
         left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(partitions))
             .ok()?;
         Some(WaitingPlace(Some((Arc::clone(left), partitions))))

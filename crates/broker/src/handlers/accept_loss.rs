@@ -32,6 +32,7 @@ pub(crate) async fn handle(
             Ok(partition) => partition,
             Err(error) => return Answer::Now(failure(error)),
         };
+
     let directory = Arc::clone(partition.directory());
     let offsets = Offset(request.start_offset)..Offset(request.end_offset);
     let accept = move || match partition.accept_loss(&offsets, request.ignores_absent) {
@@ -41,6 +42,7 @@ pub(crate) async fn handle(
             error_message: Some(error.to_string()),
         },
     };
+
     Answer::Later(Box::pin(async move {
         let response = directory
             .unless_failed(directory.pools().upkeep.run(accept))

@@ -20,6 +20,7 @@ impl Api for AddOffsetsToTxnRequest {
         } else {
             return Authorization::Allowed;
         };
+
         Authorization::Denied(AddOffsetsToTxnResponse {
             error_code: error.code(),
             ..Default::default()
@@ -47,6 +48,7 @@ pub(crate) async fn handle(
         added.err().unwrap_or(ErrorCode::None).code(),
         context.header.api_version,
     );
+
     Answer::Now(AddOffsetsToTxnResponse {
         error_code,
         ..AddOffsetsToTxnResponse::default()

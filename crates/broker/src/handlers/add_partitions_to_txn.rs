@@ -32,6 +32,7 @@ impl Api for AddPartitionsToTxnRequest {
                 }
             });
         }
+
         let uses_id =
             access.transactional_id(Operation::Write, &self.v3_and_below_transactional_id);
         let error_of = |topic: &AddPartitionsToTxnTopic| match uses_id {
@@ -46,6 +47,7 @@ impl Api for AddPartitionsToTxnRequest {
         {
             return Authorization::Allowed;
         }
+
         // One denied partition keeps all others out of the transaction.
         let results = std::mem::take(&mut self.v3_and_below_topics)
             .into_iter()
@@ -55,11 +57,13 @@ impl Api for AddPartitionsToTxnRequest {
                     partition_index,
                     partition_error_code: error.code(),
                 };
+
                 AddPartitionsToTxnTopicResult {
                     name: topic.name,
                     results_by_partition: topic.partitions.into_iter().map(refuse).collect(),
                 }
             });
+
         let results_by_topic_v3_and_below = results.collect();
         Authorization::Denied(AddPartitionsToTxnResponse {
             results_by_topic_v3_and_below,
@@ -99,6 +103,7 @@ pub(crate) async fn handle(
             ..Default::default()
         });
     }
+
     let transaction = AddPartitionsToTxnTransaction {
         transactional_id: request.v3_and_below_transactional_id,
         producer_id: request.v3_and_below_producer_id,
@@ -106,6 +111,7 @@ pub(crate) async fn handle(
         topics: request.v3_and_below_topics,
         ..Default::default()
     };
+
     let mut results = add(context, transaction, Sender::Client)
         .await
         .topic_results;
@@ -115,6 +121,7 @@ pub(crate) async fn handle(
     {
         result.partition_error_code = for_version(result.partition_error_code, version);
     }
+
     Answer::Now(AddPartitionsToTxnResponse {
         results_by_topic_v3_and_below: results,
         ..Default::default()
@@ -144,15 +151,18 @@ async fn add(
         topics,
         logged_epoch,
     } = transaction;
+
     let producer = ProducerIdAndEpoch {
         id: producer_id,
         epoch: producer_epoch,
     };
+
     let check = |topic: &AddPartitionsToTxnTopic, index: i32| {
         if sender == Sender::Client && TopicName::from(topic.name.as_str()).is_internal() {
             // Clients add the offsets of a group with AddOffsetsToTxn.
             return Err(ErrorCode::TopicAuthorizationFailed);
         }
+
         let known = context.image.topic(&topic.name);
         let exists = known.is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some());
         if exists {
@@ -161,12 +171,14 @@ async fn add(
             Err(ErrorCode::UnknownTopicOrPartition)
         }
     };
+
     let all_valid = topics.iter().all(|topic| {
         topic
             .partitions
             .iter()
             .all(|index| check(topic, *index).is_ok())
     });
+
     let partitions = || {
         let mut partitions = Partitions::new();
         for topic in &topics {
@@ -175,8 +187,10 @@ async fn add(
                 .or_default()
                 .extend(&topic.partitions);
         }
+
         partitions
     };
+
     let coordinator = &context.broker.coordinators.transactions;
     let missing = if !all_valid {
         Ok(Partitions::new())
@@ -196,6 +210,7 @@ async fn add(
             .await;
         added.map(|()| Partitions::new())
     };
+
     let error_of =
         |topic: &AddPartitionsToTxnTopic, index: i32| match (check(topic, index), &missing) {
             (Err(error), _) => error,
@@ -210,6 +225,7 @@ async fn add(
             }
             (Ok(()), Ok(_)) => ErrorCode::None,
         };
+
     let topic_results = topics.iter().map(|topic| AddPartitionsToTxnTopicResult {
         name: topic.name.clone(),
         results_by_partition: topic
@@ -221,6 +237,7 @@ async fn add(
             })
             .collect(),
     });
+
     AddPartitionsToTxnResult {
         topic_results: topic_results.collect(),
         transactional_id,

@@ -19,6 +19,7 @@ impl Api for AlterClientQuotasRequest {
         if access.cluster(Operation::AlterConfigs) {
             return Authorization::Allowed;
         }
+
         Authorization::Denied(refuse(
             std::mem::take(&mut self.entries),
             ErrorCode::ClusterAuthorizationFailed.code(),
@@ -49,6 +50,7 @@ pub(crate) async fn handle(
             _ => request.entries.push(entry),
         }
     }
+
     forward(context, request).completed(Box::new(|response| response.entries.extend(refused)))
 }
 
@@ -57,6 +59,7 @@ fn limited_host(entry: &alter_client_quotas_request::EntryData) -> Option<&str> 
     let [part] = &entry.entity[..] else {
         return None;
     };
+
     let sets_limit = part.entity_type == IP && entry.ops.iter().any(|change| !change.remove);
     part.entity_name
         .as_deref()
@@ -94,6 +97,7 @@ fn refuse(
             })
             .collect(),
     });
+
     AlterClientQuotasResponse {
         entries: entries.collect(),
         ..Default::default()

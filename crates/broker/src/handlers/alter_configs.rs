@@ -28,8 +28,10 @@ impl Api for AlterConfigsRequest {
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name.clone(),
             }));
+
             error.is_none()
         });
+
         Authorization::partial(move |response: &mut AlterConfigsResponse| {
             response.responses.extend(refused)
         })
@@ -43,6 +45,7 @@ impl Forwarded for AlterConfigsRequest {
             .iter()
             .map(|it| (it.resource_type, it.resource_name.clone()))
             .collect();
+
         Box::new(move |error| {
             let (error_code, error_message) = error_fields(error);
             let result = |(resource_type, resource_name)| AlterConfigsResourceResponse {
@@ -51,6 +54,7 @@ impl Forwarded for AlterConfigsRequest {
                 resource_type,
                 resource_name,
             };
+
             AlterConfigsResponse {
                 responses: resources.into_iter().map(result).collect(),
                 ..Default::default()
@@ -69,12 +73,14 @@ pub(crate) async fn handle(
         validate_only,
     } = request;
     let key = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.clone());
+
     let outcomes = preprocess(
         &resources,
         |it| (it.resource_type, &it.resource_name),
         |resource| check(context, resource),
     )
     .await;
+
     let keys: Vec<_> = resources.iter().map(key).collect();
     let left = resources
         .into_iter()
@@ -84,6 +90,7 @@ pub(crate) async fn handle(
     if left.is_empty() {
         return Answer::Now(answer(keys, outcomes, &ControllerResults::new()));
     }
+
     let broker = Arc::clone(context.broker);
     let client = context.client();
     Answer::Later(Box::pin(async move {
@@ -108,6 +115,7 @@ pub(crate) async fn handle(
                 .map(|key| (key, error_fields(&error)))
                 .collect(),
         };
+
         answer(keys, outcomes, &decided)
     }))
 }
@@ -122,6 +130,7 @@ async fn check(
         .filter(|it| it.value.is_none())
         .map(|it| it.name.as_str());
     check_entries(configs.iter().map(|it| it.name.as_str()), has_no_value)?;
+
     match resource.resource_type {
         BROKER => {
             let layer = layer_of(context.broker.node_id, &resource.resource_name)?;
@@ -135,6 +144,7 @@ async fn check(
                 layer,
                 &settings,
             )?;
+
             check_stores(context.broker, layer, changed).await?;
             Ok(Step::Forward)
         }
@@ -161,6 +171,7 @@ fn answer(
             },
         )
         .collect();
+
     AlterConfigsResponse {
         responses,
         ..Default::default()

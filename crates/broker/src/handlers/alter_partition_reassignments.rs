@@ -55,6 +55,7 @@ impl Forwarded for AlterPartitionReassignmentsRequest {
                     .map(|asked| refuse(asked.partition_index))
                     .collect(),
             });
+
             AlterPartitionReassignmentsResponse {
                 error_code,
                 responses: responses.collect(),

@@ -23,6 +23,7 @@ impl Api for AlterReplicaLogDirsRequest {
         if access.cluster(Operation::Alter) {
             return Authorization::Allowed;
         }
+
         let refuse = |partition_index| AlterReplicaLogDirPartitionResult {
             partition_index,
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
@@ -34,6 +35,7 @@ impl Api for AlterReplicaLogDirsRequest {
             topic_name: topic.name,
             partitions: topic.partitions.into_iter().map(refuse).collect(),
         });
+
         Authorization::Denied(AlterReplicaLogDirsResponse {
             results: results.collect(),
             ..Default::default()
@@ -61,6 +63,7 @@ pub(crate) async fn handle(
             }
         }
     }
+
     let mut moves = Vec::new();
     let mut results: Vec<AlterReplicaLogDirTopicResult> = Vec::new();
     for ((topic, partition_index), path) in wanted {
@@ -71,10 +74,12 @@ pub(crate) async fn handle(
             }
             Err(error) => error,
         };
+
         let partition = AlterReplicaLogDirPartitionResult {
             partition_index,
             error_code: error.code(),
         };
+
         match results.last_mut().filter(|last| *last.topic_name == *topic) {
             Some(last) => last.partitions.push(partition),
             None => results.push(AlterReplicaLogDirTopicResult {
@@ -83,11 +88,13 @@ pub(crate) async fn handle(
             }),
         }
     }
+
     let response = AlterReplicaLogDirsResponse {
         results,
         ..AlterReplicaLogDirsResponse::default()
     };
     let replicas = Arc::clone(&context.broker.replicas);
+
     Answer::Later(Box::pin(async move {
         if !moves.is_empty() {
             replicas.move_replicas(moves).await;
@@ -106,6 +113,7 @@ fn find(
     if format!("{topic}-{index}").len() + FUTURE_SUFFIX_BYTES > NAME_BYTES_MAX {
         return Err(ErrorCode::InvalidTopicException);
     }
+
     let replicas = &context.broker.replicas;
     let directory = replicas
         .directory_at(path)
@@ -113,6 +121,7 @@ fn find(
     if replicas.is_cordoned(directory) {
         return Err(ErrorCode::InvalidReplicaAssignment);
     }
+
     let index = PartitionIndex(index);
     let partition = context
         .partition(topic, index)
@@ -125,6 +134,7 @@ fn find(
                     },
                     directory,
                 );
+
                 // This API has its own error code in Kafka.
                 if error == ErrorCode::NotLeaderOrFollower {
                     ErrorCode::ReplicaNotAvailable
@@ -134,8 +144,10 @@ fn find(
             }
             other => other,
         })?;
+
     if partition.directory().failure().is_some() {
         return Err(ErrorCode::KafkaStorageError);
     }
+
     Ok((partition, Arc::clone(directory)))
 }

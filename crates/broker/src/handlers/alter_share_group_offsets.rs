@@ -31,6 +31,7 @@ impl Api for AlterShareGroupOffsetsRequest {
                 message: message(code),
             }));
         }
+
         let error = ErrorCode::TopicAuthorizationFailed;
         let mut denied = BTreeMap::<_, Vec<_>>::new();
         for topic in self.topics.extract_if(.., |topic| {
@@ -45,6 +46,7 @@ impl Api for AlterShareGroupOffsetsRequest {
                     error_message: message(error),
                 }));
         }
+
         Authorization::partial(move |response: &mut AlterShareGroupOffsetsResponse| {
             if response.error_code == ErrorCode::None.code() {
                 let topic = |(topic_name, partitions)| AlteredTopic {
@@ -78,6 +80,7 @@ pub(crate) async fn handle(
             GroupError::from(ErrorCode::UnsupportedVersion).with_default_message(),
         ));
     }
+
     let broker = Arc::clone(context.broker);
     Answer::Later(Box::pin(async move {
         broker

@@ -47,11 +47,13 @@ fn refuse(
         .map(|it| &it.name)
         .chain(request.upsertions.iter().map(|it| &it.name));
     let users: BTreeSet<&String> = names.collect();
+
     let refuse = |user: &String| AlterUserScramCredentialsResult {
         user: user.clone(),
         error_code,
         error_message: error_message.clone(),
     };
+
     AlterUserScramCredentialsResponse {
         results: users.into_iter().map(refuse).collect(),
         ..Default::default()

@@ -43,12 +43,14 @@ pub(crate) async fn handle(
             ..ApiVersionsResponse::default()
         });
     }
+
     if version >= SOFTWARE_FROM {
         context.remember_client_software(
             &request.client_software_name,
             &request.client_software_version,
         );
     }
+
     let config = context.broker.static_config.as_started();
     let is_own_client = request.client_software_name == CLIENT_SOFTWARE_NAME;
     let apis = advertised_apis().filter(|(key, _)| is_own_client || !key.is_own());
@@ -56,15 +58,18 @@ pub(crate) async fn handle(
     let apis = apis.map(|(key, range)| (key, with_unstable(key, range, config)));
     let mut response = describe(apis, &context.image, config, version);
     hide_own_feature(&mut response, &context.image);
+
     if let Some(level) = context.broker.controller.remote_kraft_version() {
         response
             .finalized_features
             .retain(|feature| feature.name != features::KRAFT_VERSION);
+
         let level = (level > 0).then_some((features::KRAFT_VERSION, level));
         response
             .finalized_features
             .extend(finalized_features(level.into_iter()));
     }
+
     Answer::Now(response)
 }
 
@@ -83,6 +88,7 @@ fn validate(
     if version >= SOFTWARE_FROM && !names.into_iter().all(|name| is_software_name(name)) {
         return Err(ErrorCode::InvalidRequest);
     }
+
     match (request.cluster_id.as_deref(), request.node_id) {
         (None, -1) => Ok(()),
         (None, _) | (Some(_), -1) => Err(ErrorCode::InvalidRequest),
@@ -199,6 +205,7 @@ mod tests {
                 .map(|key| (key.name, key.min_version, key.max_version))
                 .collect::<Vec<_>>()
         };
+
         let metadata = ("metadata.version".to_owned(), 7, 30);
         let other = ("x".to_owned(), 0, 1);
         assert_eq!(shown(3), std::slice::from_ref(&metadata));
@@ -227,6 +234,7 @@ mod tests {
         ] {
             assert!(is_software_name(good), "{good}");
         }
+
         for bad in ["", "-a", "a-", "a b", "a_b", "ä"] {
             assert!(!is_software_name(bad), "{bad}");
         }

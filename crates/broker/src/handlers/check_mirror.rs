@@ -34,5 +34,6 @@ pub(crate) async fn handle(
         security: broker.network.source_security(),
         environment: broker.environment.clone(),
     };
+
     Answer::Later(Box::pin(check_mirror(request, options)))
 }

@@ -30,6 +30,7 @@ pub(crate) async fn handle(
     else {
         return Answer::Now(failure(ErrorCode::UnknownTopicOrPartition));
     };
+
     let mut response = CheckReplicasResponse::default();
     let hosted = context.broker.replicas.topic_by_id(topic.id);
     for partition in hosted.iter().flat_map(|hosted| hosted.partitions()) {
@@ -38,6 +39,7 @@ pub(crate) async fn handle(
             response.partition_indexes.push(partition.index().0);
         }
     }
+
     Answer::Now(response)
 }
 

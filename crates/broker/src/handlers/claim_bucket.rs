@@ -24,10 +24,12 @@ pub(crate) async fn handle(
         let message = format!("Broker {} has no bucket.", context.broker.node_id);
         return Answer::Now(failure(ErrorCode::InvalidRequest, Some(message)));
     };
+
     let has_guards = has_bucket_guards(&context.image);
     if !request.validate_only && !has_guards {
         return Answer::Now(needs_level());
     }
+
     Answer::Later(Box::pin(async move {
         match remote_logs.claim_bucket(request.validate_only).await {
             // No token keeps another cluster out, so all is not well.

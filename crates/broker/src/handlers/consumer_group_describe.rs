@@ -28,6 +28,7 @@ impl Api for ConsumerGroupDescribeRequest {
             .extract_if(.., |id| !access.group(Operation::Describe, id))
             .collect();
         let access = access.clone();
+
         Authorization::partial(move |response: &mut ConsumerGroupDescribeResponse| {
             response
                 .groups
@@ -95,6 +96,7 @@ pub(crate) async fn handle(
             ..Default::default()
         });
     }
+
     let coordinator = context.broker.coordinators.groups.clone();
     Answer::Later(Box::pin(async move {
         let mut groups = coordinator.consumer_group_describe(request.group_ids).await;
@@ -104,6 +106,7 @@ pub(crate) async fn handle(
         {
             group.authorized_operations = GROUP_OPERATIONS;
         }
+
         ConsumerGroupDescribeResponse {
             groups,
             ..Default::default()

@@ -17,6 +17,7 @@ impl Api for ConsumerGroupHeartbeatRequest {
         if !access.group(Operation::Read, &self.group_id) {
             return Authorization::Denied(refusal(ErrorCode::GroupAuthorizationFailed));
         }
+
         let sees_all = self
             .subscribed_topic_names
             .iter()
@@ -42,6 +43,7 @@ pub(crate) async fn handle(
     if !context.serves_consumer_groups() {
         return Answer::Now(refusal(ErrorCode::UnsupportedVersion));
     }
+
     let groups = context.broker.coordinators.groups.clone();
     let info = context.group_request_info();
     Answer::Later(Box::pin(groups.consumer_group_heartbeat(

@@ -24,6 +24,7 @@ pub(crate) async fn decide<Q: Forwarded>(
     if context.is_forwarded() {
         context.access = None;
     }
+
     match context.decode_authorized::<Q>()? {
         Ok((request, complete)) => decide_request(context, request, complete).await,
         Err(denial) => Ok(denial),
@@ -41,6 +42,7 @@ async fn decide_request<Q: Forwarded>(
     let state = Arc::clone(context.state);
     let requester = context.requester.clone();
     let listener = context.connection.listener_name().to_owned();
+
     // The client's broker waits until it has the change itself.
     let awaits_change = context.is_forwarded();
     let response = async move {
@@ -52,12 +54,15 @@ async fn decide_request<Q: Forwarded>(
         let responder = state
             .redirection(&listener, answer.as_ref().err())
             .unwrap_or(ResponderRole::Active { metadata_offset });
+
         let mut response = Q::in_form_of(
             answer.unwrap_or_else(|error| error_response(&error)),
             version,
         );
         complete(&mut response);
+
         (response, responder)
     };
+
     Ok(context.answer(Box::pin(response)).await)
 }

@@ -43,12 +43,14 @@ pub(crate) async fn handle(
         ]
         .contains(&UNKNOWN)
     };
+
     if request.creations.iter().any(is_unknown) {
         return Answer::Malformed("an ACL contains an UNKNOWN element");
     }
     if context.access.is_some() {
         return forward(context, request);
     }
+
     let message = Some("No Authorizer is configured.".to_owned());
     Answer::Now(refuse(
         request.creations.len(),

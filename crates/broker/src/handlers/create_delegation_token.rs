@@ -38,6 +38,7 @@ pub(crate) async fn handle(
         .as_started()
         .delegation_token_secret_key()
         .map(SecretKey::new);
+
     forward(context, request).completed(Box::new(move |response: &mut CreateDelegationTokenResponse| {
         // Otherwise the only sign of this mistake would be logins that fail.
         if !response.hmac.is_empty() && secret.is_some_and(|it| it.hmac(&response.token_id) != response.hmac) {

@@ -18,6 +18,7 @@ impl Api for CreatePartitionsRequest {
             .topics
             .extract_if(.., |topic| !access.topic(Operation::Alter, &topic.name))
             .collect();
+
         Authorization::partial(move |response: &mut CreatePartitionsResponse| {
             response
                 .results
@@ -48,6 +49,7 @@ impl Forwarded for CreatePartitionsRequest {
                 error_code,
                 error_message: error_message.clone(),
             };
+
             CreatePartitionsResponse {
                 results: names.into_iter().map(refuse).collect(),
                 ..Default::default()

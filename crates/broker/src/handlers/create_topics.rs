@@ -23,15 +23,18 @@ impl Api for CreateTopicsRequest {
             .map(str::to_owned)
             .collect();
         let creates_any = access.permits_on_cluster(Operation::Create);
+
         // As in Kafka, a repeated name is an error of its own.
         let is_denied = |topic: &mut CreatableTopic| {
             if creates_any {
                 access.record(true, Operation::Create, ResourceType::Topic, &topic.name);
             }
+
             !creates_any
                 && !repeated.contains(&topic.name)
                 && !access.topic(Operation::Create, &topic.name)
         };
+
         let denied: Vec<CreatableTopic> = self.topics.extract_if(.., is_denied).collect();
         let access = access.clone();
         Authorization::partial(move |response: &mut CreateTopicsResponse| {
@@ -47,6 +50,7 @@ impl Api for CreateTopicsRequest {
                 topic.replication_factor = -1;
                 topic.configs = None;
             }
+
             response
                 .topics
                 .extend(denied.into_iter().map(|topic| CreatableTopicResult {
@@ -78,6 +82,7 @@ impl Forwarded for CreateTopicsRequest {
                 error_message: error_message.clone(),
                 ..CreatableTopicResult::default()
             };
+
             let topics = names.into_iter().map(refuse).collect();
             CreateTopicsResponse {
                 topics,

@@ -33,9 +33,11 @@ pub(super) fn admit(
         SecurityProtocol::Ssl => *session.principal() != Principal::anonymous(),
         SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => true,
     };
+
     if !is_authenticated || session.is_token_authenticated() {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
+
     config
         .delegation_token_secret_key()
         .map(SecretKey::new)
@@ -67,5 +69,6 @@ pub(crate) async fn at_controller<Q: TokenChange>(
         let request = Q::decode(&mut Reader::new(&context.body), context.version)?;
         return Ok(context.answer_now(request.refusal(session.principal(), error)));
     }
+
     decide::<Q>(context).await
 }

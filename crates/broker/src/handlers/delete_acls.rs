@@ -42,14 +42,17 @@ pub(crate) async fn handle(
             filter.operation,
             filter.permission_type,
         ];
+
         elements.contains(&UNKNOWN)
     };
+
     if request.filters.iter().any(is_unknown) {
         return Answer::Malformed("a filter contains an UNKNOWN element");
     }
     if context.access.is_some() {
         return forward(context, request);
     }
+
     let message = Some("No Authorizer is configured.".to_owned());
     Answer::Now(refuse(
         request.filters.len(),
@@ -63,6 +66,7 @@ fn refuse(count: usize, (error_code, error_message): (i16, Option<String>)) -> D
         error_message,
         matching_acls: Vec::new(),
     };
+
     DeleteAclsResponse {
         filter_results: vec![refused; count],
         ..Default::default()

@@ -18,6 +18,7 @@ impl Api for DeleteGroupsRequest {
             .groups_names
             .extract_if(.., |id| !access.group(Operation::Delete, id))
             .collect();
+
         Authorization::partial(move |response: &mut DeleteGroupsResponse| {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
             let refuse = |group_id| DeletableGroupResult {

@@ -25,6 +25,7 @@ impl Api for DeleteRecordsRequest {
             .topics
             .extract_if(.., |topic| !access.topic(Operation::Delete, &topic.name))
             .collect();
+
         Authorization::partial(move |response: &mut DeleteRecordsResponse| {
             let refuse = |partition_index| DeleteRecordsPartitionResult {
                 partition_index,
@@ -67,6 +68,7 @@ pub(crate) async fn handle(
             offsets.insert((name.clone(), partition.partition_index), partition.offset);
         }
     }
+
     let mut answers: BTreeMap<PartitionKey, DeletionResult> = BTreeMap::new();
     let mut deletable = Vec::new();
     for (key, offset) in offsets {
@@ -81,9 +83,11 @@ pub(crate) async fn handle(
             }
         }
     }
+
     if deletable.is_empty() {
         return Answer::Now(respond(answers));
     }
+
     let broker = Arc::clone(context.broker);
     Answer::Later(Box::pin(async move {
         let (keys, asked): (Vec<PartitionKey>, Vec<_>) = deletable
@@ -92,6 +96,7 @@ pub(crate) async fn handle(
             .unzip();
         let deleted = delete_records(&broker.published, asked, deadline).await;
         answers.extend(keys.into_iter().zip(deleted));
+
         respond(answers)
     }))
 }
@@ -109,9 +114,11 @@ fn find(
     {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
+
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
     }
+
     context.partition(topic.as_str(), index)
 }
 
@@ -130,6 +137,7 @@ fn respond(answers: BTreeMap<PartitionKey, DeletionResult>) -> DeleteRecordsResp
             low_watermark,
             error_code: error.code(),
         };
+
         match topics.last_mut().filter(|last| last.name == topic.as_str()) {
             Some(last) => last.partitions.push(partition),
             None => topics.push(DeleteRecordsTopicResult {
@@ -138,6 +146,7 @@ fn respond(answers: BTreeMap<PartitionKey, DeletionResult>) -> DeleteRecordsResp
             }),
         }
     }
+
     DeleteRecordsResponse {
         topics,
         ..DeleteRecordsResponse::default()

@@ -26,10 +26,12 @@ impl Api for DeleteShareGroupOffsetsRequest {
                 message: message(code),
             }));
         }
+
         let denied: Vec<_> = self
             .topics
             .extract_if(.., |it| !access.topic(Operation::Read, &it.topic_name))
             .collect();
+
         Authorization::partial(move |response: &mut DeleteShareGroupOffsetsResponse| {
             if response.error_code == ErrorCode::None.code() {
                 let error = ErrorCode::TopicAuthorizationFailed;
@@ -39,6 +41,7 @@ impl Api for DeleteShareGroupOffsetsRequest {
                     error_message: message(error),
                     ..Default::default()
                 });
+
                 response.responses.splice(..0, denied);
             }
         })
@@ -63,6 +66,7 @@ pub(crate) async fn handle(
             GroupError::from(ErrorCode::UnsupportedVersion).with_default_message(),
         ));
     }
+
     let broker = Arc::clone(context.broker);
     Answer::Later(Box::pin(async move {
         broker

@@ -20,6 +20,7 @@ impl Api for DeleteTopicsRequest {
             let record =
                 |name: &str| access.record(true, Operation::Delete, ResourceType::Topic, name);
             self.topic_names.iter().for_each(|name| record(name));
+
             for topic in &self.topics {
                 topic
                     .name
@@ -28,8 +29,10 @@ impl Api for DeleteTopicsRequest {
                     .into_iter()
                     .for_each(record);
             }
+
             return Authorization::Allowed;
         }
+
         let mut refused = Vec::new();
         let mut passes = |name: Option<&str>, id| {
             denial(access, name, id)
@@ -38,6 +41,7 @@ impl Api for DeleteTopicsRequest {
         };
         self.topic_names
             .retain(|name| passes(Some(name), Uuid::ZERO));
+
         self.topics
             .retain(|topic| passes(topic.name.as_deref(), topic.topic_id));
         Authorization::partial(move |response: &mut DeleteTopicsResponse| {
@@ -55,11 +59,13 @@ fn denial(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<Deletab
         error_code: error.code(),
         error_message,
     };
+
     let Some(known) = name.or_else(|| access.name_of(topic_id)) else {
         let text = "This server does not host this topic ID.".to_owned();
         // The controller refuses an entry with neither name nor id.
         return (!topic_id.is_zero()).then(|| result(None, ErrorCode::UnknownTopicId, Some(text)));
     };
+
     let may = |operation| access.permits(operation, ResourceType::Topic, known);
     if may(Operation::Describe) && !may(Operation::Delete) && !access.has_topic(known) {
         let text = "This server does not host this topic-partition.".to_owned();
@@ -68,6 +74,7 @@ fn denial(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<Deletab
             .is_zero()
             .then(|| result(name, ErrorCode::UnknownTopicOrPartition, Some(text)));
     }
+
     let error = ErrorCode::TopicAuthorizationFailed;
     let shown = name.or(may(Operation::Describe).then_some(known));
     (!access.topic(Operation::Delete, known)).then(|| result(shown, error, message(error)))
@@ -88,6 +95,7 @@ pub(crate) async fn handle(
             deletion_disabled(version),
         ));
     }
+
     forward(context, request)
 }
 
@@ -103,6 +111,7 @@ impl Forwarded for DeleteTopicsRequest {
             name: Some(name),
             topic_id: Uuid::ZERO,
         }));
+
         Self {
             topics,
             timeout_ms,
@@ -121,6 +130,7 @@ fn deletion_disabled(version: i16) -> (i16, Option<String>) {
         let message = "This version does not support topic deletion being disabled.";
         return (ErrorCode::InvalidRequest.code(), Some(message.to_owned()));
     }
+
     (
         ErrorCode::TopicDeletionDisabled.code(),
         Some("Topic deletion is disabled.".to_owned()),
@@ -137,6 +147,7 @@ fn refuse_all(
         error_code,
         error_message: error_message.clone(),
     };
+
     DeleteTopicsResponse {
         responses: topics.into_iter().map(refuse).collect(),
         ..DeleteTopicsResponse::default()

@@ -55,6 +55,7 @@ pub(crate) fn respond(
         operation: request.operation,
         permission: request.permission_type,
     };
+
     if [
         filter.resource,
         filter.pattern,
@@ -65,6 +66,7 @@ pub(crate) fn respond(
     {
         return Err("the filter contains an UNKNOWN element");
     }
+
     if !has_authorizer {
         return Ok(DescribeAclsResponse {
             error_code: ErrorCode::SecurityDisabled.code(),
@@ -72,12 +74,14 @@ pub(crate) fn respond(
             ..Default::default()
         });
     }
+
     let mut acls: Vec<&Acl> = image
         .acls()
         .iter()
         .map(|(_, acl)| acl)
         .filter(|acl| filter.matches(acl))
         .collect();
+
     acls.sort_unstable();
     let resource = |acl: &Acl| (acl.resource, acl.pattern, acl.name.clone());
     let resources = acls
@@ -96,6 +100,7 @@ pub(crate) fn respond(
                 })
                 .collect(),
         });
+
     Ok(DescribeAclsResponse {
         resources: resources.collect(),
         ..Default::default()

@@ -47,6 +47,7 @@ pub(crate) async fn handle(
                 .accounts()
                 .quotas()
                 .filter(|(entity, _)| matches(&request, entity));
+
             let part = |(entity_type, entity_name)| EntityData {
                 entity_type,
                 entity_name,
@@ -60,6 +61,7 @@ pub(crate) async fn handle(
                     })
                     .collect(),
             });
+
             DescribeClientQuotasResponse {
                 entries: Some(entries.collect()),
                 ..Default::default()
@@ -82,6 +84,7 @@ fn matches(filter: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
             .find(|(entity_type, _)| *entity_type == wanted.entity_type);
         part.is_some_and(|(_, name)| wanted.match_type == MATCH_ANY || *name == wanted.r#match)
     };
+
     filter.components.iter().all(has) && (!filter.strict || entity.len() == filter.components.len())
 }
 
@@ -94,22 +97,26 @@ fn check_filter(components: &[ComponentData]) -> Result<(), (ErrorCode, String)>
         if kind.is_empty() {
             return invalid("Invalid empty entity type.".to_owned());
         }
+
         if kinds.contains(kind) {
             return invalid(format!(
                 "Entity type {kind} cannot appear more than once in the filter."
             ));
         }
+
         if ![USER, CLIENT_ID, IP].contains(&kind) {
             return Err((
                 ErrorCode::UnsupportedVersion,
                 format!("Unsupported entity type {kind}"),
             ));
         }
+
         let unwanted_name = |name| {
             invalid(format!(
                 "Request specified {name}, but also specified a match string."
             ))
         };
+
         match (component.match_type, &component.r#match) {
             (MATCH_EXACT, None) => {
                 return invalid(
@@ -121,8 +128,10 @@ fn check_filter(components: &[ComponentData]) -> Result<(), (ErrorCode, String)>
             (MATCH_EXACT | MATCH_DEFAULT | MATCH_ANY, _) => {}
             (other, _) => return invalid(format!("Unknown match type {other}")),
         }
+
         kinds.insert(kind);
     }
+
     if kinds.contains(IP) && kinds.len() > 1 {
         return invalid(
             "Invalid entity filter component combination. IP filter component should not be used with user or clientId \
@@ -130,6 +139,7 @@ fn check_filter(components: &[ComponentData]) -> Result<(), (ErrorCode, String)>
                 .to_owned(),
         );
     }
+
     Ok(())
 }
 
@@ -203,6 +213,7 @@ mod tests {
                 Err((ErrorCode::InvalidRequest, message.to_owned()))
             );
         }
+
         let unknown = check_filter(&[component("group", MATCH_ANY, name)]);
         assert_eq!(
             unknown,

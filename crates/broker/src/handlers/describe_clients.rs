@@ -48,9 +48,11 @@ impl Api for DescribeClientsRequest {
                 ..Default::default()
             });
         }
+
         if access.permits_on_cluster(Operation::DescribeConfigs) {
             return Authorization::Allowed;
         }
+
         Authorization::partial(|response: &mut DescribeClientsResponse| {
             response
                 .throttles
@@ -68,9 +70,11 @@ pub(crate) async fn handle(
     let clients_max = usize::try_from(request.clients_max)
         .unwrap_or(0)
         .min(CLIENTS_MAX);
+
     Answer::Later(Box::pin(async move {
         let mutations = mutation_usage(&broker.controller).await;
         let offload = Arc::clone(&broker.environment.offload);
+
         // There may be a hundred thousand connections.
         offload
             .run(move || describe(&broker, mutations, clients_max))
@@ -87,6 +91,7 @@ fn describe(
     throttles.extend(broker.quota_manager.usage());
     throttles.extend(server.into_iter().flat_map(ServerMonitor::address_usage));
     throttles.retain(|usage| !usage.delay.is_zero());
+
     let connections = server
         .map(ServerMonitor::describe_connections)
         .unwrap_or_default();
@@ -97,13 +102,16 @@ fn describe(
     );
     let omitted_clients =
         i32::try_from(clients.len().saturating_sub(clients_max)).unwrap_or(i32::MAX);
+
     clients.sort_by_key(|it| {
         (
             it.throttled_by.is_empty(),
             Reverse(it.received_bytes.saturating_add(it.sent_bytes)),
         )
     });
+
     clients.truncate(clients_max);
+
     DescribeClientsResponse {
         error_code: ErrorCode::None.code(),
         clients,
@@ -141,6 +149,7 @@ fn clients(
             software,
             ..
         } = connection;
+
         let client = clients.entry((principal, address, client_id, software, listener));
         let (client, is_throttled) = client.or_insert((
             ClientEntry {
@@ -149,6 +158,7 @@ fn clients(
             },
             false,
         ));
+
         client.connections += 1;
         client.connected_ms = client
             .connected_ms
@@ -158,11 +168,13 @@ fn clients(
         ));
         client.received_bytes += count_field(connection.received_bytes);
         client.sent_bytes += count_field(connection.sent_bytes);
+
         // A client may share a quota with throttled ones, and yet never be delayed.
         *is_throttled |= connection
             .throttled_until
             .is_some_and(|until| now.duration_since(until) < THROTTLED_FOR);
     }
+
     let throttling: BTreeSet<_> = throttles
         .iter()
         .map(|usage| (usage.kind.key(), &usage.holder))
@@ -177,6 +189,7 @@ fn clients(
                 .into_iter()
                 .filter(|kind| is_throttled && throttles_client(kind));
             let throttled_by = throttled_by.map(|kind| kind.key().to_owned()).collect();
+
             ClientEntry {
                 principal: shortened(&principal.to_string()),
                 address: address.to_string(),
@@ -195,6 +208,7 @@ fn clients(
             }
         },
     );
+
     entries.collect()
 }
 
@@ -207,6 +221,7 @@ fn throttle(usage: &Usage) -> ThrottleEntry {
         ),
         QuotaOwner::Address(address) => (None, None, Some(address.to_string())),
     };
+
     let key = usage.kind.key().to_owned();
     let delay_ms = milliseconds_field(usage.delay);
     ThrottleEntry {

@@ -23,6 +23,7 @@ pub(crate) async fn handle(
     if request.broker_id == context.broker.node_id.0 {
         return Answer::Now(failure(ErrorCode::InvalidRequest));
     }
+
     let time_ms = context.broker.environment.clock.now_ms();
     Answer::Now(DescribeClockResponse {
         error_code: ErrorCode::None.code(),

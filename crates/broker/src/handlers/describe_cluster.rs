@@ -19,6 +19,7 @@ impl Api for DescribeClusterRequest {
                 ..Default::default()
             });
         }
+
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeClusterResponse| {
             if response.cluster_authorized_operations != i32::MIN {
@@ -43,6 +44,7 @@ pub(crate) async fn handle(
             ..DescribeClusterResponse::default()
         })
     };
+
     match request.endpoint_type {
         ENDPOINT_BROKERS => {}
         ENDPOINT_CONTROLLERS => {
@@ -59,6 +61,7 @@ pub(crate) async fn handle(
             );
         }
     }
+
     let brokers = context
         .image
         .brokers()
@@ -74,6 +77,7 @@ pub(crate) async fn handle(
             })
         })
         .collect();
+
     Answer::Now(DescribeClusterResponse {
         endpoint_type: request.endpoint_type,
         cluster_id: context.broker.cluster_id.clone(),

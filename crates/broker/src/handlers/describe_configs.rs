@@ -42,6 +42,7 @@ impl Api for DescribeConfigsRequest {
             _ => (!access.cluster(Operation::DescribeConfigs))
                 .then_some(ErrorCode::ClusterAuthorizationFailed),
         };
+
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
             let error = error_of(resource);
@@ -52,8 +53,10 @@ impl Api for DescribeConfigsRequest {
                 resource_name: resource.resource_name.clone(),
                 ..Default::default()
             }));
+
             error.is_none()
         });
+
         Authorization::partial(move |response: &mut DescribeConfigsResponse| {
             response.results.extend(refused)
         })
@@ -76,8 +79,10 @@ pub(crate) struct ConfigSources<'a> {
 /// settings of all topics take three times as much memory as their encoding.
 pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outcome, NotHandled> {
     const KEY: ApiKey = ApiKey::DescribeConfigs;
+
     let mut request: DescribeConfigsRequest = super::decode(context, body)?;
     let mut refused = DescribeConfigsResponse::default();
+
     match context.authorize(&mut request) {
         Authorization::Allowed => {}
         Authorization::Partial(complete) => complete(&mut refused),
@@ -85,6 +90,7 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
             return Ok(super::finish(context, KEY, Answer::Now(response)));
         }
     }
+
     let delay = context.meter.throttle(&mut refused);
     let broker = context.broker;
     let version = context.header.api_version;
@@ -101,13 +107,16 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     let mut writer = response_writer(KEY, version, context.header.correlation_id);
     writer.int32(refused.throttle_time_ms);
     writer.array_length(request.resources.len() + refused.results.len(), is_flexible);
+
     for result in results(&node, request).chain(refused.results) {
         broker.request_errors.count(KEY, result.error_code);
         result.encode(&mut writer, version);
     }
+
     if is_flexible {
         writer.unsigned_varint(0);
     }
+
     Ok(Outcome::Now(
         Response::from_writer(writer).with_throttle(delay),
     ))
@@ -137,11 +146,13 @@ fn results(
             TOPIC | BROKER | BROKER_LOGGER | CLIENT_METRICS | GROUP
         )
     };
+
     let all_are_known = request.resources.iter().all(is_known);
     let mut room = node
         .config
         .memory_budget()
         .map(|budget| ResponseRoom::new(budget.described_configs_bytes));
+
     request.resources.into_iter().map(move |resource| {
         let settings = || describe(node, &resource, synonyms, documentation);
         let described = match (all_are_known, &mut room) {
@@ -153,6 +164,7 @@ fn results(
             Ok(described) => (described, (ErrorCode::None, String::new())),
             Err(error) => (Vec::new(), error),
         };
+
         DescribeConfigsResult {
             error_code: error.code(),
             error_message: Some(error_message),
@@ -192,15 +204,18 @@ impl ResponseRoom {
         {
             return settings();
         }
+
         if self.left_bytes == 0 {
             return Err(invalid(
                 "Too many resources in one request for memory.limit.bytes".to_owned(),
             ));
         }
+
         let settings = settings()?;
         self.left_bytes = self
             .left_bytes
             .saturating_sub(settings.iter().map(size_bytes).sum());
+
         Ok(settings)
     }
 }
@@ -215,6 +230,7 @@ fn size_bytes(setting: &DescribedConfig) -> usize {
         .iter()
         .map(|it| pair(&it.name, it.value.as_deref()))
         .sum();
+
     pair(&setting.name, setting.value.as_deref())
         + synonyms
         + setting.documentation.map_or(0, str::len)
@@ -232,16 +248,20 @@ fn describe(
         image,
         loggers,
     } = *node;
+
     let name = resource.resource_name.as_str();
     let keys = wanted(resource.configuration_keys.as_deref());
+
     match resource.resource_type {
         TOPIC => {
             let name = TopicName::from(name);
             name.validate()
                 .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
+
             if image.topic(&name).is_none() {
                 return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
             }
+
             Ok(describe_topic(
                 config,
                 &image.topic_overrides(&name),
@@ -270,11 +290,13 @@ fn describe(
                 };
                 return Ok(wanted.map(fixed).collect());
             }
+
             if broker_id(name)? != own.0 {
                 return Err(invalid(format!(
                     "Unexpected broker id, expected {own} or empty string, but received {name}"
                 )));
             }
+
             Ok(describe_broker(config, keys, synonyms, documentation))
         }
         BROKER_LOGGER if name.is_empty() => Err(invalid("Broker id must not be empty".to_owned())),
@@ -284,6 +306,7 @@ fn describe(
                     "Unexpected broker id, expected {own} but received {name}"
                 )));
             }
+
             Ok(describe_loggers(loggers, keys))
         }
         CLIENT_METRICS if name.is_empty() => Err(invalid(
@@ -351,6 +374,7 @@ fn entry(described: DescribedConfig) -> DescribeConfigsResourceResult {
         value: layer.value,
         source: layer.source.code(),
     };
+
     DescribeConfigsResourceResult {
         name: described.name,
         value: described.value,

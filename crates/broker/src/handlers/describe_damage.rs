@@ -38,6 +38,7 @@ pub(crate) async fn handle(
             .as_ref()
             .is_none_or(|wanted| wanted == topic)
     };
+
     // Counted first, so that no check ends unnoticed after its findings were read.
     let checked = replicas.partitions_being_checked();
     let pending_checks = checked
@@ -46,6 +47,7 @@ pub(crate) async fn handle(
         .count();
     let mut damage = replicas.damage();
     damage.retain(|report| is_wanted(report.topic_partition.topic.as_str()));
+
     let ages = replicas
         .directories()
         .iter()
@@ -53,6 +55,7 @@ pub(crate) async fn handle(
     let oldest_age = ages
         .collect::<Option<Vec<_>>>()
         .and_then(|ages| ages.into_iter().max());
+
     let count = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
     let offline = replicas
         .offline_replicas(&context.image)
@@ -79,11 +82,13 @@ pub(crate) async fn handle(
         ),
         ..DescribeDamageResponse::default()
     };
+
     let rebuild = context
         .image
         .founding()
         .and_then(Founding::rebuild)
         .filter(|_| request.topic_name.is_none());
+
     let replicas = Arc::clone(replicas);
     Answer::Later(Box::pin(async move {
         if replicas.clock_lead().or(replicas.clock_lag()).is_some() {
@@ -92,6 +97,7 @@ pub(crate) async fn handle(
             response.clock_lead_ms = replicas.clock_lead().map_or(-1, milliseconds_field);
             response.clock_lag_ms = replicas.clock_lag().map_or(-1, milliseconds_field);
         }
+
         if let Some(rebuild) = rebuild {
             let strays = replicas.stray_partitions(rebuild).await;
             let names: BTreeSet<_> = strays
@@ -102,6 +108,7 @@ pub(crate) async fn handle(
                 .stray_topic_names
                 .extend(names.into_iter().take(ENTRIES_MAX));
         }
+
         response
     }))
 }
@@ -120,6 +127,7 @@ fn entry(
         end_offset: offsets.end.0,
         ..DamageEntry::default()
     };
+
     match prospect {
         Prospect::Repair { obstacle } => DamageEntry { obstacle, ..entry },
         Prospect::Lost { absent } => DamageEntry {

@@ -49,6 +49,7 @@ pub(crate) async fn at_controller(context: ControllerContext<'_>) -> Result<Outc
         version,
         ..
     } = context;
+
     let request = DescribeDelegationTokenRequest::decode(&mut Reader::new(&context.body), version)?;
     let access = state.access(connection, key);
     Ok(context.answer_now(describe(
@@ -76,6 +77,7 @@ fn describe(
             };
         }
     };
+
     let client = connection.session().principal().to_string();
     let asked: Option<BTreeSet<String>> = request.owners.map(|owners| {
         owners
@@ -83,11 +85,13 @@ fn describe(
             .map(|it| format!("{}:{}", it.principal_type, it.principal_name))
             .collect()
     });
+
     let is_asked_for = |token: &&DelegationTokenRecord| {
         asked
             .as_ref()
             .is_none_or(|asked| principals(token).any(|principal| asked.contains(principal)))
     };
+
     let is_visible = |token: &&DelegationTokenRecord| {
         principals(token).any(|principal| *principal == client)
             || access.is_none_or(|access| {
@@ -98,12 +102,14 @@ fn describe(
                 ) || access.permits(Operation::DescribeTokens, ResourceType::User, &token.owner)
             })
     };
+
     let tokens = image
         .accounts()
         .tokens()
         .filter(is_asked_for)
         .filter(is_visible);
     let tokens = tokens.map(|token| described(token, &secret)).collect();
+
     DescribeDelegationTokenResponse {
         tokens,
         ..Default::default()
@@ -124,6 +130,7 @@ fn described(token: &DelegationTokenRecord, secret: &SecretKey) -> DescribedDele
     };
     let (principal_type, principal_name) = parts(&token.owner);
     let (token_requester_principal_type, token_requester_principal_name) = parts(&token.requester);
+
     let renewers = token.renewers.iter().map(|renewer| {
         let (principal_type, principal_name) = parts(renewer);
         DescribedDelegationTokenRenewer {
@@ -131,6 +138,7 @@ fn described(token: &DelegationTokenRecord, secret: &SecretKey) -> DescribedDele
             principal_name,
         }
     });
+
     DescribedDelegationToken {
         principal_type,
         principal_name,

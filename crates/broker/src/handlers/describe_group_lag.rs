@@ -29,9 +29,11 @@ impl Api for DescribeGroupLagRequest {
         if let Some(names) = &mut self.topic_names {
             names.retain(|name| access.topic(Operation::Describe, name));
         }
+
         let Some(ids) = &mut self.group_ids else {
             return Authorization::Allowed;
         };
+
         let denied: Vec<_> = ids
             .extract_if(.., |id| !access.group(Operation::Describe, id))
             .collect();
@@ -78,6 +80,7 @@ async fn describe(
     let topics = topic_names.map(BTreeSet::from_iter);
     let mut groups = Vec::new();
     let mut results = Vec::new();
+
     match group_ids.map(BTreeSet::from_iter) {
         None => groups = coordinator.list_summaries(topics.clone()).await?,
         Some(ids) => {
@@ -102,15 +105,18 @@ async fn describe(
         topics.as_ref().is_none_or(|it| it.contains(name)) && may_see(ResourceType::Topic, name)
     };
     groups.retain(|group| may_see(ResourceType::Group, &group.group_id));
+
     for group in &mut groups {
         group.offsets.retain(|(topic, ..)| is_shown(topic));
         group.uncommitted.retain(|it| is_shown(&it.topic));
+
         let has_shown_name = |id: TopicId| {
             image
                 .topic_by_id(id)
                 .is_some_and(|topic| is_shown(&topic.name))
         };
         group.share_partitions.retain(|(id, _)| has_shown_name(*id));
+
         // There may be thousands of groups, and other connections share the worker.
         consume_budget().await;
     }
@@ -121,10 +127,12 @@ async fn describe(
         REQUEST_PARTITIONS_MAX,
     )
     .await;
+
     for (group, partitions) in groups.into_iter().zip(measured) {
         results.push(result(group, partitions, include_partitions));
         consume_budget().await;
     }
+
     Ok(results)
 }
 
@@ -145,6 +153,7 @@ fn result(
         .as_deref()
         .unwrap_or_default()
         .chunk_by(|a, b| a.topic == b.topic);
+
     GroupLagResult {
         group_id: group.group_id,
         error_code: ErrorCode::None.code(),
@@ -175,6 +184,7 @@ fn topic(partitions: &[PartitionProgress], include_partitions: bool) -> GroupLag
         lag: it.records().unwrap_or(-1),
         age_ms: it.age().map_or(-1, milliseconds_field),
     };
+
     let sum = LagSum::of(partitions);
     let count = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
     GroupLagTopic {

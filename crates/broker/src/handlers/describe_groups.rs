@@ -22,6 +22,7 @@ impl Api for DescribeGroupsRequest {
             .extract_if(.., |id| !access.group(Operation::Describe, id))
             .collect();
         let access = access.clone();
+
         Authorization::partial(move |response: &mut DescribeGroupsResponse| {
             for group in response
                 .groups
@@ -34,6 +35,7 @@ impl Api for DescribeGroupsRequest {
                     &group.group_id,
                 );
             }
+
             response
                 .groups
                 .extend(denied.into_iter().map(|group_id| DescribedGroup {
@@ -57,6 +59,7 @@ pub(crate) async fn handle(
     let include_operations = request.include_authorized_operations;
     Answer::Later(Box::pin(async move {
         let mut response = groups.describe_groups(&info, request).await;
+
         if include_operations {
             for group in response
                 .groups
@@ -66,6 +69,7 @@ pub(crate) async fn handle(
                 group.authorized_operations = GROUP_OPERATIONS;
             }
         }
+
         response
     }))
 }

@@ -33,6 +33,7 @@ impl Api for DescribeLagHistoryRequest {
                 groups: Vec::new(),
             });
         }
+
         Authorization::Allowed
     }
 }
@@ -49,6 +50,7 @@ pub(crate) async fn handle(
             .as_ref()
             .is_none_or(|it| it.permits(Operation::Describe, resource, name))
     };
+
     let mut groups: Vec<_> = history
         .groups()
         .filter(|(id, _)| {
@@ -58,6 +60,7 @@ pub(crate) async fn handle(
                 .is_none_or(|wanted| wanted == *id)
         })
         .collect();
+
     groups.sort_by_cached_key(|(id, _)| {
         Reverse(
             history
@@ -66,11 +69,13 @@ pub(crate) async fn handle(
                 .max(),
         )
     });
+
     let visible = groups.into_iter().filter_map(|(id, mut topics)| {
         (may_see(ResourceType::Group, id)
             && topics.all(|topic| may_see(ResourceType::Topic, topic)))
         .then_some(id)
     });
+
     let sample = |(age, point): (_, LagPoint)| LagSample {
         age_ms: milliseconds_field(age),
         lag: point.records,
@@ -80,6 +85,7 @@ pub(crate) async fn handle(
         group_id: id.to_owned(),
         samples: history.points(id, now).map(sample).collect(),
     });
+
     Answer::Now(DescribeLagHistoryResponse {
         error_code: ErrorCode::None.code(),
         groups: groups.collect(),

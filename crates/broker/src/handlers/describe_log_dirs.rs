@@ -45,8 +45,10 @@ pub(crate) async fn handle(
                 .or_default()
                 .extend(topic.partitions.into_iter().map(PartitionIndex));
         }
+
         wanted
     });
+
     let replicas = Arc::clone(&context.broker.replicas);
     Answer::Later(Box::pin(async move {
         let directories = replicas.describe_directories().await;
@@ -67,6 +69,7 @@ fn result(
     wants_room: bool,
 ) -> DescribeLogDirsResult {
     let log_dir = text(&directory.path);
+
     match directory.content {
         Ok(DirectoryContent {
             space,
@@ -121,12 +124,14 @@ fn topics(
         {
             continue;
         }
+
         let partition = DescribeLogDirsPartition {
             partition_index: topic_partition.partition.0,
             partition_size: bytes(size_bytes),
             offset_lag,
             is_future_key: is_future,
         };
+
         match topics.last_mut().filter(|last| last.name == name) {
             Some(last) => last.partitions.push(partition),
             None => topics.push(DescribeLogDirsTopic {
@@ -135,6 +140,7 @@ fn topics(
             }),
         }
     }
+
     topics
 }
 

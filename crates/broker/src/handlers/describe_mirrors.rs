@@ -31,15 +31,19 @@ pub(crate) async fn handle(
     let access = context.access.clone();
     let mirrors = Arc::clone(&context.broker.mirrors);
     let offload = Arc::clone(&context.broker.environment.offload);
+
     // Reads the state of thousands of partitions.
     let describe = move || {
         let mut response =
             mirrors.describe(&image, request.names.as_deref(), request.include_partitions);
+
         if let Some(access) = access {
             restrict(&mut response, &access);
         }
+
         response
     };
+
     Answer::Later(Box::pin(async move { offload.run(describe).await }))
 }
 
@@ -49,11 +53,13 @@ fn restrict(response: &mut DescribeMirrorsResponse, access: &Access) {
     let sees_group = |id: &String| access.permits(Operation::Describe, ResourceType::Group, id);
     response.topics.retain(|topic| sees_topic(&topic.name));
     response.read_only_topics.retain(sees_topic);
+
     for mirror in &mut response.mirrors {
         mirror.moved_topics.retain(sees_topic);
         mirror.findings.retain(|finding| {
             finding.topic.iter().all(sees_topic) && finding.group.iter().all(sees_group)
         });
+
         if !access.permits_on_cluster(Operation::DescribeConfigs) {
             mirror.configs.clear();
         }

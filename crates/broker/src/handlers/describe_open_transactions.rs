@@ -26,6 +26,7 @@ impl Api for DescribeOpenTransactionsRequest {
             .transactional_id
             .as_ref()
             .is_none_or(|id| access.transactional_id(Operation::Describe, id));
+
         Authorization::all_or_nothing(is_allowed, || {
             refusal(ErrorCode::TransactionalIdAuthorizationFailed)
         })
@@ -38,6 +39,7 @@ pub(crate) async fn handle(
 ) -> Answer<DescribeOpenTransactionsResponse> {
     let coordinator = context.broker.coordinators.transactions.clone();
     let access = context.access.clone();
+
     // Otherwise all brokers would report no transaction, although it may be open.
     if let (Some(id), Some(topic)) = (
         &request.transactional_id,
@@ -48,6 +50,7 @@ pub(crate) async fn handle(
     {
         return Answer::Now(refusal(ErrorCode::CoordinatorNotAvailable));
     }
+
     Answer::Later(Box::pin(async move {
         let mut transactions = match coordinator
             .open_transactions(request.transactional_id.as_deref())
@@ -56,12 +59,14 @@ pub(crate) async fn handle(
             Ok(transactions) => transactions,
             Err(error) => return refusal(error),
         };
+
         let shows = |resource, name: &str| {
             access
                 .as_ref()
                 .is_none_or(|it| it.permits(Operation::Describe, resource, name))
         };
         transactions.retain(|open| shows(ResourceType::TransactionalId, &open.transactional_id));
+
         let open_count = i32::try_from(transactions.len()).unwrap_or(i32::MAX);
         transactions.sort_by_key(|open| open.start_time_ms);
         transactions.truncate(
@@ -69,10 +74,12 @@ pub(crate) async fn handle(
                 .unwrap_or(0)
                 .min(TRANSACTIONS_MAX),
         );
+
         for open in &mut transactions {
             open.topics
                 .retain(|topic| shows(ResourceType::Topic, &topic.name));
         }
+
         DescribeOpenTransactionsResponse {
             error_code: ErrorCode::None.code(),
             open_count,

@@ -41,6 +41,7 @@ pub(crate) async fn handle(
 ) -> Answer<DescribeOutOfSyncReplicasResponse> {
     let image = Arc::clone(&context.image);
     let access = context.access.clone();
+
     if request
         .topic_name
         .as_ref()
@@ -48,8 +49,10 @@ pub(crate) async fn handle(
     {
         return Answer::Now(failure(ErrorCode::UnknownTopicOrPartition));
     }
+
     let replicas = Arc::clone(&context.broker.replicas);
     let offload = Arc::clone(&context.broker.environment.offload);
+
     // Reads the state of thousands of partitions.
     let describe = move || {
         let is_visible = |name: &str| {
@@ -57,6 +60,7 @@ pub(crate) async fn handle(
                 .as_ref()
                 .is_none_or(|it| it.permits(Operation::Describe, ResourceType::Topic, name))
         };
+
         // The errors contain paths and addresses.
         let shows_details = access
             .as_ref()
@@ -71,12 +75,15 @@ pub(crate) async fn handle(
             {
                 continue;
             }
+
             let found = replicas.out_of_sync_replicas(&image, topic);
             if found.is_empty() || !is_visible(name) {
                 continue;
             }
+
             for mut replica in found {
                 replica.detail = replica.detail.filter(|_| shows_details);
+
                 if response.replicas.len() < REPLICAS_MAX {
                     response.replicas.push(entry(name, replica));
                 } else if replica.broker != replicas.node_id() {
@@ -85,8 +92,10 @@ pub(crate) async fn handle(
                 }
             }
         }
+
         response
     };
+
     Answer::Later(Box::pin(async move { offload.run(describe).await }))
 }
 
@@ -100,6 +109,7 @@ fn entry(topic: &str, replica: OutOfSyncReplica) -> ReplicaEntry {
         detail,
         lag,
     } = replica;
+
     ReplicaEntry {
         topic_name: topic.to_owned(),
         partition_index: index.0,

@@ -33,6 +33,7 @@ impl Api for DescribeProducersRequest {
             .topics
             .extract_if(.., |topic| !access.topic(Operation::Read, &topic.name))
             .collect();
+
         Authorization::partial(move |response: &mut DescribeProducersResponse| {
             let refuse = |partition_index| PartitionResponse {
                 partition_index,
@@ -40,6 +41,7 @@ impl Api for DescribeProducersRequest {
                 error_message: message(ErrorCode::TopicAuthorizationFailed),
                 ..Default::default()
             };
+
             response
                 .topics
                 .extend(denied.into_iter().map(|topic| TopicResponse {
@@ -68,6 +70,7 @@ pub(crate) async fn handle(
         .into_iter()
         .map(|topic| find(context, topic))
         .collect();
+
     Answer::Later(Box::pin(async move {
         // Waits for the locks of logs that are being written.
         let described = run_for_topics(
@@ -77,10 +80,12 @@ pub(crate) async fn handle(
             describe,
         )
         .await;
+
         let topics = described
             .into_iter()
             .map(|(name, partitions)| TopicResponse { name, partitions })
             .collect();
+
         DescribeProducersResponse {
             topics,
             ..DescribeProducersResponse::default()
@@ -105,6 +110,7 @@ fn find(context: &RequestContext<'_>, topic: TopicRequest) -> (String, Vec<Reque
             Err(error) => (ErrorCode::InvalidTopicException, Some(error.to_string())),
         }
     });
+
     let partition = |index: i32| {
         let found = match &topic_error {
             Some(topic_error) => Err(topic_error.clone()),
@@ -112,8 +118,10 @@ fn find(context: &RequestContext<'_>, topic: TopicRequest) -> (String, Vec<Reque
                 .partition(&topic.name, PartitionIndex(index))
                 .map_err(|error| (error, None)),
         };
+
         (index, found)
     };
+
     let partitions = topic.partition_indexes.into_iter().map(partition).collect();
     (topic.name, partitions)
 }
@@ -128,6 +136,7 @@ fn describe((partition_index, found): RequestedPartition) -> PartitionResponse {
         Ok(producers) => (producers, (ErrorCode::None, None)),
         Err(error) => (Vec::new(), error),
     };
+
     PartitionResponse {
         partition_index,
         error_code: error.code(),

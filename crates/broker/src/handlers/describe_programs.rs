@@ -50,10 +50,12 @@ pub(crate) async fn handle(
             .filter(|it| is_wanted(it.id))
             .map(|it| examine(&broker, it))
             .collect();
+
         let dohle_brokers = image
             .brokers()
             .filter(|it| it.features.contains_key(READABLE_RECORDS.0));
         let dohle_broker_ids = dohle_brokers.map(|it| it.id.0).collect();
+
         DescribeProgramsResponse {
             error_code: ErrorCode::None.code(),
             is_combined: broker.static_config.roles.controller,
@@ -72,10 +74,12 @@ async fn examine(broker: &BrokerState, controller: &ControllerImage) -> Controll
         can_go_back: controller.features.contains_key(WAY_BACK.0),
         unreachable: None,
     };
+
     // Such a controller stays what it is, so a cluster without a past in Apache Kafka opens no connections.
     if !registered.is_kafka && !registered.can_go_back {
         return registered;
     }
+
     let unreachable = |reason: String| ControllerProgram {
         unreachable: Some(reason),
         ..registered.clone()
@@ -85,6 +89,7 @@ async fn examine(broker: &BrokerState, controller: &ControllerImage) -> Controll
             "it has registered no address for this broker's controller listener".to_owned(),
         );
     };
+
     let peers = &broker.peers;
     let destination = Destination::Replica(controller.id);
     let dialing =
@@ -92,6 +97,7 @@ async fn examine(broker: &BrokerState, controller: &ControllerImage) -> Controll
             .routes
             .dialer
             .dial(destination, (host, port), &peers.client_id, &peers.runtime);
+
     match timeout(ANSWER_MAX, dialing).await {
         Ok(Ok(client)) => {
             // A voter cannot be finalized before it has registered as Dohle's.
@@ -115,6 +121,7 @@ fn address<'a>(broker: &'a BrokerState, controller: &'a ControllerImage) -> Opti
         .static_voters
         .iter()
         .find(|(id, ..)| *id == controller.id);
+
     configured
         .map(|(_, host, port)| (host.as_str(), *port))
         .or_else(|| {

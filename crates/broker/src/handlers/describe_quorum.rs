@@ -40,11 +40,13 @@ pub(crate) async fn handle(
     if let Some(denial) = denial_by_own_controller(context, &mut request) {
         return Answer::Now(denial);
     }
+
     let broker = context.broker;
     let controller = broker.controller.clone();
     let config = Arc::clone(broker.static_config.as_started());
     let clock = Arc::clone(&broker.environment.clock);
     let client = context.client();
+
     Answer::Later(Box::pin(async move {
         match controller.relay(&request, client).await {
             None => respond(&request, controller.quorum_state(), &config, clock.now_ms()),
@@ -71,6 +73,7 @@ pub(crate) fn respond(
     if !asks_for_the_quorum(&request.topics) {
         return unknown_partitions(&request.topics);
     }
+
     match state {
         Ok(state) => describe(state, config, now_ms),
         Err(_) => {
@@ -81,10 +84,12 @@ pub(crate) fn respond(
                  leader. For requests intended for any replica, this error indicates that the broker is not a replica \
                  of the topic partition.",
             );
+
             let topics = vec![TopicData {
                 topic_name: CLUSTER_METADATA.to_owned(),
                 partitions: vec![partition],
             }];
+
             DescribeQuorumResponse {
                 topics,
                 ..Default::default()
@@ -115,6 +120,7 @@ fn unknown_partitions(asked: &[describe_quorum_request::TopicData]) -> DescribeQ
             .map(|partition| unknown(partition.partition_index))
             .collect(),
     });
+
     DescribeQuorumResponse {
         topics: topics.collect(),
         ..Default::default()
@@ -138,6 +144,7 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
             log_end_offset: of.log_end_offset.unwrap_or(-1),
             ..Default::default()
         };
+
         let at = |since: Option<std::time::Duration>| {
             since.map_or(-1, |since| {
                 now_ms - i64::try_from(since.as_millis()).unwrap_or(now_ms)
@@ -145,13 +152,16 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
         };
         described.last_fetch_timestamp = at(of.progress.since_fetch);
         described.last_caught_up_timestamp = at(of.progress.since_caught_up);
+
         // The leader does not fetch, so it is always caught up.
         if of.replica.id == state.leader_id {
             described.last_fetch_timestamp = now_ms;
             described.last_caught_up_timestamp = now_ms;
         }
+
         described
     };
+
     let listener = |(listener, (host, port)): (&dohle_config::Listener, &(String, u16))| Listener {
         name: listener.name.to_string(),
         host: host.clone(),
@@ -163,6 +173,7 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
         .zip(&config.controller_addresses)
         .map(listener)
         .collect();
+
     let node = |voter: &dohle_quorum::ReplicaState| {
         let added_with = voter.endpoints.0.iter().map(|endpoint| Listener {
             name: endpoint.listener.clone(),
@@ -170,6 +181,7 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
             port: endpoint.port,
         });
         let added_with: Vec<Listener> = added_with.collect();
+
         Node {
             node_id: voter.replica.id,
             listeners: if added_with.is_empty() {
@@ -179,6 +191,7 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
             },
         }
     };
+
     let partition = PartitionData {
         partition_index: PARTITION,
         leader_id: state.leader_id,
@@ -188,6 +201,7 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
         observers: state.observers.iter().map(replica).collect(),
         ..Default::default()
     };
+
     DescribeQuorumResponse {
         topics: vec![TopicData {
             topic_name: CLUSTER_METADATA.to_owned(),

@@ -38,6 +38,7 @@ pub(crate) async fn at_controller(context: ControllerContext<'_>) -> Result<Outc
     if let Err(denial) = context.decode_authorized::<DescribeQuorumOutageRequest>()? {
         return Ok(denial);
     }
+
     let outages = context.state.outages.clone();
     Ok(context
         .answer(Box::pin(async move {

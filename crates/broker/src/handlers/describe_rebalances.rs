@@ -29,6 +29,7 @@ impl Api for DescribeRebalancesRequest {
             .as_mut()
             .map(|ids| ids.extract_if(.., is_denied).collect())
             .unwrap_or_default();
+
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeRebalancesResponse| {
             let rebalances = response
@@ -40,6 +41,7 @@ impl Api for DescribeRebalancesRequest {
                     .topic_names
                     .retain(|name| access.permits(Operation::Describe, ResourceType::Topic, name));
             }
+
             response.groups.extend(
                 denied
                     .into_iter()
@@ -55,6 +57,7 @@ pub(crate) async fn handle(
 ) -> Answer<DescribeRebalancesResponse> {
     let coordinator = context.broker.coordinators.groups.clone();
     let access = context.access.clone();
+
     let since_ms = match request.max_age_ms {
         ..0 => i64::MIN,
         age_ms => context
@@ -64,6 +67,7 @@ pub(crate) async fn handle(
             .now_ms()
             .saturating_sub(age_ms),
     };
+
     Answer::Later(Box::pin(async move {
         match request.group_ids {
             Some(ids) => describe_named(&coordinator, BTreeSet::from_iter(ids), since_ms).await,
@@ -87,6 +91,7 @@ async fn describe_named(
         let history = coordinator.rebalances(&id).await;
         result(id, history, since_ms)
     });
+
     DescribeRebalancesResponse {
         groups: join_all(groups).await,
         ..Default::default()
@@ -102,11 +107,13 @@ fn describe_latest(
         access.is_none_or(|access| access.permits(Operation::Describe, ResourceType::Group, id))
     });
     groups.sort_by_key(|(_, history)| Reverse(history.latest().map(|(_, at_ms)| at_ms)));
+
     let is_truncated = groups.len() > GROUPS_MAX;
     let groups = groups
         .into_iter()
         .take(GROUPS_MAX)
         .map(|(id, history)| result(id.to_string(), Ok(history), since_ms));
+
     DescribeRebalancesResponse {
         error_code: ErrorCode::None.code(),
         is_truncated,

@@ -51,6 +51,7 @@ pub(crate) async fn handle(
     let image = Arc::clone(&context.image);
     let access = context.access.clone();
     let broker = &context.broker;
+
     if request
         .topic_name
         .as_ref()
@@ -58,11 +59,13 @@ pub(crate) async fn handle(
     {
         return Answer::Now(failure(ErrorCode::UnknownTopicOrPartition));
     }
+
     let replicas = Arc::clone(&broker.replicas);
     let manager = broker.remote_logs.clone();
     let copy_max_age = broker.effective.load().remote_log().copy_max_age;
     let mut response = bucket(broker, copy_max_age);
     let offload = Arc::clone(&broker.environment.offload);
+
     // Reads the state of thousands of partitions.
     let describe = move || {
         let is_visible = |name: &str| {
@@ -71,11 +74,13 @@ pub(crate) async fn handle(
                     .as_ref()
                     .is_none_or(|it| it.permits(Operation::Describe, ResourceType::Topic, name))
         };
+
         let found = find(&replicas, manager.as_deref(), request.topic_name.as_deref()).into_iter();
         let visible = found.filter(|((topic, _), _)| is_visible(topic));
         let mut entries: Vec<_> = visible
             .map(|(key, replicas)| entry(key, &replicas, copy_max_age))
             .collect();
+
         if let Some(manager) = &manager {
             let is_wanted = |name: &str| {
                 request
@@ -83,6 +88,7 @@ pub(crate) async fn handle(
                     .as_ref()
                     .is_none_or(|wanted| wanted == name)
             };
+
             let topics = image
                 .topics()
                 .map(|topic| &topic.name)
@@ -92,16 +98,19 @@ pub(crate) async fn handle(
             response.topics_without_backup =
                 lacking.take(ENTRIES_MAX).map(ToString::to_string).collect();
         }
+
         // Healthy entries are the first to be left out.
         entries.sort_by_key(|entry| entry.problem.is_none() && entry.overdue_partitions == 0);
         response.omitted_entries =
             i32::try_from(entries.len().saturating_sub(ENTRIES_MAX)).unwrap_or(i32::MAX);
         entries.truncate(ENTRIES_MAX);
+
         if access
             .as_ref()
             .is_some_and(|it| !it.permits_on_cluster(Operation::Describe))
         {
             response.bucket = None;
+
             let of_entries = entries.iter_mut().map(|entry| &mut entry.problem);
             let of_bucket = [
                 &mut response.problem,
@@ -109,13 +118,16 @@ pub(crate) async fn handle(
                 &mut response.deletion_problem,
                 &mut response.mismatch,
             ];
+
             for problem in of_entries.chain(of_bucket).flatten() {
                 HIDDEN_PROBLEM.clone_into(problem);
             }
         }
+
         response.entries = entries;
         response
     };
+
     Answer::Later(Box::pin(async move { offload.run(describe).await }))
 }
 
@@ -124,6 +136,7 @@ fn bucket(broker: &BrokerState, copy_max_age: Option<Duration>) -> DescribeRemot
     let Some(manager) = &broker.remote_logs else {
         return DescribeRemoteStorageResponse::default();
     };
+
     let bucket = manager.bucket_status();
     let (backup_age, backup_problem) = backups(broker);
     DescribeRemoteStorageResponse {
@@ -158,10 +171,12 @@ fn find(
         } else {
             ALL_PARTITIONS
         };
+
         wanted
             .is_none_or(|wanted| wanted == topic)
             .then(|| (topic.to_owned(), index))
     };
+
     let Some(manager) = manager else {
         let offline = replicas
             .partitions()
@@ -171,12 +186,14 @@ fn find(
             .filter_map(|partition| Some((key(&partition)?, Vec::new())))
             .collect();
     };
+
     let mut found = BTreeMap::<_, Vec<_>>::new();
     for status in manager.partitions().into_iter().filter(uses_bucket) {
         if let Some(key) = key(&status.partition) {
             found.entry(key).or_default().push(status);
         }
     }
+
     found
 }
 
@@ -190,6 +207,7 @@ fn entry(
     replicas
         .iter()
         .for_each(|status| sum.add(status, copy_max_age));
+
     // A replica that waits for the bucket before it leads does not know its offsets yet.
     let leader = replicas
         .first()

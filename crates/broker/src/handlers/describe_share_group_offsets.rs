@@ -59,8 +59,10 @@ impl Api for DescribeShareGroupOffsetsRequest {
                 ),
                 None => Denial::Undecided,
             });
+
             is_allowed
         });
+
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeShareGroupOffsetsResponse| {
             let mut described = std::mem::take(&mut response.groups).into_iter();
@@ -109,6 +111,7 @@ fn denied_topic(
         error_message: message(error),
         ..without_offset(index)
     };
+
     DescribedTopic {
         topic_name,
         partitions: partitions.into_iter().map(denied).collect(),
@@ -140,6 +143,7 @@ pub(crate) async fn handle(
             ..Default::default()
         });
     }
+
     let broker = Arc::clone(context.broker);
     let image = Arc::clone(&context.image);
     Answer::Later(Box::pin(async move {

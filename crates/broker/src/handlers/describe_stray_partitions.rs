@@ -42,6 +42,7 @@ pub(crate) async fn handle(
             ..Default::default()
         });
     };
+
     let replicas = Arc::clone(&context.broker.replicas);
     Answer::Later(Box::pin(async move {
         // Even the folder of an existing partition may be its only copy: stale metadata does not know of a move.
@@ -52,6 +53,7 @@ pub(crate) async fn handle(
             partition_index: stray.partition.partition.0,
             size_bytes: i64::try_from(stray.size_bytes).unwrap_or(i64::MAX),
         });
+
         DescribeStrayPartitionsResponse {
             partitions: partitions.collect(),
             ..Default::default()

@@ -39,6 +39,7 @@ pub(crate) async fn handle(
     if is_named("") {
         return Answer::Now(refuse(request.topics, ErrorCode::UnknownServerError));
     }
+
     // The cursor names a topic that was not requested, or an invalid partition.
     if request
         .cursor
@@ -47,9 +48,11 @@ pub(crate) async fn handle(
     {
         return Answer::Now(refuse(request.topics, ErrorCode::InvalidRequest));
     }
+
     let (first_topic, first_index) = request.cursor.map_or_else(Default::default, |cursor| {
         (cursor.topic_name, cursor.partition_index)
     });
+
     let limit = request
         .response_partition_limit
         .min(
@@ -59,12 +62,14 @@ pub(crate) async fn handle(
                 .max_request_partition_size_limit,
         )
         .max(1);
+
     let names = if all {
         names_for_page(context.image.topics_from(&first_topic), limit)
     } else {
         BTreeSet::from_iter(request.topics.into_iter().map(|topic| topic.name))
             .split_off(&first_topic)
     };
+
     let mut left = usize::try_from(limit).unwrap_or(1);
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names {
@@ -74,10 +79,12 @@ pub(crate) async fn handle(
                 partition_index,
             })
         };
+
         if left == 0 {
             response.next_cursor = next(0);
             break;
         }
+
         let Some(topic) = context.image.topic(&name) else {
             // A topic deleted between two pages is omitted.
             if !all {
@@ -89,8 +96,10 @@ pub(crate) async fn handle(
                 };
                 response.topics.push(failed(error, name));
             }
+
             continue;
         };
+
         let first = if name == first_topic { first_index } else { 0 };
         let mut rest = topic.partitions().filter(|(index, _)| index.0 >= first);
         let shown = rest.by_ref().take(left);
@@ -99,6 +108,7 @@ pub(crate) async fn handle(
             .collect();
         left -= partitions.len();
         response.next_cursor = rest.next().and_then(|(index, _)| next(index.0));
+
         response.topics.push(DescribeTopicPartitionsResponseTopic {
             error_code: ErrorCode::None.code(),
             name: Some(name),
@@ -107,10 +117,12 @@ pub(crate) async fn handle(
             partitions,
             topic_authorized_operations: TOPIC_OPERATIONS,
         });
+
         if response.next_cursor.is_some() {
             break;
         }
     }
+
     Answer::Now(response)
 }
 
@@ -123,13 +135,16 @@ fn names_for_page<'a>(
     let mut left = usize::try_from(limit).unwrap_or(0).max(1);
     for topic in topics {
         names.insert(topic.name.as_str().to_owned());
+
         if left == 0 {
             break;
         }
+
         if names.len() > 1 {
             left = left.saturating_sub(topic.partition_count());
         }
     }
+
     names
 }
 
@@ -149,6 +164,7 @@ fn describe(
         }
         (_, None) => ErrorCode::LeaderNotAvailable,
     };
+
     DescribeTopicPartitionsResponsePartition {
         error_code: error.code(),
         partition_index: index.0,
@@ -168,6 +184,7 @@ fn refuse(topics: Vec<TopicRequest>, error: ErrorCode) -> DescribeTopicPartition
         topic_authorized_operations: i32::MIN,
         ..failed(error, topic.name)
     };
+
     DescribeTopicPartitionsResponse {
         topics: topics.into_iter().map(refuse).collect(),
         ..DescribeTopicPartitionsResponse::default()
@@ -191,6 +208,7 @@ fn authorize_topics(
     access: &Access,
 ) -> Authorization<DescribeTopicPartitionsResponse> {
     let mut denied = Vec::new();
+
     if request.topics.is_empty() {
         let first = request
             .cursor
@@ -200,6 +218,7 @@ fn authorize_topics(
             access.permitted_topics(Operation::Describe, first),
             request.response_partition_limit,
         );
+
         // The topic of the cursor may be gone, or hidden by now.
         if let Some(cursor) = request
             .cursor
@@ -212,6 +231,7 @@ fn authorize_topics(
             *cursor = Default::default();
             cursor.topic_name.clone_from(next);
         }
+
         request.topics = names
             .into_iter()
             .map(|name| TopicRequest { name })
@@ -224,19 +244,23 @@ fn authorize_topics(
         denied.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         denied.dedup();
     }
+
     let refused = denied
         .into_iter()
         .map(|topic| DescribeTopicPartitionsResponseTopic {
             topic_authorized_operations: i32::MIN,
             ..failed(ErrorCode::TopicAuthorizationFailed, topic.name)
         });
+
     let refused: Vec<_> = refused.collect();
+
     if request.topics.is_empty() {
         return Authorization::Denied(DescribeTopicPartitionsResponse {
             topics: refused,
             ..Default::default()
         });
     }
+
     let access = access.clone();
     Authorization::partial(move |response: &mut DescribeTopicPartitionsResponse| {
         for topic in &mut response.topics {
@@ -244,6 +268,7 @@ fn authorize_topics(
             topic.topic_authorized_operations =
                 access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
         }
+
         response.topics.extend(refused);
     })
 }

@@ -31,6 +31,7 @@ impl Api for DescribeTrafficRequest {
                 ..Default::default()
             });
         }
+
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeTrafficResponse| {
             response.topics.retain(|topic| {
@@ -46,6 +47,7 @@ pub(crate) async fn handle(
 ) -> Answer<DescribeTrafficResponse> {
     let replicas = Arc::clone(&context.broker.replicas);
     let offload = Arc::clone(&context.broker.environment.offload);
+
     // Reads the counters of thousands of topics.
     let describe = move || {
         let history = if request.include_history {
@@ -53,6 +55,7 @@ pub(crate) async fn handle(
         } else {
             Vec::new()
         };
+
         let names: Option<BTreeSet<String>> = request.topic_names.map(BTreeSet::from_iter);
         let (window, mut topics) = match &names {
             Some(names) if names.is_empty() => (WINDOW_MIN, Vec::new()),
@@ -63,6 +66,7 @@ pub(crate) async fn handle(
                 .as_ref()
                 .is_none_or(|names| names.contains(name.as_str()))
         });
+
         let rate = |count: u64| count as f64 / window.max(WINDOW_MIN).as_secs_f64();
         let topics = topics.into_iter().map(|(name, traffic)| TopicRate {
             topic_name: name.to_string(),
@@ -70,6 +74,7 @@ pub(crate) async fn handle(
             bytes_out: rate(traffic.bytes_out),
             records_in: rate(traffic.records_in),
         });
+
         let history = history.into_iter().map(sample).collect();
         DescribeTrafficResponse {
             error_code: ErrorCode::None.code(),
@@ -77,6 +82,7 @@ pub(crate) async fn handle(
             topics: topics.collect(),
         }
     };
+
     Answer::Later(Box::pin(async move { offload.run(describe).await }))
 }
 

@@ -29,6 +29,7 @@ impl Api for DescribeTransactionsRequest {
                     .topics
                     .retain(|topic| access.topic(Operation::Describe, &topic.topic));
             }
+
             response
                 .transaction_states
                 .extend(denied.into_iter().map(|transactional_id| TransactionState {

@@ -30,6 +30,7 @@ impl Api for DescribeUserScramCredentialsRequest {
             error_message: None,
             ..Default::default()
         };
+
         Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
             DescribeUserScramCredentialsResponse {
                 error_code,
@@ -58,6 +59,7 @@ pub(crate) async fn handle(
                 .map(|(user, ..)| (user.to_owned(), 1)),
         ),
     }
+
     let results = users.into_iter().map(|(user, times)| {
         let known = ScramHash::ALL.into_iter().filter_map(|hash| {
             let iterations = accounts.credential(&user, hash.code())?.iterations;
@@ -74,6 +76,7 @@ pub(crate) async fn handle(
         } else {
             (ErrorCode::None, Some(String::new()))
         };
+
         DescribeUserScramCredentialsResult {
             user,
             error_code: error.code(),
@@ -81,6 +84,7 @@ pub(crate) async fn handle(
             credential_infos: if times > 1 { Vec::new() } else { credential_infos },
         }
     });
+
     Answer::Now(DescribeUserScramCredentialsResponse {
         results: results.collect(),
         ..Default::default()

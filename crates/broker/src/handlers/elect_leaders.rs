@@ -42,6 +42,7 @@ impl Forwarded for ElectLeadersRequest {
                 topic: asked.topic,
                 partition_result: asked.partitions.into_iter().map(refuse).collect(),
             });
+
             ElectLeadersResponse {
                 error_code,
                 replica_election_results: results.collect(),

@@ -60,12 +60,14 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
         version: context.header.api_version,
         correlation_id: context.header.correlation_id,
     };
+
     if !matches!(request.isolation_level, READ_UNCOMMITTED | READ_COMMITTED) {
         // Kafka fails with an unexpected exception.
         return Ok(Outcome::Now(
             pending.refuse_each(&request, ErrorCode::UnknownServerError),
         ));
     }
+
     let mut limits = limits(context, &request);
     // A denied follower must not move the high watermark.
     let is_follower = limits.follower.is_some();
@@ -74,21 +76,26 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
             .access
             .as_ref()
             .is_some_and(|access| !access.cluster(Operation::ClusterAction));
+
     if is_denied {
         limits.follower = None;
     }
+
     if limits.follower.is_some() {
         // Replication has throttles of its own.
         pending.meter = Meter::default();
     }
+
     limits.max_bytes = limits.max_bytes.min(pending.meter.fetch_max_bytes());
     limits.min_bytes = limits.min_bytes.min(limits.max_bytes);
+
     let has_valid_limit = request.max_bytes >= 0;
     let nearby = if limits.reads_followers {
         nearby(context, &request.rack_id)
     } else {
         Vec::new()
     };
+
     // A follower needs no right to read.
     let access = context.access.as_ref().filter(|_| !is_follower);
     let terms = FetchTerms {
@@ -101,6 +108,7 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
         is_refused: is_denied || !has_valid_limit,
         rights: access.map(Access::rights),
     };
+
     let session = session_request(request, pending.version, terms);
     let fetch = match broker
         .fetch_sessions
@@ -109,20 +117,24 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
         Ok(fetch) => fetch,
         Err(error) => return Ok(Outcome::Now(pending.refuse(error))),
     };
+
     let partitions = if is_denied {
         vec![Err(ErrorCode::TopicAuthorizationFailed); fetch.targets.len()]
     } else {
         find_partitions(context, access, &fetch.targets, has_valid_limit)
     };
+
     let throttle = broker.replicas.leader_throttle();
     let throttle =
         (limits.follower.is_some() && throttle.is_limited()).then(|| Arc::clone(throttle));
     let mut operation = FetchOperation::start(fetch, partitions, limits, nearby, throttle);
     operation.note_follower(&broker.replicas);
     operation.allow_for_downloads(|| broker.effective.load().remote_log().fetch_max_wait);
+
     if operation.is_ready() && !operation.needs_disk() {
         return Ok(Outcome::Now(pending.respond(&mut operation)));
     }
+
     let counted = if operation.limits.follower.is_some() {
         0
     } else {
@@ -133,8 +145,10 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
             pending, operation,
         ))));
     };
+
     Ok(Outcome::Later(Box::pin(async move {
         let _place = place;
+
         loop {
             operation.wait().await;
             operation.load().await;
@@ -152,17 +166,21 @@ async fn respond_without_watching(
     mut operation: FetchOperation,
 ) -> Response {
     operation.load().await;
+
     let until = (!operation.is_ready()).then(|| {
         operation
             .limits
             .deadline
             .min(Instant::now() + NO_ROOM_DELAY)
     });
+
     let response = pending.respond(&mut operation);
     drop(operation);
+
     if let Some(until) = until {
         tokio::time::sleep_until(until).await;
     }
+
     response
 }
 
@@ -172,12 +190,14 @@ fn limits(context: &RequestContext<'_>, request: &FetchRequest) -> FetchLimits {
     } else {
         request.replica_id
     };
+
     let bytes = |count: i32| usize::try_from(count).unwrap_or(0);
     let max_bytes = bytes(
         request
             .max_bytes
             .min(context.broker.static_config.fetch_max_bytes),
     );
+
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     FetchLimits {
         deadline: Instant::now() + wait,
@@ -200,6 +220,7 @@ fn nearby(context: &RequestContext<'_>, rack: &str) -> Vec<BrokerId> {
     {
         return Vec::new();
     }
+
     let is_near =
         |broker: &&BrokerImage| broker.is_active() && broker.rack.as_deref() == Some(rack);
     context
@@ -215,6 +236,7 @@ fn follower(context: &RequestContext<'_>, request: &FetchRequest, id: BrokerId) 
     let is_current = |broker: &BrokerImage| {
         broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch)
     };
+
     // Consumers that read from a follower see new records only once it knows the high watermark.
     let serves_consumers = context.broker.static_config.selects_replicas_by_rack;
     let high_watermark_delay = if serves_consumers {
@@ -222,6 +244,7 @@ fn follower(context: &RequestContext<'_>, request: &FetchRequest, id: BrokerId) 
     } else {
         HIGH_WATERMARK_DELAY
     };
+
     Follower {
         id,
         epoch,
@@ -240,6 +263,7 @@ fn session_request(request: FetchRequest, version: i16, terms: FetchTerms) -> Se
             FetchTopicKey::Name(TopicName::from(name))
         }
     };
+
     let mut targets = Vec::with_capacity(
         request
             .topics
@@ -247,6 +271,7 @@ fn session_request(request: FetchRequest, version: i16, terms: FetchTerms) -> Se
             .map(|topic| topic.partitions.len())
             .sum(),
     );
+
     for topic in request.topics {
         let key = key(topic.topic, topic.topic_id);
         targets.extend(topic.partitions.into_iter().map(|asked| FetchTarget {
@@ -263,6 +288,7 @@ fn session_request(request: FetchRequest, version: i16, terms: FetchTerms) -> Se
             },
         }));
     }
+
     let targets = without_duplicates(targets);
     let mut forgotten = Vec::new();
     for topic in request.forgotten_topics_data {
@@ -274,6 +300,7 @@ fn session_request(request: FetchRequest, version: i16, terms: FetchTerms) -> Se
                 .map(|partition| (key.clone(), partition)),
         );
     }
+
     SessionRequest {
         session_id: request.session_id,
         session_epoch: request.session_epoch,
@@ -292,6 +319,7 @@ fn without_duplicates(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
     if targets.windows(2).all(follows) {
         return targets;
     }
+
     let mut places = HashMap::with_capacity(targets.len());
     let mut once: Vec<FetchTarget> = Vec::with_capacity(targets.len());
     for target in targets {
@@ -303,6 +331,7 @@ fn without_duplicates(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
             }
         }
     }
+
     once
 }
 
@@ -326,20 +355,25 @@ fn find_partitions(
     } in targets
     {
         let index = PartitionIndex(*partition);
+
         if last.as_ref().is_none_or(|(key, _)| *key != topic) {
             is_denied = access.is_some_and(|access| !may_read(access, topic));
+
             let hosted = match topic {
                 FetchTopicKey::Name(name) => replicas.topic(name),
                 // A follower may know of the topic before this broker shows it, and needs no right to read.
                 FetchTopicKey::Id(id) if access.is_none() => replicas.topic_by_id(*id),
                 FetchTopicKey::Id(id) => context.hosted_by_id(*id),
             };
+
             last = Some((topic, hosted));
         }
+
         if is_denied {
             found.push(Err(ErrorCode::TopicAuthorizationFailed));
             continue;
         }
+
         let hosted = last
             .as_ref()
             .and_then(|(_, hosted)| hosted.as_ref()?.partition(index));
@@ -348,6 +382,7 @@ fn find_partitions(
             (None, FetchTopicKey::Name(name)) => context.partition(name, index),
             (None, FetchTopicKey::Id(id)) => context.partition_by_id(*id, index),
         };
+
         let has_valid_limit = has_valid_limit && position.max_bytes >= 0;
         found.push(partition.and_then(|partition| {
             has_valid_limit
@@ -355,6 +390,7 @@ fn find_partitions(
                 .ok_or(ErrorCode::UnknownServerError)
         }));
     }
+
     found
 }
 
@@ -407,6 +443,7 @@ impl PendingResponse {
         if self.version >= TOPIC_IDS_FROM {
             return self.refuse(error);
         }
+
         let (encoder, delay) = self.encoder(Duration::ZERO);
         let mut writer = response_writer(ApiKey::Fetch, self.version, self.correlation_id);
         encoder.begin(
@@ -415,6 +452,7 @@ impl PendingResponse {
             request.session_id,
             request.topics.len(),
         );
+
         for topic in &request.topics {
             encoder.topic(
                 &mut writer,
@@ -422,6 +460,7 @@ impl PendingResponse {
                 Uuid::ZERO,
                 topic.partitions.len(),
             );
+
             for asked in &topic.partitions {
                 // Includes an empty list of aborted transactions, which is omitted for read uncommitted.
                 let failed = FetchPartitionHead::failed(asked.partition, error.code());
@@ -432,8 +471,10 @@ impl PendingResponse {
                 encoder.partition_head(&mut writer, &head, 0);
                 encoder.partition_tail(&mut writer, &head);
             }
+
             encoder.topic_end(&mut writer);
         }
+
         encoder.end(&mut writer, &[]);
         Response::from_writer(writer).with_throttle(delay)
     }
@@ -441,6 +482,7 @@ impl PendingResponse {
     fn respond(&self, operation: &mut FetchOperation) -> Response {
         let records_bytes =
             |results: &[ReadResult]| results.iter().map(ReadResult::size_bytes).sum::<usize>();
+
         // This must happen before the session records changes that the client would not receive.
         if let Err(delay) = self
             .meter
@@ -452,8 +494,10 @@ impl PendingResponse {
                 delay,
             );
         }
+
         operation.count_throttled();
         operation.count_traffic();
+
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
         for index in 0..operation.results.len() {
@@ -465,13 +509,16 @@ impl PendingResponse {
                     FetchTopicKey::Id(id) => image.topic_by_id(*id),
                 };
                 self.complete_error(result, topic.map(|topic| &**topic), &mut hints);
+
                 let code = result.head.error_code;
                 self.broker.request_errors.count(ApiKey::Fetch, code);
+
                 if code == ErrorCode::UnknownServerError.code() {
                     operation.count_failure(index);
                 }
             }
         }
+
         let found: Vec<ReadSummary> = operation.results.iter().map(ReadResult::summary).collect();
         let environment = &self.broker.environment;
         let random_id =
@@ -482,6 +529,7 @@ impl PendingResponse {
             environment.clock.now_ms(),
             random_id,
         );
+
         operation.note_idle();
 
         let targets: Vec<&FetchTarget> = answer.filter(&operation.context.targets).collect();
@@ -492,6 +540,7 @@ impl PendingResponse {
             self.version,
             self.correlation_id,
         ));
+
         let topics = || targets.chunk_by(|a, b| a.topic == b.topic);
         encoder.begin(
             builder.writer(),
@@ -499,6 +548,7 @@ impl PendingResponse {
             answer.session_id,
             topics().count(),
         );
+
         for partitions in topics() {
             match &partitions[0].topic {
                 FetchTopicKey::Name(name) => {
@@ -508,19 +558,24 @@ impl PendingResponse {
                     encoder.topic(builder.writer(), "", id.0, partitions.len())
                 }
             }
+
             for ReadResult { head, records, .. } in results.by_ref().take(partitions.len()) {
                 encoder.partition_head(
                     builder.writer(),
                     head,
                     records.as_ref().map_or(0, |slice| slice.size_bytes),
                 );
+
                 if let Some(slice) = records {
                     builder.region(Arc::clone(&slice.file), slice.position, slice.size_bytes);
                 }
+
                 encoder.partition_tail(builder.writer(), head);
             }
+
             encoder.topic_end(builder.writer());
         }
+
         // Followers already know the endpoints of other brokers.
         let endpoints = if operation.limits.follower.is_some() {
             &[]
@@ -528,12 +583,14 @@ impl PendingResponse {
             hints.endpoints()
         };
         encoder.end(builder.writer(), endpoints);
+
         let response = builder.finish().with_throttle(delay);
         self.meter.count_fetched(|| {
             response
                 .size_bytes()
                 .saturating_sub(records_bytes(&operation.results))
         });
+
         if operation.limits.follower.is_some() {
             response.for_replication()
         } else {
@@ -581,14 +638,17 @@ mod tests {
                 last_fetched_epoch: -1,
             },
         };
+
         let in_order = vec![target("a", 0, 1), target("a", 1, 2), target("b", 0, 3)];
         assert_eq!(without_duplicates(in_order.clone()), in_order);
+
         let named = vec![
             target("b", 1, 1),
             target("a", 0, 2),
             target("b", 1, 3),
             target("b", 0, 4),
         ];
+
         assert_eq!(
             without_duplicates(named),
             [target("b", 1, 3), target("a", 0, 2), target("b", 0, 4)]
@@ -615,9 +675,11 @@ mod tests {
             }],
             ..FetchRequest::default()
         };
+
         let named = session_request(request.clone(), 12, FetchTerms::default());
         assert_eq!(named.targets[0].topic, FetchTopicKey::Name("t".into()));
         assert_eq!(named.forgotten.len(), 2);
+
         let numbered = session_request(request, 13, FetchTerms::default());
         assert_eq!(
             numbered.targets[0].topic,

@@ -37,6 +37,7 @@ pub(crate) async fn handle(
         Ok(partition) => partition,
         Err(error) => return Answer::Now(failure(error)),
     };
+
     let remote_logs = context.broker.remote_logs.clone();
     Answer::Later(Box::pin(async move {
         let skipped = remote_logs
@@ -55,9 +56,11 @@ pub(crate) async fn handle(
             .read_for(Fetcher::Follower, Some(DISK_PATIENCE), read)
             .await;
         let state = state.unwrap_or(Err(ErrorCode::KafkaStorageError));
+
         if let Some(remote_logs) = remote_logs {
             remote_logs.count_state_for_follower(&partition, &state);
         }
+
         state.map_or_else(failure, success)
     }))
 }
@@ -67,6 +70,7 @@ fn success(state: LogState) -> FetchLogStateResponse {
         leader_epoch: epoch.0,
         start_offset: start.0,
     });
+
     FetchLogStateResponse {
         error_code: ErrorCode::None.code(),
         log_start_offset: state.log_start_offset.0,

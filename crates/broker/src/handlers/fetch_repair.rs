@@ -28,6 +28,7 @@ pub(crate) async fn handle(
     if offsets.start < Offset(0) || offsets.is_empty() {
         return Answer::Now(failure(ErrorCode::InvalidRequest));
     }
+
     let partition = match context.partition_by_id(
         TopicId(request.topic_id),
         PartitionIndex(request.partition_index),
@@ -35,6 +36,7 @@ pub(crate) async fn handle(
         Ok(partition) => partition,
         Err(error) => return Answer::Now(failure(error)),
     };
+
     Answer::Later(Box::pin(async move {
         let source = Arc::clone(&partition);
         let read = move || {

@@ -31,6 +31,7 @@ impl Api for FindCoordinatorRequest {
             SHARE => access.cluster(Operation::ClusterAction),
             _ => true,
         };
+
         if version < SEVERAL_FROM {
             return Authorization::all_or_nothing(may_find(&self.key), || {
                 FindCoordinatorResponse {
@@ -42,10 +43,12 @@ impl Api for FindCoordinatorRequest {
                 }
             });
         }
+
         let denied: Vec<String> = self
             .coordinator_keys
             .extract_if(.., |key| !may_find(key))
             .collect();
+
         Authorization::partial(move |response: &mut FindCoordinatorResponse| {
             response
                 .coordinators
@@ -84,6 +87,7 @@ pub(crate) async fn handle(
     request: FindCoordinatorRequest,
 ) -> Answer<FindCoordinatorResponse> {
     let image = &image_for(context, request.key_type).await;
+
     if context.header.api_version < SEVERAL_FROM {
         let found = find(context, image, request.key, request.key_type);
         let message = match ErrorCode::from_code(found.error_code) {
@@ -92,6 +96,7 @@ pub(crate) async fn handle(
             Some(ErrorCode::InvalidRequest) => INVALID_REQUEST.to_owned(),
             _ => found.error_message.unwrap_or_default(),
         };
+
         return Answer::Now(FindCoordinatorResponse {
             error_code: found.error_code,
             error_message: Some(message),
@@ -101,10 +106,12 @@ pub(crate) async fn handle(
             ..FindCoordinatorResponse::default()
         });
     }
+
     let keys = request.coordinator_keys.into_iter();
     let coordinators = keys
         .map(|key| find(context, image, key, request.key_type))
         .collect();
+
     Answer::Now(FindCoordinatorResponse {
         coordinators,
         ..FindCoordinatorResponse::default()
@@ -128,6 +135,7 @@ async fn image_for(context: &RequestContext<'_>, key_type: i8) -> Arc<Image> {
             return context.broker.image.load_full();
         }
     }
+
     Arc::clone(&context.image)
 }
 
@@ -141,6 +149,7 @@ fn find(context: &RequestContext<'_>, image: &Image, key: String, key_type: i8) 
         error_code: error.code(),
         error_message: Some(message.to_owned()),
     };
+
     let coordinators = &context.broker.coordinators;
     let (name, partition) = match key_type {
         GROUP => (CONSUMER_OFFSETS, coordinators.groups.partition_for(&key)),
@@ -160,6 +169,7 @@ fn find(context: &RequestContext<'_>, image: &Image, key: String, key_type: i8) 
         },
         _ => return refuse(key, ErrorCode::InvalidRequest, INVALID_REQUEST),
     };
+
     let Some(topic) = image.topic(name) else {
         context
             .broker
@@ -167,11 +177,13 @@ fn find(context: &RequestContext<'_>, image: &Image, key: String, key_type: i8) 
             .create_in_background(&[name.into()], None);
         return refuse(key, ErrorCode::CoordinatorNotAvailable, "");
     };
+
     let endpoint = topic
         .partition(dohle_model::PartitionIndex(partition))
         .and_then(|partition| context.leader_of(partition))
         .and_then(|leader| image.broker(leader))
         .and_then(|broker| Some((broker.id, context.endpoint_of(broker)?)));
+
     match endpoint {
         Some((id, (host, port))) => Coordinator {
             key,

@@ -30,12 +30,14 @@ pub(crate) async fn handle(
         meter,
         ..
     } = context;
+
     let response = broker.telemetry.serve(
         connection,
         header,
         meter.clone(),
         move |telemetry, client| telemetry.subscription(client, request.client_instance_id),
     );
+
     Answer::Now(
         response
             .await

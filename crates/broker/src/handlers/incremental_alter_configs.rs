@@ -34,8 +34,10 @@ impl Api for IncrementalAlterConfigsRequest {
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name.clone(),
             }));
+
             error.is_none()
         });
+
         Authorization::partial(move |response: &mut IncrementalAlterConfigsResponse| {
             response.responses.extend(refused)
         })
@@ -49,6 +51,7 @@ impl Forwarded for IncrementalAlterConfigsRequest {
             .iter()
             .map(|it| (it.resource_type, it.resource_name.clone()))
             .collect();
+
         Box::new(move |error| {
             let (error_code, error_message) = error_fields(error);
             let result = |(resource_type, resource_name)| AlterConfigsResourceResponse {
@@ -57,6 +60,7 @@ impl Forwarded for IncrementalAlterConfigsRequest {
                 resource_type,
                 resource_name,
             };
+
             let responses = resources.into_iter().map(result).collect();
             IncrementalAlterConfigsResponse {
                 responses,
@@ -78,12 +82,14 @@ pub(crate) async fn handle(
         validate_only,
     } = request;
     let key = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.clone());
+
     let outcomes = preprocess(
         &resources,
         |it| (it.resource_type, &it.resource_name),
         |resource| check(context, resource, validate_only),
     )
     .await;
+
     let keys: Vec<_> = resources.iter().map(key).collect();
     let left = resources
         .into_iter()
@@ -93,6 +99,7 @@ pub(crate) async fn handle(
     if left.is_empty() {
         return Answer::Now(answer(keys, outcomes, &ControllerResults::new()));
     }
+
     let broker = Arc::clone(context.broker);
     let client = context.client();
     Answer::Later(Box::pin(async move {
@@ -117,6 +124,7 @@ pub(crate) async fn handle(
                 .map(|key| (key, error_fields(&error)))
                 .collect(),
         };
+
         answer(keys, outcomes, &decided)
     }))
 }
@@ -134,8 +142,10 @@ async fn check(
         changes.iter().map(|it| it.name.as_str()),
         has_no_value.map(|it| it.name.as_str()),
     )?;
+
     let broker = context.broker;
     let name = resource.resource_name.as_str();
+
     match resource.resource_type {
         BROKER_LOGGER => {
             change_loggers(
@@ -145,6 +155,7 @@ async fn check(
                 changes,
                 validate_only,
             )?;
+
             Ok(Step::Done)
         }
         BROKER => {
@@ -177,6 +188,7 @@ fn answer(
             },
         )
         .collect();
+
     IncrementalAlterConfigsResponse {
         responses,
         ..Default::default()

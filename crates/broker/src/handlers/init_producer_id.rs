@@ -25,9 +25,11 @@ impl Api for InitProducerIdRequest {
                 if !is_allowed {
                     access.keep_cluster_denial(Operation::IdempotentWrite);
                 }
+
                 (!is_allowed).then_some(ErrorCode::ClusterAuthorizationFailed)
             }
         };
+
         match error {
             None => Authorization::Allowed,
             Some(error) => Authorization::Denied(InitProducerIdResponse {
@@ -65,6 +67,7 @@ pub(crate) async fn handle(
     if (request.producer_id == NONE) != (i64::from(request.producer_epoch) == NONE) {
         return refuse(ErrorCode::InvalidRequest);
     }
+
     if let Some(transactional_id) = request.transactional_id.clone() {
         if request.enable2_pc && !transactional_id.is_empty() {
             // A Kafka that has two-phase commit disabled responds in the same way.
@@ -73,6 +76,7 @@ pub(crate) async fn handle(
         if request.keep_prepared_txn && !transactional_id.is_empty() {
             return refuse(ErrorCode::UnsupportedVersion);
         }
+
         let transactions = context.broker.coordinators.transactions.clone();
         let version = context.header.api_version;
         let client = context.client();
@@ -87,12 +91,14 @@ pub(crate) async fn handle(
             } else {
                 response.error_code
             };
+
             InitProducerIdResponse {
                 error_code,
                 ..response
             }
         }));
     }
+
     match context.broker.producer_ids.next().await {
         Ok(producer_id) => Answer::Now(InitProducerIdResponse {
             producer_id: producer_id.0,

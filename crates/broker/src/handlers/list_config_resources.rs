@@ -41,6 +41,7 @@ pub(crate) async fn handle(
     } else {
         &request.resource_types
     };
+
     if wanted.iter().any(|wanted| !supported.contains(wanted)) {
         let error_code = ErrorCode::UnsupportedVersion.code();
         return Answer::Now(ListConfigResourcesResponse {
@@ -48,6 +49,7 @@ pub(crate) async fn handle(
             ..Default::default()
         });
     }
+
     let listed = ALL
         .into_iter()
         .filter(|resource_type| wanted.contains(resource_type));
@@ -58,6 +60,7 @@ pub(crate) async fn handle(
         };
         names_of(context, resource_type).into_iter().map(resource)
     });
+
     Answer::Now(ListConfigResourcesResponse {
         config_resources: config_resources.collect(),
         ..Default::default()
@@ -66,6 +69,7 @@ pub(crate) async fn handle(
 
 fn names_of(context: &RequestContext<'_>, resource_type: i8) -> Vec<String> {
     let image = &context.image;
+
     match resource_type {
         TOPIC => image
             .topics()

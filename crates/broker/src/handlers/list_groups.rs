@@ -12,6 +12,7 @@ impl Api for ListGroupsRequest {
         if access.permits_on_cluster(Operation::Describe) {
             return Authorization::Allowed;
         }
+
         let access = access.clone();
         Authorization::partial(move |response: &mut ListGroupsResponse| {
             response.groups.retain(|group| {

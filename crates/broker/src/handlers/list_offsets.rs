@@ -29,10 +29,12 @@ impl Api for ListOffsetsRequest {
         if self.replica_id >= 0 && access.permits_on_cluster(Operation::ClusterAction) {
             return Authorization::Allowed;
         }
+
         let denied: Vec<_> = self
             .topics
             .extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name))
             .collect();
+
         Authorization::partial(move |response: &mut ListOffsetsResponse| {
             let refused = denied.into_iter().map(|topic| ListOffsetsTopicResponse {
                 name: topic.name,
@@ -47,6 +49,7 @@ impl Api for ListOffsetsRequest {
                     })
                     .collect(),
             });
+
             response.topics.extend(refused);
         })
     }
@@ -83,9 +86,11 @@ pub(crate) async fn handle(
     request: ListOffsetsRequest,
 ) -> Answer<ListOffsetsResponse> {
     let version = context.header.api_version;
+
     if !matches!(request.isolation_level, READ_UNCOMMITTED | READ_COMMITTED) {
         return Answer::Now(refuse_all(request, ErrorCode::UnknownServerError));
     }
+
     let duplicates = duplicates(&request);
     let mut refused = BTreeSet::new();
     let mut topics: Vec<(String, Vec<RequestedPartition>)> =
@@ -108,15 +113,19 @@ pub(crate) async fn handle(
             } else {
                 context.partition(&topic.name, PartitionIndex(asked.partition_index))
             };
+
             topics[place].1.push((asked.clone(), partition));
         }
     }
+
     topics.retain(|(_, partitions)| !partitions.is_empty());
+
     let reader = match request.isolation_level {
         _ if request.replica_id != CONSUMER => FetchIsolation::Replica,
         READ_COMMITTED => FetchIsolation::OfCommitted,
         _ => FetchIsolation::OfAll,
     };
+
     let remote_logs = context.broker.remote_logs.clone();
     let look_up = move |(asked, partition): &RequestedPartition| {
         let partition = partition.as_ref().map_err(|error| *error);
@@ -124,6 +133,7 @@ pub(crate) async fn handle(
             partition.and_then(|it| lookup(it, asked, version, reader, remote_logs.as_deref()));
         respond(asked.partition_index, answer)
     };
+
     if !request
         .topics
         .iter()
@@ -141,6 +151,7 @@ pub(crate) async fn handle(
             ..ListOffsetsResponse::default()
         });
     }
+
     let asked_timeout = u64::try_from(request.timeout_ms)
         .ok()
         .filter(|it| *it > 0)
@@ -153,6 +164,7 @@ pub(crate) async fn handle(
             .remote_log()
             .list_offsets_timeout
     });
+
     let deadline = Instant::now() + timeout.min(Duration::from_hours(24));
     // Lookups by timestamp may have to read the disk, which must not block a worker.
     Answer::Later(Box::pin(async move {
@@ -164,6 +176,7 @@ pub(crate) async fn handle(
             first_look,
         )
         .await;
+
         let mut searches = Vec::new();
         for (answer, (asked, partition)) in
             answers.iter_mut().flat_map(|(_, partitions)| partitions)
@@ -179,13 +192,16 @@ pub(crate) async fn handle(
                 });
             }
         }
+
         join_all(searches).await;
+
         let topics = answers
             .into_iter()
             .map(|(name, partitions)| ListOffsetsTopicResponse {
                 name,
                 partitions: partitions.into_iter().map(|(answer, _)| answer).collect(),
             });
+
         ListOffsetsResponse {
             topics: topics.collect(),
             ..ListOffsetsResponse::default()
@@ -232,6 +248,7 @@ fn refuse_all(request: ListOffsetsRequest, error: ErrorCode) -> ListOffsetsRespo
             .map(|asked| respond(asked.partition_index, Err(error)))
             .collect(),
     };
+
     ListOffsetsResponse {
         topics: request.topics.into_iter().map(refuse).collect(),
         ..ListOffsetsResponse::default()
@@ -250,6 +267,7 @@ fn duplicates(request: &ListOffsetsRequest) -> BTreeSet<(&str, i32)> {
             }
         }
     }
+
     twice
 }
 
@@ -289,6 +307,7 @@ fn lookup(
     let leader_epoch = partition
         .check_leadership(requested)
         .map_err(|error| error.error_code())?;
+
     let reader = partition.reader();
     let end = asker.end(partition);
     let at = |offset| TimestampAndOffset {
@@ -296,6 +315,7 @@ fn lookup(
         timestamp: -1,
         leader_epoch: reader.leader_epoch_at(offset),
     };
+
     let failed = |error| partition.read_error(error).error_code();
     let found = match asked.timestamp {
         EARLIEST => return Ok(at(reader.log_start_offset())),
@@ -306,6 +326,7 @@ fn lookup(
         }
         LATEST => {
             check_progress(partition, leader_epoch, version, asker)?;
+
             // The next records of a mirror have an epoch of its source.
             let leader_epoch = if partition.mirror_epoch().is_some() {
                 at(end).leader_epoch
@@ -323,6 +344,7 @@ fn lookup(
             .offset_for_timestamp(timestamp, end)
             .map_err(failed)?,
     };
+
     conclude(partition, found, leader_epoch, version, asker)
 }
 
@@ -337,6 +359,7 @@ fn tiered_offset(
         .partition(partition)?
         .remote;
     let reader = partition.reader();
+
     let uploaded_end = remote
         .filter(|it| it.segment_count > 0)
         .map(|it| it.offsets.end);
@@ -401,6 +424,7 @@ fn check_progress(
     if !partition.is_high_watermark_behind(leader_epoch) || asker == FetchIsolation::Replica {
         return Ok(());
     }
+
     Err(if version >= OFFSET_NOT_AVAILABLE_FROM {
         ErrorCode::OffsetNotAvailable
     } else {

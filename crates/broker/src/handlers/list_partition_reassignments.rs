@@ -57,6 +57,7 @@ pub(crate) fn respond(
             })
             .collect(),
     };
+
     ListPartitionReassignmentsResponse {
         error_message: None,
         topics,

@@ -46,17 +46,20 @@ pub(crate) async fn handle(
             if has_early_ids(&topics, version) {
                 return Answer::Now(refuse(topics, ErrorCode::InvalidRequest));
             }
+
             let ids: BTreeSet<_> = topics
                 .iter()
                 .map(|topic| topic.topic_id)
                 .filter(|id| !id.is_zero())
                 .collect();
+
             // If there is any id, Kafka ignores the names.
             if ids.is_empty() {
                 if topics.iter().any(|topic| topic.name.is_none()) {
                     // Kafka fails with an unexpected exception.
                     return Answer::Now(refuse(topics, ErrorCode::UnknownServerError));
                 }
+
                 let create = context.broker.static_config.auto_create_topics_enable
                     && (version < AUTO_CREATION_CHOICE_FROM || request.allow_auto_topic_creation);
                 topics_by_name(context, topics, create, authorized)
@@ -65,6 +68,7 @@ pub(crate) async fn handle(
             }
         }
     };
+
     Answer::Now(MetadataResponse {
         brokers: live_brokers(context),
         cluster_id: Some(context.broker.cluster_id.clone()),
@@ -91,12 +95,14 @@ fn live_brokers(context: &RequestContext<'_>) -> Vec<MetadataResponseBroker> {
             rack: broker.rack.clone(),
         })
     };
+
     let mut brokers: Vec<_> = context
         .image
         .brokers()
         .filter(|broker| !broker.fenced)
         .filter_map(describe)
         .collect();
+
     if brokers.is_empty() {
         brokers.extend(
             context
@@ -105,6 +111,7 @@ fn live_brokers(context: &RequestContext<'_>) -> Vec<MetadataResponseBroker> {
                 .and_then(describe),
         );
     }
+
     brokers
 }
 
@@ -122,6 +129,7 @@ fn refuse(topics: Vec<MetadataRequestTopic>, error: ErrorCode) -> MetadataRespon
         is_internal: false,
         ..failed(error, Some(topic.name.unwrap_or_default()), topic.topic_id)
     };
+
     MetadataResponse {
         error_code: error.code(),
         topics: topics.into_iter().map(refuse).collect(),
@@ -162,6 +170,7 @@ fn topics_by_name(
         if let Some(found) = context.image.topic(&name) {
             return describe(context, found, authorized);
         }
+
         let topic_name = TopicName::from(name.as_str());
         let error = if topic_name.validate().is_err() {
             ErrorCode::InvalidTopicException
@@ -169,18 +178,22 @@ fn topics_by_name(
             missing.push(topic_name);
             ErrorCode::UnknownTopicOrPartition
         };
+
         MetadataResponseTopic {
             topic_authorized_operations: operations(authorized),
             ..failed(error, Some(name), Uuid::ZERO)
         }
     };
+
     let described = names.into_iter().map(by_name).collect();
+
     if create {
         context
             .broker
             .topic_creation
             .create_in_background(&missing, Some(context.client()));
     }
+
     described
 }
 
@@ -225,6 +238,7 @@ fn describe_partition(
     partition: &PartitionImage,
 ) -> MetadataResponsePartition {
     let version = context.header.api_version;
+
     // Version 0 omits unreachable replicas and reports this with an error.
     let is_live = |id: BrokerId| context.image.is_active(id) && context.has_endpoint(id);
     let shown = |replicas: &[BrokerId]| {
@@ -249,6 +263,7 @@ fn describe_partition(
         }
         _ => ErrorCode::None,
     };
+
     MetadataResponsePartition {
         error_code: error.code(),
         partition_index: index.0,
@@ -272,6 +287,7 @@ fn authorize_topics(
     {
         return Authorization::Denied(refuse(topics, ErrorCode::InvalidRequest));
     }
+
     let creates = access.creates_topics()
         && (version < AUTO_CREATION_CHOICE_FROM || request.allow_auto_topic_creation);
     let creates_any = access.permits_on_cluster(Operation::Create);
@@ -280,6 +296,7 @@ fn authorize_topics(
         !access.topic(Operation::Describe, name)
             || (would_create && !access.topic(Operation::Create, name))
     };
+
     let error = ErrorCode::TopicAuthorizationFailed;
     let mut denied = Vec::new();
     let asked = request
@@ -287,6 +304,7 @@ fn authorize_topics(
         .as_mut()
         .filter(|topics| version > 0 || !topics.is_empty());
     let wants_all = asked.is_none();
+
     if let Some(topics) = asked {
         topics.retain(|topic| {
             let refused = match &topic.name {
@@ -298,15 +316,18 @@ fn authorize_topics(
                 }
                 None => None,
             };
+
             let is_left = refused.is_none();
             denied.extend(refused);
             is_left
         });
+
         denied.sort_unstable_by(|one, other| {
             (&one.name, one.topic_id).cmp(&(&other.name, other.topic_id))
         });
         denied.dedup();
     }
+
     // Version 0 takes an empty list for all topics.
     let is_nothing_left = !wants_all && request.topics.as_ref().is_some_and(Vec::is_empty);
     let access = access.clone();
@@ -314,10 +335,12 @@ fn authorize_topics(
         if is_nothing_left {
             response.topics.clear();
         }
+
         let shows = |name: &str| access.permits(Operation::Describe, ResourceType::Topic, name);
         response
             .topics
             .retain(|topic| !wants_all || topic.name.as_deref().is_some_and(shows));
+
         for topic in response
             .topics
             .iter_mut()
@@ -327,9 +350,11 @@ fn authorize_topics(
             topic.topic_authorized_operations =
                 access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
         }
+
         if response.cluster_authorized_operations != i32::MIN {
             response.cluster_authorized_operations = cluster_operations(&access);
         }
+
         response.topics.extend(denied);
     })
 }

@@ -18,12 +18,14 @@ impl Api for OffsetCommitRequest {
             denied_all || !access.topic_or_id(Operation::Read, &topic.name, topic.topic_id)
         };
         let denied: Vec<_> = self.topics.extract_if(.., is_denied).collect();
+
         let error_code = if denied_all {
             ErrorCode::GroupAuthorizationFailed
         } else {
             ErrorCode::TopicAuthorizationFailed
         }
         .code();
+
         let refused = denied
             .into_iter()
             .map(move |topic| OffsetCommitResponseTopic {
@@ -38,12 +40,14 @@ impl Api for OffsetCommitRequest {
                     })
                     .collect(),
             });
+
         if denied_all {
             return Authorization::Denied(OffsetCommitResponse {
                 topics: refused.collect(),
                 ..Default::default()
             });
         }
+
         Authorization::partial(move |response: &mut OffsetCommitResponse| {
             response.topics.extend(refused)
         })

@@ -24,10 +24,12 @@ impl Api for OffsetDeleteRequest {
                 ..Default::default()
             });
         }
+
         let denied: Vec<_> = self
             .topics
             .extract_if(.., |topic| !access.topic(Operation::Read, &topic.name))
             .collect();
+
         Authorization::partial(move |response: &mut OffsetDeleteResponse| {
             let error_code = ErrorCode::TopicAuthorizationFailed.code();
             let refuse = |partition_index| OffsetDeleteResponsePartition {
@@ -61,6 +63,7 @@ pub(crate) async fn handle(
         .filter_map(|topic| take_unknown(context, topic))
         .collect();
     request.topics.retain(|topic| !topic.partitions.is_empty());
+
     let groups = context.broker.coordinators.groups.clone();
     let info = context.group_request_info();
     Answer::Later(Box::pin(async move {
@@ -83,6 +86,7 @@ fn take_unknown(
         partition_index: index,
         error_code: ErrorCode::UnknownTopicOrPartition.code(),
     };
+
     let is_unknown =
         |index: i32| known.is_none_or(|topic| topic.partition(PartitionIndex(index)).is_none());
     let unknown = topic
@@ -91,6 +95,7 @@ fn take_unknown(
     let partitions: Vec<_> = unknown
         .map(|partition| refuse(partition.partition_index))
         .collect();
+
     (!partitions.is_empty()).then(|| OffsetDeleteResponseTopic {
         name: topic.name.clone(),
         partitions,
@@ -115,12 +120,14 @@ fn merge(
             }
         }
     }
+
     for mut topic in response.topics {
         match places.get(&topic.name) {
             Some(place) => topics[*place].partitions.append(&mut topic.partitions),
             None => topics.push(topic),
         }
     }
+
     OffsetDeleteResponse { topics, ..response }
 }
 
@@ -133,6 +140,7 @@ mod tests {
             partition_index: *index,
             error_code: error.code(),
         };
+
         OffsetDeleteResponseTopic {
             name: name.to_owned(),
             partitions: partitions.iter().map(partition).collect(),
@@ -147,6 +155,7 @@ mod tests {
             topic("x", &[0, 1], unknown),
             topic("a", &[6], unknown),
         ];
+
         let answered = vec![
             topic("b", &[0], ErrorCode::None),
             topic("a", &[0], ErrorCode::None),
@@ -158,6 +167,7 @@ mod tests {
                 ..OffsetDeleteResponse::default()
             },
         );
+
         let found: Vec<(&str, Vec<(i32, i16)>)> = merged
             .topics
             .iter()
@@ -169,6 +179,7 @@ mod tests {
                 (topic.name.as_str(), partitions.collect())
             })
             .collect();
+
         assert_eq!(
             found,
             [

@@ -30,14 +30,17 @@ impl Api for OffsetFetchRequest {
                 })
             });
         }
+
         let mut whole = Mentions::default();
         let mut named = BTreeMap::<_, PartitionMentions<_>>::new();
         self.groups.retain_mut(|group| {
             let Some(topics) = &mut group.topics else {
                 return whole.admit(group.group_id.clone());
             };
+
             let mentions = named.entry(group.group_id.clone()).or_default();
             let count = topics.len();
+
             topics.retain_mut(|topic| {
                 mentions.limit(
                     (topic.name.clone(), topic.topic_id),
@@ -45,6 +48,7 @@ impl Api for OffsetFetchRequest {
                     |index| *index,
                 )
             });
+
             count == 0 || !topics.is_empty()
         });
     }
@@ -80,12 +84,14 @@ fn authorize_groups(
     if version < SEVERAL_FROM {
         return authorize_single(request, access, version);
     }
+
     let denied_groups: Vec<_> = request
         .groups
         .extract_if(.., |group| {
             !access.group(Operation::Describe, &group.group_id)
         })
         .collect();
+
     // The coordinator responds in the same order. The position matters, because a group may appear twice, once for all
     // topics and once for some.
     let mut denied_topics = Vec::with_capacity(request.groups.len());
@@ -99,6 +105,7 @@ fn authorize_groups(
             .map(|topics| topics.extract_if(.., is_denied).collect());
         denied_topics.push(denied);
     }
+
     let access = access.clone();
     Authorization::partial(move |response: &mut OffsetFetchResponse| {
         for (group, denied) in response.groups.iter_mut().zip(denied_topics) {
@@ -125,6 +132,7 @@ fn authorize_groups(
                 })),
             }
         }
+
         response.groups.extend(
             denied_groups
                 .into_iter()
@@ -169,6 +177,7 @@ fn authorize_single(
                     .collect(),
             })
     };
+
     if !access.group(Operation::Describe, &request.group_id) {
         let error = ErrorCode::GroupAuthorizationFailed;
         let topics = request
@@ -183,6 +192,7 @@ fn authorize_single(
             ..Default::default()
         });
     }
+
     let Some(topics) = &mut request.topics else {
         let access = access.clone();
         return Authorization::partial(move |response: &mut OffsetFetchResponse| {
@@ -191,6 +201,7 @@ fn authorize_single(
                 .retain(|topic| is_shown(&access, &topic.name, Uuid::ZERO));
         });
     };
+
     let denied: Vec<_> = topics
         .extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name))
         .collect();

@@ -23,10 +23,12 @@ impl Api for OffsetForLeaderEpochRequest {
         if access.permits_on_cluster(Operation::ClusterAction) {
             return Authorization::Allowed;
         }
+
         let denied: Vec<_> = self
             .topics
             .extract_if(.., |topic| !access.topic(Operation::Describe, &topic.topic))
             .collect();
+
         Authorization::partial(move |response: &mut OffsetForLeaderEpochResponse| {
             let error_code = ErrorCode::TopicAuthorizationFailed.code();
             let refuse = |partition| EpochEndOffset {
@@ -68,6 +70,7 @@ pub(crate) async fn handle(
             topic: topic.topic,
         })
         .collect();
+
     Answer::Now(OffsetForLeaderEpochResponse {
         topics,
         ..OffsetForLeaderEpochResponse::default()
@@ -92,6 +95,7 @@ fn lookup(
             let epoch = Some(asked.leader_epoch).filter(|epoch| *epoch != UNDEFINED_EPOCH);
             Ok(epoch.and_then(|epoch| partition.end_offset_for_epoch(LeaderEpoch(epoch))))
         });
+
     match found {
         Ok(Some((epoch, end))) => EpochEndOffset {
             error_code: ErrorCode::None.code(),

@@ -109,12 +109,14 @@ pub(crate) fn handle<'a>(
 ) -> Result<Validation<'a>, NotHandled> {
     let mut view = super::read(context, body, ProduceView::read)?;
     view.merge_repeated();
+
     let now_ms = context.broker.replicas.timestamp_ms();
     let mut checks = Vec::with_capacity(view.partitions.len());
     let denied_id = context
         .access
         .as_ref()
         .and_then(|access| denied_transactional_id(access, &view));
+
     let mut rest = view.partitions.iter_mut();
     for topic in &view.topics {
         let denied = denied_id.or_else(|| {
@@ -123,6 +125,7 @@ pub(crate) fn handle<'a>(
                 .as_ref()
                 .and_then(|access| denied_topic(access, topic, context.header.api_version))
         });
+
         for asked in rest.by_ref().take(topic.partition_count) {
             checks.push(match denied {
                 Some(error) => Err(PartitionOutcome::failed(error.code(), None)),
@@ -130,11 +133,13 @@ pub(crate) fn handle<'a>(
             });
         }
     }
+
     let takes_time = |check: &BatchResult<Batch>| match check {
         Ok((_, Batch::Validated(batch))) => batch.header.is_transactional(),
         Ok((_, Batch::Large(..))) => true,
         Err(_) => false,
     };
+
     if checks.iter().any(takes_time) {
         return Ok(Validation::Pending(Box::pin(async move {
             let mut checked = Vec::with_capacity(checks.len());
@@ -156,6 +161,7 @@ pub(crate) fn handle<'a>(
                     }
                 });
             }
+
             verify_transaction(
                 context,
                 view.transactional_id.as_deref(),
@@ -163,15 +169,18 @@ pub(crate) fn handle<'a>(
                 turn,
             )
             .await;
+
             queue(context, view, checked, turn)
         })));
     }
+
     let checked = checks.into_iter().map(|check| {
         check.map(|(partition, batch)| match batch {
             Batch::Validated(batch) => (partition, batch),
             Batch::Large(..) => unreachable!("there are no large batches"),
         })
     });
+
     Ok(Validation::Done(queue(
         context,
         view,
@@ -202,6 +211,7 @@ fn denied_transactional_id(access: &Access, view: &ProduceView) -> Option<ErrorC
     if !records.into_iter().any(is_transactional) {
         return None;
     }
+
     let id = view.transactional_id.as_deref();
     let is_allowed = id.is_some_and(|id| access.transactional_id(Operation::Write, id));
     (!is_allowed).then_some(ErrorCode::TransactionalIdAuthorizationFailed)
@@ -233,6 +243,7 @@ async fn verify_transaction(
     {
         return;
     }
+
     // The coordinator may take a while, and an earlier request of this turn may have opened the transaction.
     // Without its meter, because this request is being timed already.
     ProduceTurn {
@@ -240,12 +251,14 @@ async fn verify_transaction(
         ..std::mem::take(turn)
     }
     .finish();
+
     if !request
         .begin(&context.broker.verifications, valid_batches(checked))
         .await
     {
         return;
     }
+
     let valid: Vec<_> = checked
         .iter()
         .flatten()
@@ -257,6 +270,7 @@ async fn verify_transaction(
             if let Ok((partition, batch)) = check {
                 partition.note_refusal(&batch.header, error);
             }
+
             let message = match error {
                 ErrorCode::InvalidTxnState => {
                     Some("Partition was not added to the transaction".to_owned())
@@ -266,6 +280,7 @@ async fn verify_transaction(
                 ),
                 _ => None,
             };
+
             *check = Err(PartitionOutcome::failed(error.code(), message));
         }
     }
@@ -294,6 +309,7 @@ fn queue(
         partitions,
         ..
     } = view;
+
     // As in Kafka, a batch with a damaged header fails the whole request.
     let is_damaged = |outcome: &&PartitionOutcome| {
         outcome.error_code == ErrorCode::CorruptMessage.code() && outcome.error_message.is_some()
@@ -308,12 +324,14 @@ fn queue(
             .iter_mut()
             .for_each(|result| *result = Err(damaged.clone()));
     }
+
     let completion = AppendCompletion::new(checked.iter().filter(|result| result.is_ok()).count());
     let required_acks = if acks == ALL_ACKS {
         RequiredAcks::All
     } else {
         RequiredAcks::Leader
     };
+
     let mut queued = 0;
     let appends = checked
         .into_iter()
@@ -325,7 +343,9 @@ fn queue(
             Ok(partition)
         })
         .collect();
+
     turn.meter = context.meter.clone();
+
     // As in Kafka, request time does not delay a producer that gets no responses.
     let for_time = if acks == NO_ACKS {
         Duration::ZERO
@@ -347,6 +367,7 @@ fn queue(
         partitions,
         appends,
     };
+
     if queued == 0 {
         let outcome = match acks {
             NO_ACKS if response.appends.is_empty() => Outcome::NoResponse,
@@ -355,8 +376,10 @@ fn queue(
             },
             _ => Outcome::Now(response.respond(&completion)),
         };
+
         return outcome.with_throttle(delay);
     }
+
     let is_memory_limited = context.connection.is_memory_limited();
     Outcome::Later(Box::pin(async move {
         // First polled at the end of the turn that queued the batches. By then, the appends are usually complete.
@@ -364,6 +387,7 @@ fn queue(
             if is_memory_limited {
                 response.leave_frame();
             }
+
             match required_acks {
                 // Only a commit may take long, because other brokers have to replicate the records.
                 RequiredAcks::All => {
@@ -375,6 +399,7 @@ fn queue(
                 RequiredAcks::Leader | RequiredAcks::AllToldEarly => completion.wait().await,
             }
         }
+
         response.respond(&completion)
     }))
     .with_throttle(delay)
@@ -395,18 +420,22 @@ fn check(
     } else {
         context.partition(topic.name(), index)
     };
+
     // Missing records are treated like an empty batch.
     let records = asked.records.take().unwrap_or_default();
     let partition = found
         .inspect_err(|error| note_not_hosted(context, topic, index, &records, *error))
         .map_err(refuse)?;
+
     if !matches!(acks, NO_ACKS | LEADER_ACKS | ALL_ACKS) {
         return Err(refuse(ErrorCode::InvalidRequiredAcks));
     }
+
     let name = &partition.topic_partition().topic;
     if name.is_internal() && context.header.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(refuse(ErrorCode::InvalidTopicException));
     }
+
     if let Err(error) = partition.check_leadership(None) {
         // It was hosted a moment ago. If its topic was deleted, the next request learns that.
         let error = if matches!(error, PartitionError::NotHosted) {
@@ -414,11 +443,14 @@ fn check(
         } else {
             error.error_code()
         };
+
         if let Ok(header) = BatchHeader::decode(&records) {
             partition.note_refusal(&header, error);
         }
+
         return Err(refuse(error));
     }
+
     let rules = validation_rules(partition.topic_partition(), &partition.config(), version);
     match validate_small(&records, &rules, now_ms, VALIDATED_AT_ONCE_BYTES_MAX) {
         Some(Ok(batch)) => Ok((partition, Batch::Validated(batch))),
@@ -438,6 +470,7 @@ fn note_not_hosted(
     let Ok(header) = BatchHeader::decode(records) else {
         return;
     };
+
     let topic = if context.header.api_version >= TOPIC_IDS_FROM {
         RequestedTopic::Id(TopicId(topic.id))
     } else {
@@ -463,14 +496,17 @@ fn invalid(
             .traffic()
             .add(TopicCount::FailedProduceRequests, 1);
     }
+
     context
         .broker
         .refusals
         .add(&context.client(), partition.topic_partition(), &error);
+
     let refused = PartitionOutcome {
         record_errors: error.record_errors,
         ..PartitionOutcome::failed(error.code.code(), error.is_told.then_some(error.message))
     };
+
     if error.as_a_whole {
         refused
     } else {
@@ -492,9 +528,12 @@ fn not_appended(
         ProduceError::NotHosted if version >= TOPIC_IDS_FROM => ErrorCode::UnknownTopicId,
         error => error.error_code(),
     };
+
     tracing::debug!(topic_partition = %partition.topic_partition(), %error, "cannot append a batch");
+
     // As in Kafka, the response contains no message for the errors that Kafka knows.
     let failed = PartitionOutcome::failed(code.code(), None);
+
     match error {
         // The batch may still be committed, so the response contains its offset.
         ProduceError::TimedOut {
@@ -576,11 +615,13 @@ impl PendingResponse {
                             .traffic()
                             .add(TopicCount::FailedProduceRequests, 1);
                     }
+
                     not_appended(&error, &partition, &self.broker.image.load(), version)
                 }
                 None => unreachable!("every queued append has a result"),
             },
         };
+
         let mut outcomes: Vec<PartitionOutcome> = self.appends.into_iter().map(outcome).collect();
         for failed in outcomes
             .iter()
@@ -590,6 +631,7 @@ impl PendingResponse {
                 .request_errors
                 .count(ApiKey::Produce, failed.error_code);
         }
+
         if self.acks == NO_ACKS {
             let is_good = outcomes
                 .iter()
@@ -600,8 +642,10 @@ impl PendingResponse {
                 Response::close(CloseReason::UnansweredFailure)
             };
         }
+
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
+
         if version >= LEADER_HINTS_FROM {
             add_current_leaders(
                 &self.topics,
@@ -611,6 +655,7 @@ impl PendingResponse {
                 &mut hints,
             );
         }
+
         let mut writer = response_writer(ApiKey::Produce, version, self.correlation_id);
         encode_response(
             &mut writer,
@@ -621,6 +666,7 @@ impl PendingResponse {
             hints.endpoints(),
             self.throttle_time_ms,
         );
+
         Response::from_writer(writer)
     }
 }

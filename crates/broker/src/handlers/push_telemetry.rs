@@ -26,12 +26,14 @@ pub(crate) async fn handle(
         meter,
         ..
     } = context;
+
     let pushed = broker.telemetry.serve(
         connection,
         header,
         meter.clone(),
         move |telemetry, client| telemetry.push(client, &request),
     );
+
     let error_code = pushed.await.err().unwrap_or(ErrorCode::None).code();
     Answer::Now(PushTelemetryResponse {
         error_code,

@@ -56,6 +56,7 @@ pub(crate) async fn handle(
             .map_err(|it| it.error_code())?;
         Ok((key, lock_duration))
     });
+
     let (key, lock_duration) = match entered {
         Ok(entered) => entered,
         Err(error) => return Answer::Now(refusal(error)),
@@ -72,9 +73,11 @@ pub(crate) async fn handle(
             batches.entry(id).or_default().extend(sent);
         }
     }
+
     if epoch == FINAL_EPOCH {
         manager.hand_over(&key);
     }
+
     let pending = acknowledge(
         context,
         &mut TopicChecks::new(context),
@@ -82,9 +85,11 @@ pub(crate) async fn handle(
         batches,
         request.is_renew_ack,
     );
+
     if epoch == FINAL_EPOCH {
         manager.close_session(&key);
     }
+
     let broker = Arc::clone(context.broker);
     let listener = context.listener();
     Answer::Later(Box::pin(async move {
@@ -92,6 +97,7 @@ pub(crate) async fn handle(
         for (id, pending) in pending {
             results.push((id, pending.result().await.err()));
         }
+
         let image = broker.image.load();
         let mut hints = LeaderHints::new(&broker, &listener, &image);
         let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
@@ -112,6 +118,7 @@ pub(crate) async fn handle(
                     leader_epoch,
                 },
             };
+
             match responses
                 .last_mut()
                 .filter(|topic| topic.topic_id == topic_id)
@@ -123,6 +130,7 @@ pub(crate) async fn handle(
                 }),
             }
         }
+
         let endpoints = hints.endpoints().iter().cloned();
         let endpoints = endpoints.map(|it| NodeEndpoint {
             node_id: it.node_id,
@@ -130,6 +138,7 @@ pub(crate) async fn handle(
             port: it.port,
             rack: it.rack,
         });
+
         ShareAcknowledgeResponse {
             acquisition_lock_timeout_ms: milliseconds(lock_duration),
             responses,
@@ -153,6 +162,7 @@ pub(super) fn session_key(
     if !has_share_groups(&context.image) {
         return Err(ErrorCode::UnsupportedVersion);
     }
+
     let member_id =
         member_id.filter(|id| (1..=MEMBER_ID_LENGTH_MAX).contains(&id.encode_utf16().count()));
     let (group_id, member_id) = group_id.zip(member_id).ok_or(ErrorCode::InvalidRequest)?;
@@ -192,6 +202,7 @@ impl<'a> TopicChecks<'a> {
                 Err(ErrorCode::TopicAuthorizationFailed)
             }
         }))?;
+
         let exists = usize::try_from(index.0).is_ok_and(|index| index < count);
         if exists {
             Ok(())
@@ -230,6 +241,7 @@ pub(super) fn acknowledge(
             (_, Err(_)) => Err(ErrorCode::InvalidRequest),
             (Ok(()), Ok(acknowledgements)) => Ok(acknowledgements),
         };
+
         let pending = match checked {
             Err(error) => PendingAcknowledgement::Done(Err(error.into())),
             Ok(acknowledgements) if acknowledgements.is_empty() => {
@@ -243,13 +255,16 @@ pub(super) fn acknowledge(
                     .acknowledge(key, id, &acknowledgements)
             }
         };
+
         (id, pending)
     };
+
     let mut results: Vec<_> = batches.into_iter().map(apply).collect();
     // Kafka reports partitions without acknowledgements only beside others that have valid ones.
     results.retain(|(_, pending)| {
         has_applied || !matches!(pending, PendingAcknowledgement::Done(Ok(())))
     });
+
     results
 }
 

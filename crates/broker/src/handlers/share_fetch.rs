@@ -74,6 +74,7 @@ fn serve(
     {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
+
     let key = session_key(context, request.group_id.take(), request.member_id.take())?;
     let limits = limits(context, &request)?;
     let manager = &context.broker.share_partitions;
@@ -88,9 +89,11 @@ fn serve(
                 .map(|topic| topic.partitions.len()),
         )
         .sum();
+
     if count > REQUEST_PARTITIONS_MAX || (epoch == INITIAL_EPOCH && !batches.is_empty()) {
         return Err(ErrorCode::InvalidRequest);
     }
+
     // A client that has gone, or has sent another request, does not wait for records.
     let interrupted = context.connection.next_frame();
     let (session, lock_duration) = match enter_session(context, &key, &request) {
@@ -105,8 +108,10 @@ fn serve(
                     batches,
                     request.is_renew_ack,
                 ));
+
                 manager.close_session(&key);
             }
+
             // Clients ask again at once, so they wait here until that may succeed.
             let manager = manager.clone();
             let refused = async move {
@@ -117,8 +122,10 @@ fn serve(
                     () = manager.session_ended(), if error == SessionError::LimitReached => {}
                     () = sleep_until(limits.deadline) => {}
                 }
+
                 refusal(error.error_code())
             };
+
             return Ok(finish(
                 context,
                 ApiKey::ShareFetch,
@@ -127,22 +134,27 @@ fn serve(
         }
         Err(error) => return Err(error.error_code()),
     };
+
     if epoch == FINAL_EPOCH {
         manager.hand_over(&key);
     }
+
     let mut checks = TopicChecks::new(context);
     let acknowledged = acknowledge(context, &mut checks, &key, batches, request.is_renew_ack);
     let (mut session, mut partitions) =
         session.begin_fetch(context.access.as_ref().map(Access::rights));
+
     if epoch == FINAL_EPOCH {
         partitions = Vec::new();
         session.idle_count = 0;
     }
+
     let place = context
         .broker
         .fetch_sessions
         .waiting_room
         .enter(partitions.len() + session.idle_count);
+
     let (mut fetch, mut results) = start_fetch(
         context,
         &mut checks,
@@ -150,13 +162,16 @@ fn serve(
         limits,
         partitions,
     );
+
     if place.is_none() {
         fetch.forgo_waiting();
     }
+
     let is_short = place.is_none()
         || results
             .iter()
             .any(|(_, fetched)| matches!(fetched, Fetched::Failed(NO_ROOM)));
+
     // The client would ask again at once.
     let pause = is_short.then(|| {
         (
@@ -164,19 +179,23 @@ fn serve(
             limits.deadline.min(Instant::now() + NO_ROOM_DELAY),
         )
     });
+
     let unknown = results.iter().filter(|(_, fetched)| {
         matches!(
             fetched,
             Fetched::Failed(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition)
         )
     });
+
     if epoch == FINAL_EPOCH || unknown.count() > UNKNOWN_PARTITIONS_MAX {
         manager.close_session(&key);
     }
+
     if request.is_renew_ack {
         // As in Kafka, a renewal reports nothing but its acknowledgements.
         results.clear();
     }
+
     let pending = PendingResponse {
         broker: Arc::clone(context.broker),
         listener: context.listener(),
@@ -188,6 +207,7 @@ fn serve(
         is_incremental: epoch != INITIAL_EPOCH,
         lock_duration,
     };
+
     Ok(Outcome::Later(Box::pin(async move {
         let mut findings = fetch.run(interrupted).await;
         let pause = pause.filter(|_| {
@@ -196,12 +216,16 @@ fn serve(
                 .iter()
                 .any(|(_, it)| matches!(it, Fetched::Records(..)))
         });
+
         findings.fetched.extend(results);
+
         let response = pending.respond(findings, acknowledged).await;
         drop(place);
+
         if let Some((interrupted, until)) = pause {
             let _ = timeout_at(until, interrupted).await;
         }
+
         response
     })))
 }
@@ -218,16 +242,19 @@ fn limits(
         batch_size,
         ..
     } = *request;
+
     // A renewal must not wait for records, or its locks could expire before the response (KIP-1222).
     if request.is_renew_ack && [max_wait_ms, min_bytes, max_bytes, max_records] != [0; 4] {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let mode = match request.share_acquire_mode {
         BATCH_OPTIMIZED => AcquireMode::BatchOptimized,
         RECORD_LIMIT => AcquireMode::RecordLimit,
         // Kafka fails with an unexpected exception.
         _ => return Err(ErrorCode::UnknownServerError),
     };
+
     let bytes = |count: i32| usize::try_from(count).unwrap_or(0);
     let max_bytes = bytes(max_bytes.min(context.broker.static_config.fetch_max_bytes))
         .min(context.meter.fetch_max_bytes());
@@ -248,6 +275,7 @@ fn limits(
 /// Returns an entry for every partition of the request if any has acknowledgements, and otherwise none.
 fn take_acknowledgements(request: &mut ShareFetchRequest) -> BatchesByPartition {
     let mut batches = BatchesByPartition::new();
+
     if request
         .topics
         .iter()
@@ -256,6 +284,7 @@ fn take_acknowledgements(request: &mut ShareFetchRequest) -> BatchesByPartition 
     {
         return batches;
     }
+
     for topic in &mut request.topics {
         for partition in &mut topic.partitions {
             let id = (
@@ -267,6 +296,7 @@ fn take_acknowledgements(request: &mut ShareFetchRequest) -> BatchesByPartition 
             batches.entry(id).or_default().extend(sent);
         }
     }
+
     batches
 }
 
@@ -282,6 +312,7 @@ fn enter_session(
         INITIAL_EPOCH => manager.open_session(key, context.connection)?,
         _ => manager.continue_session(key, epoch)?,
     };
+
     let named = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             (
@@ -290,6 +321,7 @@ fn enter_session(
             )
         })
     });
+
     // A new session has nothing to forget.
     let forgotten = request
         .forgotten_topics_data
@@ -301,10 +333,12 @@ fn enter_session(
                 .iter()
                 .map(|index| (TopicId(topic.topic_id), PartitionIndex(*index)))
         });
+
     // A final request frees its session in any case, and its acknowledgements should count.
     if epoch != FINAL_EPOCH && (session.update(named, forgotten) || epoch == INITIAL_EPOCH) {
         manager.weigh_session(key)?;
     }
+
     Ok((session, lock_duration))
 }
 
@@ -320,6 +354,7 @@ fn start_fetch(
     if !wants_records {
         session.idle_count = 0;
     }
+
     let mut failed = Vec::new();
     partitions.retain(|(id, _)| {
         // Checked each time: any connection may continue any session, and the ACLs may have changed.
@@ -328,6 +363,7 @@ fn start_fetch(
             .map_err(|error| failed.push((*id, Fetched::Failed(error))))
             .is_ok()
     });
+
     let find_log = |(topic_id, index)| context.partition_by_id(topic_id, index);
     let found =
         context
@@ -341,6 +377,7 @@ fn start_fetch(
             Err(error) => failed.push((id, Fetched::Failed(error))),
         }
     }
+
     (
         ShareFetch::new(session, limits, context.meter.clone(), shares),
         failed,
@@ -376,6 +413,7 @@ impl PendingResponse {
             }
             results
         });
+
         if let Some(results) = self
             .session
             .timeout(self.lock_duration / 4, &mut results)
@@ -383,6 +421,7 @@ impl PendingResponse {
         {
             return results;
         }
+
         for (id, fetched) in fetched {
             if let Fetched::Records(acquired, _) = fetched {
                 self.broker
@@ -391,6 +430,7 @@ impl PendingResponse {
                 *fetched = Fetched::Nothing;
             }
         }
+
         results.await
     }
 
@@ -405,11 +445,13 @@ impl PendingResponse {
             quota_delay,
         } = findings;
         let refusals = self.confirm(&mut fetched, acknowledged).await;
+
         self.session.end(&quiet, |session| {
             fetched.retain(|(id, fetched)| {
                 session.end_fetch(*id, fetched.outcome()) || !self.is_incremental
             });
         });
+
         let mut partitions: BTreeMap<_, PartitionResponse> = fetched
             .into_iter()
             .map(|(id, fetched)| (id, fetched.into()))
@@ -420,17 +462,20 @@ impl PendingResponse {
                 .or_insert_with(|| Fetched::Nothing.into())
                 .refusal = refusal;
         }
+
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
         for (id, partition) in &mut partitions {
             let errors @ [fetch_error, _] = partition.errors();
             partition.current_leader = current_leader(&mut hints, &image, *id, fetch_error);
+
             for error in errors {
                 self.broker
                     .request_errors
                     .count(ApiKey::ShareFetch, error.code());
             }
         }
+
         let acquisition_lock_timeout_ms = milliseconds(self.lock_duration);
         let result = ShareFetchResult {
             acquisition_lock_timeout_ms,
@@ -438,6 +483,7 @@ impl PendingResponse {
             endpoints: hints.endpoints(),
         };
         self.meter.count_fetched(|| result.bytes_without_records());
+
         let delay = quota_delay.max(self.meter.delay_for_time());
         let writer = response_writer(ApiKey::ShareFetch, self.version, self.correlation_id);
         result

@@ -25,6 +25,7 @@ impl Api for ShareGroupDescribeRequest {
             .extract_if(.., |id| !access.group(Operation::Describe, id))
             .collect();
         let access = access.clone();
+
         Authorization::partial(move |response: &mut ShareGroupDescribeResponse| {
             response
                 .groups
@@ -89,6 +90,7 @@ pub(crate) async fn handle(
             ..Default::default()
         });
     }
+
     let coordinator = context.broker.coordinators.groups.clone();
     Answer::Later(Box::pin(async move {
         let mut groups = coordinator.share_group_describe(request.group_ids).await;
@@ -98,6 +100,7 @@ pub(crate) async fn handle(
         {
             group.authorized_operations = GROUP_OPERATIONS;
         }
+
         ShareGroupDescribeResponse {
             groups,
             ..Default::default()

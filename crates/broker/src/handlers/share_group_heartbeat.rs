@@ -16,6 +16,7 @@ impl Api for ShareGroupHeartbeatRequest {
         if !access.group(Operation::Read, &self.group_id) {
             return Authorization::Denied(refusal(ErrorCode::GroupAuthorizationFailed));
         }
+
         let sees_all = self
             .subscribed_topic_names
             .iter()
@@ -40,6 +41,7 @@ pub(crate) async fn handle(
     if !has_share_groups(&context.image) {
         return Answer::Now(refusal(ErrorCode::UnsupportedVersion));
     }
+
     let broker = Arc::clone(context.broker);
     let info = context.group_request_info();
     Answer::Later(Box::pin(async move {

@@ -25,6 +25,7 @@ pub(super) fn authorize<Q: StateRequest>(
             code,
             message: message(code).unwrap_or_default().into(),
         };
+
         let (_, topics) = request.take_parts();
         let results = topics.into_iter().map(|(topic_id, partitions)| {
             (
@@ -35,6 +36,7 @@ pub(super) fn authorize<Q: StateRequest>(
                     .collect(),
             )
         });
+
         Q::response(results.collect())
     })
 }
@@ -67,6 +69,7 @@ pub(super) fn handle<O: StateOperation>(
         );
         return Answer::Now(O::Request::response(Vec::new()));
     }
+
     let group_id = Arc::<str>::from(group_id);
     let coordinator = context.broker.share_state.local();
     let mut partitions = Vec::new();
@@ -78,6 +81,7 @@ pub(super) fn handle<O: StateOperation>(
             started.push(coordinator.call(key, O::from_data(data)));
         }
     }
+
     Answer::Later(Box::pin(async move {
         let outputs = join_all(started).await;
         let mut by_topic = BTreeMap::<_, BTreeMap<_, _>>::new();
@@ -87,6 +91,7 @@ pub(super) fn handle<O: StateOperation>(
                 results.insert(index, output.map(O::output_to_result));
             }
         }
+
         let results = by_topic
             .into_iter()
             .map(|(topic_id, partitions)| (topic_id, partitions.into_iter().collect()));

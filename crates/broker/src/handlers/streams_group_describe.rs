@@ -28,6 +28,7 @@ impl Api for StreamsGroupDescribeRequest {
             .extract_if(.., |id| !access.group(Operation::Describe, id))
             .collect();
         let access = access.clone();
+
         Authorization::partial(move |response: &mut StreamsGroupDescribeResponse| {
             response
                 .groups
@@ -62,11 +63,13 @@ fn restrict(group: &mut DescribedGroup, access: &Access) {
             .repartition_source_topics
             .iter()
             .chain(&it.state_changelog_topics);
+
         it.source_topics
             .iter()
             .chain(&it.repartition_sink_topics)
             .chain(internal.map(|topic| &topic.name))
     });
+
     let sees_all = topics
         .collect::<BTreeSet<_>>()
         .into_iter()
@@ -102,6 +105,7 @@ pub(crate) async fn handle(
             ..Default::default()
         });
     }
+
     let coordinator = context.broker.coordinators.groups.clone();
     Answer::Later(Box::pin(async move {
         let mut groups = coordinator
@@ -113,6 +117,7 @@ pub(crate) async fn handle(
         {
             group.authorized_operations = GROUP_OPERATIONS;
         }
+
         StreamsGroupDescribeResponse {
             groups,
             ..Default::default()

@@ -28,10 +28,12 @@ impl Api for StreamsGroupHeartbeatRequest {
         if !access.group(Operation::Read, &self.group_id) {
             return Authorization::Denied(refusal(ErrorCode::GroupAuthorizationFailed));
         }
+
         let topics = topics_of(self);
         if let Some(response) = refusal_of_names(&topics) {
             return Authorization::Denied(response);
         }
+
         let sees_all = topics
             .iter()
             .all(|name| access.topic(Operation::Describe, name));
@@ -57,11 +59,13 @@ fn topics_of(request: &StreamsGroupHeartbeatRequest) -> Vec<TopicName> {
                 .repartition_source_topics
                 .iter()
                 .chain(&it.state_changelog_topics);
+
             it.source_topics
                 .iter()
                 .chain(&it.repartition_sink_topics)
                 .chain(internal.map(|topic| &topic.name))
         });
+
     let mut seen = BTreeSet::new();
     names
         .filter(|name| seen.insert(*name))
@@ -79,6 +83,7 @@ fn refusal_of_names(topics: &[TopicName]) -> Option<StreamsGroupHeartbeatRespons
             .collect();
         (!names.is_empty()).then(|| names.join(","))
     };
+
     let message = match list(TopicName::is_internal) {
         Some(names) => format!(
             "Use of Kafka internal topics {names} in a Kafka Streams topology is prohibited."
@@ -88,6 +93,7 @@ fn refusal_of_names(topics: &[TopicName]) -> Option<StreamsGroupHeartbeatRespons
             list(|name| name.validate().is_err())?
         ),
     };
+
     Some(StreamsGroupHeartbeatResponse {
         error_message: Some(message),
         ..refusal(ErrorCode::StreamsInvalidTopology)
@@ -106,11 +112,13 @@ pub(crate) async fn handle(
     if let Some(response) = refusal_of_names(&topics_of(&request)) {
         return Answer::Now(response);
     }
+
     let result = context
         .broker
         .coordinators
         .groups
         .streams_group_heartbeat(context.group_request_info(), request);
+
     let creation = Arc::clone(&context.broker.topic_creation);
     let client = context.client();
     let access = context.access.clone();
@@ -122,6 +130,7 @@ pub(crate) async fn handle(
         if missing_topics.is_empty() {
             return response;
         }
+
         let obstacle = access
             .and_then(|access| denial(&access, &missing_topics))
             .or_else(|| {
@@ -134,14 +143,17 @@ pub(crate) async fn handle(
                     2 * interval,
                 ))
             });
+
         let status = response
             .status
             .iter_mut()
             .flatten()
             .find(|status| status.status_code == MISSING_INTERNAL_TOPICS);
+
         if let (Some(status), Some(obstacle)) = (status, obstacle) {
             status.status_detail = format!("{}; {obstacle}", status.status_detail);
         }
+
         response
     }))
 }
@@ -149,10 +161,12 @@ pub(crate) async fn handle(
 /// Names the topics that the client may not create. As in Kafka, none is created if there are any.
 fn denial(access: &Access, topics: &[CreatableTopic]) -> Option<String> {
     let names = topics.iter().map(|topic| topic.name.as_str());
+
     if access.permits_on_cluster(Operation::Create) {
         names.for_each(|name| access.record(true, Operation::Create, ResourceType::Topic, name));
         return None;
     }
+
     let denied: Vec<&str> = names
         .filter(|name| !access.topic(Operation::Create, name))
         .collect();
@@ -166,6 +180,7 @@ fn describe_failures(failures: &[(String, String)]) -> Option<String> {
         .take(NAMED_FAILURES_MAX)
         .map(|(topic, reason)| format!("{topic} ({reason})"));
     let named = named.collect::<Vec<_>>().join(", ");
+
     match failures.len() {
         0 => None,
         1..=NAMED_FAILURES_MAX => Some(format!("Creation failed: {named}.")),

@@ -27,6 +27,7 @@ impl Api for TxnOffsetCommitRequest {
         } else {
             None
         };
+
         let is_denied = |topic: &mut TxnOffsetCommitRequestTopic| {
             error.is_some() || !access.topic_or_id(Operation::Read, &topic.name, topic.topic_id)
         };
@@ -35,12 +36,14 @@ impl Api for TxnOffsetCommitRequest {
         let refused = denied
             .into_iter()
             .map(move |topic| refuse_topic(topic, |_| denial));
+
         if error.is_some() || self.topics.is_empty() {
             return Authorization::Denied(TxnOffsetCommitResponse {
                 topics: refused.collect(),
                 ..Default::default()
             });
         }
+
         Authorization::partial(move |response: &mut TxnOffsetCommitResponse| {
             response.topics.extend(refused)
         })
@@ -78,11 +81,13 @@ pub(crate) async fn handle(
             return Answer::Now(response);
         }
     };
+
     let committing = context
         .broker
         .coordinators
         .groups
         .txn_offset_commit(version, request, check);
+
     Answer::Later(Box::pin(async move {
         let mut response = committing.await;
         for partition in response
@@ -96,6 +101,7 @@ pub(crate) async fn handle(
                 partition.error_code = ErrorCode::CoordinatorNotAvailable.code();
             }
         }
+
         response.topics.extend(unknown);
         response
     }))
@@ -108,6 +114,7 @@ async fn verify_transaction(
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
+
     let broker = context.broker;
     let index = PartitionIndex(broker.coordinators.groups.partition_for(&request.group_id));
     let topic = broker.replicas.topic(CONSUMER_OFFSETS);
@@ -115,6 +122,7 @@ async fn verify_transaction(
         .as_ref()
         .and_then(|topic| topic.partition(index))
         .ok_or(ErrorCode::NotCoordinator)?;
+
     let client = match context.header.api_version {
         WRITES_ONLY_FROM.. => ClientKind::WritesOnly,
         ABORTABLE_FROM.. => ClientKind::AddsPartitions,
@@ -124,6 +132,7 @@ async fn verify_transaction(
         id: request.producer_id,
         epoch: request.producer_epoch,
     };
+
     // The header of the batch that the group coordinator will write.
     let batch = BatchBuilder::default()
         .producer(producer.id, producer.epoch, -1)
@@ -133,6 +142,7 @@ async fn verify_transaction(
     let Some(check) = broker.verifications.begin(partition, &header, client).await else {
         return Ok(TransactionCheck::IsOpen);
     };
+
     if check == TransactionCheck::Nothing {
         // No coordinator vouches for the producer. Kafka can neither build nor compact a batch without a valid one.
         return if producer.id < 0 || producer.epoch < 0 {
@@ -141,6 +151,7 @@ async fn verify_transaction(
             Ok(check)
         };
     }
+
     let errors = broker
         .verifications
         .ask(&request.transactional_id, producer, &[partition], client)
@@ -169,6 +180,7 @@ fn refuse(
             } else {
                 context.image.topic(&topic.name)
             };
+
             refuse_topic(topic, |index| {
                 match known.and_then(|known| known.partition(index)) {
                     Some(_) => error,
@@ -176,6 +188,7 @@ fn refuse(
                 }
             })
         });
+
     TxnOffsetCommitResponse {
         topics: topics.collect(),
         ..TxnOffsetCommitResponse::default()
@@ -193,6 +206,7 @@ fn refuse_topic(
             partition_index: partition.partition_index,
             error_code: error_of(PartitionIndex(partition.partition_index)).code(),
         });
+
     TxnOffsetCommitResponseTopic {
         partitions: partitions.collect(),
         name: topic.name,

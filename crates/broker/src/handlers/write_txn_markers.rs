@@ -22,6 +22,7 @@ impl Api for WriteTxnMarkersRequest {
         if access.permits_on_cluster(Operation::Alter) || access.cluster(Operation::ClusterAction) {
             return Authorization::Allowed;
         }
+
         let refuse = |partition_index| WritableTxnMarkerPartitionResult {
             partition_index,
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
@@ -40,6 +41,7 @@ impl Api for WriteTxnMarkersRequest {
                         })
                         .collect(),
                 });
+
         Authorization::Denied(WriteTxnMarkersResponse {
             markers: markers.collect(),
         })
@@ -60,12 +62,14 @@ pub(crate) async fn handle(
             .retain(|topic| !topic.partition_indexes.is_empty())
     });
     markers.retain(|marker| !marker.topics.is_empty());
+
     Answer::Later(Box::pin(async move {
         let epochs: Vec<_> = markers
             .iter()
             .map(|marker| (marker.producer_epoch, marker.coordinator_epoch))
             .collect();
         let results = transaction_markers::write_here(&writer, markers).await;
+
         // The refusal of an outdated marker must not make the coordinator give up the current one.
         let mut results: Vec<_> = epochs.into_iter().zip(results).collect();
         results.sort_by_key(|(epochs, _)| *epochs);
@@ -98,6 +102,7 @@ fn merge(results: impl Iterator<Item = WritableTxnMarkerResult>) -> Vec<Writable
             );
         }
     }
+
     let results = by_producer.into_iter().map(|(producer_id, topics)| {
         let topics = topics
             .into_iter()
@@ -105,10 +110,12 @@ fn merge(results: impl Iterator<Item = WritableTxnMarkerResult>) -> Vec<Writable
                 name,
                 partitions: partitions.into_values().collect(),
             });
+
         WritableTxnMarkerResult {
             producer_id,
             topics: topics.collect(),
         }
     });
+
     results.collect()
 }

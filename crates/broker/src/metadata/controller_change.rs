@@ -56,12 +56,14 @@ pub(crate) fn if_authorized<Q: Forwarded>(
         let (Some(authorizer), Requester::Client { client, .. }) = (authorizer, requester) else {
             return request.decide(controller, requester, now);
         };
+
         let access = Access::at_controller(
             authorizer,
             Arc::new(controller.image().clone()),
             client,
             Q::KEY,
         );
+
         let mut allowed = request.clone();
         match allowed.authorize(&access, Q::MAX_VERSION) {
             Authorization::Allowed => allowed.decide(controller, requester, now),
@@ -96,11 +98,13 @@ impl Forwarder {
             let response = self.after_change(request.clone(), client.clone()).await?;
             let mut codes = Vec::new();
             response.visit_errors(&mut |code| codes.push(code));
+
             let has = |code: ErrorCode| codes.contains(&code.code());
             if !has(ErrorCode::UnsupportedVersion) || has(ErrorCode::None) || Instant::now() >= end
             {
                 return Ok(response);
             }
+
             sleep(REGISTRATIONS_PAUSE).await;
         }
     }
@@ -133,11 +137,13 @@ impl Forwarder {
                 }
             }
         };
+
         if timeout_at(deadline, visible).await.is_err() {
             tracing::warn!(
                 "a metadata change did not reach this broker within the timeout of its request"
             );
         }
+
         Ok(response)
     }
 }
@@ -167,5 +173,6 @@ pub(crate) fn error_fields(error: &QuorumError) -> (i16, Option<String>) {
         }
         _ => Some(error.to_string()),
     };
+
     (error.error_code().code(), message)
 }

@@ -64,12 +64,14 @@ pub(crate) fn creatable(name: &str, config: &ServerConfig) -> Option<CreatableTo
         ),
         _ => return None,
     };
+
     let configs = configs
         .into_iter()
         .map(|(name, value)| CreatableTopicConfig {
             name: name.to_owned(),
             value: Some(value),
         });
+
     Some(CreatableTopic {
         name: name.to_owned(),
         num_partitions,

@@ -136,6 +136,7 @@ impl MetadataFetcher {
         let mut active_in = fetcher.active_in.clone();
         let mut tasks = JoinSet::new();
         let mut followed = BTreeMap::<Address, AbortHandle>::new();
+
         let empty = Arc::new(EmptyControllers::default());
         let started = Instant::now();
         let mut has_been_up_to_date = false;
@@ -143,6 +144,7 @@ impl MetadataFetcher {
             let is_active = active_in.borrow_and_update().is_some();
             let is_up_to_date = is_active || fetcher.newest.controller.has_caught_up();
             has_been_up_to_date |= is_up_to_date;
+
             let doubts_voters =
                 !has_been_up_to_date && started.elapsed() >= UNTIL_CONFIGURED_ADDRESSES;
             let wanted = if is_up_to_date {
@@ -153,13 +155,16 @@ impl MetadataFetcher {
             followed
                 .extract_if(.., |address, _| !wanted.contains(address))
                 .for_each(|(_, task)| task.abort());
+
             for address in wanted {
                 followed.entry(address.clone()).or_insert_with(|| {
                     tasks.spawn(Arc::clone(&fetcher).follow(address, Arc::clone(&empty)))
                 });
             }
+
             while tasks.try_join_next().is_some() {}
             fetcher.newest.release(is_up_to_date);
+
             tokio::select! {
                 changed = active_in.changed() => if changed.is_err() {
                     return;
@@ -175,6 +180,7 @@ impl MetadataFetcher {
         if let Some(leader) = self.newest.controller.live_leader() {
             return BTreeSet::from([leader]);
         }
+
         let voters = self.newest.controller.voters();
         // A voter that has founded its quorum alone has no address at first.
         let lacks_address = voters.is_empty()
@@ -187,17 +193,21 @@ impl MetadataFetcher {
             .iter()
             .filter(|_| doubts_voters || lacks_address);
         let mut addresses: BTreeSet<Address> = configured.cloned().collect();
+
         for (id, Endpoints(endpoints)) in voters {
             let Some(endpoint) = endpoints.into_iter().next() else {
                 continue;
             };
+
             let address = (endpoint.host, endpoint.port);
+
             if id == self.config.node_id.0 {
                 addresses.remove(&address);
             } else {
                 addresses.insert(address);
             }
         }
+
         addresses
     }
 
@@ -220,12 +230,14 @@ impl MetadataFetcher {
                         reason,
                         "cannot get the users and ACLs from another controller"
                     );
+
                     last_refusal = Some(reason);
                 }
                 Err(FetchError::Refused(reason) | FetchError::Unavailable(reason)) => {
                     tracing::debug!(reason, "another controller sends no metadata");
                 }
             }
+
             sleep(if self.newest.is_loaded() {
                 INTERVAL
             } else {
@@ -241,12 +253,14 @@ impl MetadataFetcher {
         let own_id = self.config.node_id.0;
         let mut empty = empty.lock();
         empty.insert(address.clone());
+
         let empty_voters = voters.iter().filter(|(id, Endpoints(endpoints))| {
             *id == own_id
                 || endpoints
                     .iter()
                     .any(|it| empty.contains(&(it.host.clone(), it.port)))
         });
+
         if voters.iter().any(|(id, _)| *id == own_id) && empty_voters.count() > voters.len() / 2 {
             self.newest.is_new_cluster.store(true, Ordering::Relaxed);
         }
@@ -263,6 +277,7 @@ impl MetadataFetcher {
             None => {
                 let client_id = format!("controller-{}", self.config.node_id);
                 let runtime = &self.environment.control_runtime;
+
                 // A voter that two names lead to must not count twice among the empty ones.
                 let voter = self.newest.controller.voters().into_iter().find(
                     |(_, Endpoints(endpoints))| {
@@ -271,6 +286,7 @@ impl MetadataFetcher {
                             .any(|endpoint| endpoint.host == *host && endpoint.port == *port)
                     },
                 );
+
                 let destination =
                     voter.map_or(Destination::Controller, |(id, _)| Destination::Replica(id));
                 self.dialer
@@ -278,17 +294,21 @@ impl MetadataFetcher {
                     .await?
             }
         };
+
         if client.is_kafkas_controller() {
             *connection = Some(client).filter(|client| !self.dialer.on_refusal(host, client));
             return Err(FetchError::Unavailable("it runs Apache Kafka".to_owned()));
         }
+
         let (known, point) = self.newest.image_with_point();
         let own = known.founding_state();
         let told = FoundingState::from_field(client.versions().founding.as_deref());
+
         // A controller that had no metadata when the connection opened may have any founding by now.
         if own.conflicts_with(told) || (own.has_metadata() && told == FoundingState::Empty) {
             return Err(FetchError::Unavailable(format!("it has {told}")));
         }
+
         let request = FollowMetadataRequest {
             cluster_id: self.cluster_id.clone(),
             broker_id: -1,
@@ -298,6 +318,7 @@ impl MetadataFetcher {
             decided_at_ms: point.decided_at_ms,
             max_wait_ms: 0,
         };
+
         let answer = client.request(&request, Instant::now() + ANSWER_MAX).await;
         // Controllers of earlier releases answer only while they are active.
         if matches!(answer, Ok(_) | Err(CallError::Redirected(_))) {
@@ -307,6 +328,7 @@ impl MetadataFetcher {
             *connection =
                 Some(client).filter(|client| is_served || !self.dialer.on_refusal(host, client));
         }
+
         self.take(
             known,
             answer.map_err(|error| FetchError::Unavailable(error.to_string()))?,
@@ -332,11 +354,14 @@ impl MetadataFetcher {
                 ));
             }
         }
+
         if answer.snapshot.is_none() && answer.entries.is_empty() {
             return Ok(());
         }
+
         let epoch = answer.entry_epoch;
         let decided_at_ms = answer.decided_at_ms;
+
         let replayed = self
             .environment
             .offload
@@ -351,6 +376,7 @@ impl MetadataFetcher {
             };
             self.newest.offer(image, point);
         }
+
         Ok(())
     }
 }

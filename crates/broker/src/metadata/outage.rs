@@ -85,6 +85,7 @@ impl OutageWatch {
         let mut next_search = Instant::now();
         loop {
             sleep(INTERVAL).await;
+
             let lacks_voters = || self.controller.voters().len() < self.configured().len();
             if Instant::now() >= next_search && self.controller.is_active() && lacks_voters() {
                 next_search = Instant::now() + REPORT_AGAIN;
@@ -92,6 +93,7 @@ impl OutageWatch {
                     tracing::error!("{rivals} {KEEP_ONE}");
                 }
             }
+
             let Some(Outage {
                 cause,
                 advice,
@@ -104,11 +106,13 @@ impl OutageWatch {
                 last_seen = Instant::now();
                 continue;
             };
+
             if is_outvoted {
                 return format!(
                     "{cause} This node has stopped, and its data is unchanged. {advice}"
                 );
             }
+
             if last_seen.elapsed() >= UNTIL_REPORT
                 && reported.is_none_or(|at| at.elapsed() >= REPORT_AGAIN)
             {
@@ -132,6 +136,7 @@ impl OutageWatch {
                 ..Default::default()
             };
         };
+
         DescribeQuorumOutageResponse {
             cause: Some(cause),
             advice: format!("{WHAT_WORKS} {advice}"),
@@ -146,11 +151,13 @@ impl OutageWatch {
         if !has_outage() {
             return None;
         }
+
         let visits = self
             .voters()
             .into_iter()
             .map(|(id, address)| self.visit(id, address));
         let voters: Vec<_> = join_all(visits).await.into_iter().collect::<Option<_>>()?;
+
         diagnose(
             self.controller.founding(),
             self.config.roles.controller,
@@ -173,6 +180,7 @@ impl OutageWatch {
                     .unwrap_or_default(),
             )
         });
+
         Some(logged.collect::<Vec<_>>())
             .filter(|voters| !voters.is_empty())
             .unwrap_or_else(|| self.configured())
@@ -185,6 +193,7 @@ impl OutageWatch {
             .iter()
             .cloned()
             .chain(self.config.founders());
+
         let listed: Vec<_> = listed
             .map(|(id, host, port)| (Some(id), (host, port)))
             .collect();
@@ -193,6 +202,7 @@ impl OutageWatch {
             .controller_addresses
             .iter()
             .map(|address| (None, address.clone()));
+
         if listed.is_empty() {
             addresses.collect()
         } else {
@@ -206,7 +216,9 @@ impl OutageWatch {
         let own @ FoundingState::Named(founding) = self.controller.founding() else {
             return None;
         };
+
         founding.rebuild()?;
+
         let visits = self
             .configured()
             .into_iter()
@@ -221,6 +233,7 @@ impl OutageWatch {
                 }
                 _ => None,
             });
+
         let rivals = rivals.collect::<Vec<_>>().join(" ");
         (!rivals.is_empty())
             .then(|| format!("This cluster has a second quorum. This node has {own}. {rivals}"))
@@ -232,9 +245,11 @@ impl OutageWatch {
             || format!("The controller at {host}:{port}"),
             |id| format!("Controller {id}"),
         );
+
         if id == Some(self.config.node_id.0) && self.config.roles.controller {
             return Some((name, Presence::Running(self.controller.founding())));
         }
+
         let destination = id.map_or(Destination::Controller, Destination::Replica);
         let client_id = format!("node-{}", self.config.node_id);
         let presence = match timeout(
@@ -251,6 +266,7 @@ impl OutageWatch {
             Ok(Err(error)) => Presence::Missing(error.to_string()),
             Err(_) => Presence::Missing(format!("{host}:{port} does not answer")),
         };
+
         Some((name, presence))
     }
 }
@@ -263,6 +279,7 @@ fn diagnose(
 ) -> Option<Outage> {
     let mut findings = Vec::new();
     let mut running = 0;
+
     let mut missing = 0;
     let mut foreign = Vec::new();
     let mut exists = own.has_metadata();
@@ -293,6 +310,7 @@ fn diagnose(
             Presence::Running(_) => (running, exists) = (running + 1, true),
         }
     }
+
     let majority = voters.len() / 2 + 1;
     let is_outvoted = foreign.len() >= majority;
     let (summary, advice) = if foreign.iter().any(|other| other.replaces(own)) {
@@ -319,6 +337,7 @@ fn diagnose(
         } else {
             "Waiting does not help. Put the former disks back, or run `dohle recover inspect`."
         };
+
         (
             format!(
                 "The metadata quorum has no majority: it has {running} of {} voters, and needs {majority}.",
@@ -327,6 +346,7 @@ fn diagnose(
             advice,
         )
     };
+
     findings.insert(0, summary);
     (exists && !voters.is_empty()).then(|| Outage {
         cause: findings.join(" "),
@@ -343,6 +363,7 @@ fn diagnose_without_metadata(voters: &[(String, Presence)]) -> Option<Outage> {
             findings.push(format!("{name} is missing ({reason})."));
         }
     }
+
     let is_any_missing = findings.len() > 1;
     let first_step = if is_any_missing {
         "Start the missing controllers if one of them has the metadata, as after a rebuild. Otherwise, stop all nodes"
@@ -352,6 +373,7 @@ fn diagnose_without_metadata(voters: &[(String, Presence)]) -> Option<Outage> {
     let advice = format!(
         "{first_step}, and run `dohle recover inspect` for each. It also finds metadata that `dohle recover join` has set aside."
     );
+
     (!voters.is_empty()).then(|| Outage {
         cause: findings.join(" "),
         advice,
@@ -407,6 +429,7 @@ mod tests {
              Controller 3 has no metadata, and so no vote."
         );
         assert!(one_lost.advice.starts_with("Wait if"));
+
         let two_lost = outage(
             OWN,
             true,
@@ -417,6 +440,7 @@ mod tests {
             ],
         )
         .unwrap();
+
         assert!(two_lost.advice.starts_with("Waiting does not help") && !two_lost.is_outvoted);
         assert_eq!(
             outage(
@@ -436,6 +460,7 @@ mod tests {
             FoundingState::Untold,
         ]
         .map(Some);
+
         assert!(
             outage(FoundingState::Empty, true, voters)
                 .unwrap()
@@ -455,6 +480,7 @@ mod tests {
             "No controller that runs has the metadata of this cluster."
         );
         assert!(all_joined.advice.starts_with("Waiting does not help"));
+
         let missing = Presence::Missing("refused".to_owned());
         let one_missing =
             diagnose_without_metadata(&[voter(1, empty()), voter(2, missing)]).unwrap();

@@ -47,11 +47,13 @@ impl SnapshotBudget {
         .await
         .ok()?
         .ok()?;
+
         let (reservation, dropped) = oneshot::channel();
         tokio::spawn(async move {
             let _ = timeout(RESERVED_MAX, dropped).await;
             drop(permit);
         });
+
         Some(reservation)
     }
 }
@@ -75,8 +77,10 @@ mod tests {
             };
             let turn = began.elapsed().as_secs();
             sleep(transfer).await;
+
             turn
         };
+
         let mut turns = join_all((0..brokers).map(broker)).await;
         turns.sort_unstable();
         turns

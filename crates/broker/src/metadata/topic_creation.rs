@@ -54,6 +54,7 @@ impl Backoffs {
         let mut known = self.0.lock();
         let now = Instant::now();
         known.retain(|_, (end, _)| *end > now);
+
         let room = IN_FLIGHT_MAX.saturating_sub(known.len());
         known.extend(
             failures
@@ -88,9 +89,11 @@ impl LoggedFailures {
         if !is_known && known.len() >= IN_FLIGHT_MAX {
             known.clear();
         }
+
         if !is_known {
             known.insert(topic.into(), reason.to_owned());
         }
+
         !is_known
     }
 
@@ -174,6 +177,7 @@ impl TopicCreation {
                 ..CreatableTopic::default()
             }),
         };
+
         self.create(
             self.unmirrored(names)
                 .into_iter()
@@ -191,6 +195,7 @@ impl TopicCreation {
         if names.iter().all(|name| name.is_internal()) {
             return names;
         }
+
         let image = self.controller.image();
         let mut configs = self.mirror_configs.lock();
         for mirror in image
@@ -201,6 +206,7 @@ impl TopicCreation {
             let Some(config) = configs.get(&image, &mirror.name) else {
                 continue;
             };
+
             let is_awaited = |name: &str| {
                 config.includes_topic(name) && !image.mirrors().has_moved(&mirror.name, name)
             };
@@ -210,6 +216,7 @@ impl TopicCreation {
                 }
             }
         }
+
         names
     }
 
@@ -229,9 +236,11 @@ impl TopicCreation {
                 None => due.push(topic),
             }
         }
+
         for topics in split_into_requests(due) {
             self.create(topics, Some(client.clone()), Some(backoff));
         }
+
         failed
     }
 
@@ -245,6 +254,7 @@ impl TopicCreation {
         if topics.is_empty() {
             return;
         }
+
         let controller = self.controller.clone();
         let decide = if_authorized(self.authorizer.clone());
         let in_flight = self.in_flight.clone();
@@ -267,6 +277,7 @@ impl TopicCreation {
                     .map(|decided| decided.response),
                 None => controller.ask(request).await,
             };
+
             let failed: Vec<_> = match answer {
                 Ok(response) => {
                     response
@@ -283,9 +294,11 @@ impl TopicCreation {
                         .collect()
                 }
             };
+
             if let Some(backoff) = backoff {
                 backoffs.begin(failed, backoff);
             }
+
             in_flight.end(&names);
         });
     }
@@ -305,8 +318,10 @@ fn split_into_requests(topics: Vec<CreatableTopic>) -> Vec<Vec<CreatableTopic>> 
                 room = RECORDS_PER_REQUEST_MAX;
             }
         }
+
         room = room.saturating_sub(record_count);
     }
+
     requests
 }
 
@@ -316,6 +331,7 @@ fn failure(result: CreatableTopicResult) -> Option<(TopicName, String)> {
     if matches!(error, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
         return None;
     }
+
     let message = result.error_message.filter(|message| !message.is_empty());
     Some((
         result.name.into(),
@@ -331,6 +347,7 @@ fn log_result(result: &CreatableTopicResult, failures: &LoggedFailures) {
         Some(ErrorCode::PolicyViolation) => failures.is_excess_due(Instant::now()),
         _ => failures.is_new(topic, message),
     };
+
     match ErrorCode::from_code(result.error_code) {
         Some(ErrorCode::None) => {
             failures.forget(topic);
@@ -368,7 +385,9 @@ mod tests {
         let in_flight = InFlightTopics::default();
         assert_eq!(in_flight.begin(topics(0..3)), topics(0..3));
         assert_eq!(in_flight.begin(topics(1..5)), topics(3..5));
+
         in_flight.end(&["t1".into(), "t4".into()]);
+
         let again: Vec<_> = in_flight
             .begin(topics(0..5))
             .into_iter()
@@ -397,6 +416,7 @@ mod tests {
             .map(|why| failures.is_new("t", why));
         assert_eq!(logged, [true, false, true, true]);
         assert!(failures.is_new("u", "few brokers"));
+
         failures.forget("t");
         assert!(failures.is_new("t", "few brokers"));
     }
@@ -421,6 +441,7 @@ mod tests {
             in_flight.begin(topics(IN_FLIGHT_MAX..IN_FLIGHT_MAX + 1)),
             []
         );
+
         in_flight.end(&["t7".into()]);
         assert_eq!(
             in_flight

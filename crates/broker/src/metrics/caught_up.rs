@@ -51,11 +51,13 @@ pub(super) fn lagging_replicas(
             && min_while_full(topic, *index)
                 .is_none_or(|min| (2..=min).contains(&partition.isr.len()))
     });
+
     let (topic, index, _) = lagging.next()?;
     let first = TopicPartition {
         topic: topic.name.clone(),
         partition: index,
     };
+
     Some(match lagging.count() {
         0 => HealthError::ReplicaOutOfSync(first),
         more => HealthError::ReplicasOutOfSync(first, more),
@@ -100,6 +102,7 @@ mod tests {
                     })
                 }),
         );
+
         let image = Image::from_records(0, &records).unwrap();
         lagging_replicas(&image, BrokerId(2), |_, _| min).map(|error| error.to_string())
     }

@@ -63,6 +63,7 @@ impl NodeMonitor {
                 .iter()
                 .for_each(ServerMonitor::measure_requests);
         }
+
         let recent = Arc::new(Mutex::new(Recent::new(Instant::now(), sources.counters())));
         Self {
             sources,
@@ -86,6 +87,7 @@ impl NodeMonitor {
         {
             return Err(HealthError::NoActiveController);
         }
+
         Ok(())
     }
 
@@ -99,6 +101,7 @@ impl NodeMonitor {
         if self.has_caught_up.load(Ordering::Relaxed) {
             return Ok(());
         }
+
         self.check_ready()?;
         let controller = &self.sources.controller;
         if controller.replica_status().is_some()
@@ -107,6 +110,7 @@ impl NodeMonitor {
         {
             return Err(HealthError::ControllerBehind);
         }
+
         // With a new disk, it holds a vote that nobody can cast until it has taken the place of its former self.
         if self.sources.joins_voters
             && controller
@@ -115,6 +119,7 @@ impl NodeMonitor {
         {
             return Err(HealthError::NotVoter);
         }
+
         if let Some(broker) = self.sources.broker.as_ref().and_then(Weak::upgrade) {
             let image = broker.image.load();
             if caught_up::lagging_replicas(&image, broker.node_id, |_, _| None).is_some() {
@@ -125,6 +130,7 @@ impl NodeMonitor {
                         .topic_by_id(topic.id)?
                         .partition(index)
                         .filter(|it| it.waits_for_space())?;
+
                     let own = image.topic_override(&topic.name, "min.insync.replicas");
                     usize::try_from(
                         own.and_then(|text| text.trim().parse().ok())
@@ -132,11 +138,13 @@ impl NodeMonitor {
                     )
                     .ok()
                 };
+
                 // This is not remembered, so that a rolling restart waits for these replicas once they have room.
                 return caught_up::lagging_replicas(&image, broker.node_id, min_while_full)
                     .map_or(Ok(()), Err);
             }
         }
+
         self.has_caught_up.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -148,15 +156,19 @@ impl NodeMonitor {
         if let Some(state) = &broker {
             groups::groups(&mut values, state).await;
         }
+
         let mut used = mutation_usage(&self.sources.controller).await;
+
         if let Some(waiting) = waiting_stops(&self.sources.controller).await {
             values.set(&WAITING_STOPS, waiting);
         }
+
         let monitor = self.clone();
         // Reads the state of thousands of partitions.
         let read = move || {
             monitor.read(&mut values, broker.as_deref());
             used.extend(monitor.sources.quota_manager.usage());
+
             used.extend(
                 monitor
                     .sources
@@ -164,9 +176,11 @@ impl NodeMonitor {
                     .iter()
                     .flat_map(ServerMonitor::address_usage),
             );
+
             quotas::quotas(&mut values, &used);
             values.0
         };
+
         self.sources.environment.offload.run(read).await
     }
 
@@ -178,12 +192,15 @@ impl NodeMonitor {
             errors,
             ..
         } = &self.sources;
+
         if let Some(traffic) = replica_traffic {
             controller::controller(values, controller);
             controller::channel(values, traffic);
         }
+
         if let Some(state) = broker {
             const RUNNING: i32 = 3;
+
             let image = state.image.load();
             values.set(&BROKER_STATE, RUNNING);
             values.set(&BROKER_METADATA_OFFSET, image.metadata_offset());
@@ -198,16 +215,20 @@ impl NodeMonitor {
             telemetry::add_telemetry(values, state);
             values.by_label(&EXPORTER, [(env!("CARGO_PKG_VERSION"), 1)]);
         }
+
         connections(values, servers);
 
         let now = Instant::now();
         let counters = self.sources.counters();
         let mut recent = self.recent.lock();
         let (elapsed, before) = recent.before(now);
+
         if let Some(replica) = &counters.replica {
             controller::replica(values, replica, elapsed, before.replica.as_ref());
         }
+
         requests::requests(values, &counters.requests, &before.requests, errors.load());
+
         let busy = counters.busy.saturating_sub(before.busy).number();
         let idle = if elapsed.is_zero() {
             1.0
@@ -226,10 +247,12 @@ impl Sources {
         for (kind, statistics) in self.servers.iter().flat_map(ServerMonitor::requests) {
             requests.entry(kind).or_default().add(&statistics);
         }
+
         let busy = self
             .environment
             .workers
             .average_busy(&self.environment.data_runtime);
+
         Counters {
             requests,
             busy,
@@ -241,9 +264,11 @@ impl Sources {
 /// `None` unless this node is the active controller. A scrape does not wait for one that is stalled.
 async fn waiting_stops(controller: &ControllerHandle) -> Option<usize> {
     const WAIT_MAX: Duration = Duration::from_millis(500);
+
     if !controller.is_active() {
         return None;
     }
+
     tokio::time::timeout(WAIT_MAX, controller.inspect(Controller::waiting_stops))
         .await
         .ok()?
@@ -254,14 +279,17 @@ fn connections(values: &mut Values, servers: &[ServerMonitor]) {
     let mut by_software = BTreeMap::<Vec<String>, usize>::new();
     for ((listener, software), count) in servers.iter().flat_map(ServerMonitor::connections) {
         *by_listener.entry(listener.to_string()).or_default() += count;
+
         if let Some(software) = software {
             *by_software
                 .entry(vec![software.name, software.version, listener.to_string()])
                 .or_default() += count;
         }
     }
+
     values.by_label(&CONNECTIONS, by_listener);
     values.all(&CONNECTIONS_BY_SOFTWARE, by_software);
+
     let counters: Vec<_> = servers.iter().map(ServerMonitor::counters).collect();
     let sum = |count: fn(&NetworkCounters) -> u64| counters.iter().map(count).sum::<u64>();
     values.set(&CONNECTIONS_ACCEPTED, sum(|counters| counters.accepted));

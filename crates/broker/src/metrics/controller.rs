@@ -13,8 +13,10 @@ pub(super) fn controller(values: &mut Values, controller: &ControllerHandle) {
     let image = controller.image();
     values.set(&ACTIVE_CONTROLLER, controller.is_active());
     values.set(&GLOBAL_TOPICS, image.topic_count());
+
     let partitions = image.partition_counts();
     values.set(&GLOBAL_PARTITIONS, partitions.all);
+
     // Without an active controller, the metadata does not show that brokers have died.
     if controller.has_controller() {
         values.set(
@@ -27,12 +29,15 @@ pub(super) fn controller(values: &mut Values, controller: &ControllerHandle) {
         );
         values.set(&OFFLINE_PARTITIONS, partitions.leaderless);
     }
+
     values.set(&PREFERRED_IMBALANCE, partitions.imbalanced);
+
     let run = image.balance_run();
     values.by_label(
         &BALANCING,
         Trigger::ALL.map(|trigger| (trigger.name(), run.trigger == Some(trigger))),
     );
+
     values.by_label(
         &BALANCING_MOVES,
         [("copying", run.moves.len()), ("planned", run.planned)],
@@ -56,9 +61,11 @@ pub(super) fn replica(
     values.set(&RAFT_LOG_END, now.log_end_offset);
     values.set(&UNCLEAN_ELECTIONS, now.decisions.unclean_elections);
     values.set(&ELIGIBLE_ELECTIONS, now.decisions.elections_of_eligible);
+
     let before = before.unwrap_or(now);
     let entries = (now.log_end_offset - before.log_end_offset).max(0);
     let commits = now.decisions.commits - before.decisions.commits;
+
     let per_second = |count: f64| {
         if elapsed.is_zero() {
             0.0
@@ -66,12 +73,14 @@ pub(super) fn replica(
             count / elapsed.as_secs_f64()
         }
     };
+
     // Every entry is either this controller's own, or received.
     values.set(&RAFT_APPEND_RATE, per_second(commits.number()));
     values.set(
         &RAFT_FETCH_RATE,
         per_second((entries.number() - commits.number()).max(0.0)),
     );
+
     let commit_time = now.decisions.commit_time - before.decisions.commit_time;
     values.set(
         &RAFT_COMMIT_LATENCY,

@@ -20,17 +20,21 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     let Ok(groups) = timeout(ANSWER_MAX, state.coordinators.groups.summaries()).await else {
         return;
     };
+
     let mut counts = BTreeMap::<&str, usize>::new();
     for group in &groups {
         *counts.entry(&group.state).or_default() += 1;
     }
+
     values.by_label(&GROUPS, counts);
+
     let with_count = |kind| {
         (
             kind,
             groups.iter().filter(|group| group.kind == kind).count(),
         )
     };
+
     values.by_label(
         &GROUPS_BY_PROTOCOL,
         ["classic", "consumer", "share", "streams"].map(with_count),
@@ -48,6 +52,7 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     )
     .await;
     values.all(&GROUP_OFFSET, lags.by_partition(PartitionProgress::offset));
+
     let image = state.image.load();
     lags.leave_out_copies(&image);
     backlogs.leave_out_copies(&image);
@@ -56,11 +61,13 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
         &GROUP_LAG_SECONDS,
         lags.by_partition(PartitionProgress::age),
     );
+
     values.set(&GROUPS_OMITTED, lags.omitted);
     values.all(
         &SHARE_BACKLOG,
         backlogs.by_partition(PartitionProgress::records),
     );
+
     values.all(
         &SHARE_OLDEST_AGE,
         backlogs.by_partition(PartitionProgress::age),
@@ -85,10 +92,12 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
                 ("beyond-end", sum.beyond_end),
                 ("no-age", sum.undated),
             ];
+
             let causes = causes.into_iter().filter(|(_, count)| *count > 0);
             unknown.extend(
                 causes.map(|(cause, count)| ([&labels[..], &[cause.to_owned()]].concat(), count)),
             );
+
             let missed = partitions
                 .iter()
                 .filter(|it| !it.may_have_missed_only_a_marker());
@@ -98,6 +107,7 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
             deleted.extend((missed > 0).then_some((labels, missed)));
         }
     }
+
     values.all(&GROUP_LAG_UNKNOWN, unknown);
     values.all(&GROUP_DELETED_UNREAD, deleted);
 }
@@ -116,6 +126,7 @@ impl<'a> Lags<'a> {
             .zip(measured)
             .filter_map(|(group, it)| Some((*group, it?)))
             .collect();
+
         Self {
             omitted: groups.len() - measured.len(),
             measured,
@@ -146,6 +157,7 @@ impl<'a> Lags<'a> {
             .iter()
             .flat_map(|(group, partitions)| partitions.iter().map(move |it| (group, it)));
         let known = all.filter_map(|(group, it)| Some((value(it)?, group, it)));
+
         known
             .map(|(value, group, it)| {
                 (

@@ -11,6 +11,7 @@ pub(super) fn budgets(values: &mut Values, image: &Image, state: &BrokerState) {
     let Some(budget) = state.static_config.memory_budget else {
         return;
     };
+
     let producers = state
         .replicas
         .producer_budget()
@@ -28,6 +29,7 @@ pub(super) fn budgets(values: &mut Values, image: &Image, state: &BrokerState) {
         ("coordinators", coordinators),
         ("producers", producers),
     ];
+
     let ratios = uses.into_iter().filter_map(|(name, bytes)| {
         let (used_bytes, limit_bytes) = bytes?;
         Some((name, used_bytes.number() / limit_bytes.number()))

@@ -34,22 +34,26 @@ fn of_leader(values: &mut Values, topics: &[DescribedTopic]) {
         if led().next().is_none() {
             continue;
         }
+
         failed.push((
             labels(topic),
             led().filter(|it| it.failure_cause != 0).count(),
         ));
+
         if topic.state == MirrorState::Mirroring.code() {
             let working = || led().filter(|it| it.failure_cause == 0);
             stalled.push((
                 labels(topic),
                 working().filter(|it| lag_records(it).is_none()).count(),
             ));
+
             records.extend(
                 led()
                     .map(lag_records)
                     .sum::<Option<f64>>()
                     .map(|sum| (labels(topic), sum)),
             );
+
             times.extend(
                 working()
                     .filter_map(|it| time(it.lag_ms))
@@ -58,6 +62,7 @@ fn of_leader(values: &mut Values, topics: &[DescribedTopic]) {
             );
         }
     }
+
     values.all(&MIRROR_FAILED, failed);
     values.all(&MIRROR_STALLED, stalled);
     values.all(&MIRROR_LAG, records);
@@ -69,6 +74,7 @@ fn lag_records(partition: &DescribedPartition) -> Option<f64> {
         && partition.problem.is_none()
         && (0..=CONTACT_AGE_MAX_MS).contains(&partition.contact_age_ms)
         && partition.source_end.min(partition.mirrored_end) >= 0;
+
     is_known.then(|| {
         (partition.source_end - partition.mirrored_end)
             .max(0)
@@ -87,21 +93,26 @@ fn of_coordinator(values: &mut Values, described: &DescribeMirrorsResponse) {
                 .filter(|it| it.state == state.code() && it.mirror_name == mirror.name)
                 .count()
         };
+
         let states = [
             MirrorState::Mirroring,
             MirrorState::Paused,
             MirrorState::Stopping,
             MirrorState::Stopped,
         ];
+
         counts.extend(
             states.map(|state| ([mirror.name.clone(), state.name().to_owned()], count(state))),
         );
+
         // After a failover, the source is expected to be gone.
         if mirror.state == MirrorState::Mirroring.code() || count(MirrorState::Mirroring) > 0 {
             active.push(mirror);
         }
     }
+
     values.all(&MIRROR_TOPICS, counts);
+
     let mut by_mirror = |definition, value: fn(&DescribedMirror) -> Option<f64>| {
         values.by_label(
             definition,
@@ -110,6 +121,7 @@ fn of_coordinator(values: &mut Values, described: &DescribeMirrorsResponse) {
                 .filter_map(|it| Some((it.name.as_str(), value(it)?))),
         );
     };
+
     by_mirror(&MIRROR_SOURCE_FAILING, |it| {
         Some(it.source_problem.is_some().number())
     });
@@ -118,11 +130,13 @@ fn of_coordinator(values: &mut Values, described: &DescribeMirrorsResponse) {
             .or(time(it.coordinating_ms))
             .map(Number::number)
     });
+
     by_mirror(&MIRROR_METADATA_AGE, |it| {
         time(it.metadata_age_ms)
             .or(time(it.coordinating_ms))
             .map(Number::number)
     });
+
     by_mirror(&MIRROR_ERRORS, |it| {
         Some(
             it.findings
@@ -132,6 +146,7 @@ fn of_coordinator(values: &mut Values, described: &DescribeMirrorsResponse) {
                 .number(),
         )
     });
+
     let watched = described
         .topics
         .iter()
@@ -191,6 +206,7 @@ mod tests {
     fn value(described: &DescribeMirrorsResponse, definition: &Definition) -> Option<f64> {
         let mut values = Values::default();
         mirrors(&mut values, described);
+
         match values
             .0
             .iter()
@@ -253,6 +269,7 @@ mod tests {
                 &MIRROR_LAG_SECONDS,
             ]
             .map(|it| value(&described, it));
+
             assert_eq!(
                 found,
                 [lag, Some(stalled), Some(failed), Some(2.0)],

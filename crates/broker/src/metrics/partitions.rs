@@ -67,13 +67,16 @@ pub(super) fn partitions(
         if first_leader == Some(own) {
             topics.push((topic.name.to_string(), topic.partitions().count()));
         }
+
         let Some(hosted) = replicas.topic_by_id(topic.id) else {
             continue;
         };
+
         for partition in hosted.partitions() {
             let labels: Arc<[String]> =
                 [topic.name.to_string(), partition.index().to_string()].into();
             logs.push((Arc::clone(&labels), Arc::clone(partition)));
+
             if let Some(placed) = topic
                 .partition(partition.index())
                 .filter(|placed| placed.leader == Some(own))
@@ -86,6 +89,7 @@ pub(super) fn partitions(
             }
         }
     }
+
     let count = |is_counted: fn(&LeaderPartition) -> bool| {
         led.iter()
             .filter(|(_, partition, _)| is_counted(partition))
@@ -93,6 +97,7 @@ pub(super) fn partitions(
     };
     values.set(&LEADERS, led.len());
     values.set(&PARTITIONS, logs.len());
+
     if has_controller {
         values.set(
             &UNDER_REPLICATED,
@@ -101,6 +106,7 @@ pub(super) fn partitions(
         values.set(&UNDER_MIN_ISR, count(LeaderPartition::is_under_min_isr));
         values.set(&AT_MIN_ISR, count(LeaderPartition::is_at_min_isr));
     }
+
     values.set(&REASSIGNING, count(|partition| partition.is_reassigning));
 
     let mut by_leader = |definition, value: fn(&LeaderPartition, &Partition) -> f64| {
@@ -110,6 +116,7 @@ pub(super) fn partitions(
                 .map(|(labels, led, partition)| (Arc::clone(labels), value(led, partition))),
         );
     };
+
     if has_controller {
         by_leader(&PARTITION_UNDER_REPLICATED, |led, _| {
             led.is_under_replicated().number()
@@ -117,6 +124,7 @@ pub(super) fn partitions(
         by_leader(&PARTITION_UNDER_MIN_ISR, |led, _| {
             led.is_under_min_isr().number()
         });
+
         by_leader(&PARTITION_AT_MIN_ISR, |led, _| led.is_at_min_isr().number());
         by_leader(&PARTITION_IN_SYNC, |led, _| led.in_sync.number());
         by_leader(&TOPIC_IN_SYNC, |led, _| led.in_sync.number());
@@ -124,6 +132,7 @@ pub(super) fn partitions(
             led.is_under_replicated().number()
         });
     }
+
     by_leader(&PARTITION_REPLICAS, |led, _| led.replicas.number());
 
     by_leader(&TOPIC_REPLICAS, |led, _| led.replicas.number());
@@ -132,6 +141,7 @@ pub(super) fn partitions(
     by_leader(&TOPIC_OFFSET, |_, partition| {
         partition.high_watermark().0.number()
     });
+
     by_leader(&TOPIC_OLDEST_OFFSET, |_, partition| {
         partition.reader().log_start_offset().0.number()
     });
@@ -144,6 +154,7 @@ pub(super) fn partitions(
                 .map(|(labels, partition)| (Arc::clone(labels), value(partition.reader()))),
         );
     };
+
     by_log(&LOG_SIZE, |log| log.size_bytes().number());
     by_log(&LOG_START, |log| log.log_start_offset().0.number());
     by_log(&LOG_END, |log| log.log_end_offset().0.number());
@@ -160,6 +171,7 @@ pub(super) fn traffic(values: &mut Values, replicas: &ReplicaManager) {
         (&FETCH_REQUESTS, TopicCount::FetchRequests),
         (&FAILED_FETCH_REQUESTS, TopicCount::FailedFetchRequests),
     ];
+
     let (topics, sum) = replicas.traffic_totals();
     for (definition, count) in COUNTERS {
         let by_topic = topics
@@ -170,6 +182,7 @@ pub(super) fn traffic(values: &mut Values, replicas: &ReplicaManager) {
             std::iter::once((Vec::new(), sum.get(count))).chain(by_topic),
         );
     }
+
     values.set(
         &REPLICATION_BYTES_IN,
         sum.get(TopicCount::ReplicationBytesIn),
@@ -194,20 +207,24 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
         &OFFLINE_DIRECTORIES,
         offline.iter().filter(|(_, is_offline)| *is_offline).count(),
     );
+
     values.by_label(&DIRECTORY_OFFLINE, offline);
     values.set(&CORDONED_DIRECTORIES, replicas.cordoned_directories().len());
     values.set(&DIRECTORY_MOVES_LAG, replicas.directory_moves_lag());
+
     let online = || {
         replicas
             .directories()
             .iter()
             .filter(|directory| directory.failure().is_none())
     };
+
     let path = |directory: &HostedDirectory| directory.path().display().to_string();
     values.by_label(
         &DIRECTORY_FREE,
         online().map(|it| (path(it), it.recent_space().usable_bytes)),
     );
+
     values.by_label(
         &DIRECTORY_FULL,
         online().map(|it| (path(it), it.is_almost_full())),
@@ -216,9 +233,11 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
         &DIRECTORY_TRUNCATED,
         online().map(|it| (path(it), it.truncated_bytes())),
     );
+
     let check_age =
         |it: &Arc<HostedDirectory>| Some((path(it), replicas.unchecked_time(it)?.as_secs()));
     values.by_label(&DIRECTORY_CHECK_AGE, online().filter_map(check_age));
+
     let damage = replicas.damage();
     values.set(
         &DAMAGED_REPLICAS,
@@ -226,12 +245,14 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
             .chunk_by(|a, b| a.topic_partition == b.topic_partition)
             .count(),
     );
+
     let lost = damage.iter().filter(|report| report.prospect.is_final());
     values.set(
         &LOST_OFFSETS,
         lost.map(|report| report.offsets.end.0.abs_diff(report.offsets.start.0))
             .sum::<u64>(),
     );
+
     values.set(&REPAIRED_SEGMENTS, replicas.repaired_segments());
     values.set(
         &CLOCK_LEAD,
@@ -241,6 +262,7 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
         &CLOCK_LAG,
         replicas.clock_lag().map_or(0, |lag| lag.as_secs()),
     );
+
     let failed = replicas
         .partitions()
         .iter()
@@ -257,6 +279,7 @@ pub(super) fn compaction(values: &mut Values, replicas: &ReplicaManager) {
     values.set(&COMPACTION_DELAY, figures.delay_seconds);
     values.set(&COMPACTION_DIRTY, figures.dirty_percent);
     values.set(&COMPACTION_CHECKED, figures.since_last_check_ms);
+
     let path = |path: &std::path::Path| path.display().to_string();
     values.by_label(
         &UNCLEANABLE,
@@ -265,6 +288,7 @@ pub(super) fn compaction(values: &mut Values, replicas: &ReplicaManager) {
             .iter()
             .map(|(directory, count, _)| (path(directory), *count)),
     );
+
     values.by_label(
         &UNCLEANABLE_BYTES,
         figures

@@ -15,6 +15,7 @@ pub(super) fn quotas(values: &mut Values, used: &[Usage]) {
         used.iter()
             .map(|usage| (labels(usage), usage.delay.number() * 1000.0)),
     );
+
     for (definition, kinds) in [
         (
             &QUOTA_BYTE_RATE,
@@ -39,6 +40,7 @@ fn labels(usage: &Usage) -> [String; 4] {
         name => name.unwrap_or_default().to_owned(),
     };
     let resource = format!("{:?}", usage.kind);
+
     match &usage.holder {
         QuotaOwner::Clients { user, client_id } => {
             [resource, label(user), label(client_id), String::new()]

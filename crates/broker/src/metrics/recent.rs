@@ -28,6 +28,7 @@ impl<T> Recent<T> {
         {
             self.0.pop_front();
         }
+
         let (at, value) = &self.0[0];
         (now.duration_since(*at), value)
     }
@@ -56,6 +57,7 @@ mod tests {
         for now in 1..=100 {
             recent.keep(at(now), now);
         }
+
         assert!(recent.0.len() <= 21);
         assert_eq!(recent.before(at(100)), (Duration::from_secs(60), &40));
         assert_eq!(recent.before(at(1000)), (Duration::from_secs(900), &100));

@@ -35,26 +35,32 @@ pub(crate) struct RemoteSum {
 impl RemoteSum {
     pub(crate) fn add(&mut self, status: &PartitionStatus, copy_max_age: Option<Duration>) {
         self.failing += i32::from(status.problem.is_some());
+
         if !status.is_leader {
             return;
         }
+
         self.leaders += 1;
         self.unknown += i32::from(
             status.remote.is_none() || (status.wants_uploads && status.pending_age.is_none()),
         );
         self.local_bytes += status.partition.reader().size_bytes();
+
         if let Some(remote) = &status.remote {
             self.remote_bytes += remote.size_bytes;
             self.remote_segments += remote.segment_count as u64;
         }
+
         let pending = status.pending.unwrap_or_default();
         self.pending_bytes += pending.size_bytes;
         self.pending_age = self.pending_age.max(status.pending_age);
         self.delete_lag_bytes += status.delete_lag_bytes;
         self.delete_lag_segments += status.delete_lag_segments as u64;
+
         if status.wants_uploads {
             self.copy_lag_bytes += pending.sealed_bytes;
             self.copy_lag_segments += pending.sealed_segments as u64;
+
             let is_old = status
                 .pending_age
                 .zip(copy_max_age)
@@ -85,6 +91,7 @@ pub(crate) fn backups(state: &BrokerState) -> (Option<Duration>, Option<String>)
         .remote_log()
         .backup_interval
         .saturating_add(BACKUP_DELAY_MAX);
+
     let delay = age
         .filter(|age| *age > age_max)
         .map(|age| format!("none has finished for {} min", age.as_secs() / 60));
@@ -109,15 +116,18 @@ pub(super) fn remote_storage(values: &mut Values, state: &BrokerState) {
         (&REMOTE_STATE_REQUESTS, RemoteCount::BuildStateRequests),
         (&REMOTE_STATE_ERRORS, RemoteCount::BuildStateErrors),
     ];
+
     let Some(manager) = &state.remote_logs else {
         return;
     };
+
     let bucket = manager.bucket_status();
     let copy_max_age = state.effective.load().remote_log().copy_max_age;
     values.set(&BUCKET_USABLE, bucket.problem.is_none());
     values.set(&BUCKET_READ_ONLY, bucket.is_read_only);
     values.set(&REMOTE_CACHE, bucket.cached_bytes);
     values.all(&REMOTE_COPY_MAX_AGE, copy_max_age.map(|age| ([], age)));
+
     let (backup_age, backup_problem) = backups(state);
     values.all(&BACKUP_AGE, backup_age.map(|age| ([], age)));
     values.set(&BACKUP_BEHIND, backup_problem.is_some());
@@ -132,6 +142,7 @@ pub(super) fn remote_storage(values: &mut Values, state: &BrokerState) {
             std::iter::once((Vec::new(), total.get(count))).chain(by_topic),
         );
     }
+
     partitions(values, &manager.partitions(), copy_max_age);
 }
 
@@ -145,6 +156,7 @@ fn partitions(values: &mut Values, replicas: &[PartitionStatus], copy_max_age: O
             .add(status, copy_max_age);
         total.add(status, copy_max_age);
     }
+
     let mut where_known = |definition, value: fn(&RemoteSum) -> u64| {
         let by_topic = topics
             .iter()
@@ -154,18 +166,21 @@ fn partitions(values: &mut Values, replicas: &[PartitionStatus], copy_max_age: O
             .filter(|(_, sum)| sum.unknown == 0);
         values.all(definition, known.map(|(labels, sum)| (labels, value(sum))));
     };
+
     where_known(&REMOTE_SIZE, |sum| sum.remote_bytes);
     where_known(&REMOTE_SEGMENTS, |sum| sum.remote_segments);
     where_known(&REMOTE_COPY_LAG_BYTES, |sum| sum.copy_lag_bytes);
     where_known(&REMOTE_COPY_LAG_SEGMENTS, |sum| sum.copy_lag_segments);
     where_known(&REMOTE_DELETE_LAG_BYTES, |sum| sum.delete_lag_bytes);
     where_known(&REMOTE_DELETE_LAG_SEGMENTS, |sum| sum.delete_lag_segments);
+
     values.by_label(
         &REMOTE_COPY_AGE,
         topics
             .iter()
             .filter_map(|(topic, sum)| Some((*topic, sum.pending_age?))),
     );
+
     values.by_label(
         &REMOTE_OVERDUE,
         topics.iter().map(|(topic, sum)| (*topic, sum.overdue)),
@@ -174,6 +189,7 @@ fn partitions(values: &mut Values, replicas: &[PartitionStatus], copy_max_age: O
         &REMOTE_UNKNOWN,
         topics.iter().map(|(topic, sum)| (*topic, sum.unknown)),
     );
+
     values.by_label(
         &REMOTE_FAILING,
         topics.iter().map(|(topic, sum)| (*topic, sum.failing)),

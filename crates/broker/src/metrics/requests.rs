@@ -51,12 +51,14 @@ pub(super) fn requests(
             .iter()
             .map(|(version, count)| (vec![name(**kind), version.to_string()], *count))
     });
+
     values.all(&REQUESTS, by_version);
     values.by_label(
         &REQUEST_COUNT,
         now.iter()
             .map(|(kind, statistics)| (name(**kind), statistics.count())),
     );
+
     let quantiles = now.iter().flat_map(|(kind, statistics)| {
         let recent = match before.get(kind) {
             Some(before) => statistics
@@ -65,6 +67,7 @@ pub(super) fn requests(
                 .unwrap_or_else(|_| statistics.times.clone()),
             None => statistics.times.clone(),
         };
+
         QUANTILES.into_iter().filter_map(move |(label, quantile)| {
             let bucket = recent.quantile_bucket(quantile).ok().flatten()?;
             Some((
@@ -73,8 +76,10 @@ pub(super) fn requests(
             ))
         })
     });
+
     let quantiles: Vec<_> = quantiles.collect();
     values.all(&REQUEST_TIMES, quantiles);
+
     let samples = now.iter().map(|(kind, statistics)| Sample {
         labels: [name(**kind)].into(),
         value: histogram(statistics),
@@ -83,6 +88,7 @@ pub(super) fn requests(
         definition: &REQUEST_DURATIONS,
         samples: samples.collect(),
     });
+
     let errors = errors.into_iter().map(|((key, code), count)| {
         let error = ErrorCode::from_code(code)
             .map_or_else(|| code.to_string(), |error| error.name().to_owned());
@@ -96,10 +102,12 @@ fn histogram(statistics: &RequestStatistics) -> Value {
     for bucket in &statistics.times {
         counts[BOUNDS_US.partition_point(|bound| *bound < bucket.start())] += bucket.count();
     }
+
     let bounds = BOUNDS_US
         .iter()
         .map(|bound| Duration::from_micros(*bound).as_secs_f64())
         .chain([f64::INFINITY]);
+
     Value::Histogram {
         sum: statistics.total.as_secs_f64(),
         buckets: bounds.zip(counts).collect(),
@@ -119,9 +127,11 @@ mod tests {
         let mut statistics = RequestStatistics::default();
         statistics.by_version.insert(17, 100);
         statistics.total = Duration::from_secs(1);
+
         for time_us in 1..=100 {
             statistics.times.increment(time_us * 100).unwrap();
         }
+
         let mut values = Values::default();
         let errors = BTreeMap::from([((ApiKey::Produce, 3), 7)]);
         requests(
@@ -130,6 +140,7 @@ mod tests {
             &BTreeMap::new(),
             errors,
         );
+
         let samples = |definition: &Definition| {
             &values
                 .0
@@ -138,11 +149,13 @@ mod tests {
                 .unwrap()
                 .samples
         };
+
         assert_eq!(*samples(&REQUESTS)[0].labels, ["FetchFollower", "17"]);
         assert_eq!(
             *samples(&REQUEST_ERRORS)[0].labels,
             ["Produce", "UNKNOWN_TOPIC_OR_PARTITION"]
         );
+
         let Sample {
             labels,
             value: Value::Number(median),
@@ -150,11 +163,14 @@ mod tests {
         else {
             panic!()
         };
+
         assert_eq!(**labels, ["FetchFollower", "0.50"]);
         assert!((5.0..5.4).contains(median), "{median} ms");
+
         let Value::Histogram { sum, buckets } = &samples(&REQUEST_DURATIONS)[0].value else {
             panic!()
         };
+
         let total: u64 = buckets.iter().map(|(_, count)| count).sum();
         assert_eq!((*sum, total, buckets.len()), (1.0, 100, 15));
         assert_eq!(buckets[..2], [(0.00025, 2), (0.0005, 3)]);

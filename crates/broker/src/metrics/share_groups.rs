@@ -41,6 +41,7 @@ fn dead_letter_problems(state: &BrokerState, groups: &[GroupSummary]) -> Vec<(St
                 .insert(&topic.name);
         }
     }
+
     problems::find(&image, &state.effective.load(), &reads)
 }
 
@@ -66,6 +67,7 @@ pub(super) fn add_deliveries(values: &mut Values, state: &BrokerState) {
         ]
         .into()
     };
+
     let snapshots = state.share_partitions.snapshots();
     let shown: Vec<_> = snapshots
         .iter()
@@ -80,12 +82,14 @@ pub(super) fn add_deliveries(values: &mut Values, state: &BrokerState) {
                 .map(|(labels, snapshot)| (Arc::clone(labels), count(snapshot))),
         );
     };
+
     add(&SHARE_ACQUIRED, |it| it.acquired);
     add(&SHARE_PAUSED, |it| it.paused);
     add(&SHARE_IN_FLIGHT, |it| it.in_flight);
     add(&SHARE_REDELIVERIES, |it| it.redeliveries);
     add(&SHARE_EXPIRED_LOCKS, |it| it.expired_locks);
     values.set(&SHARE_PARTITIONS_OMITTED, snapshots.len() - shown.len());
+
     values.all(
         &SHARE_BLOCKING_OFFSET,
         snapshots
@@ -100,7 +104,9 @@ pub(super) fn add_deliveries(values: &mut Values, state: &BrokerState) {
         ("Reject", counts.rejected),
         ("Renew", counts.renewed),
     ];
+
     values.by_label(&SHARE_ACKNOWLEDGEMENTS, by_type);
+
     let (sessions, partitions) = state.share_partitions.session_counts();
     values.set(&SHARE_SESSIONS, sessions);
     values.set(&SHARE_SESSION_PARTITIONS, partitions);
@@ -114,6 +120,7 @@ pub(super) fn add_deliveries(values: &mut Values, state: &BrokerState) {
                 .map(|(group, counts)| (&**group, count(counts))),
         );
     };
+
     add(&DEAD_LETTERS, |it| it.written);
     add(&DEAD_LETTERS_GIVEN_UP, |it| it.given_up);
     add(&DEAD_LETTER_REQUESTS, |it| it.produce_requests);
@@ -148,6 +155,7 @@ pub(crate) async fn health(
         },
     )
     .await;
+
     let mut groups = BTreeMap::<String, ShareGroupHealth>::new();
     for (group, partitions) in coordinated.into_iter().zip(measured) {
         let omitted = LagSum {
@@ -161,20 +169,24 @@ pub(crate) async fn health(
         } else {
             sum.records.unwrap_or(-1)
         };
+
         health.oldest_age_ms = sum.age.map_or(-1, milliseconds_field);
         health.lacks_an_age = sum.undated > 0;
         health.unknown_partition_count = i32::try_from(sum.unknown()).unwrap_or(i32::MAX);
     }
+
     for (group_id, problem) in dead_letter_problems(state, &summaries) {
         groups
             .entry(group_id)
             .or_default()
             .dead_letter_topic_problem = problem.reason;
     }
+
     for snapshot in state.share_partitions.snapshots() {
         let group = groups.entry(snapshot.group_id.to_string()).or_default();
         group.in_flight += signed(snapshot.acquired);
         group.redeliveries += signed(snapshot.redeliveries);
+
         if let Some(blockage) = snapshot
             .blockage
             .filter(|_| group.blocking_records.len() < blocking_records_max)
@@ -191,11 +203,13 @@ pub(crate) async fn health(
             });
         }
     }
+
     for (group_id, counts) in state.dead_letters.counts() {
         let group = groups.entry(group_id.to_string()).or_default();
         group.dead_letters = signed(counts.written);
         group.dead_letters_given_up = signed(counts.given_up);
     }
+
     Ok(groups
         .into_iter()
         .map(|(group_id, group)| ShareGroupHealth { group_id, ..group })

@@ -8,8 +8,10 @@ pub(super) fn add_telemetry(values: &mut Values, state: &BrokerState) {
     let Some(statistics) = state.telemetry.statistics() else {
         return;
     };
+
     values.set(&TELEMETRY_INSTANCES, statistics.instances);
     values.set(&TELEMETRY_QUEUED, statistics.queued_bytes);
+
     values.by_label(
         &TELEMETRY_PUSHES,
         [

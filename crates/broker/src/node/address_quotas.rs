@@ -32,6 +32,7 @@ pub(crate) async fn follow(
                 quotas.add(None, limit);
                 continue;
             };
+
             let addresses = addresses_of(host, &*network).await;
             if addresses.is_empty() {
                 tracing::warn!(
@@ -40,11 +41,14 @@ pub(crate) async fn follow(
                 );
                 is_complete = false;
             }
+
             addresses
                 .into_iter()
                 .for_each(|address| quotas.add(Some(address), limit));
         }
+
         server.set_address_quotas(quotas, window);
+
         let has_changed = |_: &i64| {
             image
                 .load()
@@ -53,6 +57,7 @@ pub(crate) async fn follow(
                 .of_hosts()
                 .ne(table.of_hosts())
         };
+
         tokio::select! {
             biased;
             changed = published.wait_for(has_changed) => if changed.is_err() { return },

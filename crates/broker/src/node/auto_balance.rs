@@ -27,18 +27,21 @@ pub(crate) async fn balance(
     let started = Instant::now();
     let mut config = DynamicConfig::new(file);
     let mut settings = BalanceSettings::of(config.effective());
+
     let mut balancer = Balancer::new(settings.clone());
     let mut last_term = None;
     let mut has_history = false;
     while active_in.has_changed().is_ok() {
         let term = *active_in.borrow_and_update();
         let image = controller.image();
+
         // Kafka's settings are meant for brokers, and may contradict the file of a node that is only a controller.
         let own = |id| {
             let mut stored = image.broker_overrides(id);
             stored.retain(|name, _| own_setting(Scope::Broker, name).is_some());
             stored
         };
+
         match config.update(own(None), own(Some(node_id))) {
             Ok(None) => {}
             Ok(Some(_)) => {
@@ -49,14 +52,18 @@ pub(crate) async fn balance(
                 tracing::error!(%errors, "automatic balancing keeps its former settings")
             }
         }
+
         let is_busy = term.is_some() && !image.balance_run().is_empty();
         let has_work = settings.is_enabled || is_busy;
+
         // The history goes on while balancing is off, so that what users move in that time stays where it is.
         has_history |= has_work;
+
         if !has_history {
             sleep(IDLE_PAUSE).await;
             continue;
         }
+
         // Another controller may have been active between two terms.
         let has_led = std::mem::replace(&mut last_term, term) == term && term.is_some() && has_work;
         let reports = if has_led {
@@ -64,6 +71,7 @@ pub(crate) async fn balance(
         } else {
             None
         };
+
         let image = controller.image();
         let now = started.elapsed();
         let check = move || {
@@ -74,10 +82,13 @@ pub(crate) async fn balance(
                     None
                 }
             };
+
             (balancer, step)
         };
+
         let step;
         (balancer, step) = offload.run(check).await;
+
         if let Some(step) = step
             && (*active_in.borrow() != term
                 || !controller
@@ -86,6 +97,7 @@ pub(crate) async fn balance(
         {
             last_term = None;
         }
+
         sleep(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE }).await;
     }
 }

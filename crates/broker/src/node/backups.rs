@@ -80,16 +80,20 @@ impl Backups {
                 sleep(self.interval.min(RETRY_PAUSE)).await;
                 continue;
             };
+
             let began = Instant::now();
             let image = self.image.load_full();
             let duties = self.duties(&image);
             let mut has_failed = false;
             let rebuilt_at = rebuilt_at(&image);
+
             if !self.is_first(&image) {
                 self.deletable
                     .send_if_modified(|known| !std::mem::take(known).is_empty());
             }
+
             writers.retain(|duty, _| duties.contains(duty));
+
             // One at a time, which bounds the memory.
             for &duty @ (subject, _) in &duties {
                 let writer = writers.entry(duty).or_insert_with(|| {
@@ -99,7 +103,9 @@ impl Backups {
                     written.insert(subject);
                     continue;
                 };
+
                 has_failed = true;
+
                 // Short failures are usual when leaders change.
                 let lasts = failing_since.get_or_insert(began).elapsed() >= RETRY_PAUSE;
                 if lasts
@@ -113,12 +119,14 @@ impl Backups {
                     tracing::warn!(%error, "cannot back up the metadata or committed offsets; retrying");
                 }
             }
+
             if !has_failed {
                 failing_since = None;
                 let mut status = self.status.lock();
                 status.current_at = (!duties.is_empty()).then_some(began);
                 status.problem = None;
             }
+
             drop(image);
             sleep(if has_failed {
                 self.interval.min(RETRY_PAUSE)
@@ -138,6 +146,7 @@ impl Backups {
         let led = partitions.filter(|(_, partition)| partition.leader == Some(self.node_id));
         let offsets = led
             .map(|(index, partition)| (Subject::Offsets(index.0), partition.leader_epoch.0.into()));
+
         offsets
             .chain(
                 self.is_first(image)
@@ -159,6 +168,7 @@ impl Backups {
     ) -> Result<(), TieringError> {
         let position = image.metadata_offset();
         let taken_at_ms = self.environment.clock.now_ms();
+
         let content = match subject {
             Subject::Metadata => {
                 let cluster_id = self.cluster_id.clone();
@@ -179,13 +189,16 @@ impl Backups {
                     })?
             }
         };
+
         let backup = Backup {
             generation: store.claim().generation,
             position,
             taken_at_ms,
             content,
         };
+
         writer.write(store, &backup).await?;
+
         if subject == Subject::Metadata {
             let deleted = BTreeSet::from_iter(
                 image.remote_topics_deleted_by(self.remote_logs.latest_deletable_ms()),
@@ -193,6 +206,7 @@ impl Backups {
             self.deletable
                 .send_if_modified(|known| std::mem::replace(known, deleted) != *known);
         }
+
         Ok(())
     }
 
@@ -207,12 +221,15 @@ impl Backups {
             let topics = deletable.borrow_and_update().clone();
             let error = self.sweep(&topics).await.err();
             failures = if error.is_some() { failures + 1 } else { 0 };
+
             if let Some(error) = error.as_ref().filter(|_| failures == LASTING_FAILURES) {
                 tracing::warn!(%error, "cannot remove a deleted topic from the bucket; retrying");
             }
+
             if has_changed || error.is_some() {
                 backoff.reset();
             }
+
             let lasting = error.filter(|_| failures >= LASTING_FAILURES);
             self.status.lock().deletion_problem = lasting.map(|error| error.to_string());
         }
@@ -227,6 +244,7 @@ impl Backups {
         else {
             return Ok(());
         };
+
         // An object that the store holds must not keep those of other topics.
         let mut result = Ok(());
         for topic in store.stored_topics().await?.intersection(topics) {
@@ -235,6 +253,7 @@ impl Backups {
                 result = result.and(store.remove(removal).await);
             }
         }
+
         result
     }
 }

@@ -151,8 +151,10 @@ impl BrokerRole {
             network,
             ..
         } = context;
+
         let telemetry = Telemetry::start(config, &context.cluster_id, context.dialer.oauth())?;
         let (broker_epoch, image) = enter_cluster(context, &mut options).await?;
+
         let BrokerOptions {
             controller,
             metadata,
@@ -162,7 +164,9 @@ impl BrokerRole {
             failures,
             ..
         } = options;
+
         telemetry.load_subscriptions(&image);
+
         let settings =
             DynamicSettings::start(Arc::clone(config), &image, Arc::clone(network)).await;
         let effective = Arc::clone(settings.effective());
@@ -170,6 +174,7 @@ impl BrokerRole {
             Arc::clone(network),
             Arc::clone(&effective),
         ));
+
         let runtime = &environment.control_runtime;
         let interval = milliseconds(config.broker_heartbeat_interval_ms);
         let offset = image.metadata_offset();
@@ -188,6 +193,7 @@ impl BrokerRole {
             broker_epoch,
             Arc::clone(&image),
         ));
+
         let manager_options =
             replica_manager_options(environment, &effective, logs, unopened, &peers);
         let replicas = ReplicaManager::start(manager_options, &image).await?;
@@ -207,6 +213,7 @@ impl BrokerRole {
             published,
             telemetry,
         ));
+
         let publisher = MetadataPublisher {
             node_id: config.node_id,
             subscription: metadata,
@@ -225,6 +232,7 @@ impl BrokerRole {
             log_reports: Arc::default(),
             runtime: runtime.clone(),
         };
+
         let mut tasks =
             spawn_metadata_tasks(&state, publisher, options.metadata_directory, &failures);
         let users = ScramUsers::new(
@@ -234,11 +242,13 @@ impl BrokerRole {
         );
         let authenticators =
             Authenticators::new(&config.listeners, config, &users, context.dialer.oauth())?;
+
         tasks.spawn_on(
             transaction_markers::run(Arc::downgrade(&state.markers), outgoing_markers),
             runtime,
         );
         lifecycle.want_unfenced();
+
         unfenced(
             config.node_id,
             broker_epoch,
@@ -259,8 +269,10 @@ impl BrokerRole {
             context.limits.clone(),
             data_runtime,
         );
+
         state.server.get_or_init(|| server.monitor());
         followed_limits.begin(server.live_limits()).await;
+
         let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
         let image = Arc::clone(&state.image);
         let published = state.published.offset.clone();
@@ -271,12 +283,15 @@ impl BrokerRole {
             server.live_limits(),
             window,
         );
+
         tasks.spawn_on(quotas, runtime);
         tasks.spawn_on(lag::sampling::run(Arc::downgrade(&state.lag)), runtime);
         tasks.spawn_on(report_load(Arc::downgrade(&state)), runtime);
+
         if let Some(backups) = Backups::of(&state) {
             tasks.spawn_on(rescuable(backups.run()), data_runtime);
         }
+
         Ok(Self {
             config: Arc::clone(config),
             replicas,
@@ -317,23 +332,28 @@ impl BrokerRole {
             tasks,
             ..
         } = self;
+
         if config.controlled_shutdown_enable {
             tokio::select! {
                 () = lifecycle.controlled_shutdown() => {}
                 failed = failures.next() => tracing::error!(%failed, "the node failed during shutdown"),
             }
         }
+
         mirrors.stop();
         server.shutdown(grace).await;
         telemetry.flush().await;
+
         // Their last writes may need the share coordinator of this broker.
         share_partitions.shutdown().await;
         coordinators.shutdown().await;
         drop(lifecycle);
         drop(tasks);
+
         if let Some(remote_logs) = remote_logs {
             remote_logs.stop();
         }
+
         replicas.shutdown(broker_epoch.0).await;
     }
 }
@@ -351,6 +371,7 @@ fn broker_connections(
         dialer,
         ..
     } = context;
+
     BrokerConnections {
         node_id: config.node_id,
         broker_epoch,
@@ -383,6 +404,7 @@ fn broker_state(
         authorizer,
         ..
     } = context;
+
     let controller = peers.controller.clone();
     let image = Arc::clone(&peers.routes.image);
     let producer_ids = Arc::new(ProducerIds::new(controller.clone(), config.node_id));
@@ -398,6 +420,7 @@ fn broker_state(
         Arc::clone(&producer_ids),
         Arc::new(outbox),
     );
+
     let runtime = environment.control_runtime.clone();
     let topic_creation = Arc::new(TopicCreation::new(
         Arc::clone(config),
@@ -405,6 +428,7 @@ fn broker_state(
         authorizer.clone(),
         runtime,
     ));
+
     let shares = coordinators.shares.clone();
     let share_state = ShareStatePersister::new(
         config,
@@ -413,6 +437,7 @@ fn broker_state(
         Arc::clone(&topic_creation),
         published.clone(),
     );
+
     let dead_letters = DeadLetterQueue::new(DeadLetterQueueOptions {
         effective: Arc::clone(&effective),
         replicas: Arc::clone(&replicas),
@@ -420,6 +445,7 @@ fn broker_state(
         clock: Arc::clone(&environment.clock),
         offload: Arc::clone(&environment.offload),
     });
+
     let share_partitions = SharePartitionManager::new(SharePartitionManagerOptions {
         effective: Arc::clone(&effective),
         image: Arc::clone(&image),
@@ -427,6 +453,7 @@ fn broker_state(
         persister: share_state.clone(),
         dead_letters: dead_letters.clone(),
     });
+
     let published = PublishedMetadata {
         image: Arc::clone(&image),
         offset: published,
@@ -438,6 +465,7 @@ fn broker_state(
         transactions,
         Arc::clone(&peers),
     );
+
     let markers = Arc::new(MarkerWriter {
         environment: environment.clone(),
         metadata: published.clone(),
@@ -445,6 +473,7 @@ fn broker_state(
         replicas: Arc::clone(&replicas),
         coordinators: coordinators.clone(),
     });
+
     let groups = coordinators.groups.clone();
     let lag = Arc::new(LagMonitor::new(
         Arc::clone(&replicas),
@@ -452,12 +481,14 @@ fn broker_state(
         groups,
         share_state.clone(),
     ));
+
     let share_group_states = ShareGroupStates(Arc::clone(&lag));
     let forwarder = Forwarder {
         controller: controller.clone(),
         authorizer: authorizer.clone(),
         published: published.clone(),
     };
+
     let remote_logs = context.bucket.clone().map(|bucket| {
         let options = RemoteLogManagerOptions {
             bucket,
@@ -469,8 +500,10 @@ fn broker_state(
             broker_epoch: peers.broker_epoch,
             controller: Arc::new(BucketTokens(controller.clone())),
         };
+
         RemoteLogManager::start(options)
     });
+
     let destination = MirrorDestination {
         peers: Arc::clone(&peers),
         published: published.clone(),
@@ -480,6 +513,7 @@ fn broker_state(
         share_group_states: share_group_states.clone(),
         topic_creation: Arc::clone(&topic_creation),
     };
+
     let mirrors = start_mirrors(context, &effective, &replicas, destination);
     BrokerState {
         node_id: config.node_id,
@@ -540,6 +574,7 @@ fn start_mirrors(
         image,
         offset: published,
     } = destination.published.clone();
+
     MirrorManager::start(MirrorManagerOptions {
         cluster_id: context.cluster_id.clone(),
         environment: context.environment.clone(),
@@ -569,6 +604,7 @@ fn spawn_metadata_tasks(
         peers,
         ..
     } = state;
+
     let report_timeout =
         Duration::from_millis(effective.load().log_dir_failure_timeout_ms.unsigned_abs());
     let directories_failed = watch_directories(
@@ -577,28 +613,34 @@ fn spawn_metadata_tasks(
         metadata_directory,
         report_timeout,
     );
+
     let replica_directories = Arc::clone(&publisher.replica_directories);
     replica_directories.check(image.load().topics().map(|topic| topic.id));
+
     let reporting = replica_directories.run(
         controller.clone(),
         peers.broker_epoch,
         Arc::clone(replicas),
         Arc::clone(image),
     );
+
     let log_reports = Arc::clone(&publisher.log_reports);
     log_reports.check(image.load().topics().map(|topic| topic.id));
+
     let reporting_logs = log_reports.run(
         controller.clone(),
         peers.broker_epoch,
         Arc::clone(replicas),
         Arc::clone(image),
     );
+
     let (publishing, publisher_panicked) = with_panics(publisher.run());
     let publisher_failed = async move {
         publisher_panicked.await;
         // Without it, later metadata changes would never reach this broker.
         "the broker no longer follows the metadata: its publisher panicked".to_owned()
     };
+
     let mut tasks = JoinSet::new();
     let runtime = &environment.control_runtime;
     tasks.spawn_on(publishing, runtime);
@@ -606,6 +648,7 @@ fn spawn_metadata_tasks(
     tasks.spawn_on(reporting_logs, runtime);
     tasks.spawn_on(failures.clone().watch(publisher_failed), runtime);
     tasks.spawn_on(failures.clone().watch(directories_failed), runtime);
+
     tasks
 }
 
@@ -625,13 +668,16 @@ async fn enter_cluster(
         network,
         ..
     } = context;
+
     let deadline = Instant::now() + milliseconds(config.initial_broker_registration_timeout_ms);
     let image = first_image(&mut options.metadata, deadline).await;
     let node_id = config.node_id;
+
     let is_under_kafka = options.controller.kind() == ControllerKind::Kafka;
     if is_under_kafka {
         joining::check_settings(config)?;
     }
+
     if is_under_kafka && image.metadata_offset() < 0 {
         let last = "Apache Kafka's controller was still sending the metadata".to_owned();
         return Err(RegistrationError::TimedOut {
@@ -640,11 +686,13 @@ async fn enter_cluster(
         }
         .into());
     }
+
     if !config.roles.controller {
         let listeners = options.listeners.without_host();
         options.own_host =
             joining::own_host(&image, node_id, &listeners, is_under_kafka, &**network).await;
     }
+
     let logs = std::mem::take(&mut options.logs);
     let has_all = options.unopened.is_empty();
     let disk = Arc::clone(&environment.disk);
@@ -652,13 +700,17 @@ async fn enter_cluster(
         if is_under_kafka {
             joining::check(&image, node_id, &*disk, &logs)?;
         }
+
         // Before the registration replaces the list of log directories.
         if has_all {
             removed_directories::check(&image, node_id, &logs)?;
         }
+
         Ok::<_, BrokerError>(logs)
     };
+
     options.logs = environment.offload.run(check).await?;
+
     let registration = registration(context, options);
     let broker_epoch = register(
         &options.controller,
@@ -667,10 +719,13 @@ async fn enter_cluster(
         &*environment.randomness,
     )
     .await?;
+
     let image = registered_image(&mut options.metadata, node_id, broker_epoch).await;
+
     if options.controller.kind() == ControllerKind::Kafka {
         joining::check_settings(config)?;
         tracing::info!(%broker_epoch, "joined a cluster under Apache Kafka's controllers");
+
         let logs = std::mem::take(&mut options.logs);
         let image = Arc::clone(&image);
         let prepare = move || {
@@ -679,6 +734,7 @@ async fn enter_cluster(
         };
         options.logs = environment.offload.run(prepare).await;
     }
+
     Ok((broker_epoch, image))
 }
 
@@ -707,6 +763,7 @@ async fn registered_image(
         {
             return image;
         }
+
         if metadata.next().await.is_none() {
             // The subscription has ended together with the node.
             return std::future::pending().await;
@@ -729,6 +786,7 @@ async fn unfenced(
         {
             return;
         }
+
         if published.changed().await.is_err() {
             return std::future::pending().await;
         }
@@ -742,6 +800,7 @@ fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistr
         cluster_id,
         ..
     } = context;
+
     let BrokerOptions {
         logs,
         unopened,
@@ -749,11 +808,13 @@ fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistr
         own_host,
         ..
     } = options;
+
     let feature = |(name, range): (&str, FeatureRange)| Feature {
         name: name.to_owned(),
         min_supported_version: range.min,
         max_supported_version: range.max,
     };
+
     let own_features = [
         features::READABLE_RECORDS,
         features::RETAINS_DELETES,
@@ -762,11 +823,13 @@ fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistr
     .into_iter()
     .chain(context.bucket.is_some().then_some(features::REMOTE_STORAGE))
     .chain(partition_budget_feature(config));
+
     // Only known if the same broker epoch cleanly closed all directories.
     let mut epochs = logs.iter().map(LogDirectory::clean_broker_epoch);
     let first = epochs.next().flatten();
     let previous_broker_epoch =
         first.filter(|first| unopened.is_empty() && epochs.all(|epoch| epoch == Some(*first)));
+
     BrokerRegistrationRequest {
         broker_id: config.node_id.0,
         cluster_id: cluster_id.clone(),
@@ -798,6 +861,7 @@ fn replica_manager_options(
     let server = Arc::clone(effective);
     let server_now = Arc::clone(effective);
     let image = Arc::clone(&peers.routes.image);
+
     ReplicaManagerOptions {
         node_id: config.node_id,
         environment: environment.clone(),

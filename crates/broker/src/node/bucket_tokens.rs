@@ -17,6 +17,7 @@ impl TokenController for BucketTokens {
                 .ask(request)
                 .await
                 .map_err(|error| format!("cannot store a token: {error}"))?;
+
             match ErrorCode::from_code(response.error_code) {
                 Some(ErrorCode::None) => Ok(()),
                 Some(ErrorCode::InvalidUpdateVersion) => {

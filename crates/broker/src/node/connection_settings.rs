@@ -35,6 +35,7 @@ pub(crate) async fn connection_limits(
         .iter()
         .any(|listener| listener.name != config.inter_broker_listener_name);
     let room = network.connections_max().unwrap_or(usize::MAX);
+
     let mut listeners = BTreeMap::new();
     for listener in &config.listeners {
         let name = &listener.name;
@@ -52,8 +53,10 @@ pub(crate) async fn connection_limits(
                 "not a number of connections in a second",
             )?,
         };
+
         listeners.insert(name.clone(), own);
     }
+
     let budget = config.memory_budget();
     let defaults = ConnectionLimits::default();
     Ok(ConnectionLimits {
@@ -131,6 +134,7 @@ async fn per_ip_overrides(
             .trim()
             .parse()
             .map_err(|_| error(format!("'{count}' is not a number of connections")))?;
+
         let host = host.trim().trim_start_matches('[').trim_end_matches(']');
         let addresses = match host.parse() {
             Ok(address) => vec![address],
@@ -142,8 +146,10 @@ async fn per_ip_overrides(
                 found.iter().map(|address| address.ip()).collect()
             }
         };
+
         overrides.extend(addresses.into_iter().map(|address| (address, count)));
     }
+
     Ok(overrides)
 }
 
@@ -194,6 +200,7 @@ impl FollowedLimits {
         // Held until the end, so that older settings never overwrite newer ones.
         let server = self.server.lock().await;
         let Some(server) = &*server else { return };
+
         match connection_limits(&self.effective.load_full(), &*self.network).await {
             Ok(limits) => server.set(limits),
             Err(error) => tracing::error!(%error, "changed connection limits are not in effect"),

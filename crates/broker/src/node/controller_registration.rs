@@ -31,6 +31,7 @@ pub(crate) fn registration(
         port: endpoint.port,
         security_protocol: endpoint.security_protocol,
     };
+
     ControllerRegistrationRequest {
         controller_id: node_id,
         incarnation_id: randomness.uuid(),
@@ -54,6 +55,7 @@ pub(crate) fn with_way_back(
     let Some(way_back) = way_back else {
         return registration;
     };
+
     let marks = [READABLE_RECORDS, WAY_BACK]
         .into_iter()
         .chain(is_broker.then_some(COMBINED_NODE));
@@ -63,6 +65,7 @@ pub(crate) fn with_way_back(
         .chain(marks)
         .map(feature)
         .collect();
+
     ControllerRegistrationRequest {
         features,
         ..registration
@@ -85,6 +88,7 @@ pub(crate) async fn register(
 ) {
     loop {
         register_once(&controller, &request).await;
+
         while controller
             .image()
             .controller(request.controller_id)
@@ -105,6 +109,7 @@ async fn register_once(controller: &ControllerHandle, request: &ControllerRegist
         if known.is_some_and(|known| known.incarnation_id == request.incarnation_id) {
             return;
         }
+
         // The first release closes the connection instead of answering, and other requests share it. A controller that
         // can register others has registered itself.
         let active = controller.active_controller();
@@ -118,6 +123,7 @@ async fn register_once(controller: &ControllerHandle, request: &ControllerRegist
                 ),
                 Err(error) => tracing::debug!(%error, "cannot register this controller yet"),
             }
+
             sleep(PAUSE).await;
         } else {
             sleep(LOOK_INTERVAL).await;

@@ -107,6 +107,7 @@ impl ControllerRole {
             cluster_id,
             ..
         } = context;
+
         let ControllerOptions {
             directory_id,
             listeners,
@@ -114,12 +115,14 @@ impl ControllerRole {
             replicas,
             controllers,
         } = options;
+
         let configured_host = voter_host(config);
         let registration = registration(
             config.node_id.0,
             &*environment.randomness,
             &listeners.registered(&configured_host),
         );
+
         let own_endpoints = listeners
             .registered(&configured_host)
             .into_iter()
@@ -128,6 +131,7 @@ impl ControllerRole {
                 host: listener.host,
                 port: listener.port,
             });
+
         let own_endpoints = Endpoints(own_endpoints.collect());
         let own_host = match own_endpoints.0.first() {
             Some(endpoint) if configured_host.is_empty() => endpoint.host.clone(),
@@ -136,7 +140,9 @@ impl ControllerRole {
         if own_host.is_empty() && config.controller_addresses.len() > 1 {
             return Err(ControllerError::NoAddress);
         }
+
         let replica_traffic = Arc::clone(replicas.traffic());
+
         let quorum = Quorum::start(QuorumOptions {
             environment: environment.clone(),
             config: Arc::clone(config),
@@ -150,6 +156,7 @@ impl ControllerRole {
             own_endpoints,
         })
         .await?;
+
         if config
             .controller_listeners
             .iter()
@@ -157,11 +164,13 @@ impl ControllerRole {
         {
             use_stored_stores(config, &quorum.controller().image(), &*context.network).await;
         }
+
         let addresses = listeners.addresses();
         let restores_leaders = config.auto_leader_rebalance_enable;
         let balance_interval = Duration::from_secs(
             u64::try_from(config.leader_imbalance_check_interval_seconds).unwrap_or(u64::MAX),
         );
+
         let unclean_interval = Duration::from_millis(
             u64::try_from(config.unclean_leader_election_interval_ms).unwrap_or(u64::MAX),
         );
@@ -170,12 +179,14 @@ impl ControllerRole {
         let server = (!addresses.is_empty())
             .then(|| serve(context, &quorum, listeners, &mut tasks))
             .transpose()?;
+
         tokio::select! {
             led = quorum.wait_for_leader() => led?,
             reason = OutageWatch::new(&context.dialer, environment, config, quorum.controller()).run() => {
                 return Err(ControllerError::OtherFounding(reason));
             }
         }
+
         let disk = Arc::clone(&environment.disk);
         let directory = config.metadata_log_dir.clone();
         if let Err(error) = environment
@@ -185,6 +196,7 @@ impl ControllerRole {
         {
             tracing::warn!(%error, "cannot write quorum-state, which keeps Apache Kafka out of the metadata");
         }
+
         let runtime = &environment.control_runtime;
         let registration = with_way_back(
             registration,
@@ -192,10 +204,12 @@ impl ControllerRole {
             config.roles.broker,
         );
         let incarnation_id = registration.incarnation_id;
+
         tasks.spawn_on(
             register(quorum.controller(), quorum.subscribe(), registration),
             runtime,
         );
+
         if restores_leaders {
             let offload = Arc::clone(&environment.offload);
             tasks.spawn_on(
@@ -203,21 +217,25 @@ impl ControllerRole {
                 runtime,
             );
         }
+
         tasks.spawn_on(
             elect_unclean_leaders(quorum.controller(), unclean_interval),
             runtime,
         );
+
         let file = Arc::clone(config);
         let offload = Arc::clone(&environment.offload);
         tasks.spawn_on(
             balance(quorum.controller(), quorum.active_in(), file, offload),
             runtime,
         );
+
         let expiry_interval_ms = config.delegation_token_expiry_check_interval_ms;
         tasks.spawn_on(
             remove_expired_tokens(quorum.controller(), expiry_interval_ms),
             runtime,
         );
+
         Ok(Self {
             quorum,
             own_host,
@@ -259,6 +277,7 @@ fn serve(
         authorizer,
         ..
     } = context;
+
     let runtime = &environment.control_runtime;
     let controller = quorum.controller();
     let listener_name = config.inter_broker_listener_name.clone();
@@ -268,13 +287,17 @@ fn serve(
         listener_name,
         runtime.clone(),
     ));
+
     tasks.spawn_on(Arc::clone(&reachable).follow(quorum.subscribe()), runtime);
+
     let lost_brokers = LostBrokers::new(reachable, controller.clone(), runtime.clone());
     tasks.spawn_on(
         Arc::clone(&lost_brokers).check_after_elections(config.node_id, quorum.active_in()),
         runtime,
     );
+
     let newest = NewestMetadata::of(controller.clone());
+
     if authorizer.is_some()
         || config
             .controller_listeners
@@ -290,11 +313,14 @@ fn serve(
             active_in: quorum.active_in(),
             is_adopted: quorum.service().way_back().is_some(),
         };
+
         tasks.spawn_on(fetcher.run(), runtime);
     }
+
     let users = ScramUsers::new(&newest, cluster_id, quorum.first_accounts());
     let authenticators =
         Authenticators::new(&config.controller_listeners, config, &users, dialer.oauth())?;
+
     let state = ControllerState {
         outages: OutageWatch::new(dialer, environment, config, controller.clone()),
         authorizer: authorizer.clone(),
@@ -312,11 +338,13 @@ fn serve(
         loggers: Arc::clone(&context.loggers),
         endpoints: listeners.registered(""),
     };
+
     // On the control runtime, because heartbeats must not wait for produce requests.
     let service = Arc::new(Dispatcher {
         apis: ControllerApis(Arc::new(state)),
         authenticators,
     });
+
     Ok(Server::start(
         listeners.listen(runtime)?,
         service,
@@ -334,6 +362,7 @@ fn voter_host(config: &ServerConfig) -> String {
         .iter()
         .chain(&founders)
         .find(|(id, ..)| *id == config.node_id.0);
+
     match (voter, &config.controller_addresses[..]) {
         (Some((_, host, _)), _) | (None, [(host, _)]) => host.clone(),
         _ => String::new(),
@@ -350,11 +379,13 @@ async fn restore_preferred_leaders(
     let mut pause = interval;
     loop {
         sleep(std::mem::replace(&mut pause, interval)).await;
+
         let image = controller.image();
         let imbalanced = image.partition_counts().imbalanced;
         if !controller.is_active() || imbalanced == 0 {
             continue;
         }
+
         let topic_partitions = offload_if(is_large(&image), &*offload, move || {
             partitions_led_by_others(&image)
         })
@@ -362,6 +393,7 @@ async fn restore_preferred_leaders(
         if topic_partitions.is_empty() {
             continue;
         }
+
         let count: usize = topic_partitions
             .iter()
             .map(|topic| topic.partitions.len())
@@ -379,6 +411,7 @@ async fn restore_preferred_leaders(
                 tracing::warn!(%error, "cannot return leadership to the preferred replicas")
             }
         }
+
         if count == ELECTIONS_MAX && controller.image().partition_counts().imbalanced < imbalanced {
             pause = NEXT_ELECTIONS_PAUSE;
         }
@@ -399,6 +432,7 @@ async fn elect_unclean_leaders(controller: ControllerHandle, interval: Duration)
 /// Returns the partitions that another replica leads although the preferred one could, up to [`ELECTIONS_MAX`].
 fn partitions_led_by_others(image: &Image) -> Vec<TopicPartitions> {
     let mut found: Vec<TopicPartitions> = Vec::new();
+
     let is_misplaced = |partition: &PartitionImage| {
         partition.replicas.first().is_some_and(|preferred| {
             partition.leader.is_some_and(|leader| leader != *preferred)
@@ -406,6 +440,7 @@ fn partitions_led_by_others(image: &Image) -> Vec<TopicPartitions> {
                 && image.broker(*preferred).is_some_and(BrokerImage::is_active)
         })
     };
+
     let misplaced = image
         .partitions()
         .filter(|(.., partition)| is_misplaced(partition));
@@ -420,5 +455,6 @@ fn partitions_led_by_others(image: &Image) -> Vec<TopicPartitions> {
             }),
         }
     }
+
     found
 }

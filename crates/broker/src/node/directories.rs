@@ -55,6 +55,7 @@ pub(crate) async fn open_directories(
         let open_one = |path: &PathBuf| {
             let directory = LogDirectory::open(Arc::clone(&disk), path)?;
             release_spare_space(&*disk, path);
+
             let meta = directory.meta();
             if meta.cluster_id != cluster_id || meta.node_id != config.node_id.0 {
                 let MetaProperties {
@@ -68,8 +69,10 @@ pub(crate) async fn open_directories(
                     cluster_id,
                 });
             }
+
             Ok(directory)
         };
+
         let mut failure = None;
         let mut logs = Vec::new();
         let mut unopened = Vec::new();
@@ -78,6 +81,7 @@ pub(crate) async fn open_directories(
         } else {
             &[]
         };
+
         for (position, path) in log_dirs.iter().enumerate() {
             match open_one(path) {
                 Ok(directory) => logs.push(directory),
@@ -95,9 +99,11 @@ pub(crate) async fn open_directories(
                 Err(error) => return Err(error),
             }
         }
+
         if let Some(error) = failure.filter(|_| logs.is_empty()) {
             return Err(error.into());
         }
+
         let shared = logs
             .iter()
             .find(|directory| directory.path() == config.metadata_log_dir);
@@ -109,6 +115,7 @@ pub(crate) async fn open_directories(
                 (Some(directory), id)
             }
         };
+
         Ok(Directories {
             logs,
             unopened,
@@ -116,6 +123,7 @@ pub(crate) async fn open_directories(
             metadata_id,
         })
     };
+
     environment.offload.run(open).await
 }
 
@@ -123,6 +131,7 @@ pub(crate) async fn open_directories(
 pub(crate) async fn has_partitions(environment: &Environment, config: &ServerConfig) -> bool {
     let disk = Arc::clone(&environment.disk);
     let log_dirs = config.log_dirs.clone();
+
     // One that cannot be read may do so. Voters that were formatted together do not wait for it: they ask each other.
     let may_be_hidden = !config.founders().is_empty();
     let search = move || {
@@ -136,5 +145,6 @@ pub(crate) async fn has_partitions(environment: &Environment, config: &ServerCon
             Err(error) => may_be_hidden && error.kind() != ErrorKind::NotFound,
         })
     };
+
     environment.offload.run(search).await
 }

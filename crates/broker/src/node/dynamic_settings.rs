@@ -35,6 +35,7 @@ impl DynamicSettings {
             effective,
             network,
         };
+
         settings.follow(image).await;
         settings
     }
@@ -79,6 +80,7 @@ impl DynamicSettings {
                 for warning in warnings.into_iter().chain(lowered) {
                     tracing::warn!("{warning}");
                 }
+
                 self.effective.store(Arc::clone(self.config.effective()));
                 tracing::info!("changed settings are in effect");
                 true
@@ -133,6 +135,7 @@ pub(crate) fn warn_of_no_effect(delta: &Delta) {
         let after = delta.to.topic_overrides(&name);
         warn_of_new(Scope::Topic, name.as_str(), &before, &after);
     }
+
     for name in delta.touched.group_configs() {
         warn_of_new(
             Scope::Group,
@@ -141,6 +144,7 @@ pub(crate) fn warn_of_no_effect(delta: &Delta) {
             &delta.to.group_overrides(name),
         );
     }
+
     for name in delta.touched.client_metrics() {
         warn_of_new(
             Scope::ClientMetrics,
@@ -182,6 +186,7 @@ fn without_effect(
             property.missing_for(&property.parse(value).ok()?)?,
         ))
     };
+
     after.iter().filter_map(missing).collect()
 }
 
@@ -200,11 +205,13 @@ mod tests {
                 .unwrap();
             ServerConfig::resolve(&settings).unwrap().0
         });
+
         assert!(
             lowered_min_isr(&two, &two, &one)
                 .unwrap()
                 .contains("=2 in this node's settings has no effect")
         );
+
         for (before, after) in [(&one, &one), (&one, &two), (&two, &three)] {
             assert_eq!(lowered_min_isr(&two, before, after), None);
         }
@@ -218,6 +225,7 @@ mod tests {
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
                 .collect()
         };
+
         let unused = ("streams.num.warmup.replicas", "7");
         let after = map(&[
             unused,

@@ -38,6 +38,7 @@ impl Failures {
             .await
             .ok()
             .and_then(|failure| failure.clone());
+
         match failure {
             Some(failure) => failure,
             // Unreachable, because `self` contains the sender.
@@ -58,6 +59,7 @@ pub(crate) fn with_panics(
             Err(_) => drop(panicked.send(())),
         }
     };
+
     let noticed = async move {
         if noticed.await.is_err() {
             std::future::pending().await
@@ -82,6 +84,7 @@ mod tests {
         tokio::spawn(task)
             .await
             .unwrap_or_else(|error| panic!("the panic was not caught: {error}"));
+
         let failure = tokio::time::timeout(Duration::from_secs(1), failures.next()).await;
         failure.ok().map(|failure| failure.to_string())
     }

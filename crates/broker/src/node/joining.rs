@@ -53,6 +53,7 @@ pub(super) fn check(
     directories: &[LogDirectory],
 ) -> Result<(), JoinRefused> {
     let mut obstacles = feature_obstacles(image.features());
+
     if !image.broker(node_id).is_some_and(is_dohle_broker) {
         // Kafka may have deleted local segments. Opening such a log would raise its start, and Kafka would later delete
         // the remote ones. The logs of a topic that became tiered while Dohle had them are whole, and only stay
@@ -66,6 +67,7 @@ pub(super) fn check(
         obstacles.extend(tiering_obstacle(
             &placed.map(|topic| topic.name.as_str()).collect::<Vec<_>>(),
         ));
+
         let old = directories
             .iter()
             .find_map(|directory| old_segment(disk, directory));
@@ -77,6 +79,7 @@ pub(super) fn check(
             remedy: OLD_MESSAGES_REMEDY.to_owned(),
         }));
     }
+
     if obstacles.is_empty() {
         Ok(())
     } else {
@@ -148,9 +151,11 @@ pub(super) async fn own_host(
     if listeners.is_empty() || (former.is_none() && !is_under_kafka) {
         return String::new();
     }
+
     let Some(name) = network.host_name().await else {
         return String::new();
     };
+
     if let Some(former) = former {
         let own = addresses_of(&name, network).await;
         if former == name
@@ -162,6 +167,7 @@ pub(super) async fn own_host(
             return former.to_owned();
         }
     }
+
     if is_under_kafka { name } else { String::new() }
 }
 
@@ -200,6 +206,7 @@ mod tests {
             directories,
             ..Default::default()
         };
+
         let records = [
             RegisterBrokerRecord {
                 broker_id: 1,
@@ -220,6 +227,7 @@ mod tests {
                 value: Some("true".to_owned()),
             }),
         ];
+
         Image::from_records(7, &records).unwrap()
     }
 
@@ -230,6 +238,7 @@ mod tests {
         settings
             .set_override("remote.log.storage.system.enable=true")
             .unwrap();
+
         let refusal = check_settings(&ServerConfig::resolve(&settings).unwrap().0)
             .unwrap_err()
             .to_string();
@@ -247,6 +256,7 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(refusal.contains("tiered topics: orders."), "{refusal}");
+
         check(&of_kafka, BrokerId(2), &*disk, &[]).unwrap();
         check(&image(READABLE_RECORDS.0), BrokerId(1), &*disk, &[]).unwrap();
     }
@@ -260,6 +270,7 @@ mod tests {
             directory_id: DirectoryId(Uuid([9; 16])),
         };
         LogDirectory::format(&*disk, Path::new("/d"), &meta).unwrap();
+
         let directories = [LogDirectory::open(disk, Path::new("/d")).unwrap()];
         let partitions = [("orders", ORDERS), ("deleted", Uuid([2; 16]))].map(|(name, id)| {
             let partition = TopicPartition {
@@ -273,9 +284,12 @@ mod tests {
             directories[0]
                 .make_partition_folder(&partition, &metadata)
                 .unwrap();
+
             partition
         });
+
         claim_deleted_topics(&image(METADATA_VERSION), &directories);
+
         let origins = partitions.map(|it| {
             directories[0]
                 .partition_metadata(&it)
@@ -283,6 +297,7 @@ mod tests {
                 .unwrap()
                 .placed_by
         });
+
         assert_eq!(
             origins,
             [

@@ -59,6 +59,7 @@ fn why(error: ErrorCode) -> String {
         }
         _ => return error.name().to_owned(),
     };
+
     format!("{reason} ({})", error.name())
 }
 
@@ -87,10 +88,12 @@ pub(crate) async fn register(
             },
             Err(error) => error.to_string(),
         };
+
         let pause = backoff.next_pause();
         if Instant::now() + pause >= deadline {
             return Err(RegistrationError::TimedOut { broker, last });
         }
+
         tracing::info!(%broker, reason = last, "cannot register yet; retrying");
         sleep(pause + jitter(RETRY_JITTER, randomness)).await;
     }
@@ -153,6 +156,7 @@ impl Lifecycle {
             offline_directories: Vec::new(),
             cordoned_directories: None,
         });
+
         let (replies, reply) = watch::channel(HeartbeatReply {
             fenced: true,
             should_shut_down: false,
@@ -169,6 +173,7 @@ impl Lifecycle {
             silence,
             acknowledgements,
         };
+
         Self {
             report,
             reply,
@@ -193,6 +198,7 @@ impl Lifecycle {
     async fn report_failed_directories(&self, directories: Vec<DirectoryId>) {
         self.report
             .send_modify(|report| report.offline_directories.clone_from(&directories));
+
         // The sender ends only with this lifecycle.
         let _ = self
             .acknowledged_offline
@@ -216,6 +222,7 @@ impl Lifecycle {
     pub(crate) async fn controlled_shutdown(&self) {
         self.report
             .send_modify(|report| report.want_shut_down = true);
+
         let mut reply = self.reply.clone();
         let granted = reply.wait_for(|reply| reply.should_shut_down);
         tokio::select! {
@@ -240,6 +247,7 @@ impl Lifecycle {
             else {
                 return std::future::pending().await;
             };
+
             let Some(since) = since else { continue };
             let answered = silent_since.wait_for(Option::is_none);
             if timeout_at(since + CONTROLLER_SILENT_MAX, answered)
@@ -269,6 +277,7 @@ impl HeartbeatSender {
             let told = self.reports.borrow_and_update().clone();
             let is_answered = self.send(&told).await;
             let was_answered = self.silence.borrow().is_none();
+
             self.silence.send_if_modified(|since| {
                 let changes = since.is_none() != is_answered;
                 if changes {
@@ -276,11 +285,13 @@ impl HeartbeatSender {
                 }
                 changes
             });
+
             if !is_answered && (was_answered || told.want_shut_down) {
                 // Another controller may have taken over, or a shutdown waits for the answer.
                 sleep(RETRY_FIRST).await;
                 continue;
             }
+
             let next = Instant::now() + self.interval;
             // The other end aborts this task before it is dropped.
             let _ = timeout_at(next, self.until_worth_telling(&told)).await;
@@ -293,6 +304,7 @@ impl HeartbeatSender {
             if self.reports.changed().await.is_err() {
                 return std::future::pending().await;
             }
+
             let report = self.reports.borrow_and_update();
             // The offset only matters to the controller during unfencing and shutdown.
             let waits_for_offset =
@@ -318,6 +330,7 @@ impl HeartbeatSender {
             offline_log_dirs: ids(&report.offline_directories),
             cordoned_log_dirs: report.cordoned_directories.as_deref().map(ids),
         };
+
         let response = match self.controller.ask(request).await {
             Ok(response) => response,
             Err(error) => {
@@ -328,6 +341,7 @@ impl HeartbeatSender {
                 return false;
             }
         };
+
         if response.error_code != ErrorCode::None.code() {
             let error = ErrorCode::from_code(response.error_code);
             tracing::warn!(
@@ -337,8 +351,10 @@ impl HeartbeatSender {
             );
             return true;
         }
+
         self.acknowledgements
             .send_replace(report.offline_directories.clone());
+
         let reply = HeartbeatReply {
             fenced: response.is_fenced,
             should_shut_down: response.should_shut_down,
@@ -348,6 +364,7 @@ impl HeartbeatSender {
             *current = reply;
             changed
         });
+
         if changed {
             tracing::info!(
                 fenced = reply.fenced,
@@ -355,6 +372,7 @@ impl HeartbeatSender {
                 "the controller's view of this broker has changed"
             );
         }
+
         true
     }
 }
@@ -369,6 +387,7 @@ fn with_causes(failure: &str, replicas: &dohle_replication::ReplicaManager) -> S
         .directories()
         .iter()
         .filter_map(|directory| directory.failure());
+
     format!(
         "{failure}: {}",
         causes.map(AsRef::as_ref).collect::<Vec<_>>().join("; ")
@@ -394,6 +413,7 @@ pub(crate) async fn watch_directories(
         if offline.len() == replicas.directories().len() {
             return with_causes("all log directories have failed", &replicas);
         }
+
         if !offline.is_empty() {
             let deadline = *report_deadline.get_or_insert_with(|| Instant::now() + report_timeout);
             tokio::select! {
@@ -408,6 +428,7 @@ pub(crate) async fn watch_directories(
                 Ok(()) = failures.changed() => continue,
             }
         }
+
         if failures.changed().await.is_err() {
             return std::future::pending().await;
         }

@@ -46,12 +46,14 @@ impl Listeners {
                         "the host has no address here",
                     )
                 };
+
                 if acceptors.is_empty() {
                     Err(none())
                 } else {
                     Ok(acceptors)
                 }
             });
+
             match acceptors {
                 Ok(acceptors) => Ok(BoundListener {
                     listener: listener.clone(),
@@ -63,6 +65,7 @@ impl Listeners {
                 }),
             }
         });
+
         join_all(opening)
             .await
             .into_iter()
@@ -105,6 +108,7 @@ impl Listeners {
             } else {
                 port
             };
+
             Some(broker_registration_request::Listener {
                 name: opened.listener.name.clone(),
                 host,
@@ -112,6 +116,7 @@ impl Listeners {
                 security_protocol: opened.listener.protocol.code(),
             })
         };
+
         self.0.iter().filter_map(endpoint).collect()
     }
 
@@ -136,6 +141,7 @@ impl Listeners {
                 });
             }
         }
+
         Ok(options)
     }
 }

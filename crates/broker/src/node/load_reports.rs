@@ -34,32 +34,39 @@ pub(crate) async fn report_load(broker: Weak<BrokerState>) {
         let Some(state) = broker.upgrade() else {
             return;
         };
+
         let mut published = state.published.offset.clone();
         // The settings are in effect before their metadata counts as published.
         published.mark_unchanged();
+
         let settings = BalanceSettings::of(&state.effective.load());
         if !settings.is_enabled {
             drop(state);
             ends.clear();
+
             match published.changed().await {
                 Ok(()) => continue,
                 Err(_) => return,
             }
         }
+
         let controller = state.controller.clone();
         let offload = state.environment.offload.clone();
         let request;
         (request, ends) = offload.run(move || measure(&state, &ends)).await;
+
         let is_unsupported = controller.kind() == ControllerKind::Kafka
             || controller.ask(request).await.is_err_and(|error| {
                 tracing::debug!(%error, "cannot report the load to the controller");
                 lacks_api(&error)
             });
+
         if is_unsupported && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(
                 "auto.balance.enable has no effect yet: the active controller is Apache Kafka's or of an earlier release"
             );
         }
+
         sleep(if is_unsupported {
             UNSUPPORTED_PAUSE
         } else {
@@ -79,6 +86,7 @@ fn room_bytes(directory: &HostedDirectory) -> Option<u64> {
 fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds) {
     let (window, traffic) = state.replicas.recent_topic_traffic();
     let traffic = BTreeMap::from_iter(traffic);
+
     let seconds = window.as_secs_f64().max(1.0);
     let mut partitions = Vec::new();
     let mut ends = LogEnds::new();
@@ -86,12 +94,14 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
         let Some(hosted) = state.replicas.topic_by_id(topic.id) else {
             continue;
         };
+
         let mut led = Vec::new();
         for partition in hosted.partitions() {
             let index = partition.index();
             let log = partition.reader();
             let end = log.log_end_offset().0;
             ends.insert((topic.id, index), end);
+
             if topic
                 .partition(index)
                 .is_some_and(|placed| placed.leader == Some(state.node_id))
@@ -102,6 +112,7 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
                 led.push((index, log.size_bytes(), growth));
             }
         }
+
         let (bytes_in, bytes_out) = traffic
             .get(&topic.name)
             .map_or((0, 0), |it| (it.bytes_in, it.bytes_out));
@@ -113,6 +124,7 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
                 1.0 / led.len() as f64
             };
             let rate = |bytes: u64| (bytes as f64 * share / seconds) as i64;
+
             PartitionLoad {
                 topic_id: topic.id.0,
                 partition_index: index.0,
@@ -122,6 +134,7 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
             }
         }));
     }
+
     // A new replica may land on any of them.
     let open = state
         .replicas
@@ -135,5 +148,6 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
         partitions,
         room_bytes: room_bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX)),
     };
+
     (request, ends)
 }

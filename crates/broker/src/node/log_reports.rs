@@ -51,12 +51,15 @@ impl LogReports {
         let mut topics = BTreeSet::new();
         loop {
             topics.append(&mut self.unchecked.lock());
+
             let logs = replicas.leaderless_logs(&topics, &image.load());
             topics = logs.iter().map(|(topic, _)| *topic).collect();
+
             if logs.is_empty() || controller.kind() == ControllerKind::Kafka {
                 self.changed.notified().await;
                 continue;
             }
+
             let count = logs.len();
             let partitions: Vec<_> = logs.into_iter().filter_map(|(_, log)| log).collect();
             let is_complete = partitions.len() == count;
@@ -71,7 +74,9 @@ impl LogReports {
                 _ => PAUSE_MAX
                     .min(PAUSE + PAUSE_PER_PARTITION * u32::try_from(count).unwrap_or(u32::MAX)),
             };
+
             sleep(pause).await;
+
             if is_complete {
                 let _ = timeout(REPEAT, self.changed.notified()).await;
             }

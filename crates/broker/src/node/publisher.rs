@@ -74,12 +74,14 @@ impl MetadataPublisher {
         let has_other_settings = self.settings.follow_change(delta).await;
         warn_of_no_effect(delta);
         self.telemetry.follow(delta);
+
         if has_other_settings {
             let settings = self.settings.effective().load_full();
             self.replicas
                 .set_producer_id_expiration(i64::from(settings.producer_id_expiration_ms));
             self.replicas
                 .set_fetcher_lanes(usize::try_from(settings.num_replica_fetchers).unwrap_or(1));
+
             self.replicas.set_throttled_rates(&settings);
             self.replicas.set_followers_skip_uploaded(&settings);
             self.replicas
@@ -87,18 +89,23 @@ impl MetadataPublisher {
             self.replicas.topic_defaults_changed();
             self.limits.follow().await;
         }
+
         let show = || self.image.store(Arc::clone(&delta.to));
         self.replicas.apply(delta, show).await;
+
         if has_other_settings || delta.touched.features().next().is_some() {
             self.lifecycle
                 .directories_cordoned(self.replicas.cordoned_directories());
         }
+
         self.replica_directories.check(delta.touched.topics());
+
         if delta.touched.brokers().next().is_some() {
             // A replica that has lost the end of its log waits for the other brokers.
             self.replica_directories
                 .check(self.replicas.hosted_topics());
         }
+
         let lacks_leader = |id: &TopicId| {
             let topic = delta.to.topic_by_id(*id);
             topic.is_some_and(|topic| {
@@ -108,8 +115,10 @@ impl MetadataPublisher {
                     .any(|(_, it)| it.leader.is_none())
             })
         };
+
         self.log_reports
             .check(delta.touched.topics().filter(lacks_leader));
+
         // A broker without a bucket withdraws the replicas of a tiered topic.
         let configured = || {
             delta
@@ -117,23 +126,31 @@ impl MetadataPublisher {
                 .topic_configs()
                 .filter_map(|name| Some(delta.to.topic(&name)?.id))
         };
+
         self.replica_directories.check(configured());
+
         if let Some(remote_logs) = &self.remote_logs {
             remote_logs.follow(&delta.to, delta.touched.topics().chain(configured()));
         }
+
         self.share_partitions.metadata_applied(delta);
         self.coordinators.follow_leadership(self.node_id, delta);
+
         if let Some(change) = change_for_groups(delta) {
             self.runtime
                 .spawn(self.coordinators.groups.on_metadata_changed(change));
         }
+
         self.mirrors.follow(Some(delta));
+
         if let Some(moving) = self.coordinators.follow_truncations(delta) {
             self.runtime.spawn(moving);
         }
+
         self.published.send_replace(delta.to.metadata_offset());
         self.lifecycle
             .metadata_published(delta.to.metadata_offset());
+
         let deleted = deleted_topics(delta);
         if !deleted.is_empty() {
             // Runs in the background because it waits for commits, which must not delay the next change.

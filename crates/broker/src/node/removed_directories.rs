@@ -36,6 +36,7 @@ pub(crate) fn check(
     let Some(broker) = image.broker(node_id) else {
         return Ok(());
     };
+
     let before: BTreeSet<_> = broker.log_directories.iter().copied().collect();
     let now: BTreeSet<_> = directories
         .iter()
@@ -49,6 +50,7 @@ pub(crate) fn check(
     else {
         return Ok(());
     };
+
     let placed = image
         .partitions()
         .filter(|(.., partition)| partition.replicas.contains(&node_id));
@@ -56,6 +58,7 @@ pub(crate) fn check(
         topic: topic.name.clone(),
         partition: index,
     });
+
     // A directory that cannot be read fails when its logs are opened.
     let is_missing = |partition: &TopicPartition| {
         !directories
@@ -69,9 +72,11 @@ pub(crate) fn check(
     if partitions.is_empty() {
         return Ok(());
     }
+
     if missing.next().is_some() {
         partitions.push("...".to_owned());
     }
+
     Err(RemovedDirectory {
         directory,
         partitions: partitions.join(","),

@@ -60,6 +60,7 @@ impl ReplicaDirectories {
                 Ok(()) = changes.changed() => self.unchecked.lock().extend(replicas.hosted_topics()),
                 moved = replicas.moved_topics() => self.unchecked.lock().extend(moved),
             }
+
             let topics = std::mem::take(&mut *self.unchecked.lock());
             let misplaced = replicas.misplaced(&topics, &image.load());
             for replicas_of_request in misplaced.chunks(REPLICAS_MAX) {
@@ -70,6 +71,7 @@ impl ReplicaDirectories {
                     Ok(response) => format!("{:?}", ErrorCode::from_code(response.error_code)),
                     Err(error) => error.to_string(),
                 };
+
                 tracing::debug!(
                     error,
                     "cannot report the log directories of replicas yet; retrying"
@@ -101,11 +103,13 @@ pub(crate) async fn report_shortened(
              all its replicas run, and in some clusters until an unclean election"
         );
     }
+
     for chunk in lost.chunks(REPLICAS_MAX) {
         let request = AssignReplicasToDirsRequest {
             has_lost_end: true,
             ..request(replicas.node_id(), broker_epoch, chunk)
         };
+
         // A controller that knows no log directories can do nothing about it.
         let final_codes = [ErrorCode::None, ErrorCode::UnsupportedVersion].map(ErrorCode::code);
         while !controller
@@ -136,6 +140,7 @@ fn request(
             partition_index: index.0,
         });
     }
+
     let topic = |(id, partitions): (TopicId, _)| TopicData {
         topic_id: id.0,
         partitions,
@@ -145,6 +150,7 @@ fn request(
         topics: topics.into_iter().map(topic).collect(),
     });
     let directories = directories.collect();
+
     AssignReplicasToDirsRequest {
         broker_id: broker.0,
         broker_epoch: epoch.0,

@@ -61,6 +61,7 @@ impl SafeStop {
     /// partitions.
     pub(crate) async fn wait(&self) {
         let Some(limit) = self.timeout else { return };
+
         // Nothing depends on a controller that has yet to join, and before the cluster is founded, nobody could admit
         // its stop.
         let has_vote = self
@@ -68,15 +69,18 @@ impl SafeStop {
             .voters()
             .iter()
             .any(|(id, _)| *id == self.node_id.0);
+
         if self.joins_by_itself && !has_vote && self.broker.upgrade().is_none() {
             return;
         }
+
         let mut log = WaitLog {
             started: Instant::now(),
             limit,
             obstacles: String::new(),
             written: None,
         };
+
         if timeout(limit, self.until_admitted(&mut log)).await.is_err() {
             let obstacles = if log.obstacles.is_empty() {
                 "no controller has answered"
@@ -112,6 +116,7 @@ impl SafeStop {
                 }
                 Err(error) => log.note(&[format!("no active controller answers: {error}")]),
             }
+
             sleep(PAUSE).await;
         }
     }
@@ -122,6 +127,7 @@ impl SafeStop {
             "the active controller cannot admit stops, because it is Apache Kafka's or of an earlier release. This node only waits \
              until its own metadata shows that its partitions keep min.insync.replicas: stop one node at a time"
         );
+
         loop {
             let AdmitStopRequest {
                 broker_epoch,
@@ -134,9 +140,11 @@ impl SafeStop {
                     partitions_in_need(&self.controller.image(), self.node_id, min_insync_replicas)
                 }
             };
+
             if obstacles.is_empty() {
                 return tracing::info!(waited_ms = log.waited_ms(), "no partition needs this node");
             }
+
             log.note(&obstacles);
             sleep(LOG_INTERVAL_MIN).await;
         }
@@ -178,6 +186,7 @@ impl WaitLog {
 
     fn note(&mut self, obstacles: &[String]) {
         self.obstacles = obstacles.join("; ");
+
         let is_due = self.written.as_ref().is_none_or(|(at, obstacles)| {
             at.elapsed()
                 >= if *obstacles == self.obstacles {
@@ -186,6 +195,7 @@ impl WaitLog {
                     LOG_INTERVAL_MIN
                 }
         });
+
         if is_due {
             let seconds_left = self.limit.saturating_sub(self.started.elapsed()).as_secs();
             tracing::info!(

@@ -98,6 +98,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         if let Some(entry) = entries.get(&key).filter(|entry| !entry.has_failed()) {
             return entry.outcome.clone();
         }
+
         let (done, outcome) = watch::channel(None);
         let dialer = self.dialer.clone();
         let client_id = self.client_id.clone();
@@ -109,6 +110,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
                 .await;
             done.send_replace(Some(client.map_err(Arc::new)));
         }));
+
         entries.insert(
             key,
             Entry {
@@ -118,6 +120,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
                 node_id: None,
             },
         );
+
         outcome
     }
 
@@ -137,6 +140,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
             .await
             .ok()
             .and_then(|outcome| outcome.clone());
+
         outcome.unwrap_or_else(|| {
             Err(Arc::new(io::Error::other(
                 "the connection is no longer needed",
@@ -181,6 +185,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         let Some(entry) = entries.values_mut().find(|entry| entry.holds(client)) else {
             return false;
         };
+
         let is_dead = *entry.first_timeout.get_or_insert_with(Instant::now) <= sent;
         entries.retain(|_, entry| !is_dead || !entry.holds(client));
         is_dead
@@ -208,6 +213,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         else {
             return;
         };
+
         entries.retain(|(other, _), entry| {
             other != address || entry.peer_address().is_none_or(|it| it == peer)
         });

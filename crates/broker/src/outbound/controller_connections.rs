@@ -204,6 +204,7 @@ impl Route {
                 .client
                 .common_version(call.api_key, call.versions)
                 .is_ok();
+
         is_needed.then(|| ControllerCall::new(describe_quorum_request(), None))
     }
 }
@@ -253,10 +254,12 @@ impl ControllerConnections {
                 .filter(|voter| !self.addresses.contains(voter))
                 .cloned(),
         );
+
         let first = turn.checked_rem(addresses.len()).unwrap_or(0);
         addresses.rotate_left(first);
         addresses.retain(|address| known.active.as_ref() != Some(address));
         addresses.sort_by_key(|address| known.avoided.as_ref() == Some(address));
+
         known.active.iter().cloned().chain(addresses).collect()
     }
 
@@ -271,17 +274,20 @@ impl ControllerConnections {
             let told = FoundingState::from_field(client.versions().founding.as_deref());
             Ok::<_, String>((client, told))
         };
+
         let (mut client, mut told) = open().await?;
         let own = self
             .founding
             .get()
             .map_or(FoundingState::Empty, OwnFounding::get);
+
         // A controller tells its founding when the connection opens. One that had none then may have any by now.
         let is_undecided = |told| own.has_metadata() && told == FoundingState::Empty;
         if is_undecided(told) {
             self.pool.close(&client);
             (client, told) = open().await?;
         }
+
         let joins_rebuilt = purpose == Purpose::Metadata && told.replaces(own);
         if is_undecided(told) || (own.conflicts_with(told) && !joins_rebuilt) {
             self.pool.on_refusal(address, purpose);
@@ -290,6 +296,7 @@ impl ControllerConnections {
                 address.0, address.1
             ));
         }
+
         Ok(client)
     }
 
@@ -307,6 +314,7 @@ impl ControllerConnections {
                 attempts.extend(next.map(|address| async move {
                     (self.connect(&address, purpose).await, address)
                 }));
+
                 match timeout(UNTIL_NEXT_ADDRESS, attempts.next()).await {
                     _ if self.location.borrow().changes != known.changes => continue 'again,
                     Ok(Some((Ok(client), address))) => {
@@ -333,8 +341,10 @@ impl ControllerConnections {
             if location.changes != route.known.changes {
                 return false;
             }
+
             self.pool.retain(|address| *address == route.address);
             location.confirm(&route.address, route.client.is_kafkas_controller());
+
             if !location.is_kafkas {
                 let feature = route
                     .client
@@ -342,9 +352,11 @@ impl ControllerConnections {
                     .finalized_features
                     .iter()
                     .find(|it| it.name == KRAFT_VERSION);
+
                 location.kraft_version =
                     Some(feature.map_or(0, |feature| feature.max_version_level));
             }
+
             true
         });
     }
@@ -363,6 +375,7 @@ impl ControllerConnections {
         if is_lost {
             self.pool.retain(|address| *address != route.address);
         }
+
         self.location.send_modify(|location| {
             if location
                 .active
@@ -372,6 +385,7 @@ impl ControllerConnections {
                 location.set_active(None);
                 location.losses += u64::from(is_lost);
             }
+
             location.avoided = Some(route.address.clone());
         });
     }
@@ -393,10 +407,12 @@ impl ControllerConnections {
             known,
             ..
         } = route;
+
         let answer = async {
             if client.is_kafkas_controller() {
                 return kafka_controllers::call(client, call, deadline).await;
             }
+
             let api_key = call.api_key;
             let version = client.common_version(call.api_key, call.versions)?;
             let asker = call.client.as_ref().map(Into::into);
@@ -407,8 +423,10 @@ impl ControllerConnections {
                 client: asker,
                 expects_response: true,
             };
+
             client.call(encoded, deadline).await
         };
+
         let outdated = async {
             let is_outdated = |now: &Location| {
                 // Without a change, the request has gone elsewhere because the active controller was slow to connect.
@@ -416,6 +434,7 @@ impl ControllerConnections {
                 let has_moved = is_news && now.active.as_ref().is_some_and(|it| it != address);
                 has_moved || now.losses != known.losses
             };
+
             // The sender lives as long as this link.
             let _ = self
                 .location
@@ -423,12 +442,14 @@ impl ControllerConnections {
                 .wait_for(is_outdated)
                 .await
                 .map(drop);
+
             match is_safe_to_repeat(call.api_key) {
                 true => {}
                 false if client.is_kafkas_controller() => std::future::pending().await,
                 false => self.replaced(route).await,
             }
         };
+
         tokio::select! {
             biased;
             answer = answer => Some(answer),
@@ -458,6 +479,7 @@ impl ControllerConnections {
                 .map(drop);
             let silent_voters = location.borrow().silent_voters;
             sleep(UNTIL_NEXT_VOTER.pause_after(silent_voters)).await;
+
             if !location.borrow().has_confirmed(&route.address) {
                 return;
             }
@@ -475,6 +497,7 @@ impl ControllerConnections {
                 route.client.peer_address() != former.client.peer_address()
                     && Some(leader_id(&answer)) != former.controller_id
             };
+
             let has_kafka_taken_over = || self.location.borrow().is_kafkas;
             while !has_kafka_taken_over() {
                 let answered = self
@@ -486,9 +509,11 @@ impl ControllerConnections {
                         &mut Attempts::default(),
                     )
                     .await;
+
                 if answered.is_ok_and(is_another) {
                     return;
                 }
+
                 sleep(UNTIL_REPLACED).await;
             }
         })
@@ -523,15 +548,18 @@ impl ControllerConnections {
         let purpose = Purpose::of(call.api_key);
         let mut redirections = 0;
         let mut backoff = Backoff::new(UNTIL_ELECTED, UNTIL_ELECTED_MAX);
+
         // Pauses before the next attempt, or returns the error if no time is left for one.
         let mut wait_or = async |error: QuorumError| {
             let pause = backoff.next_pause();
             if Instant::now() + pause >= deadline {
                 return Err(error);
             }
+
             sleep(pause).await;
             Ok(())
         };
+
         loop {
             let is_for_envelope = call.client.is_some()
                 && (self.location.borrow().is_kafkas || call.api_key == ApiKey::ElectLeaders);
@@ -545,6 +573,7 @@ impl ControllerConnections {
                 self.route(connection, turn.wrapping_add(redirections)),
             )
             .await;
+
             let route = match route.map_err(|_| QuorumError::TimedOut)? {
                 Ok(route) => route,
                 Err(error) if purpose == Purpose::Requests => {
@@ -553,6 +582,7 @@ impl ControllerConnections {
                 }
                 Err(error) => return Err(error),
             };
+
             let is_kafkas = route.client.is_kafkas_controller();
             let substitute = for_kafka.filter(|_| is_kafkas && self.may_ask_kafka);
             if is_kafkas && substitute.is_none() && !self.may_send_to_kafka(&route) {
@@ -561,6 +591,7 @@ impl ControllerConnections {
                 wait_or(self.without_kafkas_leader()).await?;
                 continue;
             }
+
             let sent = Instant::now();
             let question = route.question_before(call);
             let next = substitute.or(question.as_ref()).unwrap_or(call);
@@ -575,35 +606,43 @@ impl ControllerConnections {
                     .note_unanswered(call)
                     .inspect_err(|_| self.pool.close(&route.client))?;
             }
+
             let Some(outcome) = outcome else { continue };
             match outcome {
                 Ok(answer) => {
                     self.pool.on_response(&route.client);
+
                     if substitute.is_none() {
                         self.on_answer(&route);
                     }
+
                     if question.is_none() {
                         return Ok((answer, route));
                     }
+
                     self.pool.set_node_id(&route.client, leader_id(&answer));
                 }
                 Err(CallError::Redirected(active)) => {
                     redirections += 1;
+
                     // During an election, controllers do not know the active one, or name each other.
                     let must_wait = active.is_none() || redirections > 1;
                     self.pool.on_response(&route.client);
                     self.pool.on_refusal(&route.address, connection);
                     self.on_redirection(&route, active);
+
                     if must_wait {
                         wait_or(QuorumError::NotController { leader: None }).await?;
                     }
                 }
                 Err(CallError::TimedOut) => {
                     let is_closed = self.pool.on_timeout(&route.client, sent);
+
                     // Other requests may time out merely because of short deadlines.
                     if purpose != Purpose::Requests {
                         self.on_silence(&route, is_closed && purpose == Purpose::Lifecycle);
                     }
+
                     return Err(QuorumError::TimedOut);
                 }
                 Err(CallError::Unsupported(reason)) => {
@@ -613,7 +652,9 @@ impl ControllerConnections {
                 }
                 Err(error) => {
                     self.pool.close(&route.client);
+
                     let error = QuorumError::Unreachable(error.to_string());
+
                     match purpose {
                         Purpose::Requests | Purpose::Envelopes => wait_or(error).await?,
                         Purpose::Metadata => return Err(error),
@@ -686,12 +727,14 @@ impl ControllerLink for ControllerConnections {
                     &mut attempts,
                 )
                 .await?;
+
             let response = ControllerResponse {
                 body,
                 version,
                 metadata_offset,
                 is_repeated: attempts.has_unanswered,
             };
+
             Ok(match route.client.is_kafkas_controller() {
                 true => EitherResponse::Kafka {
                     address: route.address,
@@ -706,14 +749,18 @@ impl ControllerLink for ControllerConnections {
         self.location.send_if_modified(|location| {
             if leader.as_ref() == Some(asked) {
                 self.pool.retain(|address| address == asked);
+
                 if !location.has_confirmed(asked) {
                     // Only a Fetch names the cluster. The name may have led the other connections to another one.
                     self.pool.close_other_peers(asked, Purpose::Metadata);
                 }
+
                 location.confirm(asked, true);
                 return true;
             }
+
             self.pool.on_refusal(asked, Purpose::Metadata);
+
             // A voter that has lost its majority may go on naming its last leader.
             let is_news = location.active.as_ref() == Some(asked)
                 || (leader.is_some() && !location.is_confirmed);
@@ -726,6 +773,7 @@ impl ControllerLink for ControllerConnections {
             let Some(active) = location.active.clone() else {
                 return;
             };
+
             self.pool.on_refusal(&active, Purpose::Metadata);
             self.pool.retain(|address| *address != active);
             location.avoided = Some(active);
@@ -751,6 +799,7 @@ impl ControllerLink for ControllerConnections {
             if location.is_confirmed && location.leader.as_ref() == Some(&address) {
                 return false;
             }
+
             (location.leader, location.signs) = (Some(address.clone()), location.signs + 1);
             location.set_active(Some(address));
             true

@@ -77,6 +77,7 @@ impl ListenerSecurity {
             .has_sasl()
             .then(|| Login::new(config, listener, mechanism, oauth))
             .transpose()?;
+
         Ok(Arc::new(Self {
             listener: listener.to_owned(),
             protocol,
@@ -113,6 +114,7 @@ impl Dialer {
                 &oauth,
             )
         };
+
         let to_brokers = config.roles.broker.then(to_brokers).transpose()?;
         let to_controllers = ListenerSecurity::new(
             config,
@@ -120,6 +122,7 @@ impl Dialer {
             "sasl.mechanism.controller.protocol",
             &oauth,
         )?;
+
         Ok(Self {
             cluster_id: cluster_id.into(),
             network: Arc::clone(&oauth.network),
@@ -165,6 +168,7 @@ impl Dialer {
             Destination::Controller => (&self.to_controllers, ExpectedNode::ANY_CONTROLLER),
             Destination::Replica(node_id) => (&self.to_controllers, node_id),
         };
+
         let options = ClientOptions {
             client_id: client_id.to_owned(),
             is_node: !matches!(destination, Destination::KafkaBroker(_)),
@@ -174,6 +178,7 @@ impl Dialer {
                 node_id,
             }),
         };
+
         self.open((host, port), security.tls_listener(), &options, runtime)
             .await
             .map_err(|error| {
@@ -211,10 +216,12 @@ impl Dialer {
             credentials: None,
             expected_node,
         };
+
         let tls_listener = self
             .to_brokers
             .as_ref()
             .and_then(|security| security.tls_listener());
+
         Ok(self
             .open(
                 (&endpoint.host, endpoint.port),
@@ -241,6 +248,7 @@ impl Dialer {
                 if let Some(listener) = tls_listener {
                     stream = self.network.encrypt(listener, host, stream).await?;
                 }
+
                 Client::open(stream, options.clone(), runtime, deadline)
                     .await
                     .map_err(|error| match error {
@@ -252,20 +260,24 @@ impl Dialer {
                         other => io::Error::other(other),
                     })
             };
+
             timeout_at(deadline, opening)
                 .await
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         };
+
         let connected = self
             .connector
             .connect((host, port), deadline, handshakes)
             .await
             .map_err(io::Error::from);
+
         match connected {
             Ok(_) => self.setup_timeouts.on_connected(&address),
             Err(_) if Instant::now() >= deadline => self.setup_timeouts.on_timeout(address, limit),
             Err(_) => {}
         }
+
         connected
     }
 

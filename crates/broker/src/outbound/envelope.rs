@@ -38,6 +38,7 @@ pub(super) async fn forward(
         last_without_quota_errors(call)
     };
     let version = client.common_version(api_key, VersionRange::new(0, newest))?;
+
     let body = body_in(call, version, newest)?;
     let envelope = Call::new(
         &seal(api_key, version, &body, sender),
@@ -116,6 +117,7 @@ fn body_in(call: &ControllerCall, version: i16, newest: i16) -> Result<Bytes, Ca
         }
         _ => Some("carry out this request"),
     };
+
     match lost {
         None => Ok(call.body(version)),
         Some(lost) => Err(CallError::Unsupported(format!(
@@ -140,6 +142,7 @@ fn seal(
         client_id,
     }
     .encode(&mut header);
+
     let principal = DefaultPrincipalData {
         r#type: sender.principal.kind().to_owned(),
         name: sender.principal.name().to_owned(),
@@ -147,10 +150,12 @@ fn seal(
         // with one.
         token_authenticated: false,
     };
+
     let client_host_address = match sender.address {
         IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
         IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
     };
+
     EnvelopeRequest {
         request_data: [&header.into_bytes()[..], body].concat().into(),
         request_principal: Some(encode_versioned(0, &principal, 0)),
@@ -163,11 +168,13 @@ fn open(api_key: ApiKey, version: i16, frame: &Bytes) -> Result<ClientResponse, 
     let mut reader = Reader::new(frame);
     reader.int32()?;
     decode_responder(&mut reader, api_key, version)?;
+
     let mut answer = ClientResponse {
         body: frame.slice(reader.position()..),
         version,
         metadata_offset: None,
     };
+
     if (api_key, version) == (ApiKey::UpdateFeatures, 1) {
         // Clients of later versions look only at the error of the whole request.
         let mut response: UpdateFeaturesResponse = answer.decode()?;
@@ -179,8 +186,10 @@ fn open(api_key: ApiKey, version: i16, frame: &Bytes) -> Result<ClientResponse, 
             response.error_code = failed.error_code;
             response.error_message = failed.error_message.clone();
         }
+
         answer.body = encoded(&response, version);
     }
+
     Ok(answer)
 }
 
@@ -237,12 +246,14 @@ mod tests {
                 ..Default::default()
             };
             assert_eq!(is_expressed(moves, 0), is_default);
+
             let voter = AddRaftVoterRequest {
                 ack_when_committed: is_default,
                 ..Default::default()
             };
             assert_eq!(is_expressed(voter, 0), is_default);
         }
+
         let updates = |count| UpdateFeaturesRequest {
             feature_updates: vec![FeatureUpdateKey::default(); count],
             ..Default::default()
@@ -268,6 +279,7 @@ mod tests {
             },
             Some(alice()),
         );
+
         let version = last_without_quota_errors(&call);
         let sent = DeleteTopicsRequest::decode(
             &mut Reader::new(&body_in(&call, version, version).unwrap()),
@@ -290,12 +302,14 @@ mod tests {
             },
             1,
         );
+
         let answer = open(
             ApiKey::UpdateFeatures,
             1,
             &[&[0; 5][..], &body].concat().into(),
         )
         .unwrap();
+
         assert_eq!(
             answer
                 .decode::<UpdateFeaturesResponse>()

@@ -58,8 +58,10 @@ impl<T: Send + 'static, R: Send + 'static> GatheredCalls<T, R> {
                 Arc::clone(&self.send),
                 self.runtime.clone(),
             )));
+
             sender
         });
+
         // Fails only when the runtime stops.
         let _ = queue.send((call, reply));
         answer
@@ -78,16 +80,20 @@ async fn deliver<T: Send + 'static, R: Send + 'static>(
         if queue.recv_many(&mut waiting, CALLS_MAX).await == 0 {
             return;
         }
+
         // A caller that has given up may have succeeded elsewhere since, and its call could undo what came later.
         waiting.retain(|(_, reply)| !reply.is_closed());
+
         if waiting.is_empty() {
             continue;
         }
+
         let (calls, replies): (Vec<T>, Vec<_>) = waiting.into_iter().unzip();
         let sending = send(broker, calls);
         runtime.spawn(rescuable(async move {
             let results = sending.await;
             drop(connection);
+
             for (reply, result) in replies.into_iter().zip(results) {
                 // The caller may have given up.
                 let _ = reply.send(result);
@@ -116,6 +122,7 @@ mod tests {
         let opened = Arc::clone(&gate);
         let calls = GatheredCalls::new(Handle::current(), move |_, numbers: Vec<usize>| {
             sizes.send(numbers.len()).unwrap();
+
             let gate = Arc::clone(&opened);
             Box::pin(async move {
                 gate.acquire().await.unwrap().forget();
@@ -123,14 +130,17 @@ mod tests {
                 numbers.into_iter().filter(|number| *number < 99).collect()
             })
         });
+
         let mut answers = Vec::new();
         for number in 0..UNDER_WAY_MAX {
             answers.push(calls.call(BrokerId(1), number));
             assert_eq!(seen.recv().await, Some(1));
         }
+
         answers.extend((UNDER_WAY_MAX..100).map(|number| calls.call(BrokerId(1), number)));
         gate.add_permits(UNDER_WAY_MAX + 1);
         assert_eq!(seen.recv().await, Some(100 - UNDER_WAY_MAX));
+
         for (number, answer) in answers.into_iter().enumerate() {
             assert_eq!(
                 answer.await.ok(),

@@ -31,6 +31,7 @@ pub(super) async fn call(
     if let Some(sender) = &call.client {
         return envelope::forward(client, call, sender, deadline).await;
     }
+
     let api_key = call.api_key;
     let is_refusal: IsRefusal = match api_key {
         // The follower of the metadata reads these.
@@ -49,14 +50,17 @@ pub(super) async fn call(
             )));
         }
     };
+
     let version = client.common_version(api_key, call.versions)?;
     let body = call.body(version);
+
     if api_key == ApiKey::BrokerRegistration {
         check_hosts(&BrokerRegistrationRequest::decode(
             &mut Reader::new(&body),
             version,
         )?)?;
     }
+
     let answer = client
         .call(
             Call {
@@ -69,6 +73,7 @@ pub(super) async fn call(
             deadline,
         )
         .await?;
+
     if is_refusal(&answer)? {
         Err(CallError::Redirected(None))
     } else {

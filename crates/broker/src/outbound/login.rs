@@ -55,6 +55,7 @@ impl Login {
                 "{property}={mechanism} is not supported: set it to {names}"
             )));
         };
+
         if supported == SaslMechanism::OAuthBearer {
             let source = with_oauth_settings(config, listener, TokenSource::new)?;
             return Ok(Self {
@@ -62,6 +63,7 @@ impl Login {
                 oauth: oauth.clone(),
             });
         }
+
         if supported == SaslMechanism::Gssapi {
             let initiator = with_kerberos_settings(config, listener, property, Initiator::new)?;
             return Ok(Self {
@@ -69,6 +71,7 @@ impl Login {
                 oauth: oauth.clone(),
             });
         }
+
         let module = login_module(config, listener, &mechanism)?;
         if supported.scram_hash().is_some() && module.has_delegation_token() {
             return Err(SaslConfigError(format!(
@@ -76,17 +79,20 @@ impl Login {
                  delegation token"
             )));
         }
+
         let (user, password) = module.login().ok_or_else(|| {
             SaslConfigError(format!(
                 "listener {listener}: the login settings of {mechanism} have no username and password, with which \
                                 this node logs in at others"
             ))
         })?;
+
         let account = Account {
             hash: supported.scram_hash(),
             user: user.to_owned(),
             password: password.to_owned(),
         };
+
         Ok(Self {
             credential: Credential::Password(account),
             oauth: oauth.clone(),
@@ -128,6 +134,7 @@ impl Credentials for ConnectionLogin {
                     .await
                     .map_err(|error| error.to_string()),
             };
+
             // A node tries again after every kind of failure.
             exchange.map_err(LoginError::Failed)
         })

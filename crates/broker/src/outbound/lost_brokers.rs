@@ -104,6 +104,7 @@ impl LostBrokers {
                 has_ended: false,
             },
         );
+
         if before.is_none_or(|before| before.connection != id) {
             connection.keep(ConnectionGuard {
                 brokers: self.this.clone(),
@@ -126,6 +127,7 @@ impl LostBrokers {
         else {
             return;
         };
+
         let is_successor = self
             .controller
             .image()
@@ -135,6 +137,7 @@ impl LostBrokers {
                     && registered.incarnation_id != request.incarnation_id
                     && registered.has_log_directories(&request.log_dirs)
             });
+
         if is_successor {
             self.known.lock().remove(&broker);
             tracing::info!(%broker, "the broker was restarted; fencing its previous process");
@@ -152,6 +155,7 @@ impl LostBrokers {
         while let Ok(term) = active_in.wait_for(Option::is_some).await.map(|term| *term) {
             self.known.lock().clear();
             sleep(UNTIL_CONNECTED).await;
+
             let image = self.controller.image();
             let is_silent = |broker: &&BrokerImage| {
                 broker.id != own && !broker.fenced && !self.known.lock().contains_key(&broker.id)
@@ -172,6 +176,7 @@ impl LostBrokers {
                     }
                 });
             }
+
             if active_in.wait_for(|now| *now != term).await.is_err() {
                 return;
             }
@@ -187,6 +192,7 @@ impl LostBrokers {
         {
             known.has_ended = true;
         }
+
         let still_lost = || {
             self.known
                 .lock()
@@ -194,14 +200,17 @@ impl LostBrokers {
                 .copied()
                 .filter(|known| known.connection == connection)
         };
+
         let Some(BrokerSession { epoch, .. }) = still_lost() else {
             return;
         };
+
         if self
             .proves_dead(broker, epoch, || still_lost().is_none())
             .await
         {
             self.known.lock().remove(&broker);
+
             if !self
                 .controller
                 .image()
@@ -210,6 +219,7 @@ impl LostBrokers {
             {
                 tracing::warn!(%broker, "fencing a broker whose process has died");
             }
+
             self.controller.fence_lost_broker(broker, epoch).await;
         }
     }
@@ -228,6 +238,7 @@ impl LostBrokers {
         let Some(address) = self.reachable.address_of(broker, epoch) else {
             return false;
         };
+
         let mut backoff = Backoff::new(BETWEEN_ATTEMPTS, BETWEEN_ATTEMPTS_MAX);
         loop {
             let is_refused = self.refuses(broker, address).await;
@@ -241,9 +252,11 @@ impl LostBrokers {
             {
                 return false;
             }
+
             if is_refused {
                 return true;
             }
+
             sleep(backoff.next_pause()).await;
         }
     }
@@ -254,6 +267,7 @@ impl LostBrokers {
         let Some(broker) = self.controller.image().broker(broker).cloned() else {
             return false;
         };
+
         let mut refused = 0;
         for _ in 0..ATTEMPTS_MAX {
             refused = if self.reachable.refuses_at(&broker, address).await {
@@ -261,11 +275,14 @@ impl LostBrokers {
             } else {
                 0
             };
+
             if refused == REFUSALS {
                 return true;
             }
+
             sleep(BETWEEN_ATTEMPTS).await;
         }
+
         false
     }
 }

@@ -68,6 +68,7 @@ impl Routes {
                 "broker {broker} has no known address for the listener {name}"
             )));
         };
+
         Ok((endpoint.host.clone(), endpoint.port))
     }
 
@@ -75,6 +76,7 @@ impl Routes {
         let Ok((host, port)) = self.address_of(broker) else {
             return false;
         };
+
         self.dialer
             .probe((&host, port), Instant::now() + PROBE_MAX)
             .await
@@ -131,15 +133,18 @@ impl BrokerConnections {
         if let Some(client) = idle {
             return Ok(client);
         }
+
         let client = self.dial(target).await.map_err(|error| {
             if error.kind() == io::ErrorKind::ConnectionRefused {
                 self.suspect(broker);
             }
             PeerError(error.to_string())
         })?;
+
         if let Some(registered) = self.routes.image.load().broker(broker) {
             self.suspected.accepts(registered);
         }
+
         Ok(client)
     }
 
@@ -151,11 +156,13 @@ impl BrokerConnections {
         let dialer = self.routes.dialer.clone();
         let client_id = self.client_id.clone();
         let runtime = self.runtime.clone();
+
         let destination = if self.runs_kafka(broker) {
             Destination::KafkaBroker(broker)
         } else {
             Destination::Broker(broker)
         };
+
         let open = Arc::downgrade(&self.open);
         let (done, outcome) = oneshot::channel();
         self.runtime.spawn(rescuable(async move {
@@ -166,6 +173,7 @@ impl BrokerConnections {
                 open.lock().offer(target, client);
             }
         }));
+
         outcome.await.map_err(io::Error::other)?
     }
 
@@ -182,6 +190,7 @@ impl BrokerConnections {
             .load()
             .broker(broker)
             .map(|registered| registered.epoch);
+
         let target = Target {
             broker,
             lane,
@@ -191,12 +200,14 @@ impl BrokerConnections {
         let client = timeout_at(deadline, self.client(target)).await;
         let too_late = || PeerError(format!("no connection to broker {broker} in time"));
         let client = client.map_err(|_| too_late())??;
+
         // Connecting takes at least two round trips. With less than half as much time left, the request could time
         // out and cost the connection, and so could each one after it.
         if deadline.saturating_duration_since(Instant::now()) < began.elapsed() / 2 {
             self.open.lock().offer(target, client);
             return Err(too_late());
         }
+
         // The metadata may lag behind a broker that has gone back to Apache Kafka, which would log an error and close
         // the connection.
         if Q::KEY.is_own()
@@ -208,6 +219,7 @@ impl BrokerConnections {
                 Q::KEY.name()
             )));
         }
+
         // If the call fails or is given up, the connection is not used again: the leader may still be processing the
         // request, which would delay the response to the next one.
         match client.request(request, deadline).await {
@@ -217,9 +229,11 @@ impl BrokerConnections {
                         .routes
                         .address_of(broker)
                         .is_ok_and(|(host, _)| self.routes.dialer.on_refusal(&host, &client));
+
                 if !is_misrouted {
                     self.open.lock().put(target, client);
                 }
+
                 Ok(answer)
             }
             Err(error) => {
@@ -364,6 +378,7 @@ impl Peers for BrokerConnections {
             };
             let response = self.call(broker, REPAIR_LANE, &request, deadline).await?;
             let is_answered = response.error_code == ErrorCode::None.code();
+
             is_answered
                 .then_some(response.time_ms)
                 .ok_or_else(|| PeerError(format!("broker {broker} refuses its time")))
@@ -379,6 +394,7 @@ impl Peers for BrokerConnections {
             broker_epoch: self.broker_epoch.0,
             ..request
         };
+
         Box::pin(async move {
             self.controller
                 .ask(request)

@@ -80,6 +80,7 @@ impl ReachableBrokers {
             for broker in self.new_registrations(&metadata.image()) {
                 self.runtime.spawn(Arc::clone(&self).reach(broker));
             }
+
             if metadata.next().await.is_none() {
                 return;
             }
@@ -94,11 +95,13 @@ impl ReachableBrokers {
                 .broker(*id)
                 .is_some_and(|broker| broker.epoch == known.epoch)
         });
+
         let is_new = |broker: &&BrokerImage| {
             // A fenced broker may not listen yet.
             !broker.fenced && broker.id != self.own && !registrations.contains_key(&broker.id)
         };
         let new: Vec<BrokerImage> = image.brokers().filter(is_new).cloned().collect();
+
         let unknown = |broker: &BrokerImage| {
             (
                 broker.id,
@@ -108,6 +111,7 @@ impl ReachableBrokers {
                 },
             )
         };
+
         registrations.extend(new.iter().map(unknown));
         new
     }
@@ -117,6 +121,7 @@ impl ReachableBrokers {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let address = self.find(&broker).await;
+
             match self
                 .registrations
                 .lock()
@@ -126,9 +131,11 @@ impl ReachableBrokers {
                 Some(known) => known.address = address,
                 None => return,
             }
+
             if address.is_some() {
                 return;
             }
+
             sleep(backoff.next_pause()).await;
         }
     }
@@ -143,6 +150,7 @@ impl ReachableBrokers {
                 .await
                 .ok();
         }
+
         self.dialer
             .probe(
                 (&endpoint.host, endpoint.port),
@@ -157,6 +165,7 @@ impl ReachableBrokers {
         let Some(endpoint) = self.endpoint_of(broker) else {
             return false;
         };
+
         let outcome = self
             .dialer
             .probe(
@@ -164,6 +173,7 @@ impl ReachableBrokers {
                 Instant::now() + ATTEMPT_MAX,
             )
             .await;
+
         matches!(outcome, Err(ConnectError::Unreachable { refusing, .. }) if refusing.contains(&address))
     }
 

@@ -68,11 +68,13 @@ impl ReplicaLink for ReplicaConnections {
                 ..0 => Destination::Controller,
                 id => Destination::Replica(id),
             };
+
             if lane == Lane::Votes {
                 // The winner must be heard before the voters give up on it, which leaves no time for handshakes.
                 self.pool.prepare(destination, &address, Lane::Heartbeats);
                 self.pool.prepare(destination, &address, Lane::Entries);
             }
+
             let unreachable = |error: &dyn Display| QuorumError::Unreachable(error.to_string());
             let client = timeout_at(deadline, self.pool.client(destination, &address, lane)).await;
             let client = client
@@ -85,10 +87,12 @@ impl ReplicaLink for ReplicaConnections {
                     address.0, address.1
                 )));
             }
+
             let call = Call::new(&message, ConsensusRequest::MAX_VERSION);
             let count = |counter: &AtomicU64, amount| counter.fetch_add(amount, Ordering::Relaxed);
             count(&self.traffic.requests, 1);
             count(&self.traffic.sent_bytes, call.body.len() as u64);
+
             let sent = Instant::now();
             let answer = client.call(call, deadline).await.map_err(|error| {
                 if matches!(error, CallError::TimedOut) {
@@ -96,11 +100,14 @@ impl ReplicaLink for ReplicaConnections {
                 }
                 unreachable(&error)
             })?;
+
             self.pool.on_response(&client);
             count(&self.traffic.responses, 1);
             count(&self.traffic.received_bytes, answer.body.len() as u64);
+
             let response: ConsensusResponse =
                 answer.decode().map_err(|error| unreachable(&error))?;
+
             // A controller of an earlier release tells only now that it is another one.
             if MISROUTED
                 .iter()
@@ -108,6 +115,7 @@ impl ReplicaLink for ReplicaConnections {
             {
                 self.pool.on_refusal(&address, lane);
             }
+
             Ok(response)
         })
     }
@@ -128,9 +136,11 @@ impl ReplicaLink for ReplicaConnections {
             .await
             .ok()?
             .ok()?;
+
             if !client.is_kafkas_controller() {
                 return None;
             }
+
             let sent = Instant::now();
             let response = client.request(&request, deadline).await;
             match response {
@@ -139,6 +149,7 @@ impl ReplicaLink for ReplicaConnections {
                 }
                 _ => self.pool.on_response(&client),
             }
+
             response.ok()
         })
     }
@@ -159,6 +170,7 @@ impl ReplicaLink for ReplicaConnections {
             .await
             .ok()?
             .ok()?;
+
             let supported = &client.versions().supported_features;
             Some(
                 supported

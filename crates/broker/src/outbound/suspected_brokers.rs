@@ -67,17 +67,21 @@ impl SuspectedBrokers {
             since: Instant::now(),
         };
         let mut is_new = false;
+
         if broker.fenced || self.reached.lock().get(&broker.id) != Some(&broker.epoch) {
             return false;
         }
+
         self.change(|by_id| {
             is_new = by_id
                 .get(&broker.id)
                 .is_none_or(|known| known.epoch != broker.epoch);
+
             if is_new {
                 by_id.insert(broker.id, suspicion);
             }
         });
+
         is_new
     }
 
@@ -97,12 +101,14 @@ impl SuspectedBrokers {
                 .get(&broker)
                 .is_some_and(|suspicion| suspicion.epoch == epoch)
         };
+
         let is_alive = || {
             image
                 .load()
                 .broker(broker)
                 .is_some_and(|known| known.epoch == epoch && !known.fenced)
         };
+
         // The system may close the listener of a dying process after its connections.
         let keeps_accepting = || async {
             accepts().await && {
@@ -110,6 +116,7 @@ impl SuspectedBrokers {
                 accepts().await
             }
         };
+
         let mut backoff = Backoff::new(CHECK_FIRST, CHECK_MAX);
         while is_suspected() {
             if !is_alive() || keeps_accepting().await {
@@ -118,6 +125,7 @@ impl SuspectedBrokers {
                 });
                 return;
             }
+
             sleep(backoff.next_pause()).await;
         }
     }
@@ -156,6 +164,7 @@ impl SuspectedBrokers {
         loop {
             let ended = self.ended.notified();
             published.mark_unchanged();
+
             let current = image.load_full();
             self.change(|by_id| {
                 by_id.retain(|id, suspicion| {
@@ -164,6 +173,7 @@ impl SuspectedBrokers {
                         .is_some_and(|broker| broker.epoch == suspicion.epoch && !broker.fenced)
                 });
             });
+
             let oldest_deadline = |now: Instant| {
                 let by_id = self.by_id.lock();
                 let deadlines = by_id
@@ -171,9 +181,11 @@ impl SuspectedBrokers {
                     .map(|suspicion| end.min(suspicion.since + age_max));
                 deadlines.filter(|deadline| *deadline > now).min()
             };
+
             let Some(deadline) = oldest_deadline(Instant::now()) else {
                 return;
             };
+
             let news = async {
                 tokio::select! {
                     biased;
@@ -181,6 +193,7 @@ impl SuspectedBrokers {
                     Ok(()) = published.changed() => {}
                 }
             };
+
             // Without news, the oldest suspicion no longer counts.
             let _ = timeout_at(deadline, news).await;
         }
@@ -204,6 +217,7 @@ mod tests {
             fenced,
             ..Default::default()
         };
+
         Arc::new(Image::from_records(1, &[record.into()]).unwrap())
     }
 
@@ -216,6 +230,7 @@ mod tests {
         let (publish, published) = watch::channel(1);
         suspected.accepts(broker);
         suspected.suspect(broker);
+
         let started = Instant::now();
         suspected
             .settled(&current, published.clone(), HOLD_MAX)
@@ -229,6 +244,7 @@ mod tests {
 
         suspected.accepts(broker);
         suspected.suspect(broker);
+
         let decide = async {
             sleep(Duration::from_millis(20)).await;
             current.store(image(true));
@@ -248,6 +264,7 @@ mod tests {
         let (_publish, published) = watch::channel(1);
         suspected.accepts(&broker);
         suspected.suspect(&broker);
+
         let accept = async {
             sleep(Duration::from_millis(3)).await;
             suspected.accepts(&broker);
@@ -265,6 +282,7 @@ mod tests {
             fenced: false,
             ..Default::default()
         };
+
         let image =
             Arc::new(Image::from_records(1, &[register(2).into(), register(3).into()]).unwrap());
         let suspected = SuspectedBrokers::default();
@@ -272,6 +290,7 @@ mod tests {
         let (_publish, published) = watch::channel(1);
         image.brokers().for_each(|broker| suspected.accepts(broker));
         suspected.suspect(image.broker(ID).unwrap());
+
         let second = async {
             sleep(DECISION_MAX / 2).await;
             assert!(suspected.suspect(image.broker(BrokerId(3)).unwrap()));
@@ -288,6 +307,7 @@ mod tests {
         let broker = current.load().broker(ID).unwrap().clone();
         suspected.accepts(&broker);
         suspected.suspect(&broker);
+
         let started = Instant::now();
         let is_listening = || async { started.elapsed() < CHECK_FIRST / 2 };
         let checking = suspected.check(ID, broker.epoch, &current, is_listening);
@@ -306,6 +326,7 @@ mod tests {
         let registered = current.load().broker(ID).unwrap().clone();
         suspected.accepts(&registered);
         assert!(suspected.suspect(&registered) && !suspected.suspect(&registered));
+
         let started = Instant::now();
         let is_restarted = || async { started.elapsed() >= Duration::from_secs(2) };
         suspected
@@ -314,6 +335,7 @@ mod tests {
         assert!(suspected.is_empty() && started.elapsed() >= Duration::from_secs(2));
 
         suspected.suspect(&registered);
+
         let decide = async {
             sleep(Duration::from_secs(9)).await;
             current.store(image(true));
@@ -322,6 +344,7 @@ mod tests {
             suspected.check(ID, registered.epoch, &current, || async { false }),
             decide
         );
+
         assert!(
             !suspected.contains(&registered),
             "the controller may unfence it"
@@ -345,6 +368,7 @@ mod tests {
 
         suspected.accepts(broker);
         assert!(suspected.suspect(broker) && suspected.contains(broker));
+
         sleep(DECISION_MAX).await;
         assert!(
             !suspected.contains(broker),

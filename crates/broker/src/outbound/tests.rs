@@ -92,12 +92,14 @@ impl Service for SlowController {
             correlation_id,
             ..
         } = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
+
         let key = ApiKey::from_code(api_key).unwrap();
         let mut writer = Response::writer();
         let active = ResponderRole::Active {
             metadata_offset: None,
         };
         encode_response_header_of(&mut writer, key, api_version, correlation_id, &active);
+
         match key {
             ApiKey::ApiVersions => {
                 let api = |key: ApiKey| ApiVersion {
@@ -132,6 +134,7 @@ impl Service for SlowController {
                 return Outcome::Later(Box::pin(std::future::pending()));
             }
         }
+
         Outcome::Now(Response::from_writer(writer))
     }
 
@@ -155,18 +158,21 @@ impl Service for KafkaController {
         let key = ApiKey::from_code(header.api_key).unwrap();
         let mut writer = Response::writer();
         encode_response_header(&mut writer, key, header.api_version, header.correlation_id);
+
         if key == ApiKey::ApiVersions {
             let api = |key: ApiKey| ApiVersion {
                 api_key: key.code(),
                 min_version: 0,
                 max_version: i16::MAX,
             };
+
             let keys = [
                 ApiKey::Fetch,
                 ApiKey::FetchSnapshot,
                 ApiKey::BrokerRegistration,
                 ApiKey::BrokerHeartbeat,
             ];
+
             let api_keys = keys.map(api).to_vec();
             ApiVersionsResponse {
                 api_keys,
@@ -175,12 +181,16 @@ impl Service for KafkaController {
             .encode(&mut writer, header.api_version);
         } else {
             assert_eq!(sender, Sender::Client);
+
             self.requests.fetch_add(1, Ordering::Relaxed);
+
             if key != ApiKey::BrokerRegistration {
                 return Outcome::Later(Box::pin(std::future::pending()));
             }
+
             BrokerRegistrationResponse::default().encode(&mut writer, header.api_version);
         }
+
         Outcome::Now(Response::from_writer(writer))
     }
 
@@ -205,6 +215,7 @@ fn serve(acceptor: SimulatedAcceptor, controller: impl Service) -> Server {
         name: "CONTROLLER".to_owned(),
         acceptor: Box::new(acceptor),
     }];
+
     Server::start(
         listeners,
         Arc::new(controller),
@@ -220,6 +231,7 @@ fn dialer(network: &Arc<SimulatedNetwork>, extra: &str) -> Dialer {
          controller.quorum.voters=1@{FIRST}:{PORT}\nlog.dirs=/data\n{extra}"
     );
     let settings = Settings::from_properties("s.properties", properties.as_bytes()).unwrap();
+
     let oauth = OAuthContext {
         network: Arc::new(BrokerNetwork {
             network: Arc::clone(network),
@@ -227,6 +239,7 @@ fn dialer(network: &Arc<SimulatedNetwork>, extra: &str) -> Dialer {
         }),
         environment: world(1, SimulatedDisk::new(1)),
     };
+
     Dialer::new(
         oauth,
         &ServerConfig::resolve(&settings).unwrap().0,
@@ -250,6 +263,7 @@ fn kafka_quorum() -> ([(Server, Arc<AtomicUsize>); 2], ControllerConnections) {
             requests,
         )
     });
+
     let addresses = [FIRST, SECOND].map(|host| (host.to_owned(), PORT)).to_vec();
     (
         controllers,
@@ -280,6 +294,7 @@ async fn waiting_request_goes_to_another_controller_but_not_to_another_address_o
                 },
             )
         });
+
         let addresses = vec![(FIRST.to_owned(), PORT)];
         let link = ControllerConnections::new(
             dialer(&network, ""),
@@ -287,6 +302,7 @@ async fn waiting_request_goes_to_another_controller_but_not_to_another_address_o
             "broker".to_owned(),
             Handle::current(),
         );
+
         let call = ControllerCall::new(CreateTopicsRequest::default(), None);
         let learn_of_the_leader = async {
             sleep(Duration::from_secs(1)).await;
@@ -298,6 +314,7 @@ async fn waiting_request_goes_to_another_controller_but_not_to_another_address_o
             learn_of_the_leader
         );
         answer.unwrap_err();
+
         assert_eq!(
             requests.load(Ordering::Relaxed),
             expected,
@@ -310,11 +327,13 @@ async fn waiting_request_goes_to_another_controller_but_not_to_another_address_o
 async fn only_the_known_leader_of_kafka_gets_requests_and_none_that_harms_it() {
     let ([(_first, at_first), (_second, at_second)], link) = kafka_quorum();
     let send = |call| link.send(call, Instant::now() + Duration::from_secs(5));
+
     let registration = |host: &str| {
         let listeners = vec![Listener {
             host: host.to_owned(),
             ..Default::default()
         }];
+
         ControllerCall::new(
             BrokerRegistrationRequest {
                 listeners,
@@ -323,12 +342,15 @@ async fn only_the_known_leader_of_kafka_gets_requests_and_none_that_harms_it() {
             None,
         )
     };
+
     for call in [registration("b9"), heartbeat()] {
         assert!(matches!(send(call).await, Err(QuorumError::Unreachable(_))));
     }
+
     let leader = (SECOND.to_owned(), PORT);
     link.on_kafka_response(&leader, Some(leader.clone()));
     send(registration("b9")).await.unwrap();
+
     for harmful in [
         registration(""),
         ControllerCall::new(FollowMetadataRequest::default(), None),
@@ -338,6 +360,7 @@ async fn only_the_known_leader_of_kafka_gets_requests_and_none_that_harms_it() {
             Err(QuorumError::EarlierRelease(_))
         ));
     }
+
     assert_eq!(
         [at_first, at_second].map(|requests| requests.load(Ordering::Relaxed)),
         [0, 1]
@@ -359,6 +382,7 @@ async fn requests_go_to_the_controller_of_kafka_that_has_served_the_metadata() {
             requests,
         )
     });
+
     let name = ("controller".to_owned(), PORT);
     let link = ControllerConnections::new(
         dialer(&network, ""),
@@ -366,10 +390,12 @@ async fn requests_go_to_the_controller_of_kafka_that_has_served_the_metadata() {
         "broker".to_owned(),
         Handle::current(),
     );
+
     let registration = || ControllerCall::new(BrokerRegistrationRequest::default(), None);
     let soon = || Instant::now() + STALE / 2;
     link.send(registration(), soon()).await.unwrap_err();
     sleep(STALE).await;
+
     // A registration stands in for the Fetch, which these controllers do not answer.
     let dohle = ControllerCall::new(FollowMetadataRequest::default(), None);
     link.send_either(
@@ -382,6 +408,7 @@ async fn requests_go_to_the_controller_of_kafka_that_has_served_the_metadata() {
     )
     .await
     .unwrap();
+
     link.on_kafka_response(&name, Some(name.clone()));
     link.send(registration(), soon()).await.unwrap();
     assert_eq!(
@@ -395,12 +422,14 @@ async fn fetch_leaves_a_controller_of_kafka_that_hangs_and_waits_longer_for_each
     let ([(_first, at_first), (_second, at_second)], link) = kafka_quorum();
     let leader = (FIRST.to_owned(), PORT);
     link.on_kafka_response(&leader, Some(leader.clone()));
+
     let dohle = ControllerCall::new(FollowMetadataRequest::default(), None);
     let fetch = EitherCall {
         dohle,
         kafka: ControllerCall::new(FetchRequest::default(), None),
         turn: 0,
     };
+
     let requests = || [&at_first, &at_second].map(|requests| requests.load(Ordering::Relaxed));
     let observing = async {
         sleep(Duration::from_secs(10)).await;
@@ -409,14 +438,17 @@ async fn fetch_leaves_a_controller_of_kafka_that_hangs_and_waits_longer_for_each
             [1, 0],
             "the leader may take long for a large response"
         );
+
         link.send(heartbeat(), Instant::now() + Duration::from_secs(2))
             .await
             .unwrap_err();
+
         for (seconds, expected) in [(1, [2, 0]), (2, [2, 1]), (2, [2, 1]), (2, [3, 1])] {
             sleep(Duration::from_secs(seconds)).await;
             assert_eq!(requests(), expected);
         }
     };
+
     let (answer, ()) = tokio::join!(
         link.send_either(fetch, Instant::now() + Duration::from_secs(30)),
         observing
@@ -428,6 +460,7 @@ async fn fetch_leaves_a_controller_of_kafka_that_hangs_and_waits_longer_for_each
 async fn idle_connection_does_not_outlive_the_registration_of_its_broker() {
     let network = SimulatedNetwork::new(1);
     let runtime = Handle::current();
+
     let _server = serve(
         listen(&network, FIRST),
         SlowController {
@@ -435,6 +468,7 @@ async fn idle_connection_does_not_outlive_the_registration_of_its_broker() {
             requests: Arc::default(),
         },
     );
+
     let client = dialer(&network, "")
         .dial(Destination::Controller, (FIRST, PORT), "broker", &runtime)
         .await
@@ -446,6 +480,7 @@ async fn idle_connection_does_not_outlive_the_registration_of_its_broker() {
     };
     let mut idle = IdleConnections::default();
     idle.offer(target(7), client);
+
     let client = idle
         .take(target(7))
         .expect("the same process serves the next request");
@@ -472,13 +507,17 @@ async fn time_for_connecting_doubles_up_to_its_maximum_until_a_connection_succee
             dial(host).await.unwrap_err().kind(),
             io::ErrorKind::TimedOut
         );
+
         began.elapsed().as_millis() / 10 * 10
     };
+
     let first = listen(&network, FIRST);
     let _second = listen(&network, SECOND);
+
     for expected in [300, 600, 1000, 1000] {
         assert_eq!(times_out_after_ms(FIRST).await, expected);
     }
+
     assert_eq!(
         times_out_after_ms(SECOND).await,
         300,
@@ -492,6 +531,7 @@ async fn time_for_connecting_doubles_up_to_its_maximum_until_a_connection_succee
             requests: Arc::default(),
         },
     );
+
     dial(FIRST).await.unwrap();
     network.cut(FIRST.parse().unwrap(), IpAddr::from([10, 0, 0, 9]));
     assert_eq!(times_out_after_ms(FIRST).await, 300);

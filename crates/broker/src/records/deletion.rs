@@ -77,10 +77,12 @@ pub(crate) async fn delete_records(
             }
         });
     }
+
     if !pending.is_empty() {
         // After a timeout, the results of the remaining partitions are already set.
         let _ = timeout_at(deadline, wait_for_replicas(metadata, pending, &mut answers)).await;
     }
+
     answers
 }
 
@@ -97,6 +99,7 @@ async fn wait_for_replicas(
             .collect(),
         AwaitedEnd::HighWatermark,
     );
+
     // Replicas that are no longer live are not waited for.
     let mut published = metadata.offset.clone();
     loop {
@@ -111,12 +114,15 @@ async fn wait_for_replicas(
                 if is_final {
                     answers[*index] = answer;
                 }
+
                 !is_final
             },
         );
+
         if pending.is_empty() {
             return;
         }
+
         tokio::select! {
             () = watch.woken() => {}
             changed = published.changed() => {

@@ -57,6 +57,7 @@ impl LargeBatchValidator {
             .acquire_many(self.cores.div_ceil(at_once))
             .await
             .expect("never closed");
+
         let limit = self.decompressed_bytes.min(DECOMPRESSED_BYTES_MAX);
         let validate = move || {
             validate_small(&records, &rules, now_ms, limit)
@@ -73,6 +74,7 @@ pub(crate) fn validation_rules(
     produce_version: i16,
 ) -> ValidationRules {
     let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
+
     let target_compression = match config.compression_type {
         CompressionType::Producer => None,
         CompressionType::Uncompressed => Some((Compression::None, None)),
@@ -81,6 +83,7 @@ pub(crate) fn validation_rules(
         CompressionType::Lz4 => Some((Compression::Lz4, Some(config.compression_lz4_level))),
         CompressionType::Zstd => Some((Compression::Zstd, Some(config.compression_zstd_level))),
     };
+
     ValidationRules {
         topic_partition: topic_partition.clone(),
         max_message_bytes: size(config.max_message_bytes),
@@ -110,6 +113,7 @@ mod tests {
             max_message_bytes: 100,
             ..TopicConfig::default()
         };
+
         let partition = TopicPartition {
             topic: "t".into(),
             partition: PartitionIndex(0),

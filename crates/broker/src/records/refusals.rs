@@ -43,6 +43,7 @@ impl Refusals {
             let remedy = cause.remedy();
             tracing::warn!(%topic_partition, client_id, %address, reason, held_back, "refused records: {cause}. {remedy}");
         });
+
         let topic = topic_partition.topic.to_string();
         let principal = shortened(&client.principal.to_string());
         self.recent.add(Refusal {

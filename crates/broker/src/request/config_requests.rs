@@ -56,6 +56,7 @@ pub(crate) fn authorization_error(
             ErrorCode::ClusterAuthorizationFailed,
         ),
     };
+
     (!is_allowed).then_some(error)
 }
 
@@ -69,6 +70,7 @@ pub(crate) async fn preprocess<'r, R, F: Future<Output = Result<Step, AlterConfi
     for resource in resources {
         *times.entry(key(resource)).or_default() += 1;
     }
+
     let mut outcomes = Vec::with_capacity(resources.len());
     for resource in resources {
         outcomes.push(match times[&key(resource)] {
@@ -76,6 +78,7 @@ pub(crate) async fn preprocess<'r, R, F: Future<Output = Result<Step, AlterConfi
             _ => Err(invalid("Each resource must appear at most once.")),
         });
     }
+
     outcomes
 }
 
@@ -97,6 +100,7 @@ pub(crate) fn results(
                 decided.get(&key).cloned().unwrap_or(none)
             }
         };
+
         (key, result)
     })
 }
@@ -112,6 +116,7 @@ pub(crate) fn check_entries<'a>(
             return Err(invalid("Error due to duplicate config keys"));
         }
     }
+
     let nulls: Vec<&str> = without_value.collect();
     if nulls.is_empty() {
         Ok(())
@@ -133,15 +138,18 @@ pub(crate) fn layer_of(node_id: BrokerId, name: &str) -> Result<Layer, AlterConf
     if name.is_empty() {
         return Ok(Layer::Default);
     }
+
     let id: i32 = name
         .parse()
         .map_err(|_| invalid(format!("Node id must be an integer, but it is: {name}")))?;
+
     // Here Kafka accepts `01` as 1, and then stores settings that apply to no broker.
     if id != node_id.0 || name != id.to_string() {
         return Err(invalid(format!(
             "Unexpected broker id, expected {node_id}, but received {name}"
         )));
     }
+
     Ok(Layer::Broker)
 }
 
@@ -160,6 +168,7 @@ pub(crate) fn check_broker_settings(
         check_own_setting(image, Scope::Broker, name, value)
             .map_err(|error| invalid(error.to_string()))?;
     }
+
     validate_dynamic_settings(effective, layer, settings)
         .map_err(|error| invalid(error.to_string()))
 }
@@ -178,9 +187,11 @@ pub(crate) async fn check_stores(
             .keys()
             .any(|name| name.contains("ssl."))
     };
+
     if !has_tls(&changed) && !has_tls(&broker.effective.load()) {
         return Ok(());
     }
+
     broker
         .network
         .check_stores(changed)
@@ -203,12 +214,14 @@ pub(crate) fn check_broker_changes(
                 change.config_operation
             ))
         })?;
+
         operations.push((
             change.name.as_str(),
             operation,
             change.value.as_deref().unwrap_or_default(),
         ));
     }
+
     let stored = |id| image.broker_overrides(id);
     // Stored settings that are not in effect must not prevent valid changes.
     let (layers, _) = DynamicLayers::of_stored(stored(None), stored(Some(effective.node_id)));
@@ -217,6 +230,7 @@ pub(crate) fn check_broker_changes(
         change_broker_settings(&mut settings, name, operation, value)
             .map_err(|error| (ErrorCode::InvalidConfig, Some(error.to_string())))?;
     }
+
     check_broker_settings(effective, image, layer, &settings)
 }
 
@@ -236,15 +250,19 @@ pub(crate) fn change_loggers(
             "Unexpected node id. Expected {node_id}, but received {id}"
         )));
     }
+
     let levels = changes
         .iter()
         .map(|change| new_level(loggers, change))
         .collect::<Result<Vec<_>, _>>()?;
+
     if validate_only {
         return Ok(());
     }
+
     for (change, level) in changes.iter().zip(levels) {
         let logger = change.name.as_str();
+
         match level {
             Some(level) => {
                 loggers.set(logger, level);
@@ -256,6 +274,7 @@ pub(crate) fn change_loggers(
             }
         }
     }
+
     Ok(())
 }
 
@@ -272,9 +291,11 @@ fn new_level(
             Some(format!("Logger {logger} does not exist!")),
         )),
     };
+
     match ConfigOperation::from_code(change.config_operation) {
         Some(ConfigOperation::Set) => {
             exists()?;
+
             let name = change.value.as_deref().unwrap_or_default();
             let level = LogLevel::from_name(name).ok_or_else(|| {
                 let valid = LogLevel::SETTABLE.map(LogLevel::name).join(", ");
@@ -284,15 +305,18 @@ fn new_level(
                 );
                 (ErrorCode::InvalidConfig, Some(message))
             })?;
+
             Ok(Some(level))
         }
         Some(ConfigOperation::Delete) => {
             exists()?;
+
             if logger == ROOT {
                 return Err(invalid(format!(
                     "Removing the log level of the {ROOT} logger is not allowed"
                 )));
             }
+
             Ok(None)
         }
         Some(operation) => {
@@ -343,6 +367,7 @@ mod tests {
             (layer(""), layer("1")),
             (Ok(Layer::Default), Ok(Layer::Broker))
         );
+
         for name in ["2", "01", "+1", "-1"] {
             assert_eq!(
                 layer(name),
@@ -351,6 +376,7 @@ mod tests {
                 ))
             );
         }
+
         assert_eq!(
             layer("x"),
             Err("Node id must be an integer, but it is: x".to_owned())
@@ -370,9 +396,11 @@ mod tests {
                         message.starts_with("Unknown config name"),
                         "{message}"
                     );
+
                     message
                 })
         };
+
         assert_eq!(
             check(&[
                 change("log.retention.ms", 0, "5"),
@@ -428,6 +456,7 @@ mod tests {
                 Err(message.to_owned())
             );
         }
+
         assert_eq!(change_all(&[change("root", 0, "DEBUG")], true), Ok(()));
         assert_eq!(
             loggers.levels()["root"],
@@ -450,6 +479,7 @@ mod tests {
         );
         assert_eq!(change_all(&[change("dohle_broker", 1, "")], false), Ok(()));
         assert_eq!(loggers.levels()["dohle_broker"], LogLevel::Warn);
+
         let other = change_loggers(&loggers, BrokerId(1), "2", &[], false);
         assert_eq!(
             other,

@@ -44,6 +44,7 @@ impl ClientListener {
         let has_no_host = |listener: &Listener| {
             matches!(listener.advertised, AdvertisedAddress::LocalAddress { .. })
         };
+
         let mut own_listeners = own.static_config.listeners.iter();
         if broker.id == own.node_id
             && (own.static_config.roles.controller
@@ -53,6 +54,7 @@ impl ClientListener {
         {
             return Some((self.local_address.ip().to_string(), endpoint.port));
         }
+
         Some((endpoint.host.clone(), endpoint.port))
     }
 }
@@ -112,6 +114,7 @@ impl RequestContext<'_> {
                 .broker(leader)
                 .is_some_and(|leader| self.broker.suspected.contains(leader))
         };
+
         partition
             .leader
             .filter(|leader| self.broker.suspected.is_empty() || !is_suspected(*leader))
@@ -133,6 +136,7 @@ impl RequestContext<'_> {
             let Some(broker) = self.image.broker(id) else {
                 return false;
             };
+
             let has_directory = match partition.directory_of(id) {
                 Some(DirectoryId::LOST) => false,
                 None | Some(DirectoryId::UNASSIGNED | DirectoryId::MIGRATING) => true,
@@ -140,6 +144,7 @@ impl RequestContext<'_> {
             };
             !broker.fenced && has_directory && self.has_endpoint(id)
         };
+
         partition
             .replicas
             .iter()
@@ -199,10 +204,12 @@ impl RequestContext<'_> {
         else {
             return ErrorCode::UnknownTopicOrPartition;
         };
+
         let belongs_here = partition.replicas.contains(&self.broker.node_id);
         if belongs_here && !self.broker.replicas.is_opening(topic.name.as_str(), index) {
             return ErrorCode::KafkaStorageError;
         }
+
         ErrorCode::NotLeaderOrFollower
     }
 

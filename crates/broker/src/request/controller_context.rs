@@ -57,16 +57,19 @@ impl ControllerContext<'_> {
             correlation_id,
             ..
         } = *self;
+
         let errors = Arc::clone(&self.state.request_errors);
         let meter = self.meter.clone();
         move |(mut response, responder)| {
             errors.count_all(key, &response);
+
             let delay = meter
                 .map(|meter| meter.throttle(&mut response))
                 .unwrap_or_default();
             let mut writer = Response::writer();
             encode_response_header_of(&mut writer, key, version, correlation_id, &responder);
             response.encode(&mut writer, version);
+
             Response::from_writer(writer).with_throttle(delay)
         }
     }
@@ -80,6 +83,7 @@ impl ControllerContext<'_> {
             None => Authorization::Allowed,
             Some(access) => request.authorize(access, self.version),
         };
+
         Ok(match authorization {
             Authorization::Allowed => Ok((request, Box::new(|_: &mut Q::Response| {}))),
             Authorization::Partial(complete) => Ok((request, complete)),

@@ -37,12 +37,14 @@ pub(crate) fn forward<Q: Forwarded>(
     let version = context.header.api_version;
     let client = context.client();
     let request = request.in_newest_form(version);
+
     Answer::Later(Box::pin(async move {
         let error_response = request.error_response();
         let response = match request.needs_registrations() {
             true => broker.forwarder.after_registrations(request, client).await,
             false => broker.forwarder.after_change(request, client).await,
         };
+
         Q::in_form_of(
             response.unwrap_or_else(|error| error_response(&error)),
             version,
@@ -58,6 +60,7 @@ pub(crate) fn forward_voter_change<Q: VoterRequest + Api>(
     if let Some(denial) = denial_by_own_controller(context, &mut request) {
         return Answer::Now(denial);
     }
+
     let controller = context.broker.controller.clone();
     let client = Some(context.client());
     Answer::Later(Box::pin(async move {

@@ -38,6 +38,7 @@ impl<'a> LeaderHints<'a> {
         let Some(leader) = partition.leader else {
             return Some((-1, leader_epoch));
         };
+
         if self
             .endpoints
             .iter()
@@ -53,6 +54,7 @@ impl<'a> LeaderHints<'a> {
                 rack,
             });
         }
+
         Some((leader.0, leader_epoch))
     }
 

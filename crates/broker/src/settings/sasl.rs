@@ -29,6 +29,7 @@ pub(crate) fn login_module(
                 "listener {listener} uses {mechanism}, but {property} is missing"
             ))
         })?;
+
     parse_module(text).map_err(|error| SaslConfigError(format!("{property}: {error}")))
 }
 
@@ -41,6 +42,7 @@ pub(crate) fn with_kerberos_settings<T>(
     read: impl FnOnce(&dohle_kerberos::Settings<'_>) -> Result<T, KerberosError>,
 ) -> Result<T, SaslConfigError> {
     const MECHANISM: &str = dohle_kerberos::MECHANISM;
+
     let module = login_module(config, listener, MECHANISM).map_err(|error| {
         match config.jaas_of_listener(listener, MECHANISM) {
             Some(_) => error,
@@ -50,12 +52,14 @@ pub(crate) fn with_kerberos_settings<T>(
             )),
         }
     })?;
+
     let in_listener = |reason: String| {
         SaslConfigError(format!(
             "listener.name.{}.gssapi: {reason}",
             listener.to_ascii_lowercase()
         ))
     };
+
     let property = |name: &str| config.text_of_mechanism(listener, MECHANISM, name);
     read(&dohle_kerberos::Settings {
         property: &property,

@@ -66,6 +66,7 @@ impl ShareBudget {
             );
             return Err(NO_ROOM);
         }
+
         Ok(())
     }
 
@@ -135,6 +136,7 @@ mod tests {
             [(); 3].map(|()| budget.load()),
             [Ok(()), Ok(()), Err(NO_ROOM)]
         );
+
         budget.unload(0);
         assert_eq!([(); 2].map(|()| budget.load()), [Ok(()), Err(NO_ROOM)]);
     }
@@ -144,12 +146,14 @@ mod tests {
         let budget = ShareBudget::with_limits(25, 1, 100);
         budget.load().unwrap();
         assert_eq!(budget.acquirable(0, || true), FREE_RANGES + 100);
+
         budget.recount_ranges(0, FREE_RANGES + 100);
         assert_eq!(
             [0, 10, 200].map(|ranges| budget.acquirable(ranges, || false)),
             [FREE_RANGES, FREE_RANGES - 10, 0]
         );
         assert_eq!(budget.acquirable(200, || true), FREE_RANGES);
+
         budget.unload(FREE_RANGES + 100);
         assert_eq!(budget.acquirable(200, || false), 100);
     }

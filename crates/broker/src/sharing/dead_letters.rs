@@ -75,6 +75,7 @@ impl DeadLetters {
             .ranges
             .partition_point(|range| range.last_offset <= offset);
         let mut taken: Vec<_> = self.ranges.drain(..complete).collect();
+
         if let Some(split) = self
             .ranges
             .first_mut()
@@ -86,6 +87,7 @@ impl DeadLetters {
             });
             split.first_offset = offset.plus(1);
         }
+
         taken
     }
 }
@@ -122,6 +124,7 @@ impl WriteError {
                 |message| format!("{error}: {message}"),
             )
         };
+
         match error {
             ErrorCode::None => Ok(()),
             ErrorCode::KafkaStorageError
@@ -177,6 +180,7 @@ impl DeadLetterQueue {
                 .dead_letter_writes
                 .clamp(2 * ATTEMPTS_PER_TARGET_MAX, ATTEMPTS_MAX)
         });
+
         Self {
             options: Arc::new(options),
             attempts: Arc::new(Semaphore::new(attempts)),
@@ -211,6 +215,7 @@ impl DeadLetterQueue {
             if letters.source.leading_since() != Some(leadership) {
                 return Err(LeadershipEnded);
             }
+
             let (last_offset, omitted, result) = self
                 .attempt(&letters, started)
                 .await
@@ -218,20 +223,24 @@ impl DeadLetterQueue {
             if let Err(WriteError::Transient(reason)) = &result {
                 let has_warned = backoff.has_reached_max();
                 let pause = backoff.next_pause();
+
                 if backoff.has_reached_max() && !has_warned {
                     let group = &letters.group_id;
                     let source = letters.source.topic_partition();
                     tracing::warn!(%group, %source, reason, "cannot write dead letters yet");
                 }
+
                 sleep(pause).await;
                 continue;
             }
+
             backoff.reset();
             let finished = letters.take_until(last_offset);
             let counts = finished
                 .iter()
                 .map(|range| range.last_offset.0.abs_diff(range.first_offset.0) + 1);
             let count = counts.sum::<u64>() - omitted;
+
             if let Err(WriteError::Permanent(reason)) = result {
                 let group = &letters.group_id;
                 let source = letters.source.topic_partition();
@@ -245,6 +254,7 @@ impl DeadLetterQueue {
                 self.count(&letters.group_id, |counts| counts.written += count);
             }
         }
+
         Ok(())
     }
 
@@ -264,6 +274,7 @@ impl DeadLetterQueue {
                 ))
             });
         }
+
         add(counts.entry(Arc::clone(group_id)).or_default());
     }
 
@@ -281,6 +292,7 @@ impl DeadLetterQueue {
             &letters.group_id,
             letters.source.index(),
         );
+
         let target = match found? {
             Destination::Existing(target) => target,
             Destination::Missing(topic) => {
@@ -290,10 +302,12 @@ impl DeadLetterQueue {
                 )));
             }
         };
+
         let permits = self.permits_of(&target);
         let _of_target = permits.acquire().await.expect("never closed");
         let _of_broker = self.attempts.acquire().await.expect("never closed");
         let batch = self.build(letters, &target).await?;
+
         Ok((
             batch.last_offset,
             batch.omitted,
@@ -328,6 +342,7 @@ impl DeadLetterQueue {
                 source,
                 ranges,
             } = letters;
+
             batch::build(
                 source.topic_partition(),
                 group_id,
@@ -337,10 +352,12 @@ impl DeadLetterQueue {
                 now_ms,
             )
         };
+
         let are_copied = target.copies_records;
         if !are_copied && !letters.source.config().cleanup_policy.compact {
             return Ok(build(letters, None));
         }
+
         let pool = Arc::clone(&letters.source.directory().pools().reads);
         let letters = letters.clone();
         let read = move || read_originals(&letters).map(|originals| (letters, originals));
@@ -352,6 +369,7 @@ impl DeadLetterQueue {
             are_copied,
             ..originals
         };
+
         // Taken after the read, so that a slow disk does not delay the letters from others.
         let permit = Arc::clone(&self.copying)
             .acquire_owned()
@@ -383,9 +401,11 @@ impl DeadLetterQueue {
                     result.error_message.unwrap_or_default(),
                 ));
             }
+
             WriteError::check(result.error_code, result.error_message.as_deref())?;
             tracing::info!(%topic, "created a dead-letter topic");
         }
+
         Ok(())
     }
 
@@ -402,9 +422,11 @@ impl DeadLetterQueue {
             uncopied,
             ..
         } = batch;
+
         if bytes.is_empty() {
             return Ok(());
         }
+
         let result = if target.leader == self.options.peers.node_id {
             self.append_here(target, bytes).await
         } else {
@@ -414,6 +436,7 @@ impl DeadLetterQueue {
             counts.produce_requests += 1;
             counts.failed_produce_requests += u64::from(result.is_err());
         });
+
         if result.is_ok() && uncopied > 0 {
             let group = &letters.group_id;
             let source = letters.source.topic_partition();
@@ -422,6 +445,7 @@ impl DeadLetterQueue {
                 "dead letters have only headers, because their records are deleted, unreadable or too large"
             );
         }
+
         result
     }
 
@@ -431,12 +455,14 @@ impl DeadLetterQueue {
         else {
             return WriteError::check(ErrorCode::UnknownTopicOrPartition.code(), None);
         };
+
         let rules = validation_rules(
             partition.topic_partition(),
             &partition.config(),
             ProduceRequest::MAX_VERSION,
         );
         let now_ms = self.options.clock.now_ms();
+
         // The topic's codec may require that the batch is compressed.
         let batch = match self
             .options
@@ -447,12 +473,15 @@ impl DeadLetterQueue {
             Ok(batch) => batch,
             Err(error) => return WriteError::check(error.code.code(), Some(&error.message)),
         };
+
         let completion = AppendCompletion::new(1);
         partition.enqueue_append(batch, RequiredAcks::All, &completion, 0, None);
         partition.drain_appends_without_blocking();
+
         if timeout(STEP_TIMEOUT, completion.wait()).await.is_err() {
             completion.expire();
         }
+
         match completion.take_results().remove(0) {
             Ok(_) => Ok(()),
             Err(error) => WriteError::check(error.error_code().code(), Some(&error.to_string())),
@@ -475,6 +504,7 @@ impl DeadLetterQueue {
             timeout_ms: timeout_ms(),
             topic_data: vec![topic],
         };
+
         let response = self
             .options
             .peers
@@ -546,6 +576,7 @@ fn read_originals(
         }
         Err(_) => Bytes::new(),
     };
+
     Ok(Originals {
         batches,
         log_start_offset,

@@ -160,16 +160,20 @@ impl ShareFetch {
             let Some(marked) = self.session.take_marked(&self.waiter) else {
                 break;
             };
+
             self.targets.extend(marked.into_iter().map(Target::new));
+
             let is_late = Instant::now() >= self.limits.deadline;
             let step = if is_late || self.has_enough() {
                 self.acquire().await
             } else {
                 Step::Wait
             };
+
             if is_late || step == Step::Respond || !self.quota_delay.is_zero() {
                 break;
             }
+
             tokio::select! {
                 // Records that are acquired for a closed connection would lose one of their deliveries.
                 biased;
@@ -184,6 +188,7 @@ impl ShareFetch {
                 }
             }
         }
+
         self.leave();
         let fetched = Vec::with_capacity(self.targets.len());
         let mut findings = Findings {
@@ -191,6 +196,7 @@ impl ShareFetch {
             quiet: Vec::new(),
             quota_delay: self.quota_delay,
         };
+
         for Target {
             share,
             fetched,
@@ -205,11 +211,13 @@ impl ShareFetch {
                     .add(TopicCount::BytesOut, slice.size_bytes);
                 findings.quota_delay = Duration::ZERO;
             }
+
             findings
                 .fetched
                 .extend(fetched.map(|fetched| (share.id(), fetched)));
             findings.quiet.extend(is_quiet.then_some(share));
         }
+
         findings
     }
 
@@ -231,7 +239,9 @@ impl ShareFetch {
         if self.limits.min_bytes <= 1 {
             return true;
         }
+
         self.visited = self.targets.len();
+
         let mut available = 0;
         let max_bytes = self.partition_max_bytes();
         for Target { share, .. } in self.targets.iter().filter(|target| !target.is_skipped) {
@@ -241,17 +251,20 @@ impl ShareFetch {
                 Availability::Closed(_) => return true,
                 _ => continue,
             };
+
             let read = || {
                 share
                     .log()
                     .reader()
                     .read(plan.fetch_offset, max_bytes, end, true, Waiting::Never)
             };
+
             match share.log().try_disk(read) {
                 Some(Ok(slice)) if !slice.more_follows => available += slice.size_bytes,
                 _ => return true,
             }
         }
+
         available >= self.limits.min_bytes
     }
 
@@ -259,6 +272,7 @@ impl ShareFetch {
     async fn acquire(&mut self) -> Step {
         let mut step = Step::Wait;
         let mut is_loading = false;
+
         let mut limits = self.limits.records;
         let mut bytes_left = self.limits.max_bytes;
         let mut files = 0;
@@ -266,13 +280,16 @@ impl ShareFetch {
             if self.targets[index].is_skipped {
                 continue;
             }
+
             let is_full = files > 0
                 && (limits.max_records <= 0 || bytes_left == 0 || files >= self.limits.files_max);
             if is_full || self.has_last_delivery || !self.quota_delay.is_zero() {
                 self.targets[index].fetched.get_or_insert(Fetched::Nothing);
                 continue;
             }
+
             limits.has_other_records = files > 0;
+
             let mut availability = self.claim(index, &limits);
             if let Availability::Verifying(since, _) = availability
                 && files == 0
@@ -284,12 +301,14 @@ impl ShareFetch {
                 step = step.max(Step::LookAgain);
                 availability = self.claim(index, &limits);
             }
+
             self.targets[index].is_quiet = match availability {
                 Availability::Empty => true,
                 // A request for no bytes waits for a full partition, and would take an idle one for empty.
                 Availability::Full => self.limits.min_bytes > 0,
                 _ => false,
             };
+
             let fetched = match availability {
                 Availability::Loading | Availability::Verifying(..) => {
                     is_loading = true;
@@ -315,9 +334,11 @@ impl ShareFetch {
                     } else {
                         Step::Respond
                     });
+
                     Some(fetched)
                 }
             };
+
             if let Some(Fetched::Records(acquired, slice)) = &fetched {
                 let count = i32::try_from(acquired.iter().map(AcquiredRecords::count).sum::<i64>())
                     .unwrap_or(i32::MAX);
@@ -325,8 +346,10 @@ impl ShareFetch {
                 bytes_left = bytes_left.saturating_sub(slice.size_bytes);
                 files = files + 1;
             }
+
             self.targets[index].fetched = fetched;
         }
+
         let is_empty = |target: &Target| matches!(target.fetched, Some(Fetched::Nothing));
         let has_asked =
             || self.targets.len() < self.partition_count || self.targets.iter().any(is_empty);
@@ -350,6 +373,7 @@ impl ShareFetch {
             .filter(|(_, target)| !target.is_skipped)
         {
             self.visited = self.visited.max(index + 1);
+
             let Acquirable { plan, end, .. } =
                 match target.share.peek(&self.waiter, &self.limits.records) {
                     Availability::Verifying(since, acquirable) => {
@@ -359,13 +383,17 @@ impl ShareFetch {
                     Availability::Records(acquirable) => acquirable,
                     _ => continue,
                 };
+
             wanted -= plan.count.min(end.0 - plan.fetch_offset.0);
+
             if wanted <= 0 {
                 break;
             }
         }
+
         // Other partitions must not count on this request in the meantime.
         self.leave();
+
         for (index, since) in awaited {
             self.targets[index].share.wait_for_lease(since).await;
         }
@@ -398,6 +426,7 @@ impl ShareFetch {
             at_least_one_batch: is_first,
             marks_aborted: reads_committed,
         };
+
         let log = self.targets[index].share.log();
         let listed = match log
             .try_disk(|| list_in_memory(log, &query))
@@ -408,10 +437,12 @@ impl ShareFetch {
             Err(ReadError::NotInMemory) => self.load(index, query).await,
             listed => Some(listed),
         };
+
         let share = &self.targets[index].share;
         if let Err(error) = share.check_leadership() {
             return Fetched::Failed(error);
         }
+
         let (slice, listed) = match listed {
             Some(Ok(listing)) => listing,
             // The start of the log has just moved, and the next look follows it.
@@ -419,12 +450,14 @@ impl ShareFetch {
             Some(Err(ReadError::Remote(error))) => return self.await_download(index, &error),
             Some(Err(error)) => return Fetched::Failed(error_code(&share.log().read_error(error))),
         };
+
         if listed.is_empty() {
             if is_first {
                 claim.find_nothing();
             }
             return Fetched::Nothing;
         }
+
         if let Err(delay) = self
             .meter
             .admit_fetched(|| listed.iter().map(|batch| batch.size_bytes).sum())
@@ -432,12 +465,15 @@ impl ShareFetch {
             self.quota_delay = delay;
             return Fetched::Nothing;
         }
+
         let batches = deliverable(&listed);
         let (acquired, is_alone) = claim.acquire(self.session.member(), limits, &batches);
         self.has_last_delivery = is_alone;
+
         let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else {
             return Fetched::Nothing;
         };
+
         let position_of = |offset| {
             listed
                 .partition_point(|batch| batch.base_offset <= offset)
@@ -445,6 +481,7 @@ impl ShareFetch {
         };
         let sent = &listed[position_of(first.first_offset)..=position_of(last.last_offset)];
         let size_bytes = sent.iter().map(|batch| batch.size_bytes).sum();
+
         Fetched::Records(
             acquired,
             LogSlice {
@@ -464,12 +501,15 @@ impl ShareFetch {
                 .downloads
                 .get_or_insert_with(|| PartitionWatch::new(Vec::new(), AwaitedEnd::HighWatermark));
             watch.add(Arc::clone(target.share.log()));
+
             if *error == RemoteError::Downloading {
                 return Fetched::Nothing;
             }
         }
+
         target.is_skipped = true;
         target.share.leave(&self.waiter);
+
         if *error == RemoteError::Downloading {
             Fetched::Nothing
         } else {
@@ -486,6 +526,7 @@ impl ShareFetch {
     ) -> Option<Result<Listing, ReadError>> {
         // Other partitions must not count on this request in the meantime.
         self.leave();
+
         let log = Arc::clone(self.targets[index].share.log());
         let logs = self.targets.iter().map(|it| it.share.log());
         let has_idle = self.targets.len() < self.partition_count;
@@ -496,6 +537,7 @@ impl ShareFetch {
             log.reader().load(&slice, query.offset)?;
             Ok((slice, listed))
         };
+
         let listed = cold_read.run(&mut self.limits.deadline, read).await;
         self.targets[index].is_skipped |= listed.is_none();
         listed
@@ -534,6 +576,7 @@ fn deliverable(listed: &[ListedBatch]) -> Vec<LogBatch> {
             has_data: false,
         }];
     }
+
     let batch = |&ListedBatch {
                      base_offset,
                      last_offset,
@@ -546,6 +589,7 @@ fn deliverable(listed: &[ListedBatch]) -> Vec<LogBatch> {
         is_aborted,
         has_data,
     };
+
     listed
         .iter()
         .take_while(|batch| !is_void(batch))
@@ -569,6 +613,7 @@ mod tests {
             is_aborted: false,
             has_data,
         };
+
         let listed = [
             batch(0, 3, true),
             batch(4, 4, false),
@@ -581,6 +626,7 @@ mod tests {
                     .map(|it| (it.base_offset.0, it.is_aborted)),
             )
         };
+
         assert_eq!(shape(&listed), [(0, false), (4, false)]);
         assert_eq!(shape(&listed[2..]), [(1 << 30, true)]);
     }

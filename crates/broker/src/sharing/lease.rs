@@ -59,6 +59,7 @@ impl Lease {
         let usual = round_trip.min(std::mem::replace(&mut self.round_trip, round_trip));
         self.until = sent + LEASE.max(2 * usual);
         self.allow_writes(sent);
+
         self.awaited.take().is_some()
     }
 
@@ -94,8 +95,10 @@ mod tests {
         let mut lease = Lease::default();
         lease.renew(Duration::ZERO, LEASE / 100);
         assert!(lease.is_valid(LEASE / 2) && !lease.is_valid(LEASE));
+
         lease.renew(LEASE, 4 * LEASE);
         assert!(!lease.is_valid(4 * LEASE));
+
         lease.renew(4 * LEASE, 7 * LEASE);
         assert!(lease.is_valid(7 * LEASE) && !lease.allows_writes(7 * LEASE));
     }
@@ -120,13 +123,16 @@ mod tests {
     fn window_without_records_is_verified_after_a_gap_and_otherwise_seldom() {
         let mut lease = Lease::default();
         lease.renew(Duration::ZERO, Duration::ZERO);
+
         let first = (1..100)
             .map(|fetch| fetch * LEASE / 2)
             .find(|now| lease.visit(*now))
             .unwrap();
         assert_eq!(first, LEASE + IDLE_INTERVAL);
+
         lease.renew(first, first);
         assert!(lease.visit(first + LEASE));
+
         lease.note_idle_fetch(first + 3 * LEASE);
         assert!(
             !lease.visit(first + 3 * LEASE + LEASE / 2),

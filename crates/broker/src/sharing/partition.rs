@@ -311,12 +311,14 @@ impl SharePartition {
             .check_leadership(None)
             .map_err(|error| error_code(&error))?;
         let leading_since = leading_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
+
         // Dropping the share partition returns this room.
         if let Some(budget) = &services.budget {
             budget
                 .load()
                 .or_else(|error| make_room().then(|| budget.load_instead()).ok_or(error))?;
         }
+
         let state = State {
             phase: Phase::Loading,
             settings,
@@ -334,11 +336,13 @@ impl SharePartition {
             lock_timer: None,
             dead_letter_task: None,
         };
+
         let share = Arc::new_cyclic(|this| {
             let watcher = Arc::new(LogWatcher {
                 share: this.clone(),
                 is_awaited: AtomicBool::new(false),
             });
+
             Self {
                 key: SharePartitionKey::new(Arc::clone(group_id), log.topic_id(), log.index()),
                 log,
@@ -356,6 +360,7 @@ impl SharePartition {
                 renewed: Notify::new(),
             }
         });
+
         share.log.watch(&share.registration);
         share.start_loading();
         Ok(share)
@@ -380,6 +385,7 @@ impl SharePartition {
         self.log
             .check_leadership(None)
             .map_err(|error| error_code(&error))?;
+
         if self.log.leading_since() == Some(self.leading_since) {
             Ok(())
         } else {
@@ -396,8 +402,10 @@ impl SharePartition {
         if self.has_ended.swap(true, Ordering::AcqRel) {
             return;
         }
+
         // Not under the lock of the state, which the watcher takes.
         self.log.unwatch(&self.registration);
+
         let state = &mut *self.state.lock();
         state.phase = phase;
         state.abort_tasks();
@@ -464,6 +472,7 @@ impl SharePartition {
         let Some(budget) = &self.services.budget else {
             return *limits;
         };
+
         // Paused records must not let a window grow beyond the budget.
         let is_idle = || state.window.is_idle() && !state.window.has_pauses();
         let room =
@@ -471,6 +480,7 @@ impl SharePartition {
         if count <= room.into() {
             return *limits;
         }
+
         budget.warn_of_records();
         AcquireLimits {
             mode: AcquireMode::RecordLimit,
@@ -491,7 +501,9 @@ impl SharePartition {
         if state.waiters.is_empty() || state.phase != Phase::Active || !self.has_records(state) {
             return;
         }
+
         self.mark(state);
+
         if !state.is_claimed {
             state.waiters.wake_next();
         }
@@ -532,7 +544,9 @@ impl SharePartition {
             // Before the end of the log is read, so that an append in between is noticed by one side or the other.
             self.watcher.is_awaited.store(true, Ordering::SeqCst);
         }
+
         state.waiters.visit(waiter);
+
         match state.phase {
             Phase::Active => {}
             Phase::Loading => return Availability::Loading,
@@ -542,10 +556,12 @@ impl SharePartition {
                 return Availability::Closed(self.check_leadership().err());
             }
         }
+
         let now = self.now();
         if state.lease.visit(now) {
             self.start_verifying(&mut state);
         }
+
         let GroupSettings {
             window: settings,
             reads_committed,
@@ -560,30 +576,36 @@ impl SharePartition {
             .filter(|(_, until)| *until == end)
             .map_or(end, |(from, _)| from);
         let mut plan = state.window.plan_fetch(limits, batches_end, &settings);
+
         // Not earlier, so that a member can still reject the records that it has, and their dead letters are written.
         if plan.is_some_and(|plan| plan.fetch_offset < log_start_offset) {
             state.window.advance_to_log_start(log_start_offset);
             self.mark(&mut state);
             plan = state.window.plan_fetch(limits, batches_end, &settings);
         }
+
         let Some(plan) = plan else {
             return Availability::Full;
         };
+
         if state.is_claimed
             || plan.fetch_offset >= end
             || state.empty_range == Some((plan.fetch_offset, end))
         {
             return Availability::Empty;
         }
+
         let acquirable = Acquirable {
             plan,
             end,
             reads_committed,
         };
+
         if !self.has_lease(&state, now) {
             self.start_verifying(&mut state);
             return Availability::Verifying(state.lease.await_renewal(now), acquirable);
         }
+
         Availability::Records(found(&mut state, acquirable))
     }
 
@@ -611,12 +633,14 @@ impl SharePartition {
         if let Err(error) = self.check_leadership() {
             return PendingAcknowledgement::Done(Err(error.into()));
         }
+
         let counts = acknowledgements.counts();
         let state = &mut *self.state.lock();
         if matches!(state.phase, Phase::Closed | Phase::Failed(_)) {
             // The locks have ended with the window, as they do with a leadership.
             return PendingAcknowledgement::Done(Err(ErrorCode::NotLeaderOrFollower.into()));
         }
+
         let now = self.now();
         let settings = state.settings.window;
         let needs_write = match state
@@ -626,19 +650,23 @@ impl SharePartition {
             Ok(needs_write) => needs_write,
             Err(error) => return PendingAcknowledgement::Done(Err(error.into())),
         };
+
         if state.lock_timer.is_some() {
             // A renewal shortens a lock if the group's duration was lowered.
             self.check_locks_at(state, now + settings.lock_duration);
         }
+
         if !needs_write {
             self.services.count_acknowledged(counts);
             return PendingAcknowledgement::Done(Ok(()));
         }
+
         let (reply, written) = oneshot::channel();
         state
             .unwritten
             .push(UnwrittenAcknowledgement { reply, counts });
         self.write_if_due(state);
+
         PendingAcknowledgement::Writing(written)
     }
 
@@ -676,6 +704,7 @@ impl SharePartition {
         {
             return;
         }
+
         let this = Arc::downgrade(self);
         let deadline = self.services.origin + at;
         let task = self.services.spawn(async move {
@@ -684,6 +713,7 @@ impl SharePartition {
                 share.expire_locks(at);
             }
         });
+
         if let Some((_, later)) = state.lock_timer.replace((at, task)) {
             later.abort();
         }
@@ -716,6 +746,7 @@ impl SharePartition {
         if state.state_epoch.is_none() || self.has_ended.load(Ordering::Acquire) {
             return None;
         }
+
         let summary = state.window.summary();
         Some(SharePartitionSnapshot {
             group_id: Arc::clone(self.key.group_id()),
@@ -750,18 +781,22 @@ impl Claim {
     ) -> (Vec<AcquiredRecords>, bool) {
         let share = &self.share;
         let state = &mut *share.state.lock();
+
         // Checked under the lock, so that the end of the session either prevents this or releases the records.
         let Some(member) = member.id().filter(|_| state.phase == Phase::Active) else {
             return (Vec::new(), false);
         };
+
         let now = share.now();
         let settings = state.settings.window;
         let fetch_offset = self.acquirable.plan.fetch_offset;
+
         // Whole batches can have far more records than the fetch wants.
         let ends = batches.first().zip(batches.last());
         let count = ends.map_or(0, |(first, last)| {
             last.last_offset.0 - first.base_offset.max(fetch_offset).0 + 1
         });
+
         // A gap that compaction has left is acquired only as far as the window reaches.
         let stored: i64 = batches
             .iter()
@@ -779,7 +814,9 @@ impl Claim {
         if !acquired.is_empty() {
             share.check_locks_at(state, now + settings.lock_duration);
         }
+
         share.write_if_due(state);
+
         let is_alone = acquired
             .first()
             .is_some_and(|records| settings.is_delivered_alone(records.delivery_count));

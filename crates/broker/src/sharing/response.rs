@@ -43,6 +43,7 @@ impl PartitionResponse {
         } else {
             ErrorCode::None
         };
+
         [
             fetch,
             self.refusal
@@ -55,6 +56,7 @@ impl PartitionResponse {
         let [error, acknowledge_error] = self.errors();
         let writer = builder.writer();
         writer.int16(error.code());
+
         // Kafka sends no message with the error of a fetch.
         writer.null_string(FLEXIBLE);
         writer.int16(acknowledge_error.code());
@@ -64,10 +66,12 @@ impl PartitionResponse {
                 .as_ref()
                 .and_then(|refusal| refusal.message.as_deref()),
         );
+
         let (leader_id, leader_epoch) = self.current_leader.unwrap_or_default();
         writer.int32(leader_id);
         writer.int32(leader_epoch);
         writer.unsigned_varint(NO_TAGGED_FIELDS);
+
         let acquired = if let Fetched::Records(acquired, slice) = &self.fetched {
             writer.bytes_length(slice.size_bytes, FLEXIBLE);
             builder.region(Arc::clone(&slice.file), slice.position, slice.size_bytes);
@@ -76,14 +80,17 @@ impl PartitionResponse {
             writer.bytes_length(0, FLEXIBLE);
             &[]
         };
+
         let writer = builder.writer();
         writer.array_length(acquired.len(), FLEXIBLE);
+
         for records in acquired {
             writer.int64(records.first_offset.0);
             writer.int64(records.last_offset.0);
             writer.int16(records.delivery_count);
             writer.unsigned_varint(NO_TAGGED_FIELDS);
         }
+
         writer.unsigned_varint(NO_TAGGED_FIELDS);
     }
 }
@@ -108,22 +115,28 @@ impl ShareFetchResult<'_> {
         writer.int16(ErrorCode::None.code());
         writer.null_string(FLEXIBLE);
         writer.int32(self.acquisition_lock_timeout_ms);
+
         let partitions: Vec<_> = self.partitions.iter().collect();
         let topics = || partitions.chunk_by(|((a, _), _), ((b, _), _)| a == b);
         writer.array_length(topics().count(), FLEXIBLE);
+
         let mut builder = ResponseBuilder::from_writer(writer);
         for topic in topics() {
             let ((topic_id, _), _) = topic[0];
             builder.writer().uuid(topic_id.0);
             builder.writer().array_length(topic.len(), FLEXIBLE);
+
             for ((_, index), partition) in topic {
                 builder.writer().int32(index.0);
                 partition.encode(&mut builder);
             }
+
             builder.writer().unsigned_varint(NO_TAGGED_FIELDS);
         }
+
         let writer = builder.writer();
         writer.array_length(self.endpoints.len(), FLEXIBLE);
+
         for endpoint in self.endpoints {
             writer.int32(endpoint.node_id);
             writer.string(&endpoint.host, FLEXIBLE);
@@ -131,6 +144,7 @@ impl ShareFetchResult<'_> {
             nullable_string(writer, endpoint.rack.as_deref());
             writer.unsigned_varint(NO_TAGGED_FIELDS);
         }
+
         writer.unsigned_varint(NO_TAGGED_FIELDS);
         builder.finish()
     }

@@ -54,9 +54,11 @@ impl State {
         let share = self.idle.remove(&id)?;
         self.partitions.end_idleness(id);
         self.unmarked.take_if(|(other, _)| *other == id);
+
         if let Some(share) = share.upgrade() {
             share.end_idleness(&self.marks, self.last_fetch);
         }
+
         Some(share)
     }
 
@@ -84,6 +86,7 @@ impl State {
         let since = earlier
             .filter(|(other, _)| *other == id)
             .map_or(now, |(_, since)| since);
+
         let is_simulated = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
         let delay_max = if is_simulated {
             Duration::ZERO
@@ -94,6 +97,7 @@ impl State {
             now - since <= delay_max,
             "the share partition {id:?} has news, but was not marked"
         );
+
         self.unmarked = Some((id, since));
     }
 }
@@ -118,6 +122,7 @@ impl Session {
             unmarked: None,
             timer: None,
         };
+
         Arc::new(Self {
             member,
             state: Mutex::new(state),
@@ -145,6 +150,7 @@ impl Session {
         for id in forgotten.clone() {
             state.end_idleness(id);
         }
+
         let size = state.partitions.size();
         state.partitions.update(named, forgotten);
         state.partitions.size() != size
@@ -159,9 +165,11 @@ impl Session {
         let mut state = self.state.lock();
         let now = Instant::now();
         state.take_marked();
+
         if cfg!(debug_assertions) {
             state.check(now);
         }
+
         // Nothing marks a partition whose offsets were altered. A visit finds that out at the times of the lease.
         if rights != state.rights
             || now - state.last_fetch >= LEASE
@@ -170,14 +178,17 @@ impl Session {
             state.end_all_idleness();
             state.last_full_visit = now;
         }
+
         // Also if the rights are equal, because only clones of the same ACLs are quick to compare.
         state.rights = rights;
         state.last_fetch = now;
         state.fetches += 1;
+
         let number = state.fetches;
         let idle_count = state.idle.len();
         let partitions = state.partitions.begin_fetch();
         drop(state);
+
         (
             SessionFetch {
                 session: self,
@@ -209,10 +220,12 @@ impl SessionFetch {
         if self.idle_count == 0 {
             return Some(Vec::new());
         }
+
         let mut state = self.session.state.lock();
         if state.fetches != self.number {
             return None;
         }
+
         state.marks.attach(waiter);
         state.take_marked().iter().map(Weak::upgrade).collect()
     }
@@ -239,7 +252,9 @@ impl SessionFetch {
             last_fetch,
             ..
         } = &mut *self.session.state.lock();
+
         note_results(partitions);
+
         for share in quiet.iter().filter(|_| *fetches == self.number) {
             if partitions.begin_idleness(share.id(), || share.begin_idleness(marks, *last_fetch)) {
                 idle.insert(share.id(), Arc::downgrade(share));
@@ -257,12 +272,14 @@ impl SessionFetch {
         let kept = self.session.state.lock().timer.take();
         let mut timer = kept.unwrap_or_else(|| Box::pin(sleep_until(deadline)));
         timer.as_mut().reset(deadline);
+
         let output = tokio::select! {
             biased;
             output = future => Some(output),
             () = &mut timer => None,
         };
         self.session.state.lock().timer = Some(timer);
+
         output
     }
 }

@@ -35,6 +35,7 @@ impl Turns {
                     }),
                 );
             }
+
             found.sort_unstable();
             self.candidates = found
                 .into_iter()
@@ -43,6 +44,7 @@ impl Turns {
                 .collect();
             self.searched = Some(Instant::now());
         }
+
         while let Some((group_id, id)) = self.candidates.pop() {
             if let Some(group) = groups.get_mut(&group_id)
                 && group
@@ -54,6 +56,7 @@ impl Turns {
                 return true;
             }
         }
+
         false
     }
 }

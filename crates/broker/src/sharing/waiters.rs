@@ -121,6 +121,7 @@ impl Waiters {
         for marks in std::mem::take(&mut self.idle_in).into_values() {
             let mut state = marks.state.lock();
             state.marked.push(share.id());
+
             if let Some(waiter) = &state.waiter {
                 waiter.joined.lock().push(Arc::clone(share));
                 self.waiting.insert(waiter.place(), Arc::clone(waiter));
@@ -151,10 +152,12 @@ impl Waiters {
                 waiter.notify.notify_one();
                 continue;
             }
+
             if self.woken.is_none() {
                 self.woken = Some(waiter.ticket);
                 waiter.notify.notify_one();
             }
+
             return;
         }
     }
@@ -183,6 +186,7 @@ mod tests {
         all.iter().for_each(|waiter| waiters.visit(waiter));
         waiters.wake_next();
         assert_eq!(woken(), [true, false, true, false]);
+
         waiters.wake_next();
         assert_eq!(
             woken(),
@@ -190,8 +194,10 @@ mod tests {
             "the first has yet to look"
         );
         assert!(!waiters.leave(&all[2]) && waiters.leave(&all[0]));
+
         waiters.wake_next();
         assert_eq!(woken(), [false, true, false, false]);
+
         waiters.visit(&all[1]);
         waiters.wake_next();
         assert_eq!(

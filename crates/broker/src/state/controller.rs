@@ -48,6 +48,7 @@ impl ControllerState {
     /// What the principal of a connection may do. `None` without an authorizer.
     pub(crate) fn access(&self, connection: &Connection, key: ApiKey) -> Option<Access> {
         let authorizer = self.authorizer.as_ref()?;
+
         // Without metadata, FollowMetadata only reveals that there is none. That is how founders learn that their
         // cluster is new.
         let is_loaded = key == ApiKey::FollowMetadata || self.newest.is_loaded();
@@ -56,6 +57,7 @@ impl ControllerState {
         } else {
             authorizer.before_acls_are_loaded()
         };
+
         Some(Access::new(
             authorizer,
             self.newest.image(),
@@ -73,11 +75,13 @@ impl ControllerState {
             .voters()
             .into_iter()
             .find(|(voter, _)| *voter == id);
+
         if let Some(endpoint) =
             voter.and_then(|(_, all)| all.0.into_iter().find(|it| it.listener == listener))
         {
             return Some((endpoint.host, endpoint.port));
         }
+
         let image = self.controller.image();
         let endpoint = image
             .controller(id)?

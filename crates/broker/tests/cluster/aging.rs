@@ -74,21 +74,26 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
             .find_coordinator("any")
             .await
             .unwrap();
+
         for ledger in registering {
             ledger.register().await;
         }
     });
+
     cluster.run_for(Duration::from_millis(200));
+
     for &node in &nodes {
         cluster.kill(node);
         cluster.reconfigure(node, &format!("\n{}", scenario.property_lines()));
     }
+
     let has_jumps = scenario.mirror.is_some() || !scenario.acts.is_empty();
     let epochs = if has_jumps {
         EPOCHS_BEFORE_JUMPS
     } else {
         PARTITION_EPOCHS
     };
+
     for &node in &nodes {
         let disk = Arc::clone(cluster.disk(node));
         age_logs(&disk, ledgers);
@@ -96,6 +101,7 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
             cluster.run(async move { age_metadata(&disk, epochs) });
         }
     }
+
     let set_clocks = |cluster: &mut Cluster, ago_ms: i64| {
         nodes
             .iter()
@@ -103,14 +109,18 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
     };
     set_clocks(cluster, 3 * MONTH_MS);
     cluster.start(&nodes);
+
     for months_ago in [3, 2, 1] {
         set_clocks(cluster, months_ago * MONTH_MS);
+
         for ledger in ledgers {
             cluster.spawn(ledger.produce(months_ago * MONTH_MS));
         }
+
         cluster.wait_until("producers have their ids", |_| {
             ledgers.iter().all(|ledger| ledger.has_begun())
         });
+
         if cluster.is_alive(absent) {
             cluster.run_for(MONTHLY_WORK);
             cluster.wait_until("a transaction is open", |_| {
@@ -118,12 +128,14 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
             });
             cluster.kill(absent);
         }
+
         cluster.run_for(MONTHLY_WORK);
         ledgers.iter().for_each(|ledger| ledger.end());
         cluster.wait_until("the last transactions end", |_| {
             ledgers.iter().all(|ledger| ledger.has_ended())
         });
     }
+
     set_clocks(cluster, 0);
     cluster.set_round_trip(scenario.round_trip);
     cluster.start(&[absent]);
@@ -132,6 +144,7 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
 fn batch_at(offset: i64, key: &[u8], value: &[u8]) -> Bytes {
     let mut batch = BatchBuilder::default();
     batch.record(START_MS, Some(key), Some(value), &[]);
+
     let batch = batch.build();
     let prefix = BatchHeader::decode(&batch)
         .unwrap()
@@ -147,6 +160,7 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
         else {
             continue;
         };
+
         let ledger = ledgers
             .get(index.parse::<usize>().unwrap())
             .filter(|_| topic == LEDGER);
@@ -158,6 +172,7 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
             None if topic == TOPIC => batch_at(*offset, b"", offset.to_string().as_bytes()),
             None => without_records(&BatchHeader::decode(&batch_at(*offset, b"", b"")).unwrap()),
         };
+
         let folder = Path::new("/data").join(&entry.name);
         let mut stored = Vec::new();
         for file in disk
@@ -171,11 +186,14 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
             }
             disk.remove_file(&folder.join(&file.name)).unwrap();
         }
+
         for (base, offsets) in SEGMENTS {
             let mut batches: Vec<Bytes> = offsets.iter().map(batch).collect();
+
             if base == LAST_SEGMENT {
                 batches.extend(aged_transactional_ids(stored.clone().into()));
             }
+
             disk.replace_file(&folder.join(format!("{base:020}.log")), &batches.concat())
                 .unwrap();
         }
@@ -187,12 +205,14 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
 fn aged_transactional_ids(mut stored: Bytes) -> Vec<Bytes> {
     /// It follows the version and the producer id.
     const EPOCH_AT: usize = 10;
+
     let sizes: Vec<usize> = batch_headers(&stored)
         .map(|header| header.size_bytes())
         .collect();
     let all = sizes
         .into_iter()
         .flat_map(|size| records(&stored.split_to(size)).unwrap());
+
     all.map(|record| {
         let mut value = record.value.unwrap().to_vec();
         value[EPOCH_AT..EPOCH_AT + 2].copy_from_slice(&PRODUCER_EPOCH.to_be_bytes());
@@ -205,6 +225,7 @@ fn aged_transactional_ids(mut stored: Bytes) -> Vec<Bytes> {
 fn age_metadata(disk: &Arc<SimulatedDisk>, epochs: i32) {
     /// The version of the frame, and the type and version of a PartitionRecord.
     const FRAME_START: [u8; 3] = [1, 3, 2];
+
     let offload = world(0, Arc::clone(disk)).offload;
     let store = FileStore::open(
         &**disk,
@@ -212,6 +233,7 @@ fn age_metadata(disk: &Arc<SimulatedDisk>, epochs: i32) {
         &Path::new("/data").join(METADATA_FOLDER).join("quorum"),
     )
     .unwrap();
+
     let mut change = Change {
         removed: Some(0..u64::MAX),
         ..Change::default()
@@ -224,16 +246,22 @@ fn age_metadata(disk: &Arc<SimulatedDisk>, epochs: i32) {
             let Ok(MetadataRecord::Partition(mut record)) = decoded else {
                 continue;
             };
+
             record.leader_epoch = epochs;
             record.partition_epoch = epochs;
+
             let mut writer = Writer::new();
             MetadataRecord::Partition(record).encode_frame(&mut writer);
+
             let frame = writer.into_bytes();
             aged[at..at + frame.len()].copy_from_slice(&frame);
             partitions += 1;
         }
+
         change.appended.push((index, aged.into()));
     }
+
     assert!(partitions > 0, "the metadata log has no partitions");
+
     store.write(change).unwrap();
 }

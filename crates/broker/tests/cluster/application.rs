@@ -29,6 +29,7 @@ pub(crate) async fn create_topics(site: &Site<'_>) {
         ("min.cleanable.dirty.ratio", "0.1"),
         ("segment.ms", "2500"),
     ];
+
     site.create_topic(INPUT.0, 2, &[("segment.ms", "5000")])
         .await;
     site.create_topic(ACCOUNTS.0, 1, &compacted).await;
@@ -98,6 +99,7 @@ impl<'a> Application<'a> {
         producer: Option<&Producer>,
     ) {
         tracing::debug!(?partition, offset, ?records, "acknowledged");
+
         let origin = Origin {
             timestamp: None,
             transaction: producer.map(|it| (it.id, it.epoch)),
@@ -111,6 +113,7 @@ impl<'a> Application<'a> {
     async fn write_input(&self) {
         let id = self.site.producer_id().await;
         self.producer_id.set(Some(id));
+
         let next_values = || {
             let values = [(); 2].map(|()| format!("input{}", self.site.serial()));
             self.site.model(INPUT, |model| {
@@ -118,12 +121,14 @@ impl<'a> Application<'a> {
             });
             values
         };
+
         let mut values = next_values();
         let mut sequence = 0;
         let mut last = Ok(0);
         while self.goes_on(&last, 1000).await {
             let records = values.each_ref().map(String::as_str);
             last = self.site.send(INPUT, Some((id, sequence)), &records).await;
+
             if let Ok(offset) = last {
                 self.note(INPUT, offset, &records, None);
                 values = next_values();
@@ -151,6 +156,7 @@ impl<'a> Application<'a> {
             self.site.serial(),
             if commits { "" } else { ABORTED }
         );
+
         let key = || self.site.pick(&["a", "b", "c", "d"]);
         let records = [format!("{}=", key()), format!("{}={value}", key())];
         let records = records.each_ref().map(String::as_str);
@@ -161,6 +167,7 @@ impl<'a> Application<'a> {
         self.note(ACCOUNTS, offset, &records, Some(producer));
         self.site.pause(1500).await;
         self.site.end_transaction(producer, commits).await?;
+
         self.site.model(ACCOUNTS, |model| {
             (offset..offset + 2).for_each(|offset| model.note_outcome(offset, commits))
         });
@@ -171,6 +178,7 @@ impl<'a> Application<'a> {
     async fn process(&self) {
         let has_transactions = self.site.one_in(2);
         let mut last = Ok(());
+
         let begin = async || match has_transactions {
             true => Some(
                 self.site
@@ -179,6 +187,7 @@ impl<'a> Application<'a> {
             ),
             false => None,
         };
+
         let mut producer = begin().await;
         until(async || {
             self.site
@@ -186,11 +195,13 @@ impl<'a> Application<'a> {
                 .await
         })
         .await;
+
         while self.goes_on(&last, 1800).await {
             last = self
                 .process_from(self.position.get(), producer.as_mut())
                 .await
                 .map(|next| self.position.set(next));
+
             if last.is_err() {
                 producer = begin().await;
             }
@@ -202,6 +213,7 @@ impl<'a> Application<'a> {
         let site = self.site;
         let input = self.site.read_from(INPUT, position).await?;
         site.model(INPUT, |model| model.note(&input));
+
         let values = input.entries.values().filter_map(Entry::value);
         let values: Vec<_> = values
             .map(|value| format!("{} from {value}", site.serial()))
@@ -210,9 +222,11 @@ impl<'a> Application<'a> {
         if records.is_empty() {
             return Ok(position);
         }
+
         site.model(OUTPUT, |model| {
             records.iter().for_each(|value| model.note_sent(value))
         });
+
         let Some(producer) = producer else {
             self.note(
                 OUTPUT,
@@ -220,15 +234,18 @@ impl<'a> Application<'a> {
                 &records,
                 None,
             );
+
             return site
                 .commit(APPLICATION, INPUT, input.end)
                 .await
                 .map(|()| input.end);
         };
+
         let offset = site.send_in_transaction(producer, OUTPUT, &records).await?;
         self.note(OUTPUT, offset, &records, Some(producer));
         site.commit_in_transaction(producer, APPLICATION, INPUT, input.end)
             .await?;
+
         site.end_transaction(producer, true)
             .await
             .map(|()| input.end)
@@ -246,6 +263,7 @@ impl<'a> Application<'a> {
                 .get()
                 .min(mirrored_end - i64::from(self.keeps_last_copy))
                 - site.pick(&[0, 0, 1]);
+
             if offset > site.model(INPUT, |model| model.start_max()) {
                 site.model(INPUT, |model| model.release(Reason::DeleteRecords, offset));
                 let _ = site.delete_records(INPUT, offset).await;
@@ -258,13 +276,16 @@ impl<'a> Application<'a> {
 pub(crate) async fn check(site: &Site<'_>) -> i64 {
     // A replaced coordinator still answers with old offsets, but cannot confirm a commit.
     until(async || site.commit(APPLICATION, OUTPUT, 0).await).await;
+
     let offset = site.offset(APPLICATION, INPUT).await.max(0);
     let start = site.check_log(INPUT).await.start;
     assert!(
         start <= offset,
         "the input starts at {start}, and the application at {offset}"
     );
+
     check_transactions(site, ACCOUNTS, &site.check_log(ACCOUNTS).await).await;
+
     let outputs = check_transactions(site, OUTPUT, &site.check_log(OUTPUT).await).await;
     let processed: BTreeSet<_> = outputs
         .iter()
@@ -276,6 +297,7 @@ pub(crate) async fn check(site: &Site<'_>) -> i64 {
             "5: the application is at {offset}, and {input} has no output"
         );
     }
+
     offset
 }
 
@@ -287,14 +309,17 @@ async fn check_transactions(site: &Site<'_>, partition: Partition, log: &Log) ->
         !visible.iter().any(|value| value.ends_with(ABORTED)),
         "{partition:?} shows {visible:?}"
     );
+
     let mut outcomes = BTreeMap::new();
     let mut keys = BTreeSet::new();
+
     // The last markers may have arrived since the log was read.
     for (offset, entry) in site.check_log(partition).await.entries.iter().rev() {
         let Content::Data(key, value) = &entry.content else {
             outcomes.insert(entry.producer.0, entry.content == Content::Commit);
             continue;
         };
+
         // Compaction may have removed all but the last record of a key meanwhile.
         let is_committed =
             !entry.is_transactional || outcomes.get(&entry.producer.0) == Some(&true);
@@ -305,5 +330,6 @@ async fn check_transactions(site: &Site<'_>, partition: Partition, log: &Log) ->
             );
         }
     }
+
     visible
 }

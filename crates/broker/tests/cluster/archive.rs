@@ -61,6 +61,7 @@ impl<'a> Writer<'a> {
             open: Vec::new(),
             has_sent: false,
         };
+
         if is_transactional {
             // With a single name, a request that is delivered late would replace the producer.
             let producer = until(async || {
@@ -69,10 +70,12 @@ impl<'a> Writer<'a> {
                     async |client: &mut _| Producer::begin(client, &name, Versions::NEWEST).await;
                 site.ask(Role::TransactionCoordinator(&name), begin).await
             });
+
             writer.transactional = Some(producer.await);
         } else {
             writer.id = site.producer_id().await;
         }
+
         writer
     }
 
@@ -88,10 +91,12 @@ impl<'a> Writer<'a> {
         self.site.model(partition, |model| {
             values.iter().for_each(|value| model.note_sent(value))
         });
+
         let last = self.last.get(&partition).map(|(last, _)| last);
         let sequence = last.map_or(0, |last| {
             last.sequence + i32::try_from(last.values.len()).unwrap()
         });
+
         self.send(
             partition,
             Batch {
@@ -119,16 +124,19 @@ impl<'a> Writer<'a> {
             transactional,
             ..
         } = self;
+
         site.ask(Role::Leader(topic, index), async |client| {
             if let Some(producer) = transactional {
                 // It adds this time before each batch.
                 producer.timestamp_ms = batch.timestamp - 50;
                 return producer.produce(client, topic, index, &batch.values).await;
             }
+
             let mut builder = BatchBuilder::new(Compression::None).producer(*id, 0, batch.sequence);
             for value in &batch.values {
                 builder.record(batch.timestamp, None, Some(value.as_bytes()), &[]);
             }
+
             client.produce_batch(topic, index, builder.build()).await
         })
         .await
@@ -137,6 +145,7 @@ impl<'a> Writer<'a> {
     async fn send(&mut self, partition: Partition, batch: Batch) -> Result<(), Forgotten> {
         let site = self.site;
         let last_offset = self.last.get(&partition).map(|(_, offset)| *offset);
+
         // A leader compares the retry of a transactional batch with the stored one, which may be deleted by then.
         let own_offset_min = self
             .transactional
@@ -146,6 +155,7 @@ impl<'a> Writer<'a> {
         let may_be_forgotten =
             || needed.is_some_and(|needed| needed < site.model(partition, |it| it.start_max()));
         self.has_sent = true;
+
         let sent = until(async || match self.send_once(partition, &batch).await {
             Ok(offset) => Ok(Ok(offset)),
             Err(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
@@ -156,12 +166,14 @@ impl<'a> Writer<'a> {
             // A replaced leader may refuse for any reason. Of the right one, it is a violation if that lasts.
             Err(code) => Err((partition, code)),
         });
+
         let offset = sent.await?;
         let transaction = self
             .transactional
             .as_ref()
             .map(|producer| (producer.id, producer.epoch));
         tracing::debug!(?partition, offset, ?batch, ?transaction, "acknowledged");
+
         let origin = Origin {
             timestamp: Some(batch.timestamp),
             transaction,
@@ -170,6 +182,7 @@ impl<'a> Writer<'a> {
         site.model(partition, |model| {
             model.note_acknowledged(offset, contents, origin)
         });
+
         if transaction.is_some() {
             self.open.extend(
                 (offset..)
@@ -177,6 +190,7 @@ impl<'a> Writer<'a> {
                     .map(|offset| (partition, offset)),
             );
         }
+
         self.last.insert(partition, (batch, offset));
         Ok(())
     }
@@ -186,10 +200,12 @@ impl<'a> Writer<'a> {
         let Some(producer) = self.transactional.as_mut().filter(|_| self.has_sent) else {
             return;
         };
+
         for (partition, offset) in self.open.drain(..) {
             self.site
                 .model(partition, |model| model.note_outcome(offset, commits));
         }
+
         until(async || self.site.end_transaction(producer, commits).await).await;
         self.last.clear();
         self.has_sent = false;
@@ -212,6 +228,7 @@ pub(crate) async fn work(site: &Site<'_>, is_over: &Cell<bool>) {
     let writers =
         [false, true, true].map(|is_transactional| keep_writing(site, is_transactional, is_over));
     join!(join_all(writers), keep_reading(site, is_over));
+
     for partition in PARTITIONS {
         let end = site.check_log(partition).await.end;
         site.read_committed(partition, end).await;
@@ -231,23 +248,29 @@ async fn keep_writing(site: &Site<'_>, is_transactional: bool, is_over: &Cell<bo
             writer.end(false).await;
             writer = Writer::new(site, is_transactional).await;
         }
+
         site.pause(400).await;
+
         if site.one_in(2) {
             writer.end(site.one_in(2)).await;
         }
     }
+
     writer.end(true).await;
 }
 
 async fn keep_reading(site: &Site<'_>, is_over: &Cell<bool>) {
     while !is_over.get() {
         site.pause(400).await;
+
         let partition = any_partition(site);
         let offset = old_offset(site, partition);
+
         if let Ok(placement) = site.placement(partition).await {
             let node = u8::try_from(site.pick(&placement.replica_nodes)).unwrap();
             let _ = read_once(site, node, partition, offset, site.one_in(2)).await;
         }
+
         if site.one_in(4) {
             search(site, partition, offset).await;
         }
@@ -258,11 +281,13 @@ async fn keep_reading(site: &Site<'_>, is_over: &Cell<bool>) {
 pub(crate) async fn purge(site: &Site<'_>, is_over: &Cell<bool>) {
     while !is_over.get() {
         site.pause(4000).await;
+
         let partition = any_partition(site);
         let offset = old_offset(site, partition);
         site.model(partition, |model| {
             model.release(Reason::DeleteRecords, offset)
         });
+
         let answer = site.delete_records(partition, offset).await;
         tracing::info!(?partition, offset, ?answer, "DeleteRecords");
     }
@@ -278,10 +303,12 @@ async fn read_once(
 ) -> Answer<i64> {
     let placement = site.placement(partition).await?;
     let segments = site.segment_offsets(node, partition);
+
     // A follower creates the empty segment that follows remote records before it serves these.
     let is_follower = placement.leader_id != i32::from(node);
     let may_be_restarting =
         is_follower && segments.len() == 1 && site.stored(node, partition, 0).entries.is_empty();
+
     let data = site
         .fetch(
             node,
@@ -291,6 +318,7 @@ async fn read_once(
             only_committed,
         )
         .await?;
+
     let code = error(data.error_code);
     tracing::debug!(
         node,
@@ -301,6 +329,7 @@ async fn read_once(
         data.high_watermark,
         "fetched"
     );
+
     let start_max = site.model(partition, |model| model.start_max());
     let is_allowed = match code {
         ErrorCode::OffsetOutOfRange => {
@@ -320,10 +349,12 @@ async fn read_once(
         | ErrorCode::UnknownLeaderEpoch => true,
         _ => false,
     };
+
     assert!(
         is_allowed,
         "node {node} answers {code:?} for offset {offset} of {partition:?}"
     );
+
     let start = data.log_start_offset;
     assert!(
         start <= start_max,
@@ -336,11 +367,13 @@ async fn read_once(
         model.note(&log);
         model.check_gaps(&format!("at node {node}"), &log);
     });
+
     let hidden = if only_committed {
         check_outcomes(site, partition, &log, data)
     } else {
         0
     };
+
     if segments.first().is_some_and(|first| offset < *first) {
         let is_leader = placement.leader_id == i32::from(node);
         site.count(
@@ -351,12 +384,14 @@ async fn read_once(
             },
             log.end > offset,
         );
+
         site.count(
             "remote reads to retry",
             code == ErrorCode::ReplicaNotAvailable,
         );
         site.count("aborted remote records hidden", hidden);
     }
+
     if code == ErrorCode::None {
         Ok(log.end)
     } else {
@@ -379,6 +414,7 @@ fn check_outcomes(site: &Site<'_>, partition: Partition, log: &Log, data: Partit
                 .extract_if(.., |it| it.first_offset <= offset)
                 .map(|it| it.producer_id),
         );
+
         match entry.content {
             Content::Data(..) => {
                 let is_shown = !dropped.contains(&entry.producer.0);
@@ -389,6 +425,7 @@ fn check_outcomes(site: &Site<'_>, partition: Partition, log: &Log, data: Partit
             Content::Commit | Content::Reset => {}
         }
     }
+
     hidden
 }
 
@@ -400,9 +437,11 @@ pub(crate) async fn read_on(site: &Site<'_>, node: u8, partition: Partition, mut
             let (start_max, end) =
                 site.model(partition, |model| (model.start_max(), model.known_end()));
             offset = offset.max(start_max);
+
             if offset >= end {
                 return Ok(());
             }
+
             match read_once(site, node, partition, offset, true).await {
                 Ok(next) if next > offset => offset = next,
                 other => {
@@ -431,11 +470,13 @@ async fn search(site: &Site<'_>, partition: Partition, offset: i64) -> Option<()
             model.timestamp_at(found),
         )
     });
+
     let is_right = found <= first? && found_timestamp.is_none_or(|it| it >= timestamp);
     assert!(
         is_right,
         "a search in {partition:?} finds {found} instead of {first:?}"
     );
+
     site.count("searches by time", 1);
     Some(())
 }
@@ -446,6 +487,7 @@ pub(crate) async fn check_reads(site: &Site<'_>) {
         for node in site.wait_until_in_sync(partition).await {
             read_on(site, node, partition, 0).await;
         }
+
         let offset = old_offset(site, partition);
         let is_due = || {
             site.model(partition, |it| {
@@ -475,6 +517,7 @@ pub(crate) async fn wait_for_remote_retention(
         let Some(first) = &summary.first else {
             return Ok(());
         };
+
         let is_kept = match site.model(partition, |model| model.policy) {
             Policy::Unlimited | Policy::Compact { .. } => true,
             Policy::Bytes(max) => {
@@ -482,6 +525,7 @@ pub(crate) async fn wait_for_remote_retention(
             }
             Policy::Ms(max) => first.newest_ms >= site.now_ms() - max,
         };
+
         let is_done = is_tiered && is_kept && summary.offsets.start.0 == start;
         if is_done {
             Ok(())
@@ -507,6 +551,7 @@ pub(crate) async fn wait_for_local_retention(site: &Site<'_>, partition: Partiti
             let active = leader
                 .and_then(|leader| site.segment_offsets(leader, partition).pop())
                 .unwrap_or(i64::MAX);
+
             let segments = site.segment_offsets(node, partition);
             if segments.len() <= 2 || segments[1] > active {
                 Ok(())

@@ -43,6 +43,7 @@ async fn assignment_and_throttles(client: &mut Client, node: u8) -> (Vec<Vec<i32
         resources: of_topics.chain([resource(4, node.to_string())]).collect(),
         ..DescribeConfigsRequest::default()
     };
+
     let response: DescribeConfigsResponse = client
         .call(ApiKey::DescribeConfigs, 4, &request)
         .await
@@ -51,6 +52,7 @@ async fn assignment_and_throttles(client: &mut Client, node: u8) -> (Vec<Vec<i32
         .results
         .into_iter()
         .flat_map(|result| result.configs);
+
     // These sources are the dynamic settings of a topic and of a broker.
     let throttles =
         settings.filter(|it| it.name.contains(".throttled.") && [1, 2].contains(&it.config_source));
@@ -79,10 +81,12 @@ pub(crate) fn wait_for_rest(cluster: &mut Cluster, nodes: u8) {
         } else if cluster.time() >= since + REST {
             return;
         }
+
         assert!(
             cluster.time() < end,
             "automatic balancing does not end: {throttles:?} at node {node}, and {last:?}"
         );
+
         cluster.run_for(Duration::from_secs(1));
     }
 }
@@ -98,6 +102,7 @@ fn placement(cluster: &mut Cluster, node: u8) -> (Vec<(i32, usize)>, usize) {
             .await
             .unwrap()
     });
+
     let mut counts = BTreeMap::new();
     let mut unsettled = 0;
     for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
@@ -108,6 +113,7 @@ fn placement(cluster: &mut Cluster, node: u8) -> (Vec<(i32, usize)>, usize) {
         unsettled +=
             usize::from(partition.replica_nodes.len() != 3 || partition.isr_nodes.len() != 3);
     }
+
     (counts.into_iter().collect(), unsettled)
 }
 
@@ -122,10 +128,12 @@ fn wait_for_placement(
         if holds(&counts, unsettled) {
             return;
         }
+
         assert!(
             cluster.time() < end,
             "replicas {counts:?}, with {unsettled} unsettled partitions"
         );
+
         cluster.run_for(Duration::from_millis(100));
     }
 }
@@ -133,6 +141,7 @@ fn wait_for_placement(
 fn three_of_four_nodes(seed: u64, settings: &str) -> Cluster {
     let mut cluster = Cluster::with_controllers(seed, 4, 3, settings);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         connect(&network, 1)
@@ -141,10 +150,12 @@ fn three_of_four_nodes(seed: u64, settings: &str) -> Cluster {
             .create_replicated_topic(TOPIC, PARTITIONS, 3, &[])
             .await
             .unwrap();
+
         for number in 0..3 * PARTITIONS {
             produce(&network, NODES, number % PARTITIONS, &"x".repeat(10_000)).await;
         }
     });
+
     cluster
 }
 
@@ -154,6 +165,7 @@ fn fill_and_drain(seed: u64) {
     let load = Load::start(&cluster, NODES, PARTITIONS);
     cluster.start(&[4]);
     wait_for_placement(&mut cluster, 4, |counts, _| counts.len() == 4);
+
     // One of them is the active controller.
     for id in [1, 2, 3] {
         cluster.run_for(Duration::from_millis(randomness.below(1500)));
@@ -161,6 +173,7 @@ fn fill_and_drain(seed: u64) {
         cluster.run_for(Duration::from_millis(700));
         cluster.start(&[id]);
     }
+
     wait_for_placement(&mut cluster, 4, |counts, unsettled| {
         unsettled == 0 && counts == [(1, 6), (2, 6), (3, 6), (4, 6)]
     });
@@ -169,6 +182,7 @@ fn fill_and_drain(seed: u64) {
     wait_for_placement(&mut cluster, 4, |counts, unsettled| {
         unsettled == 0 && counts == [(1, 8), (3, 8), (4, 8)]
     });
+
     // Leaders change once more after the last move.
     cluster.run_for(Duration::from_secs(1));
     load.finish(&mut cluster, NODES);
@@ -197,7 +211,9 @@ fn repair_ends_although_its_throttle_is_too_low_and_names_the_partitions_that_it
                 &format!("broker.rack={rack}\nreplica.fetch.max.bytes=10000\n"),
             );
         }
+
         cluster.start(&[1, 2, 3, 4, 5]);
+
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
             connect(&network, 1)
@@ -206,15 +222,18 @@ fn repair_ends_although_its_throttle_is_too_low_and_names_the_partitions_that_it
                 .create_replicated_topic(TOPIC, 1, 4, &[])
                 .await
                 .unwrap();
+
             for _ in 0..100 {
                 produce(&network, NODES, 0, &"x".repeat(10_000)).await;
             }
         });
+
         cluster.kill(5);
         wait_for_placement(&mut cluster, 1, |counts, _| {
             counts == [(1, 1), (2, 1), (3, 1), (4, 1)]
         });
     });
+
     for warning in [
         "and go on without a throttle",
         "puts more replicas of these partitions into one rack",
@@ -243,10 +262,13 @@ fn set_default(cluster: &mut Cluster, name: &'static str, value: &'static str) -
 #[test]
 fn balancing_is_turned_on_and_off_while_the_cluster_runs() {
     const ENABLE: &str = "auto.balance.enable";
+
     let mut cluster = three_of_four_nodes(1, &SETTINGS.replace("enable=true", "enable=false"));
     cluster.start(&[4]);
+
     let refusal = set_default(&mut cluster, ENABLE, "true").unwrap();
     assert!(refusal.contains("--feature dohle.version=1"), "{refusal}");
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         connect(&network, 1)
@@ -257,11 +279,13 @@ fn balancing_is_turned_on_and_off_while_the_cluster_runs() {
             .unwrap()
             .unwrap()
     });
+
     assert!(
         set_default(&mut cluster, ENABLE, "yes")
             .unwrap()
             .starts_with("Invalid value yes")
     );
+
     cluster.run_for(REST);
     assert_eq!(placement(&mut cluster, 4).0.len(), 3);
 
@@ -270,20 +294,26 @@ fn balancing_is_turned_on_and_off_while_the_cluster_runs() {
         None
     );
     assert_eq!(set_default(&mut cluster, ENABLE, "true"), None);
+
     wait_for_placement(&mut cluster, 4, |counts, _| counts.len() == 4);
     assert_eq!(set_default(&mut cluster, ENABLE, "false"), None);
+
     wait_for_rest(&mut cluster, 4);
+
     let (counts, unsettled) = placement(&mut cluster, 4);
     assert!(unsettled == 0 && counts[3].1 < 6, "{counts:?}");
 
     assert_eq!(set_default(&mut cluster, ENABLE, "true"), None);
+
     wait_for_placement(&mut cluster, 4, |counts, unsettled| {
         unsettled == 0 && counts[3] == (4, 6)
     });
 
     // What a user moves while balancing is off stays there.
     assert_eq!(set_default(&mut cluster, ENABLE, "false"), None);
+
     wait_for_rest(&mut cluster, 4);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
@@ -294,8 +324,10 @@ fn balancing_is_turned_on_and_off_while_the_cluster_runs() {
                 .unwrap();
         }
     });
+
     wait_for_rest(&mut cluster, 4);
     assert_eq!(set_default(&mut cluster, ENABLE, "true"), None);
+
     wait_for_rest(&mut cluster, 4);
     assert_eq!(
         placement(&mut cluster, 4),

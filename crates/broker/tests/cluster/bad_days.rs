@@ -59,10 +59,12 @@ fn nodes_that_were_killed_at_once_start_in_any_order() {
     for (seed, order) in [(20, [1, 2, 3]), (21, [3, 2, 1]), (22, [2, 1, 3])] {
         let mut cluster = cluster_with_records(seed, 10);
         NODES.iter().for_each(|node| cluster.kill(*node));
+
         for node in order {
             cluster.begin(node);
             cluster.run_for(Duration::from_millis(700));
         }
+
         cluster_heals(&mut cluster);
         assert_eq!(
             counts(&mut cluster),
@@ -77,8 +79,10 @@ fn broker_that_is_restarted_at_once_does_not_wait_for_its_old_session() {
     let mut cluster = cluster_with_records(28, 10);
     cluster.kill(2);
     cluster.begin(2);
+
     let waited = cluster.wait_until("the broker starts", |cluster| cluster.is_running(2));
     assert!(waited < Duration::from_secs(1), "{waited:?}");
+
     cluster_heals(&mut cluster);
     assert_eq!(counts(&mut cluster), [10, 10, 10]);
 }
@@ -89,12 +93,15 @@ fn failed_disk_of_one_broker_does_not_stop_the_others() {
     let disk = Arc::clone(cluster.disk(3));
     cluster.may_fail(3, true);
     disk.fail_after(Some(0));
+
     // The process ends with the failure.
     cluster.wait_until("the broker gives up", |cluster| {
         cluster.failure(3).is_some()
     });
+
     let reason = cluster.failure(3).unwrap();
     assert!(reason.contains("log directories have failed"), "{reason}");
+
     cluster.kill(3);
     append(&mut cluster, &[1, 2], 10);
     disk.fail_after(None);
@@ -108,9 +115,11 @@ fn failed_disk_of_one_broker_does_not_stop_the_others() {
 /// 3 s.
 fn cluster_with_a_failed_log_directory(reaches_controller: bool) -> Cluster {
     const LED_BY_EACH: i32 = 2;
+
     let mut cluster = Cluster::with_settings(31, 2, "log.dir.failure.timeout.ms=3000\n");
     cluster.add_log_directory(2, "/other");
     cluster.start(&[1, 2]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 2).await.unwrap();
@@ -118,14 +127,18 @@ fn cluster_with_a_failed_log_directory(reaches_controller: bool) -> Cluster {
             .create_replicated_topic(TOPIC, 2 * LED_BY_EACH, 1, &[])
             .await
             .unwrap();
+
         for partition in 0..2 * LED_BY_EACH {
             produce(&network, &[2], partition, "value").await;
         }
     });
+
     cluster.may_fail(2, true);
+
     if !reaches_controller {
         cluster.cut_controllers(2);
     }
+
     let network = Arc::clone(&cluster.network);
     let disk = Arc::clone(cluster.disk(2));
     cluster.run(async move {
@@ -136,8 +149,10 @@ fn cluster_with_a_failed_log_directory(reaches_controller: bool) -> Cluster {
         };
         let partition = (0..2 * LED_BY_EACH).find(is_there).unwrap();
         let mut client = connect(&network, 2).await.unwrap();
+
         // Both directories are on this disk, and only one is written to meanwhile.
         disk.fail_after(Some(0));
+
         let produced = client
             .produce(TOPIC, partition, &["lost".to_owned()])
             .await
@@ -145,6 +160,7 @@ fn cluster_with_a_failed_log_directory(reaches_controller: bool) -> Cluster {
         disk.fail_after(None);
         assert_eq!(produced, Err(ErrorCode::KafkaStorageError.code()));
     });
+
     cluster
 }
 
@@ -152,6 +168,7 @@ fn cluster_with_a_failed_log_directory(reaches_controller: bool) -> Cluster {
 fn broker_stops_only_if_it_cannot_report_a_failed_log_directory() {
     let mut cluster = cluster_with_a_failed_log_directory(true);
     cluster.run_for(Duration::from_millis(500));
+
     // A failure that has been acknowledged once needs no further heartbeat.
     cluster.cut_controllers(2);
     cluster.run_for(Duration::from_secs(4));
@@ -165,6 +182,7 @@ fn broker_stops_only_if_it_cannot_report_a_failed_log_directory() {
         waited.abs_diff(Duration::from_secs(3)) < Duration::from_millis(100),
         "{waited:?}"
     );
+
     let reason = cluster.failure(2).unwrap();
     assert!(reason.contains("log.dir.failure.timeout.ms"), "{reason}");
 }
@@ -173,6 +191,7 @@ fn broker_stops_only_if_it_cannot_report_a_failed_log_directory() {
 fn broker_with_a_stalled_disk_answers_until_it_gives_up_and_others_lead() {
     let mut cluster = cluster_with_records(29, 10);
     cluster.may_fail(3, true);
+
     cluster.set_pace(
         3,
         Pace {
@@ -180,6 +199,7 @@ fn broker_with_a_stalled_disk_answers_until_it_gives_up_and_others_lead() {
             ..Pace::default()
         },
     );
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         // The broker leads one of them, and follows the others.
@@ -193,6 +213,7 @@ fn broker_with_a_stalled_disk_answers_until_it_gives_up_and_others_lead() {
             )
             .await;
             assert!(answer.is_err(), "an in-sync replica lacks the record");
+
             connect(&network, 3)
                 .await
                 .unwrap()
@@ -201,17 +222,21 @@ fn broker_with_a_stalled_disk_answers_until_it_gives_up_and_others_lead() {
                 .unwrap();
         }
     });
+
     cluster.wait_until("the broker gives up", |cluster| {
         cluster.failure(3).is_some()
     });
+
     let reason = cluster.failure(3).unwrap();
     assert!(reason.contains("log directories have failed"), "{reason}");
+
     cluster.kill(3);
     append(&mut cluster, &[1, 2], 10);
     cluster.set_pace(3, Pace::default());
     cluster.may_fail(3, false);
     cluster.begin(3);
     cluster_heals(&mut cluster);
+
     let mut counts = counts(&mut cluster);
     counts.sort_unstable();
     assert_eq!(
@@ -226,10 +251,12 @@ fn disk_may_stall_for_longer_than_a_session_until_its_own_limit() {
     let settings = "broker.session.timeout.ms=2000\nbroker.heartbeat.interval.ms=400\nlog.dir.stall.timeout.ms=6000\n";
     let mut cluster = Cluster::with_settings(32, 3, settings);
     cluster.start(&NODES);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move { create_topic(&network).await });
     append(&mut cluster, &NODES, 1);
     cluster.may_fail(3, true);
+
     cluster.set_pace(
         3,
         Pace {
@@ -237,6 +264,7 @@ fn disk_may_stall_for_longer_than_a_session_until_its_own_limit() {
             ..Pace::default()
         },
     );
+
     let network = Arc::clone(&cluster.network);
     // The records wait for the log directory, and the fencing of a broker for the metadata log.
     cluster.spawn(async move {
@@ -244,10 +272,12 @@ fn disk_may_stall_for_longer_than_a_session_until_its_own_limit() {
     });
     cluster.kill(1);
     cluster.begin(1);
+
     let lasted = cluster.wait_until("the broker gives up", |cluster| {
         cluster.failure(3).is_some()
     });
     assert!((6..10).contains(&lasted.as_secs()), "{lasted:?}");
+
     cluster.kill(3);
     cluster.set_pace(3, Pace::default());
 }
@@ -256,6 +286,7 @@ fn disk_may_stall_for_longer_than_a_session_until_its_own_limit() {
 fn node_stops_while_its_only_disk_is_stalled() {
     let mut cluster = Cluster::new(30, 1);
     cluster.start(&[1]);
+
     cluster.set_pace(
         1,
         Pace {
@@ -263,6 +294,7 @@ fn node_stops_while_its_only_disk_is_stalled() {
             ..Pace::default()
         },
     );
+
     cluster.stop(1);
     cluster.set_pace(1, Pace::default());
     cluster.start(&[1]);
@@ -275,13 +307,16 @@ fn full_disk_of_one_broker_does_not_stop_the_others() {
     for (seed, free) in [(23, 2), (24, 0)] {
         let mut cluster = Cluster::with_settings(seed, 3, "replica.lag.time.max.ms=1000\n");
         cluster.start(&NODES);
+
         let network = Arc::clone(&cluster.network);
         cluster.run(async move { create_topic(&network).await });
         append(&mut cluster, &NODES, 10);
+
         let disk = Arc::clone(cluster.disk(3));
         disk.set_capacity_bytes(Some(disk.used_bytes() * 100 / (100 - free)));
         cluster.run_for(Duration::from_secs(2));
         append(&mut cluster, &[1, 2], 10);
+
         let network = Arc::clone(&cluster.network);
         let leaders = cluster.run(async move { ask_for_leaders(&network, &NODES).await });
         assert!(
@@ -291,9 +326,11 @@ fn full_disk_of_one_broker_does_not_stop_the_others() {
             "{free} % free: {leaders:?}"
         );
         assert!(cluster.failure(3).is_none());
+
         disk.set_capacity_bytes(None);
         cluster_heals(&mut cluster);
         assert_eq!(counts(&mut cluster), [20, 20, 20]);
+
         append(&mut cluster, &NODES, 1);
     }
 }
@@ -301,18 +338,22 @@ fn full_disk_of_one_broker_does_not_stop_the_others() {
 #[test]
 fn broker_with_an_empty_disk_copies_everything_before_it_leads() {
     const ALONE: &str = "alone";
+
     let mut cluster = cluster_with_records(24, 10);
     let network = Arc::clone(&cluster.network);
+
     // One partition on each broker, without another copy.
     let lost = cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
         client.create_topic(ALONE, 3, &[]).await.unwrap();
+
         let metadata = client.metadata().await.unwrap();
         let topic = metadata
             .topics
             .iter()
             .find(|topic| topic.name.as_deref() == Some(ALONE))
             .unwrap();
+
         topic
             .partitions
             .iter()
@@ -320,12 +361,15 @@ fn broker_with_an_empty_disk_copies_everything_before_it_leads() {
             .unwrap()
             .partition_index
     });
+
     cluster.kill(3);
     cluster.replace_disk(3);
+
     // Its new directories could be those of another process, so it waits for the session of the old one.
     cluster.start(&[3]);
     cluster_heals(&mut cluster);
     assert_eq!(counts(&mut cluster), [10, 10, 10]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
@@ -343,6 +387,7 @@ fn broker_with_an_empty_disk_copies_everything_before_it_leads() {
                 .unwrap()
                 .leader_id
         };
+
         assert_eq!(
             leader(lost),
             -1,
@@ -353,6 +398,7 @@ fn broker_with_an_empty_disk_copies_everything_before_it_leads() {
                 .filter(|index| *index != lost)
                 .all(|index| leader(index) > 0)
         );
+
         let partitions = vec![TopicPartitions {
             topic: ALONE.to_owned(),
             partitions: vec![lost],
@@ -368,6 +414,7 @@ fn broker_with_an_empty_disk_copies_everything_before_it_leads() {
             elected.replica_election_results[0].partition_result[0].error_code, 0,
             "{elected:?}"
         );
+
         let mut client = connect(&network, 3).await.unwrap();
         while client
             .produce(ALONE, lost, &["new".to_owned()])
@@ -388,11 +435,13 @@ fn second_broker_with_the_same_id_is_refused() {
     cluster.wait_until("the second broker gives up", |cluster| {
         cluster.failure(4).is_some()
     });
+
     let reason = cluster.failure(4).unwrap();
     assert!(
         reason.contains("another running broker has the same node.id"),
         "{reason}"
     );
+
     append(&mut cluster, &NODES, 5);
     assert_eq!(counts(&mut cluster), [10, 10, 10]);
 }
@@ -405,8 +454,10 @@ fn broker_of_another_cluster_is_refused() {
     cluster.wait_until("the broker gives up", |cluster| {
         cluster.failure(4).is_some()
     });
+
     let reason = cluster.failure(4).unwrap();
     assert!(reason.contains("formatted for another cluster"), "{reason}");
+
     let network = Arc::clone(&cluster.network);
     let brokers = cluster.run(async move {
         connect(&network, 1)
@@ -418,12 +469,14 @@ fn broker_of_another_cluster_is_refused() {
             .brokers
             .len()
     });
+
     assert_eq!(brokers, 3);
 }
 
 #[test]
 fn clocks_that_jump_do_not_disturb_the_cluster() {
     const HOUR_MS: i64 = 3_600_000;
+
     let mut cluster = cluster_with_records(27, 5);
     let network = Arc::clone(&cluster.network);
     let before = cluster.run(async move { ask_for_leaders(&network, &[1]).await });
@@ -437,6 +490,7 @@ fn clocks_that_jump_do_not_disturb_the_cluster() {
         cluster.set_clock_error(node, error_ms);
         append(&mut cluster, &NODES, 2);
         cluster.run_for(Duration::from_secs(3));
+
         let network = Arc::clone(&cluster.network);
         assert_eq!(
             cluster.run(async move { ask_for_leaders(&network, &[1]).await }),
@@ -444,5 +498,6 @@ fn clocks_that_jump_do_not_disturb_the_cluster() {
             "node {node}"
         );
     }
+
     assert_eq!(counts(&mut cluster), [15, 15, 15]);
 }

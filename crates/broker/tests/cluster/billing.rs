@@ -39,6 +39,7 @@ const RESTARTS_MAX: usize = 3;
 /// Repeats a request for as long as clients would.
 pub(crate) async fn persist<T>(mut request: impl AsyncFnMut() -> Answer<T>) -> Answer<T> {
     use ErrorCode::*;
+
     until(async || match request().await {
         Err(
             transient @ (RequestTimedOut
@@ -75,6 +76,7 @@ async fn pay(
             .await?,
         );
     }
+
     if let Some(offset) = offset {
         let group = &producer.transactional_id;
         persist(async || {
@@ -83,6 +85,7 @@ async fn pay(
         })
         .await?;
     }
+
     persist(async || site.end_transaction(producer, true).await).await?;
     Ok(offsets)
 }
@@ -105,6 +108,7 @@ async fn produce(site: &Site<'_>, (id, versions): (&str, Versions), is_over: &Ce
             {
                 break;
             }
+
             site.pause(100).await;
         }
     }
@@ -147,17 +151,21 @@ impl Worker {
             self.epoch = 0;
             self.topic_id = None;
         }
+
         let response = answer?;
         self.epoch = response.member_epoch;
+
         if let Some(assignment) = response.assignment {
             self.topic_id = assignment
                 .topic_partitions
                 .first()
                 .map(|topic| topic.topic_id);
         }
+
         let Some(topic_id) = self.topic_id else {
             return Ok(Vec::new());
         };
+
         let mut session = ShareSession::new(self.group, &self.id, topic_id, self.partition);
         site.ask_within(
             Role::Leader(JOBS, self.partition),
@@ -183,20 +191,24 @@ impl Worker {
 /// Lets all applications work until `is_over`.
 pub(crate) async fn work(site: &Site<'_>, is_over: &Cell<bool>) {
     let producers = PRODUCERS.map(|producer| produce(site, producer, is_over));
+
     let workers = QUEUES.map(async |(group, delay_max_ms)| {
         let mut worker = Worker::new(site, group);
         site.pause(delay_max_ms).await;
+
         while !is_over.get() {
             let _ = worker.work(site).await;
             site.pause(400).await;
         }
     });
+
     let jobs = async {
         while !is_over.get() {
             let _ = site.send((JOBS, 0), None, &["job"]).await;
             site.pause(400).await;
         }
     };
+
     join!(join_all(producers), join_all(workers), jobs);
 }
 
@@ -217,11 +229,13 @@ async fn producers(site: &Site<'_>, admin: &Admin) -> BTreeMap<(String, i32), Ve
                 .map(|it| (topic.name.clone().unwrap(), it.partition_index))
         })
         .collect();
+
     until(async || {
         let described = admin
             .describe_producers(&partitions, None)
             .await
             .into_iter();
+
         described
             .map(|(partition, producers)| producers.map(|it| (partition, it)))
             .collect::<Result<_, _>>()
@@ -238,6 +252,7 @@ pub(crate) async fn wait_until_all_transactions_end(site: &Site<'_>) {
             .retain(|_, producers| producers.iter().any(|it| it.current_txn_start_offset >= 0));
         producers
     };
+
     wait_for(open, BTreeMap::is_empty).await;
 }
 
@@ -254,7 +269,9 @@ async fn restart(site: &Site<'_>, admin: &Admin, (id, versions): (&str, Versions
             "lost epochs of an older client",
             is_behind && versions.add.is_some(),
         );
+
         let ends = join_all(PARTITIONS.map(|partition| end_of(site, partition))).await;
+
         match pay(site, &mut producer, &PARTITIONS, id, Some(1)).await {
             Ok(offsets) => {
                 let is_written = offsets.iter().zip(ends).all(|(offset, end)| *offset >= end);
@@ -262,17 +279,20 @@ async fn restart(site: &Site<'_>, admin: &Admin, (id, versions): (&str, Versions
                     is_written,
                     "the batches of {id} have passed for those of a forgotten instance: {offsets:?}"
                 );
+
                 let cases = [
                     "no restart",
                     "one restart",
                     "two restarts",
                     "three restarts",
                 ];
+
                 return site.count(cases[errors.len()], 1);
             }
             Err(error) => errors.push(error),
         }
     }
+
     panic!("{id} is locked out: its instances get {errors:?}");
 }
 
@@ -285,11 +305,13 @@ async fn abort_hanging_transactions(site: &Site<'_>, admin: &Admin) {
         !listed.iter().any(|it| it.state.starts_with("Prepare"))
     })
     .await;
+
     let find = async || {
         admin
             .find_hanging_transactions(producers(site, admin).await, i64::MAX)
             .await
     };
+
     for (partition, producer) in until(find).await {
         site.count(
             if partition.0 == PAYMENTS {
@@ -299,6 +321,7 @@ async fn abort_hanging_transactions(site: &Site<'_>, admin: &Admin) {
             },
             1,
         );
+
         admin
             .abort_transaction(&partition, &producer)
             .await
@@ -354,8 +377,10 @@ pub(crate) async fn check(site: &Site<'_>) {
     for producer in PRODUCERS {
         restart(site, &admin, producer).await;
     }
+
     abort_hanging_transactions(site, &admin).await;
     wait_until_all_transactions_end(site).await;
+
     for (id, _) in PRODUCERS {
         for partition in PARTITIONS {
             let values = site
@@ -366,12 +391,14 @@ pub(crate) async fn check(site: &Site<'_>) {
                 "{partition:?} lacks the last transaction of {id}"
             );
         }
+
         assert_eq!(
             site.offset(id, (JOBS, 0)).await,
             1,
             "the last transaction of {id} has committed this offset"
         );
     }
+
     for (group, _) in QUEUES {
         wait_for_new_job(site, group).await;
     }

@@ -107,27 +107,34 @@ impl Shared {
         if matches!(*turn, Turn::Work) {
             self.running.store(CHANGING, Ordering::SeqCst);
         }
+
         *turn = Turn::Simulation(time);
         self.changed.notify_all();
+
         let mut checks = 0;
         while matches!(*turn, Turn::Simulation(_)) && !self.is_killed.load(Ordering::SeqCst) {
             let is_blocked = self.changed.wait_for(&mut turn, CHECK_INTERVAL).timed_out()
                 && sleeps(self.running.load(Ordering::SeqCst));
             checks = if is_blocked { checks + 1 } else { 0 };
+
             if checks == CHECKS && matches!(*turn, Turn::Simulation(_)) {
                 *turn = Turn::Both;
             }
         }
+
         let has_passed = !matches!(*turn, Turn::Both);
         if has_passed {
             self.running
                 .store(self.thread.load(Ordering::SeqCst), Ordering::SeqCst);
         }
+
         drop(turn);
+
         if self.is_killed.load(Ordering::SeqCst) {
             // Does not call the panic hook.
             resume_unwind(Box::new(Killed));
         }
+
         has_passed
     }
 }
@@ -146,34 +153,42 @@ impl BlockingWork {
             thread: AtomicI32::new(CHANGING),
             is_killed,
         });
+
         let work_shared = Arc::clone(&shared);
         let run = move || {
             let shared = work_shared;
             shared.thread.store(this_thread(), Ordering::SeqCst);
             WORK.set(Some(Arc::clone(&shared)));
+
             let _runtime = runtime.enter();
+
             {
                 let mut turn = shared.turn.lock();
                 while matches!(*turn, Turn::Simulation(_)) {
                     shared.changed.wait(&mut turn);
                 }
             }
+
             shared
                 .running
                 .store(shared.thread.load(Ordering::SeqCst), Ordering::SeqCst);
+
             let is_killed = shared.is_killed.load(Ordering::SeqCst);
             let panic = if is_killed {
                 None
             } else {
                 catch_unwind(AssertUnwindSafe(work)).err()
             };
+
             let mut turn = shared.turn.lock();
             if matches!(*turn, Turn::Work) {
                 shared.running.store(CHANGING, Ordering::SeqCst);
             }
+
             *turn = Turn::Done(panic.filter(|panic| !panic.is::<Killed>()));
             shared.changed.notify_all();
         };
+
         #[expect(
             clippy::disallowed_methods,
             reason = "this is the simulation's Offload"
@@ -182,6 +197,7 @@ impl BlockingWork {
             .name("blocking work".to_owned())
             .stack_size(1024 * 1024)
             .spawn(run);
+
         Self {
             shared,
             thread: Some(thread.expect("threads can be started")),
@@ -203,10 +219,13 @@ impl BlockingWork {
                 .running
                 .store(self.shared.thread.load(Ordering::SeqCst), Ordering::SeqCst);
         }
+
         while matches!(*turn, Turn::Work | Turn::Both) {
             self.shared.changed.wait(&mut turn);
         }
+
         self.shared.running.store(this_thread(), Ordering::SeqCst);
+
         match &mut *turn {
             Turn::Simulation(time) => Some(*time),
             Turn::Done(panic) => {
@@ -217,6 +236,7 @@ impl BlockingWork {
                         .unwrap_or("no message");
                     panic!("blocking work panicked: {message}");
                 }
+
                 None
             }
             Turn::Work | Turn::Both => unreachable!("waited for the end of these"),
@@ -237,11 +257,14 @@ impl Drop for BlockingWork {
                 self.shared.changed.notify_all();
             }
         }
+
         self.shared.running.store(CHANGING, Ordering::SeqCst);
+
         if let Some(thread) = self.thread.take() {
             // It has caught all panics.
             let _ = thread.join();
         }
+
         self.shared.running.store(this_thread(), Ordering::SeqCst);
     }
 }

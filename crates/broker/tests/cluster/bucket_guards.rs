@@ -31,7 +31,9 @@ async fn create(site: &Site<'_>) {
         ("local.retention.bytes", "1"),
         ("min.insync.replicas", "1"),
     ];
+
     site.create_topic(ARCHIVE, 1, &settings).await;
+
     if site.layout.nodes > 1 {
         site.place(PARTITION, &[2, 3]).await;
     }
@@ -55,6 +57,7 @@ async fn wait_for_renewals(site: &Site<'_>) {
             .find(|key| key.ends_with("/token"))
             .and_then(|key| bucket.content(key))
     };
+
     for _ in 0..2 {
         let known = token();
         wait_for(async || token(), |token| *token != known).await;
@@ -69,6 +72,7 @@ async fn wait_for_problem(site: &Site<'_>, node: u8, words: &str) {
             .into_iter()
             .find_map(|entry| entry.problem)
     };
+
     wait_for(problem, |it| {
         it.as_ref().is_some_and(|it| it.contains(words))
     })
@@ -86,6 +90,7 @@ async fn return_to_older_disk(site: &Site<'_>, meanwhile: impl AsyncFnOnce()) {
     site.write(PARTITION, &VALUES[..4]).await;
     wait_for_local_start(site, 1, 3).await;
     site.stop(1).await;
+
     let older = site.world().disk(1).snapshot();
     site.start(1).await;
     meanwhile().await;
@@ -119,6 +124,7 @@ async fn assert_claim_is_refused(site: &Site<'_>) {
         )
         .await
     };
+
     wait_for(claim, |response| {
         assert_ne!(response.error_code, 0, "the claim has succeeded");
         response
@@ -165,6 +171,7 @@ fn uncleanly_elected_replica_waits_for_the_bucket_and_continues_after_it() {
         site.start(3).await;
         site.make_leader(PARTITION, 3, UNCLEAN).await;
         assert_offline(site).await;
+
         site.objects().bucket.set_outage(false);
         site.write(PARTITION, &["k"]).await;
         site.start(2).await;
@@ -187,6 +194,7 @@ fn operator_can_waive_the_wait_for_the_bucket() {
         site.make_leader(PARTITION, 3, UNCLEAN).await;
         site.write(PARTITION, &["k"]).await;
         assert_eq!(site.list_offset(PARTITION, LATEST).await, Ok(5));
+
         site.objects().bucket.set_outage(false);
         wait_for(
             async || site.manifest(PARTITION).await.set_aside.len(),
@@ -217,6 +225,7 @@ fn empty_replica_waits_for_the_bucket_and_its_manifest_in_spite_of_a_waiver() {
             create(site).await;
             site.write(PARTITION, &VALUES).await;
             wait_for_upload(site, 9).await;
+
             let bucket = &site.objects().bucket;
             bucket.set_outage(true);
             site.replace_disks(PARTITION, &[3, 2]).await;
@@ -229,6 +238,7 @@ fn empty_replica_waits_for_the_bucket_and_its_manifest_in_spite_of_a_waiver() {
             let manifest = bucket.remove(&key).unwrap();
             bucket.set_outage(false);
             assert_offline(site).await;
+
             bucket.insert(&key, manifest);
             assert_eq!(site.read(PARTITION).await.values(), VALUES[..9]);
         },
@@ -271,6 +281,7 @@ fn sole_replica_with_a_waiver_needs_no_bucket_for_its_local_records_after_a_powe
             site.world().disk(1).power_loss();
             site.start(1).await;
             sleep(Duration::from_secs(1)).await;
+
             let since_ms = site.now_ms();
             let end = until(async || site.list_offset(PARTITION, LATEST).await).await;
             site.write(PARTITION, &["k"]).await;
@@ -294,6 +305,7 @@ fn sole_replica_gets_uploaded_records_back_that_it_lacks_after_a_crash() {
                 .await;
             site.write(PARTITION, &VALUES).await;
             wait_for_upload(site, 10).await;
+
             // The next checkpoint of the high watermarks vouches for the lists of segments.
             sleep(ROUNDS).await;
             site.write(PARTITION, &["unsynced"]).await;
@@ -322,6 +334,7 @@ fn sole_replica_from_an_older_copy_of_its_disk_waits_for_the_bucket_and_continue
                 site.write(PARTITION, &VALUES[..4]).await;
                 site.wait_until_uploaded(PARTITION).await;
                 write_back(site.world().disk(2));
+
                 let older = site.world().disk(2).snapshot();
                 site.write(PARTITION, &VALUES[4..count]).await;
                 site.wait_until_uploaded(PARTITION).await;
@@ -330,6 +343,7 @@ fn sole_replica_from_an_older_copy_of_its_disk_waits_for_the_bucket_and_continue
                 site.objects().bucket.set_outage(true);
                 site.start(2).await;
                 assert_offline(site).await;
+
                 site.objects().bucket.set_outage(false);
                 site.write(PARTITION, &["k"]).await;
                 assert_eq!(
@@ -350,20 +364,26 @@ fn without_eligible_replicas_the_last_in_sync_one_continues_after_the_bucket_if_
             create(site).await;
             site.stop(3).await;
             site.write(PARTITION, &VALUES[..4]).await;
+
             if is_stopped_for_the_copy {
                 site.stop(2).await;
             }
+
             write_back(site.world().disk(2));
+
             let older = site.world().disk(2).snapshot();
+
             if is_stopped_for_the_copy {
                 site.start(2).await;
             }
+
             site.write(PARTITION, &VALUES[4..]).await;
             wait_for_upload(site, 9).await;
             site.stop(2).await;
             site.world().swap_disk(2, older);
             site.start(2).await;
             site.write(PARTITION, &["k"]).await;
+
             assert_eq!(
                 site.read(PARTITION).await.values(),
                 [&VALUES[..9], &["k"]].concat()
@@ -397,6 +417,7 @@ fn only_node_from_an_older_snapshot_continues_after_the_bucket_although_the_toke
         create(site).await;
         site.write(PARTITION, &VALUES[..4]).await;
         write_back(site.world().disk(1));
+
         let older = site.world().disk(1).snapshot();
         site.write(PARTITION, &VALUES[4..]).await;
         wait_for_upload(site, 9).await;
@@ -426,10 +447,12 @@ fn older_disks_cannot_claim_the_bucket_until_a_rebuild_has_continued_after_its_r
                     site.wait_until_uploaded(PARTITION).await;
                 })
                 .await;
+
                 assert_claim_is_refused(site).await;
 
                 rebuild(site, Duration::ZERO).await;
                 assert!(site.claim_bucket().await);
+
                 site.write(PARTITION, &["k"; 4]).await;
                 site.wait_until_uploaded(PARTITION).await;
                 assert_eq!(
@@ -453,6 +476,7 @@ fn disks_from_before_the_level_of_the_guards_continue_after_the_tails() {
             create(site).await;
             site.write(PARTITION, &VALUES[..4]).await;
             site.stop(1).await;
+
             let older = site.world().disk(1).snapshot();
             site.start(1).await;
             site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
@@ -475,10 +499,12 @@ fn largest_timestamp_may_be_a_remote_one() {
         create(site).await;
         site.configure(ARCHIVE, &[("local.retention.ms", "1000")])
             .await;
+
         for value in ["older", "newer"] {
             site.write(PARTITION, &[value]).await;
             sleep(Duration::from_secs(1)).await;
         }
+
         wait_for_local_start(site, 1, 2).await;
         assert_eq!(site.list_offset(PARTITION, MAX_TIMESTAMP).await, Ok(1));
     });
@@ -491,6 +517,7 @@ fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
         create(site).await;
         site.write(PARTITION, &VALUES[..4]).await;
         wait_for_upload(site, 3).await;
+
         let copy = site.world().disk(1).snapshot();
         site.write(PARTITION, &VALUES[4..]).await;
         sleep(2 * ROUNDS).await;
@@ -501,6 +528,7 @@ fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
         site.start(1).await;
         site.delete_topic(ARCHIVE).await;
         sleep(6 * ROUNDS).await;
+
         assert!(
             site.bucket_status(1, None)
                 .await
@@ -509,6 +537,7 @@ fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
                 .contains("claim-bucket")
         );
         assert_eq!(site.objects().bucket.counts().changes(), changes);
+
         site.kill(1);
 
         let copy = site.world().swap_disk(1, production);
@@ -516,6 +545,7 @@ fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
         site.write(PARTITION, &["k"; 3]).await;
         wait_for_upload(site, 12).await;
         assert!(!site.claim_bucket().await, "a restart needs no command");
+
         site.objects()
             .exempt
             .set(Some(site.topic_id(ARCHIVE).await));
@@ -524,6 +554,7 @@ fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
         site.world().swap_disk(1, copy);
         site.start(1).await;
         assert!(site.claim_bucket().await);
+
         wait_for(
             async || site.bucket_status(1, None).await.problem,
             Option::is_none,
@@ -543,6 +574,7 @@ fn claim_replaces_what_a_copy_has_uploaded_in_the_same_epoch() {
         site.write(PARTITION, &VALUES[4..]).await;
         assert_eq!(site.first_segment(1, PARTITION), 3);
         assert!(site.claim_bucket().await);
+
         wait_for_local_start(site, 1, 9).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES);
         assert!(!site.manifest(PARTITION).await.set_aside.is_empty());
@@ -562,8 +594,10 @@ fn claim_keeps_the_local_records_whose_offsets_a_copy_has_deleted() {
             .await;
         })
         .await;
+
         site.write(PARTITION, &VALUES[4..]).await;
         assert!(site.claim_bucket().await);
+
         wait_for_local_start(site, 1, 9).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES[3..]);
     });
@@ -582,8 +616,11 @@ fn rebuild_long_after_a_claim_does_not_adopt_the_deletions_of_a_copy() {
             .await;
         })
         .await;
+
         assert!(site.claim_bucket().await);
+
         wait_for_problem(site, 1, "later leader epoch").await;
+
         // That is longer than a running cluster distrusts the bucket.
         rebuild(site, 6 * ROUNDS).await;
         wait_for(
@@ -599,6 +636,7 @@ fn rebuild_long_after_a_claim_does_not_adopt_the_deletions_of_a_copy() {
 fn running_cluster_keeps_its_records_beside_an_emptied_bucket_and_uploads_them_after_a_claim() {
     simulate_with_bucket(1, ONE, async |site| {
         site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+
         let settings = [
             ("remote.storage.enable", "true"),
             ("internal.segment.bytes", "220"),
@@ -608,18 +646,22 @@ fn running_cluster_keeps_its_records_beside_an_emptied_bucket_and_uploads_them_a
         site.write(PARTITION, &VALUES).await;
         wait_for_upload(site, 9).await;
         wait_for_renewals(site).await;
+
         let bucket = &site.objects().bucket;
         bucket
             .keys()
             .iter()
             .for_each(|key| drop(bucket.remove(key)));
+
         // The local retention time passes.
         sleep(6 * ROUNDS).await;
         assert_eq!(site.first_segment(1, PARTITION), 0);
 
         assert!(site.claim_bucket().await);
+
         wait_for_local_start(site, 1, 10).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES);
+
         wait_for(
             async || bucket.keys(),
             |keys| keys.iter().any(|key| key.ends_with("/backups/metadata")),
@@ -636,16 +678,19 @@ fn objects_stay_for_their_grace_period_under_all_leaders() {
             site.world()
                 .reconfigure(node, "\nremote.log.delete.delay.ms=60000\n");
         }
+
         site.start_all().await;
         site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
         create(site).await;
         site.write(PARTITION, &VALUES).await;
         wait_for_upload(site, 9).await;
         site.delete_records(PARTITION, 6).await.unwrap();
+
         for leader in [3, 2, 3, 2] {
             sleep(ROUNDS).await;
             site.place(PARTITION, &[leader, 5 - leader]).await;
         }
+
         assert_eq!(
             (
                 site.manifest(PARTITION).await.segments.len(),
@@ -653,6 +698,7 @@ fn objects_stay_for_their_grace_period_under_all_leaders() {
             ),
             (1, 3)
         );
+
         sleep(3 * ROUNDS).await;
         assert_eq!(chunk_count(site), 1);
 
@@ -662,6 +708,7 @@ fn objects_stay_for_their_grace_period_under_all_leaders() {
         site.delete_topic(ARCHIVE).await;
         sleep(5 * ROUNDS).await;
         assert_eq!(chunk_count(site), 1);
+
         wait_for(async || chunk_count(site), |count| *count == 0).await;
     });
 }
@@ -674,6 +721,7 @@ fn manifests_keep_their_released_format_below_the_level_of_the_guards() {
         wait_for_upload(site, 9).await;
         site.delete_records(PARTITION, 6).await.unwrap();
         wait_for(async || chunk_count(site), |count| *count == 1).await;
+
         let objects = site.objects();
         let key = objects
             .manifest_key(site.topic_id(ARCHIVE).await, 0)
@@ -705,6 +753,7 @@ fn vanished_object_is_reported_without_a_reader() {
             site.objects()
                 .exempt
                 .set(Some(site.topic_id(ARCHIVE).await));
+
             let bucket = &site.objects().bucket;
             let lost = site.manifest(PARTITION).await.segments[1].id.to_string();
             for key in bucket
@@ -714,8 +763,10 @@ fn vanished_object_is_reported_without_a_reader() {
             {
                 bucket.remove(key);
             }
+
             // The first listing of a leader.
             sleep(Duration::from_mins(2)).await;
+
             let problem = async || site.bucket_status(1, None).await.entries.remove(0).problem;
             let problem = wait_for(problem, Option::is_some).await.unwrap();
             assert!(
@@ -733,17 +784,21 @@ fn local_retention_of_each_running_replica_keeps_the_records_whose_objects_are_m
         simulate_with_bucket(1, LAYOUT, async |site| {
             create(site).await;
             site.write(PARTITION, &VALUES[..4]).await;
+
             for node in [2, 3] {
                 wait_for_local_start(site, node, 3).await;
             }
+
             site.configure(ARCHIVE, &[("local.retention.bytes", "-2")])
                 .await;
             site.write(PARTITION, &VALUES[4..count]).await;
+
             let end = i64::try_from(count).unwrap() - 1;
             wait_for_upload(site, end).await;
             site.objects()
                 .exempt
                 .set(Some(site.topic_id(ARCHIVE).await));
+
             let bucket = &site.objects().bucket;
             let lost = site.manifest(PARTITION).await.segments.pop().unwrap();
             let key = bucket
@@ -754,13 +809,16 @@ fn local_retention_of_each_running_replica_keeps_the_records_whose_objects_are_m
             let object = bucket.remove(&key).unwrap();
             site.configure(ARCHIVE, &[("local.retention.bytes", "1")])
                 .await;
+
             for node in [2, 3] {
                 wait_for_problem(site, node, "lacks objects").await;
                 wait_for_local_start(site, node, lost.offsets.start.0).await;
             }
+
             assert_eq!(site.read(PARTITION).await.values(), VALUES[..count]);
 
             bucket.insert(&key, object);
+
             for node in [2, 3] {
                 wait_for_local_start(site, node, end).await;
             }
@@ -784,12 +842,14 @@ fn local_retention_goes_by_the_objects_if_a_listing_has_wrong_sizes() {
         site.objects()
             .exempt
             .set(Some(site.topic_id(ARCHIVE).await));
+
         let cut = site.manifest(PARTITION).await.segments.pop().unwrap();
         let is_chunk =
             |key: &String| key.contains(&format!("{}/{:020}.log", cut.id, cut.id.base_offset.0));
         let key = bucket.keys().into_iter().find(is_chunk).unwrap();
         let object = bucket.remove(&key).unwrap();
         bucket.insert(&key, object.slice(1..));
+
         site.configure(ARCHIVE, &[("local.retention.bytes", "1")])
             .await;
         wait_for_problem(site, 1, "lacks objects").await;
@@ -803,15 +863,18 @@ fn brokers_with_different_buckets_notice_that() {
     simulate_with_bucket(1, LAYOUT, async |site| {
         sleep(2 * ROUNDS).await;
         assert_eq!(site.bucket_status(2, None).await.mismatch, None);
+
         site.kill(3);
         site.world().set_bucket(3, &SimulatedBucket::new(2));
         site.start(3).await;
+
         let mismatch = wait_for(
             async || site.bucket_status(2, None).await.mismatch,
             Option::is_some,
         )
         .await
         .unwrap();
+
         assert!(
             mismatch.starts_with("broker 3 has not written"),
             "{mismatch}"
@@ -831,6 +894,7 @@ fn reader_that_fetches_rarely_gets_remote_records() {
             create(site).await;
             site.write(PARTITION, &VALUES).await;
             wait_for_local_start(site, 1, 9).await;
+
             let mut fetch_count = 0;
             while until(async || site.fetch(1, -1, PARTITION, 0, false).await)
                 .await
@@ -841,6 +905,7 @@ fn reader_that_fetches_rarely_gets_remote_records() {
                 assert!(fetch_count <= 3);
                 sleep(3 * ROUNDS).await;
             }
+
             assert!(
                 fetch_count > 0,
                 "the first fetch has waited for the download"
@@ -854,17 +919,20 @@ fn rebuilt_manifest_replaces_a_lost_one_under_a_running_leader() {
     simulate_with_bucket(1, LAYOUT, async |site| {
         create(site).await;
         site.write(PARTITION, &VALUES[..5]).await;
+
         // An interrupted upload would leave a second segment with the same records, which is as good as the first.
         wait_for_upload(site, 3).await;
         site.place(PARTITION, &[3, 2]).await;
         site.write(PARTITION, &VALUES[5..]).await;
         wait_for_local_start(site, 3, 9).await;
+
         let objects = site.objects();
         let topic_id = site.topic_id(ARCHIVE).await;
         let key = objects.manifest_key(topic_id, 0).unwrap();
         let lost = objects.manifest(topic_id, 0);
         objects.bucket.remove(&key);
         site.write(PARTITION, &["k"; 3]).await;
+
         wait_for(
             async || site.bucket_status(3, None).await.entries.remove(0).problem,
             Option::is_some,
@@ -880,16 +948,19 @@ fn rebuilt_manifest_replaces_a_lost_one_under_a_running_leader() {
                 is_read_only: false,
             },
         );
+
         let remote = store.partition(TopicId(topic_id), PartitionIndex(0));
         let mut stored = Vec::new();
         for id in remote.stored_segments().await.unwrap() {
             stored.extend(remote.stored_segment(id).await.unwrap());
         }
+
         let mut manifest = RebuiltManifest::of(stored).unwrap().manifest;
         assert_eq!(
             (&manifest.segments[..3], &manifest.epochs),
             (&lost.segments[..], &lost.epochs)
         );
+
         remote.write_manifest(&mut manifest, None).await.unwrap();
         wait_for_local_start(site, 3, 12).await;
         assert_eq!(
@@ -908,6 +979,7 @@ fn empty_leader_passes_over_a_last_segment_that_is_missing() {
         site.objects()
             .exempt
             .set(Some(site.topic_id(ARCHIVE).await));
+
         let bucket = &site.objects().bucket;
         let lost = site.manifest(PARTITION).await.segments[2].id.to_string();
         bucket
@@ -915,10 +987,12 @@ fn empty_leader_passes_over_a_last_segment_that_is_missing() {
             .iter()
             .filter(|key| key.contains(&lost))
             .for_each(|key| drop(bucket.remove(key)));
+
         for node in [2, 3] {
             site.kill(node);
             site.world().wipe_disk(node);
         }
+
         site.start(3).await;
         site.make_leader(PARTITION, 3, UNCLEAN).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES[..6]);

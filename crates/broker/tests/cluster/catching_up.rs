@@ -67,17 +67,20 @@ impl Service for Successor {
             correlation_id,
             ..
         } = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
+
         let key = ApiKey::from_code(api_key).unwrap();
         let mut writer = Response::writer();
         let responder = ResponderRole::Active {
             metadata_offset: None,
         };
         encode_response_header_of(&mut writer, key, api_version, correlation_id, &responder);
+
         match key {
             ApiKey::ApiVersions => ApiVersionsResponse::default().encode(&mut writer, api_version),
             ApiKey::FollowMetadata => self.0.encode(&mut writer, api_version),
             _ => return Outcome::Later(Box::pin(std::future::pending())),
         }
+
         Outcome::Now(Response::from_writer(writer))
     }
 
@@ -98,13 +101,16 @@ fn cluster_with_a_retired_address() -> Cluster {
     });
     cluster.start(&NODES);
     wait_for_members(&mut cluster, 1, &NODES.map(|id| (i32::from(id), id)), &[]);
+
     let without_acls = follow(&mut cluster, [10, 0, 0, 1], first_request());
     assert!(without_acls.snapshot.is_some());
+
     allow_cluster_action(
         &mut cluster,
         "User:ANONYMOUS",
         &["10.0.0.1", "10.0.0.2", "10.0.0.3"],
     );
+
     let network = Arc::clone(&cluster.network);
     cluster.spawn(async move {
         let mut acceptor = Box::new(
@@ -113,6 +119,7 @@ fn cluster_with_a_retired_address() -> Cluster {
                 .unwrap(),
         );
         acceptor.listen().unwrap();
+
         let listeners = vec![ListenerOptions {
             name: "CONTROLLER".to_owned(),
             acceptor,
@@ -127,8 +134,10 @@ fn cluster_with_a_retired_address() -> Cluster {
             ConnectionLimits::default(),
             &Handle::current(),
         );
+
         std::future::pending::<()>().await;
     });
+
     cluster
 }
 
@@ -141,6 +150,7 @@ fn controller_that_has_caught_up_takes_no_acls_from_a_retired_address_even_witho
     let mut cluster = cluster_with_a_retired_address();
     cluster.run_for(ROUNDS);
     assert_eq!(refusals(&mut cluster), [true; 3]);
+
     cluster.kill(1);
     cluster.kill(2);
     cluster.run_for(ROUNDS);
@@ -157,11 +167,13 @@ fn starting_controller_asks_a_retired_address_last_and_forgets_its_acls_once_it_
         refuses_a_stranger(&mut cluster, [10, 0, 0, 3]),
         "it asks the voters first"
     );
+
     cluster.run_for(Duration::from_secs(10));
     assert!(
         !refuses_a_stranger(&mut cluster, [10, 0, 0, 3]),
         "for all it knows, the quorum has moved to that address"
     );
+
     cluster.start(&[1, 2]);
     cluster.run_for(ROUNDS);
     assert_eq!(refusals(&mut cluster), [true; 3]);
@@ -170,8 +182,10 @@ fn starting_controller_asks_a_retired_address_last_and_forgets_its_acls_once_it_
 #[test]
 fn controller_with_another_history_gets_an_error_and_one_that_is_ahead_gets_nothing() {
     const HOST: [u8; 4] = [10, 0, 1, 1];
+
     let mut cluster = Cluster::new(2, 1);
     cluster.start(&[1]);
+
     let end = follow(&mut cluster, HOST, first_request());
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
@@ -182,12 +196,14 @@ fn controller_with_another_history_gets_an_error_and_one_that_is_ahead_gets_noth
             .await
             .unwrap()
     });
+
     let known = FollowMetadataRequest {
         offset: end.committed_offset,
         entry_epoch: end.entry_epoch,
         decided_at_ms: end.decided_at_ms,
         ..first_request()
     };
+
     let same_history = follow(&mut cluster, HOST, known.clone());
     assert_eq!(
         (same_history.error_code, same_history.entries[0].offset),
@@ -224,6 +240,7 @@ fn controller_with_another_history_gets_an_error_and_one_that_is_ahead_gets_noth
             ..known
         },
     );
+
     assert!(
         ahead.error_code == 0 && ahead.entries.is_empty() && ahead.snapshot.is_none(),
         "{ahead:?}"
@@ -235,11 +252,13 @@ fn controller_with_another_history_gets_an_error_and_one_that_is_ahead_gets_noth
 fn request_that_was_authorized_without_metadata_does_not_wait_for_some() {
     let mut cluster =
         Cluster::with_controllers(3, 3, 3, &format!("{AUTHORIZER}{OPEN_WITHOUT_ACLS}"));
+
     // The first leader needs this long for its first decision.
     let round_trip = Duration::from_millis(150);
     cluster.set_round_trip(round_trip);
     NODES.into_iter().for_each(|id| cluster.begin(id));
     cluster.run_for(round_trip);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut image = Arc::<Image>::default();
@@ -247,8 +266,10 @@ fn request_that_was_authorized_without_metadata_does_not_wait_for_some() {
             let mut client = connect_to_controller(&network, [10, 0, 1, id]).await;
             // A simulated listener accepts connections before its node serves them.
             client.api_versions().await.unwrap();
+
             let offset = image.metadata_offset();
             let sent = Instant::now();
+
             let request = FollowMetadataRequest {
                 broker_id: 9,
                 controller_id: -1,
@@ -256,6 +277,7 @@ fn request_that_was_authorized_without_metadata_does_not_wait_for_some() {
                 max_wait_ms: 10_000,
                 ..first_request()
             };
+
             let response = client
                 .call(ApiKey::FollowMetadata, 0, &request)
                 .await
@@ -265,7 +287,9 @@ fn request_that_was_authorized_without_metadata_does_not_wait_for_some() {
                 "the request was held for {:?}",
                 sent.elapsed()
             );
+
             image = replay_response(image, &response, drop).unwrap();
+
             if !image.is_empty() {
                 return;
             }

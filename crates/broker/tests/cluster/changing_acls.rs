@@ -18,6 +18,7 @@ const SETTINGS: &str = "authorizer.class.name=org.apache.kafka.metadata.authoriz
 fn denials() -> CreateAclsRequest {
     const LITERAL: i8 = 3;
     const ALL: i8 = 2;
+
     let acl = |resource_type, name: &str, host: String, permission_type| AclCreation {
         resource_type,
         resource_name: name.to_owned(),
@@ -27,6 +28,7 @@ fn denials() -> CreateAclsRequest {
         operation: ALL,
         permission_type,
     };
+
     let deny = |resource_type, name| acl(resource_type, name, format!("10.0.0.{CLIENTS}"), 2);
     let allow_nodes = acl(4, "kafka-cluster", "*".to_owned(), 3);
     CreateAclsRequest {
@@ -39,10 +41,12 @@ fn denials() -> CreateAclsRequest {
 #[test]
 fn denial_that_no_broker_knows_yet_stops_a_later_request() {
     const SYNC: Duration = Duration::from_millis(400);
+
     for broker in [1, 2] {
         let mut cluster = Cluster::with_settings(1, 2, SETTINGS);
         cluster.start(&[1, 2]);
         cluster.run_for(Duration::from_secs(1));
+
         cluster.set_pace(
             1,
             Pace {
@@ -50,10 +54,12 @@ fn denial_that_no_broker_knows_yet_stops_a_later_request() {
                 ..Pace::default()
             },
         );
+
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
             let mut admin = connect(&network, 1).await.unwrap();
             let mut client = connect(&network, broker).await.unwrap();
+
             let denying = async {
                 let response: CreateAclsResponse =
                     admin.call(ApiKey::CreateAcls, 3, &denials()).await.unwrap();
@@ -62,6 +68,7 @@ fn denial_that_no_broker_knows_yet_stops_a_later_request() {
                     "{response:?}"
                 );
             };
+
             let creating = async {
                 tokio::time::sleep(SYNC / 4).await;
                 client
@@ -70,6 +77,7 @@ fn denial_that_no_broker_knows_yet_stops_a_later_request() {
                     .unwrap()
                     .0
             };
+
             let ((), code) = tokio::join!(denying, creating);
             assert_eq!(
                 code,

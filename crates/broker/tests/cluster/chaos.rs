@@ -40,6 +40,7 @@ thread_local! {
 /// Remembers the first panic of each run instead of printing all of them.
 fn remember_panics() {
     static INSTALLED: Once = Once::new();
+
     INSTALLED.call_once(|| {
         let print = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
@@ -49,6 +50,7 @@ fn remember_panics() {
             if !is_run {
                 return print(panic);
             }
+
             PANIC.with_borrow_mut(|first| {
                 let first = first.get_or_insert_with(|| panic.to_string());
                 // This one aborts the process, so nobody else will report the first.
@@ -120,6 +122,7 @@ fn run_and_print(name: &str, scenario: &Scenario) -> Option<Cases> {
     let started = cpu_time();
     let report = attempt(scenario);
     let cpu = (cpu_time() - started).as_secs_f64();
+
     match report {
         Ok(Report {
             acknowledged,
@@ -143,6 +146,7 @@ fn run_and_print(name: &str, scenario: &Scenario) -> Option<Cases> {
 /// Runs scenarios, `JOBS` at a time (by default as many as there are processors). Panics at the end if any failed.
 fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) -> Totals {
     remember_panics();
+
     let jobs = number("JOBS")
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let next = AtomicUsize::new(0);
@@ -156,6 +160,7 @@ fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) 
                     if index >= count {
                         return;
                     }
+
                     let (name, scenario) = scenario(index);
                     match run_and_print(&name, &scenario) {
                         Some(cases) => totals.lock().unwrap().add(&cases),
@@ -163,12 +168,14 @@ fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) 
                     }
                 }
             };
+
             std::thread::Builder::new()
                 .name(THREAD.to_owned())
                 .spawn_scoped(scope, work)
                 .unwrap();
         }
     });
+
     let failed = failed.into_inner().unwrap();
     let totals = totals.into_inner().unwrap();
     print!("{totals}");
@@ -178,6 +185,7 @@ fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) 
         failed.len(),
         failed.join(", ")
     );
+
     totals
 }
 
@@ -192,6 +200,7 @@ fn run_seeds(from: u64, count: u64, scenario: impl Fn(u64) -> Scenario + Sync) -
 /// the faults of a seed, so no fixed seeds keep reaching them.
 fn run_seeds_reaching(cases: &[&str], count: u64, scenario: impl Fn(u64) -> Scenario + Sync) {
     const ROUNDS_MAX: u64 = 8;
+
     let mut missing = cases.to_vec();
     for round in 0..ROUNDS_MAX {
         let totals = run_seeds(round * count, count, &scenario);
@@ -200,6 +209,7 @@ fn run_seeds_reaching(cases: &[&str], count: u64, scenario: impl Fn(u64) -> Scen
             return;
         }
     }
+
     panic!("no run has reached these cases: {missing:?}");
 }
 
@@ -222,8 +232,10 @@ fn shrink_file(file: &Path) {
             print!("{}", if fails { "-" } else { "." });
             fails
         };
+
         save(&name, &reason, &shrink(&scenario, fails));
     };
+
     remember_panics();
     std::thread::scope(|scope| {
         std::thread::Builder::new()
@@ -264,6 +276,7 @@ fn tiered_topic_survives_random_faults() {
         "aborted remote records hidden",
         "searches by time",
     ];
+
     run_seeds_reaching(&cases, 6, tiering_scenario);
 }
 
@@ -277,6 +290,7 @@ fn mirror_survives_random_faults() {
         "gone: by compaction",
         "damaged batches skipped by a mirror",
     ];
+
     run_seeds_reaching(&cases, 4, mirroring_scenario);
 }
 
@@ -324,6 +338,7 @@ fn same_scenario_gives_the_same_run() {
         .find(|(first, second)| first != second);
     assert_eq!(differs, None);
     assert_eq!(first.len(), second.len());
+
     let scenario = mirroring_scenario(1);
     assert_eq!(run(&scenario).cases, run(&scenario).cases);
 }

@@ -46,11 +46,13 @@ fn denies_producers(health: &ClusterHealth, (topic, index): (&str, i32)) -> bool
         .filter(|it| it.topic == topic && it.index == index)
         .cloned()
         .collect();
+
     let findings = ClusterHealth {
         partitions,
         ..health.clone()
     }
     .findings();
+
     findings.iter().any(|it| {
         matches!(
             it,
@@ -80,6 +82,7 @@ impl Probe {
             });
             if let Some(Ok(offset)) = produced.await {
                 self.state.lock().has_produced = true;
+
                 let fetched = finder.ask(&mut client, leader, REQUEST_TIMEOUT, async |it| {
                     let error_code = it.fetch(topic, index, offset, -1).await?.error_code;
                     Ok(if error_code == 0 {
@@ -88,10 +91,12 @@ impl Probe {
                         Err(error_code)
                     })
                 });
+
                 if fetched.await == Some(Ok(())) {
                     self.state.lock().has_fetched = true;
                 }
             }
+
             sleep(PROBE_INTERVAL).await;
         }
     }
@@ -107,6 +112,7 @@ impl Probe {
             && is_reliable
             && health.is_some_and(|it| denies_producers(it, self.partition));
         state.refutations = if is_refuted { state.refutations + 1 } else { 0 };
+
         assert!(
             state.refutations < REFUTATIONS_MAX,
             "a producer works, and the findings are {findings:?}"
@@ -117,6 +123,7 @@ impl Probe {
             has_fetched || findings.as_ref().is_none_or(|all| all.iter().any(is_alarm));
         state.unexplained_since =
             (!is_explained).then(|| state.unexplained_since.unwrap_or_else(Instant::now));
+
         let time = state
             .unexplained_since
             .map(|since| since.elapsed())
@@ -145,17 +152,20 @@ fn claims_and_attempts(
             .filter(|it| it.severity() == Severity::Critical)
             .collect();
         codes.dedup();
+
         let mut works = [false; 4];
         for _ in 0..20 {
             let Ok(Ok(mut any)) = tokio::time::timeout(REQUEST_TIMEOUT, finder.any()).await else {
                 continue;
             };
+
             let attempts = async {
                 works[1] |= any.try_to_create_topic(new_topic, 1, 3, &[]).await?.0 == 0;
                 works[2] |= any.find_coordinator("new").await?.is_ok();
                 works[3] |= any.find_transaction_coordinator("new").await?.is_ok();
                 std::io::Result::Ok(())
             };
+
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, attempts).await;
             let values = ["value".to_owned()];
             let produce =
@@ -171,8 +181,10 @@ fn claims_and_attempts(
                     .await,
                 Some(Ok(_))
             );
+
             sleep(PROBE_INTERVAL).await;
         }
+
         (codes, works)
     })
 }
@@ -189,7 +201,9 @@ fn cluster_with_orders(nodes: u8, min_isr: &'static str) -> Cluster {
         nodes,
         &factors.map(|name| format!("{name}=3\n")).concat(),
     );
+
     cluster.start(&Vec::from_iter(1..=nodes));
+
     let finder = Finder::new(1, nodes, &cluster.network);
     cluster.run(async move {
         let settings = [("min.insync.replicas", min_isr)];
@@ -201,6 +215,7 @@ fn cluster_with_orders(nodes: u8, min_isr: &'static str) -> Cluster {
             .await
             .unwrap();
     });
+
     cluster
 }
 
@@ -238,6 +253,7 @@ fn producers_are_said_to_wait_without_a_majority_and_do() {
     cluster.kill(2);
     cluster.kill(3);
     cluster.run_for(Duration::from_secs(10));
+
     let expected = (
         vec![FindingCode::NoActiveController, FindingCode::AcksAllStalled],
         [false; 4],

@@ -36,6 +36,7 @@ async fn fetch(network: &Arc<SimulatedNetwork>, node: u8, rack: &str) -> io::Res
         }],
         ..Default::default()
     };
+
     let mut response: FetchResponse = connect(network, node)
         .await?
         .call(ApiKey::Fetch, 12, &request)
@@ -47,6 +48,7 @@ async fn fetch(network: &Arc<SimulatedNetwork>, node: u8, rack: &str) -> io::Res
 fn consumers_are_directed_to_the_replica_in_their_rack() {
     let mut cluster = Cluster::with_settings(6, 3, BY_RACK);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
@@ -54,6 +56,7 @@ fn consumers_are_directed_to_the_replica_in_their_rack() {
             .create_replicated_topic(TOPIC, 1, 3, &[])
             .await
             .unwrap();
+
         let metadata = client.metadata().await.unwrap();
         let leader = metadata.topics[0].partitions[0].leader_id;
         let leader = u8::try_from(leader).unwrap();
@@ -73,18 +76,21 @@ fn consumers_are_directed_to_the_replica_in_their_rack() {
                 (0, i32::from(node))
             );
             assert_eq!(answer.records.unwrap_or_default().len(), 0);
+
             // The follower learns that the record is committed with its next fetch.
             loop {
                 let answer = fetch(&network, node, &format!("rack-{node}"))
                     .await
                     .unwrap();
                 assert_eq!((answer.error_code, answer.preferred_read_replica), (0, -1));
+
                 match answer.records {
                     Some(records) if !records.is_empty() => break,
                     _ => sleep(Duration::from_millis(1)).await,
                 }
             }
         }
+
         for rack in [
             String::new(),
             "elsewhere".to_owned(),
@@ -101,6 +107,7 @@ fn consumers_are_directed_to_the_replica_in_their_rack() {
 fn time_until_followers_serve(settings: &str) -> Duration {
     let mut cluster = Cluster::with_settings(7, 3, settings);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
@@ -108,6 +115,7 @@ fn time_until_followers_serve(settings: &str) -> Duration {
             .create_replicated_topic(TOPIC, 1, 3, &[])
             .await
             .unwrap();
+
         let leader =
             u8::try_from(client.metadata().await.unwrap().topics[0].partitions[0].leader_id)
                 .unwrap();
@@ -117,7 +125,9 @@ fn time_until_followers_serve(settings: &str) -> Duration {
             .await
             .unwrap()
             .unwrap();
+
         let acknowledged = Instant::now();
+
         for node in (1..=3).filter(|node| *node != leader) {
             while fetch(&network, node, "")
                 .await
@@ -127,6 +137,7 @@ fn time_until_followers_serve(settings: &str) -> Duration {
                 .is_empty()
             {}
         }
+
         acknowledged.elapsed()
     })
 }

@@ -43,6 +43,7 @@ pub(crate) async fn change_state(site: &Site<'_>, producer: &mut Producer, count
             site.serial()
         };
         let record = format!("key{}={value}", site.below(8));
+
         if site.one_in(3) {
             until(async || site.send_in_transaction(producer, STATE, &[&record]).await).await;
             let commits = site.one_in(2);
@@ -50,8 +51,10 @@ pub(crate) async fn change_state(site: &Site<'_>, producer: &mut Producer, count
         } else {
             site.write(STATE, &[&record]).await;
         }
+
         site.pause(200).await;
     }
+
     // Markers are written after the response.
     site.read_committed(STATE, site.read(STATE).await.end).await;
 }
@@ -72,6 +75,7 @@ pub(crate) async fn read_state(site: &Site<'_>) -> BTreeMap<String, String> {
             Content::Abort | Content::Reset => drop(open.remove(&entry.producer.0)),
         }
     }
+
     let latest: BTreeMap<String, Option<String>> = committed.into_values().collect();
     latest
         .into_iter()
@@ -90,8 +94,10 @@ async fn prepare(site: &Site<'_>) -> Producer {
 /// Writes until compaction has removed all traces of a deleted key from a disk.
 async fn forget(site: &Site<'_>, node: u8, key: &str) {
     site.write(STATE, &[&format!("{key}=")]).await;
+
     let has_trace = async || {
         site.write(STATE, &["filler"; 3]).await;
+
         let is_trace =
             |content: &Content| matches!(content, Content::Data(found, _) if found == key);
         site.stored(node, STATE, 0)
@@ -99,6 +105,7 @@ async fn forget(site: &Site<'_>, node: u8, key: &str) {
             .values()
             .any(|entry| is_trace(&entry.content))
     };
+
     wait_for(has_trace, |has_trace| !has_trace).await;
 }
 
@@ -117,6 +124,7 @@ fn state_comes_back_after_outages_elections_and_the_loss_of_all_disks() {
                 site.place(STATE, if round % 2 == 0 { &[3, 2] } else { &[2, 3] })
                     .await;
             }
+
             site.objects().bucket.set_outage(false);
             until(async || {
                 site.send_in_transaction(&mut producer, STATE, &["open"])
@@ -124,6 +132,7 @@ fn state_comes_back_after_outages_elections_and_the_loss_of_all_disks() {
             })
             .await;
             site.wait_until_uploaded(STATE).await;
+
             let state = read_state(site).await;
             let end = site.read(STATE).await.end;
             site.replace_disks(STATE, &[3, 2]).await;
@@ -149,6 +158,7 @@ fn tombstone_that_expires_during_an_outage_of_the_bucket_still_counts() {
         site.objects().bucket.set_outage(false);
         site.wait_until_uploaded(STATE).await;
         site.replace_disks(STATE, &[3, 2]).await;
+
         assert_eq!(
             Vec::from_iter(read_state(site).await.into_keys()),
             ["filler", "kept"]
@@ -162,25 +172,30 @@ fn stale_leader_is_replaced_by_the_backup_even_if_it_crashes_meanwhile() {
         prepare(site).await;
         site.write(STATE, &["deleted"]).await;
         site.stop(3).await;
+
         let keys: Vec<String> = (0..60).map(|number| format!("key{number}")).collect();
         site.write(STATE, &Vec::from_iter(keys.iter().map(String::as_str)))
             .await;
         site.write(STATE, &["deleted="]).await;
         site.wait_until_uploaded(STATE).await;
+
         let state = read_state(site).await;
         let end = site.read(STATE).await.end;
         site.kill(2);
         site.objects().bucket.set_outage(true);
         site.elect_after_outage(STATE, 3).await;
         site.objects().bucket.set_outage(false);
+
         while site.stored(3, STATE, 0).end < 10 {
             sleep(Duration::from_millis(10)).await;
         }
+
         site.kill(3);
         assert!(
             site.stored(3, STATE, 0).end < end,
             "the download has ended before the crash"
         );
+
         site.world().disk(3).power_loss();
         site.elect_after_outage(STATE, 3).await;
         assert_eq!(read_state(site).await, state);
@@ -191,6 +206,7 @@ fn stale_leader_is_replaced_by_the_backup_even_if_it_crashes_meanwhile() {
 fn backup_ends_at_a_missing_object_only_if_the_operator_waives_the_wait() {
     simulate_with_bucket(1, QUICK, async |site| {
         prepare(site).await;
+
         let keys: Vec<String> = (0..20).map(|number| format!("key{number}")).collect();
         site.write(STATE, &Vec::from_iter(keys.iter().map(String::as_str)))
             .await;
@@ -198,6 +214,7 @@ fn backup_ends_at_a_missing_object_only_if_the_operator_waives_the_wait() {
         site.objects()
             .exempt
             .set(Some(site.topic_id(STATE.0).await));
+
         let segments = site.manifest(STATE).await.segments;
         let bucket = &site.objects().bucket;
         let is_lost =
@@ -206,11 +223,13 @@ fn backup_ends_at_a_missing_object_only_if_the_operator_waives_the_wait() {
         site.replace_disks(STATE, &[3, 2]).await;
         sleep(ROUNDS).await;
         assert!(site.send(STATE, None, &["early"]).await.is_err());
+
         site.kill(3);
         site.world()
             .reconfigure(3, "\nremote.log.election.wait.ms=0\n");
         site.elect_after_outage(STATE, 3).await;
         assert_eq!(site.read(STATE).await.end, segments[1].offsets.start.0);
+
         wait_for(
             async || site.manifest(STATE).await.set_aside.len(),
             |count| *count == segments.len(),
@@ -249,13 +268,16 @@ fn setting_selects_the_topics_and_the_others_are_named() {
             })
             .await
         };
+
         assert!(select("(").await.is_some());
         assert_eq!(select("_schemas,.*-changelog").await, None);
+
         wait_for(
             async || site.manifest(STATE).await.segments.len(),
             |count| *count == 0,
         )
         .await;
+
         assert_eq!(
             site.bucket_status(1, None).await.topics_without_backup,
             [STATE.0]
@@ -268,6 +290,7 @@ fn setting_selects_the_topics_and_the_others_are_named() {
 fn tails_count_after_the_last_segment_of_a_backup_has_expired() {
     simulate_with_bucket(1, QUICK, async |site| {
         prepare(site).await;
+
         site.configure(
             STATE.0,
             &[
@@ -276,10 +299,12 @@ fn tails_count_after_the_last_segment_of_a_backup_has_expired() {
             ],
         )
         .await;
+
         for keys in [["a", "b"], ["c", "d"]] {
             site.write(STATE, &keys).await;
             site.wait_until_uploaded(STATE).await;
         }
+
         until(async || site.delete_records(STATE, 2).await).await;
         wait_for(
             async || site.manifest(STATE).await.segments.len(),
@@ -287,6 +312,7 @@ fn tails_count_after_the_last_segment_of_a_backup_has_expired() {
         )
         .await;
         site.replace_disks(STATE, &[3, 2]).await;
+
         let log = site.read(STATE).await;
         assert_eq!((log.values(), log.end), (vec!["c", "d"], 4));
     });
@@ -300,6 +326,7 @@ fn sole_replica_that_has_lost_its_log_after_a_clean_shutdown_asks_the_bucket() {
         site.write(STATE, &["a", "b"]).await;
         site.wait_until_uploaded(STATE).await;
         site.stop(2).await;
+
         site.world()
             .disk(2)
             .remove_directory_all("/data/state-0".as_ref())
@@ -318,6 +345,7 @@ fn quiet_partition_replaces_a_manifest_that_has_vanished() {
         site.objects()
             .exempt
             .set(Some(site.topic_id(STATE.0).await));
+
         let bucket = &site.objects().bucket;
         let key = bucket
             .keys()
@@ -325,6 +353,7 @@ fn quiet_partition_replaces_a_manifest_that_has_vanished() {
             .find(|key| key.ends_with("/manifest"))
             .unwrap();
         bucket.remove(&key);
+
         // The first listing of a leader.
         sleep(Duration::from_mins(2)).await;
         wait_for(async || bucket.content(&key), Option::is_some).await;
@@ -342,6 +371,7 @@ fn backup_does_not_become_the_history_of_a_tiered_topic() {
         site.wait_until_uploaded(STATE).await;
         site.objects().bucket.set_outage(true);
         forget(site, 2, "deleted").await;
+
         let tiered = [
             ("cleanup.policy", "delete"),
             ("remote.storage.enable", "true"),
@@ -351,6 +381,7 @@ fn backup_does_not_become_the_history_of_a_tiered_topic() {
         sleep(ROUNDS).await;
         site.objects().bucket.set_outage(false);
         site.wait_until_uploaded(STATE).await;
+
         wait_for(
             async || site.segment_offsets(2, STATE).len(),
             |count| *count == 1,
@@ -372,6 +403,7 @@ fn backup_ends_although_its_leader_has_not_seen_the_topic_compacted() {
         site.objects().bucket.set_outage(true);
         site.configure(STATE.0, &[("cleanup.policy", "delete")])
             .await;
+
         site.place(STATE, &[4]).await;
         site.objects().bucket.set_outage(false);
         wait_for(

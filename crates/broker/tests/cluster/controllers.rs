@@ -24,18 +24,23 @@ const NODES: &[u8] = &[1, 2, 3];
 fn cluster_goes_on_without_any_one_controller() {
     let mut cluster = Cluster::with_controllers(1, 3, 3, "");
     cluster.start(NODES);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move { create_topic(&network).await });
+
     for dead in NODES {
         cluster.kill(*dead);
+
         let living: &'static [u8] = match dead {
             1 => &[2, 3],
             2 => &[1, 3],
             _ => &[1, 2],
         };
+
         let network = Arc::clone(&cluster.network);
         let replaced = cluster.run(async move {
             let started = tokio::time::Instant::now();
+
             for number in 0..10 {
                 produce(
                     &network,
@@ -45,24 +50,31 @@ fn cluster_goes_on_without_any_one_controller() {
                 )
                 .await;
             }
+
             started.elapsed()
         });
+
         assert!(
             replaced < Duration::from_secs(2),
             "service without node {dead} only after {replaced:?}"
         );
+
         cluster.start(&[*dead]);
         cluster_heals(&mut cluster);
     }
+
     let network = Arc::clone(&cluster.network);
     let found = cluster.run(async move {
         assert_eq!(ask_for_leaders(&network, NODES).await.len(), 3);
+
         let mut found = 0;
         for partition in 0..PARTITIONS {
             found += read_all(&network, NODES, partition).await.len();
         }
+
         found
     });
+
     assert_eq!(found, 30);
 }
 
@@ -70,8 +82,10 @@ fn cluster_goes_on_without_any_one_controller() {
 fn broker_alone_follows_whichever_controller_is_active() {
     let mut cluster = Cluster::with_controllers(2, 4, 3, "");
     cluster.start(&[1, 2, 3, 4]);
+
     for stopped in NODES {
         cluster.stop(*stopped);
+
         let network = Arc::clone(&cluster.network);
         let answered = cluster.run(async move {
             let started = tokio::time::Instant::now();
@@ -80,15 +94,19 @@ fn broker_alone_follows_whichever_controller_is_active() {
                 .create_replicated_topic(&format!("without-{stopped}"), 1, 3, &[])
                 .await
                 .unwrap();
+
             // Its own image has the topic once the change is answered.
             let metadata = client.metadata().await.unwrap();
             assert_eq!(metadata.topics.len(), usize::from(*stopped));
+
             started.elapsed()
         });
+
         assert!(
             answered < Duration::from_millis(500),
             "without node {stopped}: answered after {answered:?}"
         );
+
         cluster.start(&[*stopped]);
     }
 }
@@ -112,6 +130,7 @@ pub(crate) async fn members(
         .call(ApiKey::DescribeQuorum, 2, &request)
         .await
         .unwrap();
+
     let Some(partition) = response
         .topics
         .first()
@@ -119,18 +138,21 @@ pub(crate) async fn members(
     else {
         return (Vec::new(), Vec::new());
     };
+
     let voters = partition
         .current_voters
         .iter()
         .map(|voter| (voter.replica_id, voter.replica_directory_id));
     let mut voters: Vec<_> = voters.collect();
     voters.sort_unstable();
+
     let mut observers: Vec<i32> = partition
         .observers
         .iter()
         .map(|observer| observer.replica_id)
         .collect();
     observers.sort_unstable();
+
     (voters, observers)
 }
 
@@ -153,10 +175,12 @@ pub(crate) fn wait_for_members(
         if found == expected {
             return;
         }
+
         assert!(
             cluster.time() - started < Duration::from_secs(15),
             "the members are {found:?}, not {expected:?}"
         );
+
         cluster.run_for(Duration::from_millis(50));
     }
 }
@@ -170,6 +194,7 @@ fn controllers_join_by_themselves_also_with_a_new_disk() {
     cluster.replace_disk(3);
     cluster.start(&[3]);
     wait_for_members(&mut cluster, 1, &[(1, 1), (2, 2), (3, 103)], &[]);
+
     // Each of the three can be missing.
     cluster.kill(1);
     wait_for_members(&mut cluster, 3, &[(1, 1), (2, 2), (3, 103)], &[]);
@@ -182,6 +207,7 @@ fn broker_that_becomes_a_voter_is_no_longer_an_observer() {
         2,
         "\nprocess.roles=broker\nlisteners=PLAINTEXT://10.0.0.2:9092\ncontroller.quorum.auto.join.enable=false\n",
     );
+
     cluster.start(&[1, 2]);
     wait_for_members(&mut cluster, 1, &[(1, 1)], &[2]);
     cluster.stop(2);
@@ -198,6 +224,7 @@ fn broker_that_becomes_a_voter_is_no_longer_an_observer() {
 fn controller_without_a_vote_can_be_restarted() {
     let mut cluster = Cluster::with_one_founder(4, false);
     cluster.start(NODES);
+
     for _ in 0..2 {
         wait_for_members(&mut cluster, 1, &[(1, 1)], &[2, 3]);
         cluster.stop(2);
@@ -211,6 +238,7 @@ fn every_controller_lists_those_without_a_vote() {
     cluster.start(NODES);
     wait_for_members(&mut cluster, 1, &[(1, 1)], &[2, 3]);
     cluster.run_for(Duration::from_secs(2));
+
     for node in NODES {
         let network = Arc::clone(&cluster.network);
         let described: DescribeClusterResponse = cluster.run(async move {
@@ -219,17 +247,20 @@ fn every_controller_lists_those_without_a_vote() {
                 endpoint_type: 2,
                 ..Default::default()
             };
+
             client
                 .call(ApiKey::DescribeCluster, 1, &request)
                 .await
                 .unwrap()
         });
+
         let listed = described
             .brokers
             .iter()
             .map(|it| format!("{}@{}:{}", it.broker_id, it.host, it.port));
         let mut listed: Vec<String> = listed.collect();
         listed.sort();
+
         assert_eq!(
             listed,
             ["1@10.0.0.1:9093", "2@10.0.0.2:9093", "3@10.0.0.3:9093"],
@@ -259,18 +290,22 @@ fn decide(cluster: &mut Cluster, node: u8, topic: String) {
 fn controllers_move_to_other_ports_one_by_one() {
     let mut cluster = Cluster::with_one_founder(5, true);
     cluster.start(NODES);
+
     let voters = &[(1, 1), (2, 2), (3, 3)];
     wait_for_members(&mut cluster, 1, voters, &[]);
+
     for id in NODES {
         cluster.stop(*id);
         cluster.reconfigure(*id, &moved(*id));
         cluster.start(&[*id]);
+
         // The controller that has moved is needed for a majority.
         let stopped = id % 3 + 1;
         cluster.stop(stopped);
         decide(&mut cluster, *id, format!("after-{id}"));
         cluster.start(&[stopped]);
     }
+
     wait_for_members(&mut cluster, 1, voters, &[]);
 }
 
@@ -285,6 +320,7 @@ fn kraft_version(cluster: &mut Cluster, node: u8) -> i16 {
             .await
             .unwrap()
             .finalized_features;
+
         features
             .iter()
             .find(|feature| feature.name == "kraft.version")
@@ -312,6 +348,7 @@ fn static_quorum_becomes_dynamic_and_replaces_a_disk() {
     let mut cluster = Cluster::with_controllers(7, 4, 3, "");
     cluster.start(&[1, 2, 3, 4]);
     wait_for_members(&mut cluster, 4, &[(1, 0), (2, 0), (3, 0)], &[4]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 4).await.unwrap();
@@ -322,6 +359,7 @@ fn static_quorum_becomes_dynamic_and_replaces_a_disk() {
             upgrade_type: 1,
             ..Default::default()
         };
+
         let request = UpdateFeaturesRequest {
             feature_updates: vec![update],
             ..Default::default()
@@ -332,20 +370,25 @@ fn static_quorum_becomes_dynamic_and_replaces_a_disk() {
             .unwrap();
         assert_eq!((response.error_code, response.error_message), (0, None));
     });
+
     assert_eq!(kraft_version(&mut cluster, 4), 1);
+
     let dynamic = "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=10.0.0.1:9193,10.0.0.2:9193,10.0.0.3:9093\n\
                    controller.quorum.auto.join.enable=true\n";
+
     // The addresses in the log count, although the others still list the former ones.
     for id in [1, 2] {
         cluster.stop(id);
         cluster.reconfigure(id, &(moved(id) + dynamic));
         cluster.start(&[id]);
     }
+
     cluster.stop(4);
     cluster.reconfigure(
         4,
         &format!("\n{dynamic}controller.quorum.auto.join.enable=false\n"),
     );
+
     cluster.start(&[4]);
     cluster.kill(3);
     decide(&mut cluster, 1, "without-the-third".to_owned());
@@ -361,13 +404,16 @@ fn static_quorum_becomes_dynamic_and_replaces_a_disk() {
 fn static_voters_move_all_at_once() {
     let mut cluster = Cluster::with_controllers(6, 3, 3, "");
     cluster.start(NODES);
+
     for id in NODES {
         cluster.kill(*id);
     }
+
     for id in NODES {
         let voters = "controller.quorum.voters=1@10.0.0.1:9193,2@10.0.0.2:9193,3@10.0.0.3:9193\n";
         cluster.reconfigure(*id, &(moved(*id) + voters));
     }
+
     cluster.start(NODES);
     decide(&mut cluster, 1, "after".to_owned());
 }

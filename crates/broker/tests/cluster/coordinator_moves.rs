@@ -46,6 +46,7 @@ macro_rules! until_done {
 /// Moves the first partition of a topic. The first of the brokers leads it.
 pub(crate) async fn place(client: &mut Client, topic: &str, brokers: &[i32]) {
     reassign(client, topic, brokers.to_vec()).await;
+
     loop {
         let elect = ElectLeadersRequest {
             topic_partitions: None,
@@ -53,6 +54,7 @@ pub(crate) async fn place(client: &mut Client, topic: &str, brokers: &[i32]) {
             election_type: 0,
         };
         let _: ElectLeadersResponse = client.call(ApiKey::ElectLeaders, 2, &elect).await.unwrap();
+
         let metadata = client.metadata().await.unwrap();
         let found = metadata
             .topics
@@ -66,6 +68,7 @@ pub(crate) async fn place(client: &mut Client, topic: &str, brokers: &[i32]) {
         {
             return;
         }
+
         sleep(RETRY).await;
     }
 }
@@ -108,6 +111,7 @@ async fn end(
 fn marker_of_a_former_coordinator_does_not_end_the_next_transaction() {
     let mut cluster = Cluster::with_settings(1, 4, SETTINGS);
     cluster.start(&[1, 2, 3, 4]);
+
     let network = Arc::clone(&cluster.network);
     let mut producer = cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
@@ -117,29 +121,36 @@ fn marker_of_a_former_coordinator_does_not_end_the_next_transaction() {
             .unwrap();
         place(&mut client, TOPIC, &[4]).await;
         until_done!(client.find_transaction_coordinator(ID));
+
         let mut producer = None;
         // Each coordinator opens its connection for markers.
         for brokers in [[3, 2], [2, 3]] {
             place(&mut client, TRANSACTIONS, &brokers).await;
+
             let broker = u8::try_from(brokers[0]).unwrap();
             let mut coordinator = connect(&network, broker).await.unwrap();
+
             // It keeps its epoch over all its transactions, so that markers of different ones look the same.
             let mut new = until_done!(Producer::begin(&mut coordinator, ID, Versions::LIBRDKAFKA));
             write(&network, &mut new, broker, "first").await;
             end(&network, &mut new, broker, true).await;
             producer = Some(new);
         }
+
         producer.unwrap()
     });
+
     let mut expected = vec!["first".to_owned(); 2];
     for round in 0..5 {
         let value = format!("{round} committed");
         expected.push(value.clone());
+
         let network = Arc::clone(&cluster.network);
         producer = cluster.run(async move {
             write(&network, &mut producer, 2, &value).await;
             producer
         });
+
         // The marker arrives, but not the answer.
         cluster.cut(4, 2);
         let network = Arc::clone(&cluster.network);
@@ -148,6 +159,7 @@ fn marker_of_a_former_coordinator_does_not_end_the_next_transaction() {
             producer
         });
         cluster.run_for(Duration::from_millis(20));
+
         // That of the next coordinator is delayed.
         cluster.cut(3, 4);
         coordinate(&mut cluster, [3, 2]);
@@ -155,6 +167,7 @@ fn marker_of_a_former_coordinator_does_not_end_the_next_transaction() {
         coordinate(&mut cluster, [2, 3]);
         cluster.run_for(Duration::from_millis(100));
         cluster.restore(4, 2);
+
         let network = Arc::clone(&cluster.network);
         producer = cluster.run(async move {
             write(&network, &mut producer, 2, &format!("{round} aborted")).await;
@@ -162,12 +175,14 @@ fn marker_of_a_former_coordinator_does_not_end_the_next_transaction() {
         });
         cluster.restore(3, 4);
         cluster.run_for(Duration::from_millis(100));
+
         let network = Arc::clone(&cluster.network);
         producer = cluster.run(async move {
             end(&network, &mut producer, 2, false).await;
             producer
         });
     }
+
     let network = Arc::clone(&cluster.network);
     let found = cluster.run(async move {
         let mut client = connect(&network, 4).await.unwrap();
@@ -178,8 +193,10 @@ fn marker_of_a_former_coordinator_does_not_end_the_next_transaction() {
             {
                 return committed.values;
             }
+
             sleep(RETRY).await;
         }
     });
+
     assert_eq!(found, expected);
 }

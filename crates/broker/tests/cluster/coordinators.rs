@@ -41,9 +41,11 @@ async fn find_coordinator(network: &Arc<SimulatedNetwork>) -> u8 {
             .find_coordinator(GROUP)
             .await
             .unwrap();
+
         if let Ok(node) = found {
             return u8::try_from(node).unwrap();
         }
+
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -74,6 +76,7 @@ async fn commit_first(client: &mut Client) {
         if response.topics[0].partitions[0].error_code == 0 {
             return;
         }
+
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -82,6 +85,7 @@ async fn commit_first(client: &mut Client) {
 fn first_group_finds_its_coordinator_in_the_three_attempts_of_librdkafka_although_a_disk_is_slow() {
     let mut cluster = Cluster::with_settings(1, 3, "offsets.topic.num.partitions=50\n");
     cluster.start(&[1, 2, 3]);
+
     cluster.set_pace(
         2,
         Pace {
@@ -90,15 +94,18 @@ fn first_group_finds_its_coordinator_in_the_three_attempts_of_librdkafka_althoug
             ..Pace::default()
         },
     );
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 2).await.unwrap();
         let started = Instant::now();
+
         let mut answers = Vec::new();
         for backoff_ms in [0, 100, 200] {
             sleep(Duration::from_millis(backoff_ms)).await;
             answers.push(client.find_coordinator(GROUP).await.unwrap());
         }
+
         assert_eq!(
             answers[0],
             Err(ErrorCode::CoordinatorNotAvailable.code()),
@@ -116,6 +123,7 @@ fn first_group_finds_its_coordinator_in_the_three_attempts_of_librdkafka_althoug
 fn new_member_gets_its_id_while_a_follower_hangs() {
     let mut cluster = Cluster::with_settings(1, 3, "offsets.topic.num.partitions=1\n");
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     let coordinator = cluster.run(async move {
         create_topic(&network).await;
@@ -123,7 +131,9 @@ fn new_member_gets_its_id_while_a_follower_hangs() {
         commit_first(&mut connect(&network, coordinator).await.unwrap()).await;
         coordinator
     });
+
     cluster.pause(if coordinator == 3 { 2 } else { 3 });
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut other = connect(&network, coordinator).await.unwrap();
@@ -132,6 +142,7 @@ fn new_member_gets_its_id_while_a_follower_hangs() {
             .await
             .unwrap();
         sleep(Duration::from_millis(50)).await;
+
         let asked = Instant::now();
         let joined = connect(&network, coordinator)
             .await
@@ -139,6 +150,7 @@ fn new_member_gets_its_id_while_a_follower_hangs() {
             .join_group(GROUP, "")
             .await
             .unwrap();
+
         assert_eq!(joined.error_code, ErrorCode::MemberIdRequired.code());
         assert!(
             asked.elapsed() < Duration::from_millis(100),
@@ -157,6 +169,7 @@ async fn replicas(client: &mut Client) -> (BTreeSet<i32>, BTreeSet<i32>) {
         .find(|topic| topic.name.as_deref() == Some(OFFSETS))
         .unwrap();
     let partition = topic.partitions.into_iter().next().unwrap();
+
     (
         partition.replica_nodes.into_iter().collect(),
         partition.isr_nodes.into_iter().collect(),
@@ -170,6 +183,7 @@ async fn replace_follower(network: &Arc<SimulatedNetwork>, leader: u8) {
     let (before, _) = replicas(&mut client).await;
     let added = (1..=3).find(|node| !before.contains(node)).unwrap();
     reassign(&mut client, OFFSETS, vec![leader, added]).await;
+
     let after = BTreeSet::from([leader, added]);
     while replicas(&mut client).await != (after.clone(), after.clone()) {
         sleep(Duration::from_millis(20)).await;
@@ -181,15 +195,19 @@ fn coordinator_keeps_its_state_when_a_replica_is_replaced() {
     let settings = "offsets.topic.num.partitions=1\noffsets.topic.replication.factor=2\ngroup.initial.rebalance.delay.ms=0\n";
     let mut cluster = Cluster::with_settings(2, 3, settings);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         create_topic(&network).await;
+
         let coordinator = find_coordinator(&network).await;
         let mut member = connect(&network, coordinator).await.unwrap();
         commit_first(&mut member).await;
+
         let id = member.join_group(GROUP, "").await.unwrap().member_id;
         let joined = member.join_group(GROUP, &id).await.unwrap();
         assert_eq!(joined.error_code, 0);
+
         let sync = SyncGroupRequest {
             group_id: GROUP.to_owned(),
             generation_id: joined.generation_id,
@@ -200,6 +218,7 @@ fn coordinator_keeps_its_state_when_a_replica_is_replaced() {
             }],
             ..SyncGroupRequest::default()
         };
+
         let synced: SyncGroupResponse = member.call(ApiKey::SyncGroup, 3, &sync).await.unwrap();
         assert_eq!(synced.error_code, 0);
 
@@ -217,6 +236,7 @@ fn coordinator_keeps_its_state_when_a_replica_is_replaced() {
             member_id: id.clone(),
             group_instance_id: None,
         };
+
         let response: HeartbeatResponse =
             member.call(ApiKey::Heartbeat, 4, &heartbeat).await.unwrap();
         assert_eq!(response.error_code, ErrorCode::RebalanceInProgress.code());
@@ -236,6 +256,7 @@ async fn commit_many(client: &mut Client) {
         let partition = &mut request.topics[0].partitions[0];
         partition.committed_offset = number;
         partition.committed_metadata = Some("x".repeat(usize::try_from(number * 7 % 97).unwrap()));
+
         let response: OffsetCommitResponse = client
             .call(ApiKey::OffsetCommit, 8, &request)
             .await
@@ -262,12 +283,14 @@ async fn fetch(client: &mut Client) -> i64 {
         groups: vec![group],
         ..OffsetFetchRequest::default()
     };
+
     loop {
         let response: OffsetFetchResponse =
             client.call(ApiKey::OffsetFetch, 9, &request).await.unwrap();
         if response.groups[0].error_code == 0 {
             return response.groups[0].topics[0].partitions[0].committed_offset;
         }
+
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -281,6 +304,7 @@ async fn begin(client: &mut Client, transactional_id: &str) -> i16 {
         producer_epoch: -1,
         ..InitProducerIdRequest::default()
     };
+
     loop {
         let response: InitProducerIdResponse = client
             .call(ApiKey::InitProducerId, 4, &request)
@@ -289,6 +313,7 @@ async fn begin(client: &mut Client, transactional_id: &str) -> i16 {
         if response.error_code == 0 {
             return response.producer_epoch;
         }
+
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -299,6 +324,7 @@ fn coordinators_load_logs_of_many_reads() {
                     transaction.state.log.num.partitions=1\ntransaction.state.log.replication.factor=1\n";
     let mut cluster = Cluster::with_settings(3, 1, settings);
     cluster.start(&[1]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
@@ -306,6 +332,7 @@ fn coordinators_load_logs_of_many_reads() {
         find_coordinator(&network).await;
         commit_first(&mut client).await;
         commit_many(&mut client).await;
+
         while client
             .find_transaction_coordinator("id")
             .await
@@ -314,13 +341,16 @@ fn coordinators_load_logs_of_many_reads() {
         {
             sleep(Duration::from_millis(20)).await;
         }
+
         for number in 0..50 {
             begin(&mut client, &format!("id{}", "x".repeat(number))).await;
         }
     });
+
     let random = SeededRandomness::new(3);
     for epoch in 1..8 {
         cluster.stop(1);
+
         let offsets = 1 + random.next() % 3000;
         let transactions = 1 + random.next() % 3000;
         cluster.reconfigure(
@@ -328,6 +358,7 @@ fn coordinators_load_logs_of_many_reads() {
             &format!("offsets.load.buffer.size={offsets}\ntransaction.state.log.load.buffer.size={transactions}\n"),
         );
         cluster.start(&[1]);
+
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
             let mut client = connect(&network, 1).await.unwrap();

@@ -43,14 +43,17 @@ async fn fill(site: &Site<'_>, settings: Settings<'_>) {
     ];
     site.create_topic(TOPIC, 1, &[&sizes[..], settings].concat())
         .await;
+
     if site.layout != ONE {
         site.place(EVENTS, &REPLICAS.map(i32::from)).await;
     }
+
     site.write(EVENTS, &VALUES).await;
 }
 
 async fn assert_whole(site: &Site<'_>, expected: &[&str]) {
     site.wait_for_repairs().await;
+
     for node in site.wait_until_in_sync(EVENTS).await {
         assert_eq!(
             site.stored(node, EVENTS, 0).values(),
@@ -58,6 +61,7 @@ async fn assert_whole(site: &Site<'_>, expected: &[&str]) {
             "on node {node}"
         );
     }
+
     assert_eq!(site.read(EVENTS).await.values(), expected);
 }
 
@@ -69,20 +73,26 @@ async fn leader(site: &Site<'_>) -> i32 {
 fn replicas_that_are_all_damaged_in_different_places_repair_each_other() {
     simulate_one(1, FOUR, async |site| {
         fill(site, &[]).await;
+
         for node in REPLICAS {
             site.stop(node).await;
         }
+
         site.wound_at(2, EVENTS, 4, Wound::LostSegment);
         site.wound_at(2, EVENTS, 0, Wound::LostFile);
         site.wound_at(3, EVENTS, 3, FLIP);
         site.wound_at(4, EVENTS, 4, Wound::Cut(0));
+
         for node in REPLICAS {
             site.start(node).await;
         }
+
         for node in REPLICAS {
             site.check_now(node, TOPIC).await;
         }
+
         assert_whole(site, &VALUES).await;
+
         let folders = site.world().disk(3).list("/data".as_ref()).unwrap();
         assert!(
             folders.iter().any(|it| it.name.ends_with("-stray")),
@@ -96,13 +106,16 @@ fn replica_that_has_lost_its_end_is_not_elected_after_a_clean_shutdown() {
     for wound in [Wound::LostFolder, Wound::LostFile, Wound::Cut(0), FLIP] {
         simulate_one(2, FOUR, async |site| {
             fill(site, &[]).await;
+
             for node in [4, 3, 2] {
                 site.stop(node).await;
             }
+
             site.wound_at(2, EVENTS, 9, wound);
             site.start(2).await;
             sleep(Duration::from_secs(5)).await;
             assert_eq!(leader(site).await, -1, "{wound:?}");
+
             site.start(3).await;
             site.start(4).await;
             assert_whole(site, &VALUES).await;
@@ -122,17 +135,21 @@ fn last_leader_that_has_lost_its_end_waits_for_all_replicas() {
             site.configure(TOPIC, &[("min.insync.replicas", "1")]).await;
             site.stop(4).await;
             site.stop(3).await;
+
             // Longer than the interval of the checkpoints of the high watermarks.
             sleep(Duration::from_secs(6)).await;
+
             if is_killed {
                 site.kill(2);
             } else {
                 site.stop(2).await;
             }
+
             site.wound_at(2, EVENTS, 9, wound);
             site.start(2).await;
             sleep(Duration::from_secs(30)).await;
             assert_eq!(leader(site).await, -1, "{wound:?}");
+
             site.start(3).await;
             site.start(4).await;
             assert_whole(site, &VALUES).await;
@@ -144,15 +161,19 @@ fn last_leader_that_has_lost_its_end_waits_for_all_replicas() {
 fn two_replicas_that_have_lost_their_ends_wait_for_the_third() {
     simulate_one(2, FOUR, async |site| {
         fill(site, &[]).await;
+
         for node in [4, 3, 2] {
             site.stop(node).await;
         }
+
         for node in [2, 3] {
             site.wound_at(node, EVENTS, 9, Wound::LostFile);
             site.start(node).await;
         }
+
         sleep(Duration::from_secs(30)).await;
         assert_eq!(leader(site).await, -1);
+
         site.start(4).await;
         assert_whole(site, &VALUES).await;
     });
@@ -164,15 +185,20 @@ fn without_eligible_replicas_a_shortened_last_leader_waits_for_an_unclean_electi
         site.set_feature("eligible.leader.replicas.version", 0)
             .await;
         fill(site, &[]).await;
+
         for node in [4, 3, 2] {
             site.stop(node).await;
         }
+
         site.wound_at(2, EVENTS, 9, Wound::LostFile);
+
         for node in REPLICAS {
             site.start(node).await;
         }
+
         sleep(Duration::from_secs(30)).await;
         assert_eq!(leader(site).await, -1);
+
         site.make_leader(EVENTS, 3, UNCLEAN).await;
         assert_whole(site, &VALUES).await;
     });
@@ -191,13 +217,16 @@ fn without_eligible_replicas_a_power_cut_that_empties_all_logs_needs_no_operator
         site.place(EVENTS, &REPLICAS.map(i32::from)).await;
         site.write(EVENTS, &VALUES).await;
         sleep(Duration::from_secs(2)).await;
+
         for node in REPLICAS {
             site.kill(node);
             site.wound_at(node, EVENTS, 0, Wound::Cut(0));
         }
+
         for node in REPLICAS {
             site.start(node).await;
         }
+
         site.write(EVENTS, &["k"]).await;
         assert_whole(site, &["k"]).await;
     });
@@ -213,13 +242,16 @@ fn crash_with_stale_replica(damage: impl Fn(&Site<'_>)) {
         site.kill(3);
         site.kill(4);
         damage(site);
+
         for node in REPLICAS {
             site.start(node).await;
         }
+
         assert_ne!(
             wait_for(async || leader(site).await, |id| *id != -1).await,
             2
         );
+
         site.write(EVENTS, &["n"]).await;
         site.check_now(2, TOPIC).await;
         assert_whole(site, &[&VALUES[..], &["k", "l", "m", "n"]].concat()).await;
@@ -239,6 +271,7 @@ fn raised_epoch_in_the_checkpoint_wins_no_election() {
         // Otherwise, the check corrects the file before the election.
         site.world()
             .reconfigure(2, "\nlog.repair.io.max.bytes.per.second=20\n");
+
         let disk = site.world().disk(2).clone();
         let path = Path::new("/data/events-0/leader-epoch-checkpoint");
         let mut text = String::from_utf8(disk.read_to_end(path).unwrap()).unwrap();
@@ -260,10 +293,13 @@ fn lowered_epoch_of_the_last_batch_loses_no_election() {
             site.write(EVENTS, values).await;
             site.kill(2);
             assert!(site.stored_batches(3, EVENTS).pop().unwrap().epoch > 0);
+
             rewrite_last_batch(site, 2, |offset, _| (offset, 0));
+
             for node in [3, 4, 2] {
                 site.start(node).await;
             }
+
             assert_eq!(
                 wait_for(async || leader(site).await, |id| *id != -1).await,
                 2
@@ -317,13 +353,17 @@ fn follower_skips_no_record_for_the_raised_offset_of_its_last_batch() {
 fn offset_that_is_raised_beyond_the_index_does_not_rename_its_segment() {
     simulate_one(2, FOUR, async |site| {
         fill(site, &[("cleanup.policy", "compact")]).await;
+
         for node in [4, 3, 2] {
             site.stop(node).await;
         }
+
         rewrite_last_batch(site, 2, |offset, epoch| (offset + (1 << 40), epoch));
+
         for node in REPLICAS {
             site.start(node).await;
         }
+
         site.write(EVENTS, &["k"]).await;
         assert_whole(site, &[&VALUES[..], &["k"]].concat()).await;
         assert_eq!(site.read(EVENTS).await.end, 11);
@@ -344,9 +384,11 @@ fn followers_join_a_leader_whose_last_listed_epoch_is_damaged() {
             site.wait_until_in_sync(EVENTS).await;
             site.make_leader(EVENTS, 2, PREFERRED).await;
             site.write(EVENTS, values).await;
+
             for node in [4, 3, 2] {
                 site.stop(node).await;
             }
+
             let epoch = site.stored_batches(2, EVENTS).pop().unwrap().epoch;
             let disk = site.world().disk(2).clone();
             let path = Path::new("/data/events-0/leader-epoch-checkpoint");
@@ -356,6 +398,7 @@ fn followers_join_a_leader_whose_last_listed_epoch_is_damaged() {
                 &format!("\n{} {}\n", epoch + damage.0, 10 + damage.1),
             );
             assert_ne!(damaged, text);
+
             disk.replace_file(path, damaged.as_bytes()).unwrap();
             site.start(2).await;
             wait_for(async || leader(site).await, |id| *id == 2).await;
@@ -371,6 +414,7 @@ fn bytes_behind_the_last_batch_of_a_sealed_segment_reach_no_consumer() {
     simulate_one(7, ONE, async |site| {
         fill(site, &[]).await;
         site.stop(1).await;
+
         let path = site.stored_batches(1, EVENTS).remove(4).path;
         let disk = site.world().disk(1).clone();
         let intact = disk.read_to_end(&path).unwrap();
@@ -387,6 +431,7 @@ fn sole_replica_keeps_its_records_if_its_topic_id_is_damaged() {
     simulate_one(7, ONE, async |site| {
         fill(site, &[]).await;
         site.stop(1).await;
+
         let disk = site.world().disk(1).clone();
         let path = Path::new("/data/events-0/partition.metadata");
         let intact = disk.read_to_end(path).unwrap();
@@ -405,9 +450,11 @@ async fn restore_with(site: &Site<'_>, wounds: &[(u8, i64, Wound)]) {
     for node in site.nodes().rev() {
         site.stop(node).await;
     }
+
     for &(node, offset, wound) in wounds {
         site.wound_at(node, EVENTS, offset, wound);
     }
+
     rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
     site.start_all().await;
 }
@@ -416,6 +463,7 @@ async fn restore_with(site: &Site<'_>, wounds: &[(u8, i64, Wound)]) {
 fn segments_that_a_restored_backup_lacks_are_repaired() {
     simulate_one(2, FOUR, async |site| {
         fill(site, &[]).await;
+
         restore_with(
             site,
             &[
@@ -425,6 +473,7 @@ fn segments_that_a_restored_backup_lacks_are_repaired() {
             ],
         )
         .await;
+
         assert_whole(site, &VALUES).await;
     });
 }
@@ -433,19 +482,26 @@ fn segments_that_a_restored_backup_lacks_are_repaired() {
 fn damage_in_the_stray_folders_of_a_restored_topic_is_repaired() {
     simulate_one(2, FOUR, async |site| {
         site.stop(1).await;
+
         let without_topic = FolderCopy::new(site.world().disk(1), Path::new("/data"));
         site.start(1).await;
         fill(site, &[]).await;
+
         let stray_topic_id = site.topic_id(TOPIC).await;
+
         for node in site.nodes().rev() {
             site.stop(node).await;
         }
+
         without_topic.restore(site.world().disk(1));
+
         for (node, offset, wound) in [(2, 0, Wound::LostSegment), (3, 4, FLIP), (4, 7, FLIP)] {
             site.wound_at(node, EVENTS, offset, wound);
         }
+
         rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
         site.start_all().await;
+
         let partitions = vec![RestoredPartition {
             broker_ids: REPLICAS.map(i32::from).to_vec(),
         }];
@@ -455,11 +511,15 @@ fn damage_in_the_stray_folders_of_a_restored_topic_is_repaired() {
             partitions,
             configs: Vec::new(),
         };
+
         assert_eq!(site.call_any(0, &request).await.error_message, None);
+
         site.wait_until_in_sync(EVENTS).await;
+
         for node in REPLICAS {
             site.check_now(node, TOPIC).await;
         }
+
         assert_whole(site, &VALUES).await;
     });
 }
@@ -468,6 +528,7 @@ fn damage_in_the_stray_folders_of_a_restored_topic_is_repaired() {
 fn rebuilt_quorum_elects_a_leader_although_all_replicas_have_lost_their_ends() {
     simulate_one(2, FOUR, async |site| {
         fill(site, &[]).await;
+
         restore_with(
             site,
             &[
@@ -478,6 +539,7 @@ fn rebuilt_quorum_elects_a_leader_although_all_replicas_have_lost_their_ends() {
             ],
         )
         .await;
+
         site.write(EVENTS, &["k"]).await;
         assert_eq!(
             site.read(EVENTS).await.values(),
@@ -518,6 +580,7 @@ fn damaged_leader_yields_until_it_is_repaired() {
             "the repair is slow"
         );
         assert_whole(site, &VALUES).await;
+
         site.make_leader(EVENTS, 2, PREFERRED).await;
     });
 }
@@ -548,6 +611,7 @@ fn records_that_no_replica_has_fail_until_their_loss_is_accepted() {
         site.wound_at(2, EVENTS, 4, FLIP);
         site.wound_at(3, EVENTS, 4, FLIP);
         site.check_now(2, TOPIC).await;
+
         let lost = site.wait_for_loss(2).await;
         assert_eq!(
             (
@@ -563,6 +627,7 @@ fn records_that_no_replica_has_fail_until_their_loss_is_accepted() {
         );
 
         site.start(4).await;
+
         assert_eq!(
             site.wait_for_loss(4).await,
             wait_for(
@@ -571,6 +636,7 @@ fn records_that_no_replica_has_fail_until_their_loss_is_accepted() {
             )
             .await
         );
+
         site.write(EVENTS, &["k"]).await;
         assert_eq!(
             site.read_from(EVENTS, 0).await,
@@ -584,6 +650,7 @@ fn records_that_no_replica_has_fail_until_their_loss_is_accepted() {
         // The other replicas learn of it from this one.
         site.accept_loss(2, &lost, false).await.unwrap();
         site.wait_for_repairs().await;
+
         for node in REPLICAS {
             wait_for(
                 async || site.stored_batches(node, EVENTS).len(),
@@ -591,6 +658,7 @@ fn records_that_no_replica_has_fail_until_their_loss_is_accepted() {
             )
             .await;
         }
+
         assert_whole(site, &["a", "b", "c", "d", "f", "g", "h", "i", "j", "k"]).await;
     });
 }
@@ -599,10 +667,12 @@ fn records_that_no_replica_has_fail_until_their_loss_is_accepted() {
 fn damaged_compacted_log_is_copied_anew_from_a_healthy_leader() {
     simulate_one(6, FOUR, async |site| {
         fill(site, &[("cleanup.policy", "compact")]).await;
+
         for (node, offset) in [(2, 1), (3, 7)] {
             site.wound_at(node, EVENTS, offset, FLIP);
             site.check_now(node, TOPIC).await;
         }
+
         assert_whole(site, &VALUES).await;
         assert_eq!(
             site.damage_of(2).await.repaired_segments,
@@ -621,20 +691,28 @@ fn compacted_replicas_that_are_all_damaged_end_up_equal_to_their_leader() {
                 .reconfigure(node, "\nlog.repair.io.max.bytes.per.second=2000\n");
             site.start(node).await;
         }
+
         fill(site, &[("cleanup.policy", "compact")]).await;
+
         for (node, offset) in [(2, 1), (3, 4), (4, 7)] {
             site.wound_at(node, EVENTS, offset, FLIP);
         }
+
         for node in [4, 3, 2] {
             site.check_now(node, TOPIC).await;
         }
+
         sleep(Duration::from_secs(20)).await;
+
         let leader = u8::try_from(leader(site).await).unwrap();
         let lost = site.wait_for_loss(leader).await;
+
         for node in REPLICAS.into_iter().filter(|node| *node != leader) {
             assert!(matches!(&site.damage_of(node).await.damage[..], [entry] if !entry.is_lost));
         }
+
         site.accept_loss(leader, &lost, false).await.unwrap();
+
         let mut expected = VALUES.to_vec();
         expected.remove(usize::try_from(lost.start_offset).unwrap());
         assert_whole(site, &expected).await;
@@ -647,14 +725,17 @@ fn readers_pass_an_accepted_loss_at_the_end_of_the_log() {
         fill(site, &[]).await;
         site.wound_at(1, EVENTS, 9, FLIP);
         site.check_now(1, TOPIC).await;
+
         let lost = site.wait_for_loss(1).await;
         site.accept_loss(1, &lost, false).await.unwrap();
+
         let records = site
             .fetch(1, -1, EVENTS, 9, false)
             .await
             .unwrap()
             .records
             .unwrap();
+
         let batches: Vec<_> = batch_headers(&records)
             .map(|it| (it.base_offset, it.is_control()))
             .collect();
@@ -671,6 +752,7 @@ fn records_that_all_replicas_have_lost_are_repaired_from_the_bucket() {
             |end| *end == 9,
         )
         .await;
+
         for node in REPLICAS {
             site.wound_at(
                 node,
@@ -679,9 +761,11 @@ fn records_that_all_replicas_have_lost_are_repaired_from_the_bucket() {
                 if node == 2 { Wound::LostFile } else { FLIP },
             );
         }
+
         for node in REPLICAS {
             site.check_now(node, TOPIC).await;
         }
+
         site.wait_for_repairs().await;
         assert_whole(site, &VALUES).await;
     });
@@ -702,12 +786,15 @@ fn lost_records_in_the_active_segments_of_followers_are_repaired_from_the_bucket
                 |end| *end == 10,
             )
             .await;
+
             for node in REPLICAS {
                 site.wound_at(node, EVENTS, 9, FLIP);
             }
+
             for node in REPLICAS {
                 site.check_now(node, TOPIC).await;
             }
+
             site.wait_for_repairs().await;
             assert_eq!(site.read(EVENTS).await.values(), VALUES);
         },
@@ -722,6 +809,7 @@ fn start_after_a_power_cut_restores_the_evidence_of_a_quiet_log() {
         site.kill(3);
         site.world().disk(3).power_loss();
         site.start(3).await;
+
         // The next checkpoint of the high watermarks vouches for the lists of segments.
         sleep(Duration::from_secs(10)).await;
         site.kill(3);
@@ -742,6 +830,7 @@ fn tiered_replica_gets_its_oldest_segment_back_before_it_is_uploaded() {
             ],
         )
         .await;
+
         site.stop(2).await;
         site.wound_at(2, EVENTS, 0, Wound::LostSegment);
         site.start(2).await;
@@ -754,11 +843,13 @@ fn empty_replicas_do_not_keep_a_loss_in_a_compacted_log_from_being_accepted() {
     simulate_one(6, FOUR, async |site| {
         fill(site, &[("cleanup.policy", "compact")]).await;
         site.wound_at(2, EVENTS, 4, FLIP);
+
         for node in [3, 4] {
             site.stop(node).await;
             site.wound_at(node, EVENTS, 0, Wound::LostFolder);
             site.start(node).await;
         }
+
         let lost = wait_for(
             async || site.wait_for_loss(2).await,
             |it| it.absent_broker_ids.is_empty(),
@@ -782,17 +873,21 @@ fn sole_replica_goes_on_without_its_oldest_segment_and_names_its_lost_end() {
         site.wound_at(1, EVENTS, 0, Wound::LostSegment);
         site.start(1).await;
         site.write(EVENTS, &["k"]).await;
+
         assert_eq!(
             site.read(EVENTS).await.values(),
             ["d", "e", "f", "g", "h", "i", "k"]
         );
+
         site.stop(1).await;
         site.start(1).await;
+
         let lost = site.wait_for_loss(1).await;
         assert_eq!(
             (lost.start_offset, lost.end_offset, lost.is_reused),
             (9, 10, true)
         );
+
         site.accept_loss(1, &lost, false).await.unwrap();
         site.wait_for_repairs().await;
     });
@@ -803,6 +898,7 @@ fn lost_marker_reveals_no_aborted_record() {
     for is_clean in [true, false] {
         simulate_one(8, FOUR, async |site| {
             fill(site, &[]).await;
+
             let mut producer = site
                 .transactional_producer("billing", Versions::NEWEST)
                 .await;
@@ -816,23 +912,27 @@ fn lost_marker_reveals_no_aborted_record() {
                 until(async || site.end_transaction(&mut producer, commits).await).await;
                 site.write(EVENTS, &["l", "m"]).await;
             }
+
             let end = site.read(EVENTS).await.end;
             let expected = site.read_committed(EVENTS, end).await;
             assert!(
                 expected.iter().any(|it| it == "committed")
                     && !expected.iter().any(|it| it == "aborted")
             );
+
             let log = site.read(EVENTS).await;
             let marker = log
                 .entries
                 .iter()
                 .find(|(_, entry)| entry.value().is_none())
                 .map(|(offset, _)| *offset);
+
             if is_clean {
                 site.stop(2).await
             } else {
                 site.kill(2)
             }
+
             site.wound_at(2, EVENTS, marker.unwrap(), Wound::LostSegment);
             site.start(2).await;
             site.wait_for_repairs().await;
@@ -847,6 +947,7 @@ fn lost_first_snapshot_reveals_no_aborted_record_in_the_bucket() {
     for (loses_records, is_clean) in [(true, true), (true, false), (false, true), (false, false)] {
         simulate_with_bucket(8, FOUR, async |site| {
             fill(site, &[("remote.storage.enable", "true")]).await;
+
             let mut producer = site
                 .transactional_producer("billing", Versions::NEWEST)
                 .await;
@@ -855,9 +956,11 @@ fn lost_first_snapshot_reveals_no_aborted_record_in_the_bucket() {
                     .await
             })
             .await;
+
             site.write(EVENTS, &["k", "l", "m"]).await;
             until(async || site.end_transaction(&mut producer, false).await).await;
             site.write(EVENTS, &["n", "o", "p"]).await;
+
             let expected = site.read_committed(EVENTS, 18).await;
             let log = site.read(EVENTS).await;
             let marker = *log
@@ -866,6 +969,7 @@ fn lost_first_snapshot_reveals_no_aborted_record_in_the_bucket() {
                 .find(|(_, entry)| entry.value().is_none())
                 .unwrap()
                 .0;
+
             // The segment with the marker becomes the first local one.
             let batches = site.stored_batches(2, EVENTS);
             let path = &batches
@@ -877,16 +981,19 @@ fn lost_first_snapshot_reveals_no_aborted_record_in_the_bucket() {
             let kept_bytes: usize = kept.iter().map(|batch| batch.bytes.len()).sum();
             site.configure(TOPIC, &[("local.retention.bytes", &kept_bytes.to_string())])
                 .await;
+
             wait_for(
                 async || site.first_segment(2, EVENTS),
                 |first| *first == kept[0].offsets.start,
             )
             .await;
+
             if is_clean {
                 site.stop(2).await
             } else {
                 site.kill(2)
             }
+
             site.wound(
                 2,
                 kept[0],
@@ -901,6 +1008,7 @@ fn lost_first_snapshot_reveals_no_aborted_record_in_the_bucket() {
                     .disk(2)
                     .remove_file(&path.with_extension("snapshot")),
             );
+
             site.start(2).await;
             site.check_now(2, TOPIC).await;
             site.wait_for_repairs().await;
@@ -914,6 +1022,7 @@ fn lost_first_snapshot_reveals_no_aborted_record_in_the_bucket() {
 fn wrong_clock_of_a_follower_or_a_leader_expires_nothing() {
     simulate_one(9, FOUR, async |site| {
         fill(site, &[]).await;
+
         for node in [3, 2] {
             site.world().set_clock_error(node, MONTH_MS);
             wait_for(
@@ -925,10 +1034,12 @@ fn wrong_clock_of_a_follower_or_a_leader_expires_nothing() {
             site.world().set_clock_error(node, 0);
             assert_eq!(site.damage_of(node).await.clock_lead_ms, -1);
         }
+
         assert_whole(site, &VALUES).await;
 
         site.nodes()
             .for_each(|node| site.world().set_clock_error(node, MONTH_MS));
+
         for node in REPLICAS {
             wait_for(
                 async || site.stored(node, EVENTS, 0).entries.len(),
@@ -942,9 +1053,11 @@ fn wrong_clock_of_a_follower_or_a_leader_expires_nothing() {
 #[test]
 fn wrong_clock_of_a_leader_keeps_no_record_that_has_expired_by_all_clocks() {
     const HOUR_MS: i64 = 3_600_000;
+
     for error_ms in [-HOUR_MS, MONTH_MS] {
         simulate_one(9, FOUR, async move |site| {
             fill(site, &[("retention.ms", "86400000")]).await;
+
             for node in site.nodes() {
                 site.world()
                     .set_clock_error(node, 48 * HOUR_MS + if node == 2 { error_ms } else { 0 });
@@ -977,6 +1090,7 @@ fn wrong_clock_of_a_coordinator_keeps_no_offset_that_has_expired_by_all_clocks()
         simulate_one(9, layout, async move |site| {
             fill(site, &[]).await;
             until(async || site.commit("readers", EVENTS, 5).await).await;
+
             let coordinator = until(async || site.placement(("__consumer_offsets", 0)).await)
                 .await
                 .leader_id;
@@ -1006,13 +1120,16 @@ fn wrong_clock_of_a_coordinator_expires_no_committed_offset() {
         async |site| {
             fill(site, &[]).await;
             until(async || site.commit("readers", EVENTS, 5).await).await;
+
             for node in site.nodes() {
                 site.world().set_clock_error(node, MONTH_MS);
                 sleep(Duration::from_secs(3)).await;
                 site.world().set_clock_error(node, 0);
                 sleep(Duration::from_secs(3)).await;
             }
+
             assert_eq!(site.offset("readers", EVENTS).await, 5);
+
             site.nodes()
                 .for_each(|node| site.world().set_clock_error(node, MONTH_MS));
             sleep(Duration::from_secs(60)).await;
@@ -1039,17 +1156,21 @@ fn clock_that_is_behind_writes_no_timestamp_that_expires_after_its_correction() 
             site.place(EVENTS, &[2, 3, 4]).await;
             until(async || site.commit("readers", EVENTS, 0).await).await;
             sleep(Duration::from_secs(15)).await;
+
             for node in site.nodes() {
                 site.world().set_clock_error(node, -MONTH_MS);
                 assert!(site.damage_of(node).await.clock_lag_ms > MONTH_MS - 60_000);
+
                 if node == 2 {
                     site.write(EVENTS, &VALUES).await;
                 }
+
                 until(async || site.commit("readers", EVENTS, node.into()).await).await;
                 site.world().set_clock_error(node, 0);
                 sleep(Duration::from_secs(10)).await;
                 assert_eq!(site.offset("readers", EVENTS).await, i64::from(node));
             }
+
             assert_eq!(site.read(EVENTS).await.values(), VALUES);
         },
     );
@@ -1067,7 +1188,9 @@ fn clock_that_is_ahead_compacts_no_young_record() {
             .concat(),
         )
         .await;
+
         site.write(EVENTS, &VALUES).await;
+
         let other = ("other", 0);
         site.create_topic(
             other.0,
@@ -1075,8 +1198,10 @@ fn clock_that_is_ahead_compacts_no_young_record() {
             &[&ALWAYS_COMPACTED[..], &[("internal.segment.bytes", "220")]].concat(),
         )
         .await;
+
         site.place(other, &[3, 2, 4]).await;
         site.world().set_clock_error(2, MONTH_MS);
+
         // Two compactions of another topic show that the cleaner has visited all logs with the wrong clock.
         for first in [0, 7] {
             site.write(other, &["k"; 7]).await;
@@ -1086,6 +1211,7 @@ fn clock_that_is_ahead_compacts_no_young_record() {
             )
             .await;
         }
+
         site.world().set_clock_error(2, 0);
         assert_whole(site, &[VALUES, VALUES].concat()).await;
     });
@@ -1094,6 +1220,7 @@ fn clock_that_is_ahead_compacts_no_young_record() {
 /// Has a node whose clock is wrong compact a tombstone, corrects the clock, and has it compact again.
 async fn assert_tombstone_outlasts_correction(site: &Site<'_>, node: u8) {
     site.write(EVENTS, &["a=", "k", "l", "m"]).await;
+
     let has_offset = |offset: i64| site.stored(node, EVENTS, 0).entries.contains_key(&offset);
     wait_for(async || has_offset(0), |has_value| !has_value).await;
     site.world().set_clock_error(node, 0);
@@ -1125,6 +1252,7 @@ fn broker_that_starts_behind_the_only_other_one_shortens_the_life_of_no_tombston
             &[&ALWAYS_COMPACTED[..], &[("internal.segment.bytes", "220")]].concat(),
         )
         .await;
+
         site.place(EVENTS, &[1, 2]).await;
         site.write(EVENTS, &VALUES).await;
         site.stop(2).await;
@@ -1158,6 +1286,7 @@ fn broker_that_starts_alone_with_a_wrong_clock_expires_nothing() {
         site.start(1).await;
         sleep(Duration::from_secs(40)).await;
         site.start(2).await;
+
         wait_for(
             async || site.damage_of(1).await,
             |it| it.clock_lead_ms > MONTH_MS - 60_000,
@@ -1176,6 +1305,7 @@ fn background_check_finds_damage_that_nobody_reads() {
     simulate_one(10, layout, async |site| {
         fill(site, &[]).await;
         site.wound_at(3, EVENTS, 9, FLIP);
+
         let report = wait_for(
             async || site.damage_of(3).await,
             |it| it.repaired_segments == 1,
@@ -1205,6 +1335,7 @@ fn former_log_start_offset_hides_no_new_record_after_a_crash() {
         site.write(EVENTS, &["k"]).await;
         site.start(2).await;
         site.wait_until_in_sync(EVENTS).await;
+
         site.stop(3).await;
         site.write(EVENTS, &["l"; 9]).await;
         site.kill(2);

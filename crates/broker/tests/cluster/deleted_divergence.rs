@@ -21,18 +21,22 @@ const RESTART: &str = "restarting at the start of the leader's log";
 fn cluster() -> (Cluster, i32) {
     let mut cluster = Cluster::new(1, 3);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     let partition = cluster.run(async move {
         create_topic(&network).await;
+
         let partition = ask_for_leaders(&network, &[1])
             .await
             .into_iter()
             .find(|(_, (leader, _))| *leader == 2)
             .unwrap()
             .0;
+
         produce(&network, &[1], partition, "committed").await;
         partition
     });
+
     (cluster, partition)
 }
 
@@ -58,6 +62,7 @@ fn write_and_delete_all(cluster: &mut Cluster, partition: i32) {
             topics,
             timeout_ms: 10_000,
         };
+
         let mut client = connect(&network, leader).await.unwrap();
         let response: DeleteRecordsResponse = client
             .call(ApiKey::DeleteRecords, 2, &request)
@@ -75,6 +80,7 @@ fn former_leader_keeps_no_uncommitted_record_below_the_start_of_its_successor() 
         [1, 3]
             .into_iter()
             .for_each(|follower| cluster.cut(2, follower));
+
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
             for _ in 0..uncommitted {
@@ -88,16 +94,19 @@ fn former_leader_keeps_no_uncommitted_record_below_the_start_of_its_successor() 
                 .unwrap_err();
             }
         });
+
         cluster.kill(2);
         write_and_delete_all(&mut cluster, partition);
         [1, 3]
             .into_iter()
             .for_each(|follower| cluster.restore(2, follower));
+
         let log = capture(|| {
             cluster.start(&[2]);
             cluster_heals(&mut cluster);
         });
         assert_eq!(write(&mut cluster, partition, "new"), 2);
+
         check_replicas_are_equal(&cluster, &format!("{TOPIC}-{partition}"));
         assert_eq!(log.matches(RESTART).count(), 1, "{log}");
     }
@@ -113,5 +122,6 @@ fn followers_in_sync_keep_their_logs_when_all_records_are_deleted() {
         cluster.start(&[2]);
         cluster_heals(&mut cluster);
     });
+
     assert!(!log.contains(RESTART), "{log}");
 }

@@ -64,6 +64,7 @@ fn leaders(cluster: &mut Cluster, node: u8) -> BTreeMap<(String, i32), i32> {
             .into_iter()
             .map(move |it| ((name.clone(), it.partition_index), it.leader_id))
     });
+
     partitions.collect()
 }
 
@@ -82,7 +83,9 @@ fn wait_until_readable(cluster: &mut Cluster, node: u8, mut missing: Vec<&String
             cluster.time() < end,
             "these records are not readable: {missing:?}"
         );
+
         cluster.run_for(Duration::from_millis(500));
+
         let readable = readable(cluster, node);
         missing.retain(|value| !readable.contains(*value));
     }
@@ -121,6 +124,7 @@ fn produce(cluster: &mut Cluster, node: u8, topic: &'static str, label: &str) ->
                     .ok()?
                     .ok()
             };
+
             cluster.run(async move {
                 timeout(Duration::from_secs(3), sending)
                     .await
@@ -130,6 +134,7 @@ fn produce(cluster: &mut Cluster, node: u8, topic: &'static str, label: &str) ->
             })
         });
     }
+
     values
 }
 
@@ -143,6 +148,7 @@ fn readable(cluster: &mut Cluster, node: u8) -> BTreeSet<String> {
             let Ok(leader) = u8::try_from(leader) else {
                 continue;
             };
+
             let records = connect(&network, leader)
                 .await
                 .unwrap()
@@ -150,6 +156,7 @@ fn readable(cluster: &mut Cluster, node: u8) -> BTreeSet<String> {
                 .await;
             values.extend(records.into_iter().flatten().map(|(_, value)| value));
         }
+
         values
     })
 }
@@ -172,6 +179,7 @@ fn stored(disk: &SimulatedDisk, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<St
             if !record_batch::crc_is_right(&batch) {
                 break;
             }
+
             let records = record_batch::records(&batch)
                 .unwrap()
                 .into_iter()
@@ -179,6 +187,7 @@ fn stored(disk: &SimulatedDisk, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<St
             values.extend(records.map(|value| String::from_utf8_lossy(&value).into_owned()));
         }
     }
+
     values
 }
 
@@ -233,6 +242,7 @@ fn restore_topics(cluster: &mut Cluster, nodes: &[u8]) {
                 .push((*node).into());
         }
     }
+
     for ((name, stray_topic_id), partitions) in topics {
         let request = RestoreTopicRequest {
             name,
@@ -240,6 +250,7 @@ fn restore_topics(cluster: &mut Cluster, nodes: &[u8]) {
             partitions,
             configs: Vec::new(),
         };
+
         assert_eq!(
             ask(cluster, nodes[0], request),
             RestoreTopicResponse::default()
@@ -260,6 +271,7 @@ fn producer_id(cluster: &mut Cluster, node: u8) -> i64 {
             {
                 return id;
             }
+
             sleep(Duration::from_millis(50)).await;
         }
     })
@@ -276,6 +288,7 @@ fn disaster(seed: u64) {
     let cluster = &mut cluster;
     cluster.start(nodes);
     create(cluster, 1, "orders", 3);
+
     let mut acknowledged = produce(cluster, 1, "orders", "first");
     cluster.run_for(Duration::from_secs(3));
 
@@ -283,23 +296,28 @@ fn disaster(seed: u64) {
     let order = shuffled(&CONTROLLERS, randomness);
     let survivor = order[0];
     let witness = order[1];
+
     if randomness.below(2) == 0 {
         cluster.kill(survivor);
         eventually(cluster, "a broker is fenced", |it| {
             metadata(it, witness).is_some_and(|it| it.brokers.len() < nodes.len())
         });
     }
+
     create(cluster, witness, "late", if is_static { 3 } else { 2 });
     acknowledged.extend(produce(cluster, witness, "late", "second"));
     acknowledged.extend(produce(cluster, witness, "orders", "second"));
+
     let former_producer_id = producer_id(cluster, witness);
     cluster.run_for(Duration::from_millis(randomness.below(1500)));
+
     // Logs are not synced, so after a power failure even a surviving replica may lack records.
     let has_power = randomness.below(2) == 0;
     for id in nodes {
         if cluster.is_alive(*id) {
             cluster.kill(*id);
         }
+
         if has_power {
             write_back(cluster.disk(*id))
         } else {
@@ -313,11 +331,13 @@ fn disaster(seed: u64) {
             .into_iter()
             .filter(|_| is_static && randomness.below(3) == 0),
     );
+
     let former_disks: Vec<_> = lost
         .iter()
         .map(|id| (*id, Arc::clone(cluster.disk(*id))))
         .collect();
     lost.iter().for_each(|id| cluster.replace_disk(*id));
+
     let surviving: BTreeSet<_> = cluster
         .disks()
         .flat_map(|(_, disk)| stored(disk, |_| true))
@@ -336,6 +356,7 @@ fn disaster(seed: u64) {
     cluster.wait_until("all nodes run", |cluster| {
         nodes.iter().all(|id| cluster.is_running(*id))
     });
+
     let stray = set_aside(cluster);
     wait_until_readable(
         cluster,
@@ -345,8 +366,10 @@ fn disaster(seed: u64) {
             .filter(|value| !stray.contains(*value))
             .collect(),
     );
+
     // A partition that has lost all its replicas returns only at the operator's request, because it is empty.
     cluster.run_for(Duration::from_secs(2));
+
     for partition in metadata(cluster, target)
         .unwrap()
         .topics
@@ -359,6 +382,7 @@ fn disaster(seed: u64) {
             .all(|id| lost.iter().any(|lost| i32::from(*lost) == *id));
         assert_eq!(partition.leader_id < 0, is_lost, "{partition:?}");
     }
+
     ask(
         cluster,
         target,
@@ -368,7 +392,9 @@ fn disaster(seed: u64) {
             timeout_ms: 30_000,
         },
     );
+
     restore_topics(cluster, nodes);
+
     eventually(
         cluster,
         "all partitions have leaders, and the quorum has three voters",
@@ -378,8 +404,10 @@ fn disaster(seed: u64) {
             voters.len() == 3 && leaders(cluster, target).values().all(|leader| *leader >= 0)
         },
     );
+
     wait_until_readable(cluster, target, acknowledged.iter().collect());
     assert!(producer_id(cluster, target) > former_producer_id);
+
     produce(cluster, target, "orders", "third");
 
     if is_static {
@@ -403,6 +431,7 @@ fn lost_voters_return(
         .into_iter()
         .for_each(|(id, disk)| drop(cluster.swap_disk(id, disk)));
     begin_in_any_order(cluster, &[&returning[..], &[4]].concat(), randomness);
+
     let [former, _] = returning[..] else { return };
     cluster.wait_until("the former quorum serves", |cluster| {
         cluster.is_running(former)
@@ -410,13 +439,16 @@ fn lost_voters_return(
     cluster.run_for(Duration::from_secs(12));
     create(cluster, former, "zombie", 2);
     cluster.run_for(Duration::from_secs(1));
+
     let brokers: BTreeSet<_> = metadata(cluster, former)
         .unwrap()
         .brokers
         .iter()
         .map(|it| it.node_id)
         .collect();
+
     assert_eq!(brokers, returning.iter().map(|id| i32::from(*id)).collect());
+
     for id in (1..=5).filter(|id| !returning.contains(id)) {
         assert!(
             !leaders(cluster, id).contains_key(&("zombie".to_owned(), 0)),
@@ -446,6 +478,7 @@ fn surviving_records_outlast_disasters() {
                 .then_some(seed),
         );
     }
+
     assert!(failed.is_empty(), "these seeds have failed: {failed:?}");
 }
 
@@ -453,13 +486,16 @@ fn surviving_records_outlast_disasters() {
 fn new_disks_elect_nobody_beside_a_survivor_and_the_cluster_says_why() {
     let mut cluster = Cluster::with_controllers(1, 3, 3, "");
     cluster.start(&CONTROLLERS);
+
     // The survivor is a follower.
     cluster.stop(3);
     cluster.start(&[3]);
+
     let outage = |cluster: &mut Cluster| -> DescribeQuorumOutageResponse {
         ask(cluster, 3, DescribeQuorumOutageRequest::default())
     };
     assert_eq!(outage(&mut cluster).cause, None);
+
     let log = logs::capture(|| {
         cut_power(&mut cluster, &[1, 2]);
         cluster.run_for(Duration::from_secs(9));
@@ -469,12 +505,15 @@ fn new_disks_elect_nobody_beside_a_survivor_and_the_cluster_says_why() {
             && log.contains("Wait if"),
         "{log}"
     );
+
     for id in [1, 2] {
         cluster.replace_disk(id);
         cluster.begin(id);
     }
+
     cluster.run_for(Duration::from_secs(9));
     assert!(!cluster.is_running(1) && !cluster.is_running(2));
+
     let DescribeQuorumOutageResponse { cause, advice, .. } = outage(&mut cluster);
     assert!(
         cause.unwrap().contains("Controller 2 has no metadata")
@@ -488,18 +527,23 @@ fn leader_that_has_lost_its_majority_does_not_regain_it_with_new_disks() {
     for survivor in CONTROLLERS {
         let mut cluster = Cluster::with_controllers(1, 3, 3, "");
         cluster.start(&CONTROLLERS);
+
         let others: Vec<u8> = CONTROLLERS
             .into_iter()
             .filter(|id| *id != survivor)
             .collect();
         cut_power(&mut cluster, &others);
+
         // For all that it knows, they elect another one meanwhile.
         cluster.run_for(Duration::from_secs(9));
+
         for id in &others {
             cluster.replace_disk(*id);
             cluster.begin(*id);
         }
+
         cluster.run_for(Duration::from_secs(15));
+
         let outage = ask(
             &mut cluster,
             survivor,
@@ -520,6 +564,7 @@ fn survivor_stops_and_keeps_its_data_if_the_cluster_was_founded_again() {
     produce(&mut cluster, 1, "orders", "kept");
     cluster.run_for(Duration::from_secs(3));
     (1..=4).for_each(|id| cluster.kill(id));
+
     let kept = |cluster: &Cluster| {
         [3, 4].map(|id| {
             (
@@ -528,24 +573,30 @@ fn survivor_stops_and_keeps_its_data_if_the_cluster_was_founded_again() {
             )
         })
     };
+
     let before = kept(&cluster);
     [1, 2].into_iter().for_each(|id| cluster.replace_disk(id));
     cluster.start(&[1, 2]);
+
     for id in [3, 4] {
         cluster.may_fail(id, true);
         cluster.begin(id);
         cluster.wait_until("the survivor stops", |cluster| {
             cluster.failure(id).is_some()
         });
+
         assert!(
             cluster
                 .failure(id)
                 .unwrap()
                 .contains("may have the last copy of the metadata")
         );
+
         cluster.kill(id);
     }
+
     assert!(kept(&cluster) == before);
+
     create(&mut cluster, 1, "other", 2);
 }
 
@@ -555,10 +606,12 @@ fn second_rebuild_is_reported_and_the_copy_of_a_broker_is_kept() {
     cluster.start(&[1, 2, 3, 4]);
     cluster.run_for(Duration::from_secs(3));
     (1..=4).for_each(|id| cluster.kill(id));
+
     let copy = cluster
         .disk(4)
         .read_to_end(Path::new("/data/metadata-copy"))
         .unwrap();
+
     for id in [1, 2] {
         rebuild(
             cluster.disk(id),
@@ -568,6 +621,7 @@ fn second_rebuild_is_reported_and_the_copy_of_a_broker_is_kept() {
         )
         .unwrap();
     }
+
     let log = logs::capture(|| {
         cluster.start(&[1, 2, 4]);
         cluster.run_for(Duration::from_secs(3));
@@ -596,6 +650,7 @@ fn loser_of_two_rebuilds_sets_its_records_aside_whichever_has_the_later_epoch() 
         create(&mut cluster, 1, "orders", 3);
         produce(&mut cluster, 1, "orders", "shared");
         CONTROLLERS.into_iter().for_each(|id| cluster.kill(id));
+
         let mut written = BTreeMap::new();
         for id in [kept, loser] {
             rebuild(
@@ -605,7 +660,9 @@ fn loser_of_two_rebuilds_sets_its_records_aside_whichever_has_the_later_epoch() 
                 Uuid([id; 16]),
             )
             .unwrap();
+
             cluster.start(&[id]);
+
             eventually(&mut cluster, "the node leads all partitions", |cluster| {
                 ask(
                     cluster,
@@ -616,15 +673,18 @@ fn loser_of_two_rebuilds_sets_its_records_aside_whichever_has_the_later_epoch() 
                         timeout_ms: 30_000,
                     },
                 );
+
                 leaders(cluster, id)
                     .values()
                     .all(|leader| *leader == i32::from(id))
             });
+
             written.insert(
                 id,
                 BTreeSet::from_iter(produce(&mut cluster, id, "orders", &format!("at {id}"))),
             );
         }
+
         cluster.kill(loser);
         join(cluster.disk(loser), &cluster.config(loser)).unwrap();
         cluster.start(&[loser]);
@@ -641,6 +701,7 @@ fn unclean_election_takes_the_longest_log_and_truncated_records_are_kept() {
     let mut cluster = Cluster::with_settings(3, 4, "min.insync.replicas=1\n");
     cluster.start(&[1, 2, 3, 4]);
     create(&mut cluster, 1, "orders", 3);
+
     // The partition of the brokers that are no controllers.
     let topic = metadata(&mut cluster, 1).unwrap().topics.remove(0);
     let partition = topic
@@ -654,12 +715,15 @@ fn unclean_election_takes_the_longest_log_and_truncated_records_are_kept() {
         .map(|id| u8::try_from(*id).unwrap())
         .collect();
     let value = |label: &str| format!("orders {} {label}", partition.partition_index);
+
     // The first replica of the assignment, which Kafka would take, has the least.
     for (replica, label) in replicas.iter().zip(["first", "second", "third"]) {
         produce(&mut cluster, 1, "orders", label);
         cluster.stop(*replica);
     }
+
     cluster.start(&[replicas[0]]);
+
     // The better one is still loading its logs.
     cluster.set_pace(
         replicas[1],
@@ -668,13 +732,16 @@ fn unclean_election_takes_the_longest_log_and_truncated_records_are_kept() {
             ..Pace::default()
         },
     );
+
     cluster.begin(replicas[1]);
+
     // It deletes the mark of its clean shutdown after it has registered.
     let mark = Path::new("/data/.kafka_cleanshutdown");
     cluster.wait_until("it registers", |cluster| {
         cluster.disk(replicas[1]).facts(mark).unwrap().is_none()
     });
     assert!(!cluster.is_running(replicas[1]));
+
     let topic_partitions = Some(vec![TopicPartitions {
         topic: "orders".to_owned(),
         partitions: vec![partition.partition_index],
@@ -688,6 +755,7 @@ fn unclean_election_takes_the_longest_log_and_truncated_records_are_kept() {
             timeout_ms: 30_000,
         },
     );
+
     assert_eq!(
         elected.replica_election_results[0].partition_result[0].error_code,
         0
@@ -703,6 +771,7 @@ fn unclean_election_takes_the_longest_log_and_truncated_records_are_kept() {
         !set_aside(cluster).is_empty()
     });
     assert_eq!(set_aside(&cluster), [value("third")].into());
+
     let readable = readable(&mut cluster, 1);
     assert!(
         ["first", "second", "fourth"]

@@ -33,12 +33,14 @@ fn leadership(cluster: &mut Cluster) -> (u8, i32) {
             topic_name: "__cluster_metadata".to_owned(),
             partitions,
         }];
+
         let mut client = connect(&network, BROKER).await.unwrap();
         let response: DescribeQuorumResponse = client
             .call(ApiKey::DescribeQuorum, 2, &DescribeQuorumRequest { topics })
             .await
             .unwrap();
         let partition = &response.topics[0].partitions[0];
+
         (
             u8::try_from(partition.leader_id).unwrap(),
             partition.leader_epoch,
@@ -50,6 +52,7 @@ fn leadership(cluster: &mut Cluster) -> (u8, i32) {
 fn decide(cluster: &mut Cluster, node: u8, topic: String) -> Duration {
     let network = Arc::clone(&cluster.network);
     let started = cluster.time();
+
     cluster.run(async move {
         connect(&network, node)
             .await
@@ -58,6 +61,7 @@ fn decide(cluster: &mut Cluster, node: u8, topic: String) -> Duration {
             .await
             .unwrap();
     });
+
     cluster.time() - started
 }
 
@@ -89,10 +93,12 @@ fn distant_brokers_register_although_their_heartbeat_interval_is_shorter_than_a_
 fn starved_nodes_elect_a_leader_and_keep_it_until_it_hands_over() {
     let mut cluster = Cluster::with_controllers(1, BROKER, 3, "");
     cluster.secure();
+
     // A tenth of the time on average.
     (1..=BROKER).for_each(|id| cluster.starve(id, Some(180 * MS)));
     cluster.start(&[1, 2, 3, BROKER]);
     assert_stable(&mut cluster, "with a tenth of a core");
+
     let (stopped, epoch) = leadership(&mut cluster);
     cluster.stop(stopped);
     assert_eq!(leadership(&mut cluster).1, epoch + 1);
@@ -102,6 +108,7 @@ fn starved_nodes_elect_a_leader_and_keep_it_until_it_hands_over() {
 fn timeouts_grow_with_the_pauses_of_a_leader() {
     let mut cluster = secured_cluster(2, Duration::ZERO, "");
     let before = leadership(&mut cluster);
+
     // Each pause is shorter than the timeout that the one before it has taught.
     for pause in [300, 700, 1500] {
         cluster.pause(before.0);
@@ -109,6 +116,7 @@ fn timeouts_grow_with_the_pauses_of_a_leader() {
         cluster.resume(before.0);
         cluster.run_for(1000 * MS);
     }
+
     assert_eq!(leadership(&mut cluster), before);
 }
 
@@ -124,6 +132,7 @@ fn controllers_with_slow_disks_keep_their_leader() {
             },
         )
     });
+
     assert_stable(&mut cluster, "with syncs of 400 ms");
 }
 
@@ -133,6 +142,7 @@ fn another_controller_decides_within_a_second_unless_it_is_far_away() {
         let mut cluster = secured_cluster(seed, round_trip * MS, "");
         let (dead, _) = leadership(&mut cluster);
         cluster.kill(dead);
+
         let time = decide(&mut cluster, BROKER, "after".to_owned());
         assert!(
             time < limit * MS,
@@ -171,13 +181,16 @@ fn shrink_without_the_active_controller(round_trip: Duration, lag_ms: u32) -> Du
             .await
             .unwrap();
     });
+
     // Every node has a connection for requests to the active controller.
     for node in CONTROLLERS {
         decide(&mut cluster, node, format!("through-{node}"));
     }
+
     cluster.pause(hanging);
     let network = Arc::clone(&cluster.network);
     let started = cluster.time();
+
     cluster.run(async move {
         let mut client = connect(&network, observer).await.unwrap();
         let is_ours = |leader: i32| {
@@ -185,6 +198,7 @@ fn shrink_without_the_active_controller(round_trip: Duration, lag_ms: u32) -> Du
                 .into_iter()
                 .any(|id| id != hanging && i32::from(id) == leader)
         };
+
         for (partition, (leader, _)) in leaders(&client.metadata().await.unwrap()) {
             if is_ours(leader) {
                 // Acknowledged once the hanging follower has left the ISR.
@@ -199,6 +213,7 @@ fn shrink_without_the_active_controller(round_trip: Duration, lag_ms: u32) -> Du
             }
         }
     });
+
     cluster.time() - started
 }
 
@@ -207,13 +222,16 @@ fn shrink_without_the_active_controller(round_trip: Duration, lag_ms: u32) -> Du
 fn leader_without_a_majority_lets_the_others_elect() {
     let mut cluster = Cluster::with_controllers(8, 5, 5, "");
     cluster.start(&[1, 2, 3, 4, 5]);
+
     let (leader, _) = leadership(&mut cluster);
     let others: Vec<u8> = (1..=5).filter(|id| *id != leader).collect();
     cluster.kill(others[0]);
+
     for other in &others[2..] {
         cluster.cut(leader, *other);
         cluster.cut(*other, leader);
     }
+
     let time = decide(&mut cluster, others[3], "after".to_owned());
     assert!(time < 2500 * MS, "decided after {time:?}");
 }

@@ -28,6 +28,7 @@ impl Service for EarlierController {
         if header.api_key != ApiKey::ApiVersions.code() {
             return Outcome::Later(Box::pin(std::future::pending()));
         }
+
         let mut writer = Response::writer();
         writer.raw(&header.correlation_id.to_be_bytes());
         ApiVersionsResponse::default().encode(&mut writer, header.api_version);
@@ -48,8 +49,10 @@ fn request_that_the_controller_does_not_know_is_refused_with_the_cause() {
         let without_logins = "\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,NODES:PLAINTEXT,CONTROLLER:PLAINTEXT\n";
         cluster.reconfigure(id, without_logins);
     }
+
     cluster.start(&[1, 2]);
     cluster.kill(1);
+
     let network = Arc::clone(&cluster.network);
     let response: AlterClientQuotasResponse = cluster.run(async move {
         let mut acceptor = Box::new(
@@ -58,6 +61,7 @@ fn request_that_the_controller_does_not_know_is_refused_with_the_cause() {
                 .unwrap(),
         );
         acceptor.listen().unwrap();
+
         let listeners = vec![ListenerOptions {
             name: "CONTROLLER".to_owned(),
             acceptor,
@@ -68,6 +72,7 @@ fn request_that_the_controller_does_not_know_is_refused_with_the_cause() {
             ConnectionLimits::default(),
             &Handle::current(),
         );
+
         let entity = vec![EntityData {
             entity_type: "user".to_owned(),
             entity_name: None,
@@ -81,6 +86,7 @@ fn request_that_the_controller_does_not_know_is_refused_with_the_cause() {
             entries: vec![EntryData { entity, ops }],
             validate_only: false,
         };
+
         connect(&network, 2)
             .await
             .unwrap()
@@ -88,12 +94,14 @@ fn request_that_the_controller_does_not_know_is_refused_with_the_cause() {
             .await
             .unwrap()
     });
+
     let refusal = &response.entries[0];
     assert_eq!(
         refusal.error_code,
         ErrorCode::UnsupportedVersion.code(),
         "{refusal:?}"
     );
+
     let message = refusal.error_message.as_deref().unwrap();
     assert!(
         message.contains("earlier release") && message.contains("AlterClientQuotas"),

@@ -209,6 +209,7 @@ impl<'a> Ongoing<'a> {
                 let sync = Duration::from_millis(sync_ms);
                 let operation = Duration::from_millis(operation_ms);
                 cluster.supervise(node);
+
                 cluster.set_pace(
                     node,
                     Pace {
@@ -220,6 +221,7 @@ impl<'a> Ongoing<'a> {
             }
             Fault::StuckDisk(node) => {
                 cluster.supervise(node);
+
                 cluster.set_pace(
                     node,
                     Pace {
@@ -230,6 +232,7 @@ impl<'a> Ongoing<'a> {
             }
             Fault::StalledDisk(node) => {
                 cluster.supervise(node);
+
                 cluster.set_pace(
                     node,
                     Pace {
@@ -252,6 +255,7 @@ impl<'a> Ongoing<'a> {
                 ref replicas,
             } => {
                 self.operator.moving.fetch_add(1, Ordering::Relaxed);
+
                 let operator = self.operator.clone();
                 let is_over = Arc::clone(&self.is_over);
                 cluster.spawn(operator.move_away(
@@ -367,6 +371,7 @@ impl FromStr for Fault {
         fn number<T: FromStr>(word: Option<&&str>) -> Result<T, ()> {
             word.ok_or(())?.parse().map_err(drop)
         }
+
         let words: Vec<&str> = text.split_whitespace().collect();
         let node = |at: usize| {
             if words.get(at) == Some(&"clients") {
@@ -375,6 +380,7 @@ impl FromStr for Fault {
                 number(words.get(at))
             }
         };
+
         Ok(match words.first().copied().unwrap_or_default() {
             "kill" => Self::Kill(node(1)?),
             "power-cut" => Self::PowerCut(node(1)?),
@@ -443,6 +449,7 @@ pub(crate) async fn carry_out(faults: &[Planned], stage: &Stage<'_>) {
         }),
         _ => None,
     });
+
     join!(change_machines(faults, stage), join_all(interventions));
 }
 
@@ -454,16 +461,19 @@ async fn wait_like_an_operator(site: &Site<'_>, node: u8, change: Change) {
     }
 
     site.wait_until_running().await;
+
     let out_of_sync = async || {
         let topics = site
             .ask_any(async |client| client.metadata().await)
             .await?
             .topics;
         let mut partitions = topics.into_iter().flat_map(|topic| topic.partitions);
+
         Answer::Ok(
             partitions.find(|partition| partition.isr_nodes.len() < partition.replica_nodes.len()),
         )
     };
+
     wait_for(out_of_sync, |answer| matches!(answer, Ok(None)))
         .await
         .unwrap();
@@ -471,6 +481,7 @@ async fn wait_like_an_operator(site: &Site<'_>, node: u8, change: Change) {
 
 async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
     let start = Instant::now();
+
     let operator = Operator {
         network: Arc::clone(&stage.main().world().network),
         nodes: stage.scenario.nodes,
@@ -478,6 +489,7 @@ async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
         faults_are_over: Arc::default(),
         homes: Arc::default(),
     };
+
     let mut ongoing: Vec<_> = faults
         .iter()
         .map(|planned| Ongoing::new(&planned.fault, &operator))
@@ -488,6 +500,7 @@ async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
             (planned.begins, Change::Begin, index),
             (planned.ends, Change::End, index),
         ]);
+
         if let Fault::Late {
             interval_ms: interval @ 1..,
             ..
@@ -503,9 +516,12 @@ async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
             }
         }
     }
+
     changes.sort();
+
     for (at, change, index) in changes {
         sleep_until(start + at).await;
+
         if let Fault::Stop(node) = faults[index].fault
             && stage.scenario.is_routine
         {
@@ -515,6 +531,7 @@ async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
         let cluster = &mut *stage.main().world();
         let ongoing = &mut ongoing[index];
         tracing::info!(fault = %ongoing.fault, ?change, "fault");
+
         match (change, ongoing.fault) {
             (Change::Open, Fault::Late { node, .. }) => cluster.restore_controllers(*node),
             (Change::Close, Fault::Late { node, .. }) => cluster.cut_controllers(*node),
@@ -522,6 +539,7 @@ async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
             (Change::End | Change::Open | Change::Close, _) => ongoing.end(cluster),
         }
     }
+
     operator.faults_are_over.store(true, Ordering::Relaxed);
     wait_for(
         async || operator.moving.load(Ordering::Relaxed),

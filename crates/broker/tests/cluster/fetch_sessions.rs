@@ -52,12 +52,14 @@ impl Consumer {
                 fetch_offset,
                 ..FetchPartition::default()
             }];
+
             FetchTopic {
                 topic: key.0.clone(),
                 partitions,
                 ..FetchTopic::default()
             }
         };
+
         let topics = named.iter().map(topic).collect();
         let request = FetchRequest {
             min_bytes: 1,
@@ -65,6 +67,7 @@ impl Consumer {
             topics,
             ..request
         };
+
         timeout(
             REQUEST_TIMEOUT,
             self.client.call(ApiKey::Fetch, VERSION, &request),
@@ -83,6 +86,7 @@ impl Consumer {
                 &all,
             )
             .await?;
+
         Ok(states(&response).collect())
     }
 
@@ -96,6 +100,7 @@ impl Consumer {
             } else {
                 BTreeMap::new()
             };
+
             let max_wait_ms = i32::try_from(finder.randomness.below(PAUSE_MAX_MS)).unwrap();
             let request = FetchRequest {
                 session_id,
@@ -103,16 +108,20 @@ impl Consumer {
                 max_wait_ms,
                 ..FetchRequest::default()
             };
+
             let moved = std::mem::take(&mut self.moved);
             let response = self.fetch(request, &moved).await?;
             if response.error_code != ErrorCode::None.code() || response.session_id == 0 {
                 return Ok(());
             }
+
             session_id = response.session_id;
             known.extend(states(&response));
+
             if !before.is_empty() {
                 for (key, state) in self.visit_all().await? {
                     let is_steady = before[&key] == state && state.0 == ErrorCode::None.code();
+
                     // A disk that is out of reach for a moment may have failed the read in between.
                     let told = known[&key];
                     assert!(
@@ -121,9 +130,11 @@ impl Consumer {
                     );
                 }
             }
+
             self.jump_to_ends(&response);
             sleep(Duration::from_millis(finder.randomness.below(PAUSE_MAX_MS))).await;
         }
+
         Ok(())
     }
 
@@ -164,6 +175,7 @@ fn states(response: &FetchResponse) -> impl Iterator<Item = (TopicPartition, Par
 pub(crate) async fn consume(finder: Finder, is_over: Arc<AtomicBool>) {
     while !is_over.load(Ordering::Relaxed) {
         sleep(Duration::from_millis(PAUSE_MAX_MS)).await;
+
         let mut offsets = BTreeMap::new();
         for (topic, partitions) in [
             (TOPIC, PARTITIONS),
@@ -181,6 +193,7 @@ pub(crate) async fn consume(finder: Finder, is_over: Arc<AtomicBool>) {
                         latest,
                     )
                     .await;
+
                 offsets.extend(
                     found
                         .and_then(Result::ok)
@@ -188,11 +201,14 @@ pub(crate) async fn consume(finder: Finder, is_over: Arc<AtomicBool>) {
                 );
             }
         }
+
         let Ok(Ok(client)) = timeout(REQUEST_TIMEOUT, finder.any()).await else {
             continue;
         };
+
         let moved = offsets.keys().cloned().collect();
         let read_committed = finder.randomness.below(2) == 0;
+
         // A connection that breaks only ends the session.
         let _ = Consumer {
             client,

@@ -81,6 +81,7 @@ impl Finder {
                 let found = partitions.find(|found| found.partition_index == partition);
                 let mut epochs = self.epochs.lock();
                 let newest = epochs.entry((topic.to_owned(), partition)).or_default();
+
                 found
                     .filter(|found| found.leader_epoch >= *newest)
                     .map(|found| {
@@ -91,6 +92,7 @@ impl Finder {
             Role::GroupCoordinator(group) => any.find_coordinator(group).await?.ok(),
             Role::TransactionCoordinator(id) => any.find_transaction_coordinator(id).await?.ok(),
         };
+
         let node = found
             .and_then(|node| u8::try_from(node).ok())
             .filter(|node| *node > 0);
@@ -115,6 +117,7 @@ impl Finder {
                 return true;
             }
         }
+
         false
     }
 
@@ -146,12 +149,15 @@ impl Finder {
             if answer.is_ok() {
                 *client = Some(found);
             }
+
             Ok::<_, io::Error>(answer)
         };
+
         let answer = asked.await;
         if !matches!(answer, Ok(Ok(_))) {
             sleep(RETRY).await;
         }
+
         answer.ok().map(|answer| answer.map_err(error))
     }
 }

@@ -49,17 +49,20 @@ fn founders_that_share_their_listeners_find_their_hosts_in_the_list() {
 fn first_founder_with_a_new_disk_joins_and_founds_no_second_cluster() {
     let mut cluster = Cluster::with_empty_founders(2);
     cluster.start(NODES);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         create_topic(&network).await;
         produce(&network, NODES, 0, "kept").await;
     });
+
     NODES.iter().for_each(|id| cluster.stop(*id));
     cluster.replace_disk(1);
     nothing_is_founded_by(&mut cluster, &[1]);
     cluster.start(&[2, 3]);
     wait_until_all_run(&mut cluster);
     wait_for_members(&mut cluster, 2, &[(1, 101), (2, 2), (3, 3)], &[]);
+
     let network = Arc::clone(&cluster.network);
     assert_eq!(
         cluster.run(async move { read_all(&network, NODES, 0).await.len() }),

@@ -158,6 +158,7 @@ impl Generator {
             controllers: 1,
         };
         generator.nodes = generator.one_of(&[3, 4]);
+
         // Half of the clusters have a single controller, which the faults also strike.
         generator.controllers = generator.one_of(&[1, 3]);
         generator
@@ -193,6 +194,7 @@ impl Generator {
         let other =
             (from + u8::try_from(self.below(u64::from(self.nodes) - 1)).unwrap()) % self.nodes + 1;
         let to = if self.below(4) == 0 { CLIENTS } else { other };
+
         if self.below(2) == 0 {
             (from, to)
         } else {
@@ -210,6 +212,7 @@ impl Generator {
 
     fn fault(&self) -> Fault {
         let node = self.node();
+
         match self.below(24) {
             0..4 => Fault::Kill(node),
             4..6 => Fault::Stop(node),
@@ -295,6 +298,7 @@ impl Generator {
                 left: self.one_of(&[0, 1000, 20_000]),
             },
         };
+
         let begins = Duration::from_secs(1) + self.duration(Duration::from_secs(2));
         Planned {
             begins,
@@ -320,10 +324,12 @@ impl Generator {
                 ends,
                 fault,
             };
+
             if fits(&next, &planned) {
                 planned.push(next);
             }
         }
+
         planned.sort_by_key(|planned| planned.begins);
         planned
     }
@@ -339,16 +345,19 @@ impl Generator {
                 2 => NameFault::Several(node, elsewhere),
                 _ => self.one_of(&[NameFault::Unknown, NameFault::Unanswered]),
             });
+
             let begins = self.duration(PERIOD);
             let next = Planned {
                 begins,
                 ends: begins + Duration::from_millis(1) + self.duration(PERIOD),
                 fault,
             };
+
             if fits(&next, planned) {
                 planned.push(next);
             }
         }
+
         planned.sort_by_key(|planned| planned.begins);
     }
 
@@ -383,6 +392,7 @@ fn fits(next: &Planned, others: &[Planned]) -> bool {
         next.begins <= other.ends + settled(&other.fault)
             && other.begins <= next.ends + settled(&next.fault)
     };
+
     !others
         .iter()
         .filter(overlaps)
@@ -396,12 +406,14 @@ pub(crate) fn gentle_scenario(seed: u64) -> Scenario {
         nodes: 3,
         controllers: 1,
     };
+
     let is_gentle = |fault: &Fault| {
         matches!(
             fault,
             Fault::Kill(_) | Fault::Stop(_) | Fault::Pause(_) | Fault::Cut(..) | Fault::Split(..)
         )
     };
+
     let faults = generator.faults(is_gentle);
     Scenario {
         controllers: generator.one_of(&[1, 3]),
@@ -428,6 +440,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
     } else {
         faulty_scenario(&generator, seed)
     };
+
     if generator.below(4) == 0 {
         let node = generator.one_of(&[1, 2, 3]);
         scenario.wrong_clock = Some(WrongClock {
@@ -435,6 +448,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
             error_ms: generator.one_of(&CLOCK_ERRORS_MS),
         });
     }
+
     scenario
 }
 
@@ -445,22 +459,27 @@ fn faulty_scenario(generator: &Generator, seed: u64) -> Scenario {
     if scenario.gap_max.is_some() {
         return scenario;
     }
+
     if generator.below(3) > 0 {
         generator.add_archive(&mut scenario);
         if generator.below(4) > 0 {
             generator.add_bucket(&mut scenario);
         }
     }
+
     if generator.below(5) < 2 {
         generator.add_mirror(&mut scenario);
         generator.add_mirror_acts(&mut scenario, generator.below(4));
     }
+
     if scenario.acts.is_empty() {
         generator.add_disasters(&mut scenario);
     }
+
     if generator.below(3) > 0 {
         generator.add_damage(&mut scenario);
     }
+
     scenario
 }
 
@@ -469,18 +488,22 @@ pub(crate) fn damage_scenario(seed: u64) -> Scenario {
     let generator = Generator::new(seed);
     let mut scenario = deserted_scenario(&generator, seed);
     generator.add_archive(&mut scenario);
+
     if generator.below(3) == 0 {
         scenario.clients.insert(Clients::Ledger);
         scenario
             .topics
             .insert(LEDGER.to_owned(), generator.settings(&COMPACTED, 1));
     }
+
     if generator.below(3) == 0 {
         generator.add_bucket(&mut scenario);
     }
+
     for _ in 0..3 {
         generator.add_damage(&mut scenario);
     }
+
     scenario
 }
 
@@ -500,9 +523,11 @@ pub(crate) fn mirroring_scenario(seed: u64) -> Scenario {
     let mut scenario = deserted_scenario(&generator, seed);
     generator.add_mirror(&mut scenario);
     generator.add_mirror_acts(&mut scenario, seed % 4);
+
     if scenario.acts.is_empty() {
         generator.add_source_damage(&mut scenario);
     }
+
     scenario
 }
 
@@ -510,6 +535,7 @@ pub(crate) fn mirroring_scenario(seed: u64) -> Scenario {
 fn deserted_scenario(generator: &Generator, seed: u64) -> Scenario {
     let mut properties = timeouts();
     properties.insert("log.cleaner.backoff.ms".to_owned(), "1500".to_owned());
+
     Scenario {
         nodes: generator.nodes,
         controllers: generator.controllers,
@@ -525,23 +551,28 @@ fn deserted_scenario(generator: &Generator, seed: u64) -> Scenario {
 fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
     let mut properties = timeouts();
     properties.extend(generator.settings(PROPERTIES, 4));
+
     let mut topics: BTreeMap<_, _> = [TOPIC, COPIES]
         .map(|topic| (topic.to_owned(), generator.settings(TOPIC_SETTINGS, 3)))
         .into();
     topics.retain(|_, settings| !settings.is_empty());
+
     let mut compacted = generator.settings(TOPIC_SETTINGS, 3);
     compacted.extend(generator.settings(&COMPACTED, 1));
     topics.insert(LEDGER.to_owned(), compacted);
+
     let is_alone = generator.below(4) == 0;
     if is_alone {
         // Followers that lag leave the ISR before the service counts as interrupted.
         properties.insert("replica.lag.time.max.ms".to_owned(), "3000".to_owned());
     }
+
     let mut faults = if is_alone {
         vec![generator.lone_fault()]
     } else {
         generator.faults(|_| true)
     };
+
     // A stuck disk still takes writes into memory, and does not count as failed. Acknowledgements that need a flush
     // wait for it.
     let flushes = |name: &String| {
@@ -556,6 +587,7 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
         && faults
             .iter()
             .any(|timed| matches!(timed.fault, Fault::StuckDisk(_)));
+
     // A broker that hears nothing from the controllers goes on as the coordinator of a group, which may then be torn
     // between two.
     let may_tear_groups = is_alone
@@ -564,6 +596,7 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
             .any(|timed| matches!(timed.fault, Fault::Late { .. }));
     let mut clients = Scenario::default().clients;
     clients.retain(|kind| ![Clients::Readers, Clients::Mixed].contains(kind) || !may_tear_groups);
+
     let round_trip = Duration::from_millis(generator.one_of(&[0, 0, 0, 2, 40, 150]));
     // With a few hundred bytes for each round trip, a follower copies less than the clients write, and never catches
     // up.
@@ -572,14 +605,18 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
             !name.starts_with("replica.fetch.") || !["500", "1000"].contains(&value.as_str())
         });
     }
+
     clients.extend([Clients::Queue, Clients::Sessions, Clients::Observer]);
     properties.extend(generator.settings(SHARE_PROPERTIES, 3));
+
     // Drawn last, so that the settings and faults above do not depend on them.
     if generator.below(3) == 0 {
         properties.extend(generator.settings(&BALANCING, 1));
     }
+
     if generator.below(4) == 0 {
         properties.extend(generator.settings(&SAFE_STOPS, 1));
+
         // A lone fault has to stay alone.
         let earliest = if is_alone {
             faults[0].ends
@@ -588,6 +625,7 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
         };
         generator.add_restart_of_all(&mut faults, earliest);
     }
+
     if !is_alone && generator.below(3) == 0 {
         // Without slow disks and moves, the cluster has to heal sooner.
         if generator.below(2) == 0 {
@@ -595,11 +633,13 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
         }
         generator.add_name_faults(&mut faults);
     }
+
     let aged_without = (generator.below(3) == 0).then(|| generator.replaceable_node());
     if aged_without.is_some() {
         // The cleaner has to do the work of months in seconds.
         properties.remove("log.cleaner.io.max.bytes.per.second");
     }
+
     if !is_alone && generator.below(2) == 0 {
         let begins = generator.duration(PERIOD);
         let raise = Planned {
@@ -607,11 +647,13 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
             ends: begins + Duration::from_secs(2),
             fault: Fault::RaiseDohleVersion,
         };
+
         if fits(&raise, &faults) {
             faults.push(raise);
             faults.sort_by_key(|planned| planned.begins);
         }
     }
+
     Scenario {
         nodes: generator.nodes,
         controllers: generator.controllers,

@@ -117,6 +117,7 @@ impl Intervention {
             bucket.set_outage(false);
             bucket.set_faults(Faults::default());
         };
+
         match *self {
             Self::Crash(node, fate) => crash(site, node, fate, duration).await,
             Self::BucketOutage => disturb_bucket(true, Faults::default()).await,
@@ -150,6 +151,7 @@ impl Intervention {
                 let Some(mirror) = stage.standby() else {
                     return;
                 };
+
                 wait_for(async || mirror.describe().await, |it| !it.topics.is_empty()).await;
                 mirror.count("pauses of a mirror", 1);
                 mirror.pause_mirror().await;
@@ -187,6 +189,7 @@ async fn configure(site: &Site<'_>, topic: &str, name: &str, value: &str) {
 async fn crash(site: &Site<'_>, node: u8, fate: DiskFate, duration: Duration) {
     site.kill(node);
     sleep(duration).await;
+
     if let Ok(metadata) = site.ask_any(async |client| client.metadata().await).await {
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         if partitions.all(|it| it.leader_id > 0 && !it.isr_nodes.contains(&node.into())) {
@@ -198,9 +201,11 @@ async fn crash(site: &Site<'_>, node: u8, fate: DiskFate, duration: Duration) {
                 },
                 1,
             );
+
             fate.strike(site, node);
         }
     }
+
     site.world().begin(node);
 }
 
@@ -216,8 +221,10 @@ async fn end_tiering(stage: &Stage<'_>) {
             ],
         )
         .await;
+
         sleep(SPREADING).await;
     };
+
     let release = async {
         loop {
             for partition in archive::PARTITIONS {
@@ -230,14 +237,17 @@ async fn end_tiering(stage: &Stage<'_>) {
                     model.release(Reason::EndOfTiering, local_start)
                 });
             }
+
             sleep(Duration::from_millis(10)).await;
         }
     };
+
     select! {
         biased;
         () = release.boxed_local() => {}
         () = change.boxed_local() => {}
     }
+
     stage.is_tiered.set(false);
 }
 
@@ -248,6 +258,7 @@ async fn reassign(site: &Site<'_>) {
     replicas.rotate_left(site.any_node().into());
     replicas.truncate(site.pick(&[2, 3, 3]));
     tracing::info!(site = site.index, ?partition, ?replicas, "moving");
+
     site.count(
         "reassignments that stay",
         site.assign(partition, &replicas).await.is_some(),

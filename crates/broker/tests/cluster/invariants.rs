@@ -18,6 +18,7 @@ type Batches = BTreeMap<i64, Vec<u8>>;
 fn batches(disk: &SimulatedDisk, partition: &str) -> Batches {
     let folder = Path::new(DATA).join(partition);
     let mut found = Batches::new();
+
     // Ordered by name, which is the first offset.
     for entry in disk
         .list(&folder)
@@ -32,12 +33,14 @@ fn batches(disk: &SimulatedDisk, partition: &str) -> Batches {
             found.insert(header.base_offset, batch.to_vec());
             rest = after;
         }
+
         assert!(
             rest.is_empty(),
             "{partition}: {} bytes after the last batch",
             rest.len()
         );
     }
+
     found
 }
 
@@ -55,6 +58,7 @@ pub(crate) fn check_replicas_are_equal(cluster: &Cluster, partition: &str) {
         "{partition} is on the disks of {} nodes only",
         replicas.len()
     );
+
     // The bucket may have all records of a replica. The model checks that.
     let is_tiered = |node: u8| {
         cluster
@@ -63,21 +67,26 @@ pub(crate) fn check_replicas_are_equal(cluster: &Cluster, partition: &str) {
             .unwrap()
             .is_some()
     };
+
     replicas.retain(|(node, batches)| !batches.is_empty() || !is_tiered(*node));
+
     let Some((first, expected)) = replicas.first() else {
         return;
     };
+
     let start = replicas
         .iter()
         .filter_map(|(_, batches)| batches.keys().next().copied())
         .max()
         .unwrap_or(0);
+
     for (node, batches) in &replicas[1..] {
         assert_eq!(
             batches.keys().next_back(),
             expected.keys().next_back(),
             "{partition}: the logs of nodes {first} and {node} end differently"
         );
+
         for ((offset, batch), (expected_offset, expected)) in
             batches.range(start..).zip(expected.range(start..))
         {

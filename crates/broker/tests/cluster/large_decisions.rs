@@ -10,6 +10,7 @@ use crate::world::{Cluster, connect};
 fn large_decision_reaches_the_other_controllers() {
     let mut cluster = Cluster::with_controllers(5, 3, 3, "socket.request.max.bytes=40000\n");
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();

@@ -90,6 +90,7 @@ impl Ledger {
             nodes,
             network,
         );
+
         Arc::new(Self {
             partition,
             network: Arc::clone(network),
@@ -112,10 +113,12 @@ impl Ledger {
         let key = format!("old-{offset}");
         let value = format!("committed old-{offset}");
         self.latest.lock().insert(key.clone(), value.clone());
+
         let batch = [Content::Data(key.clone(), Some(value.clone()))];
         self.history.model((LEDGER, self.partition), |model| {
             model.note_acknowledged(offset, batch, Origin::default())
         });
+
         (key, value)
     }
 
@@ -140,6 +143,7 @@ impl Ledger {
     /// Returns the value of a successful answer. Panics if the answer says that the producer was replaced.
     fn checked<T>(&self, role: Role<'_>, answer: Option<Result<T, ErrorCode>>) -> Option<T> {
         tracing::debug!(producer = self.id(), ?role, answer = ?answer.as_ref().map(|answer| answer.as_ref().map(drop)));
+
         match answer? {
             Ok(value) => Some(value),
             Err(code) => {
@@ -148,6 +152,7 @@ impl Ledger {
                     "the producer of {LEDGER}-{} got {code:?} for a request to {role:?}, but nobody has replaced it",
                     self.partition
                 );
+
                 None
             }
         }
@@ -164,6 +169,7 @@ impl Ledger {
         } else {
             Versions::LIBRDKAFKA
         };
+
         insist!(
             self,
             &mut None,
@@ -192,6 +198,7 @@ impl Ledger {
             1 => format!("once-{unique}"),
             _ => format!("key-{}", randomness.below(KEYS)),
         };
+
         (key.clone(), Some(format!("{kind} {key} {unique}")))
     }
 
@@ -201,6 +208,7 @@ impl Ledger {
         } else {
             format!("{}-{ago_ms}", self.id())
         };
+
         let randomness = &self.finder.randomness;
         let mut coordinator = None;
         let mut leader = None;
@@ -208,10 +216,12 @@ impl Ledger {
         let mut producer = self.begin(&id).await;
         producer.timestamp_ms -= ago_ms;
         self.has_begun.store(true, Ordering::Relaxed);
+
         for number in 0.. {
             if self.is_over.load(Ordering::Relaxed) {
                 break;
             }
+
             let is_committed = randomness.below(4) > 0;
             let kind = if is_committed { "committed" } else { ABORTED };
             let mut written = BTreeMap::new();
@@ -221,12 +231,14 @@ impl Ledger {
                 coordinated,
                 async |client: &mut Client| { producer.add(client, LEDGER, self.partition).await }
             );
+
             for batch in 0..=randomness.below(BATCHES_MAX) {
                 let records: Vec<_> = (0..=randomness.below(RECORDS_MAX))
                     .map(|record| {
                         self.record(kind, &format!("{}.{number}.{batch}.{record}", producer.id))
                     })
                     .collect();
+
                 let role = Role::Leader(LEDGER, self.partition);
                 let first = insist!(self, &mut leader, role, async |client: &mut Client| {
                     producer
@@ -243,12 +255,15 @@ impl Ledger {
                         .cloned()
                         .map(|(key, value)| Content::Data(key, value));
                     model.note_acknowledged(first, batch, origin);
+
                     (first..)
                         .take(records.len())
                         .for_each(|offset| model.note_outcome(offset, is_committed));
                 });
+
                 written.extend(records);
             }
+
             self.is_about_to_abort
                 .store(!is_committed, Ordering::Relaxed);
             insist!(
@@ -257,12 +272,16 @@ impl Ledger {
                 coordinated,
                 async |client: &mut Client| { producer.end(client, is_committed).await }
             );
+
             self.is_about_to_abort.store(false, Ordering::Relaxed);
+
             if is_committed {
                 apply(&mut self.latest.lock(), written);
             }
+
             sleep(Duration::from_millis(randomness.below(PAUSE_MAX_MS))).await;
         }
+
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
@@ -282,11 +301,13 @@ impl Ledger {
             .iter()
             .find(|placed| placed.partition_index == partition)
             .unwrap();
+
         for &node in &placed.isr_nodes {
             let mut replica = connect(&self.network, u8::try_from(node).unwrap())
                 .await
                 .unwrap();
             let mut before = None;
+
             // The last markers may be on their way, and compaction may overtake a reader. The caller limits the time.
             let values = loop {
                 let end = insist!(self, &mut None, role, async |client: &mut Client| {
@@ -301,8 +322,10 @@ impl Ledger {
                     Some(values) if before.as_ref() == Some(&values) => break values,
                     other => before = other,
                 }
+
                 sleep(RETRY).await;
             };
+
             let aborted: Vec<_> = values
                 .iter()
                 .filter(|value| value.starts_with(ABORTED))
@@ -311,12 +334,14 @@ impl Ledger {
                 aborted.is_empty(),
                 "{LEDGER}-{partition}: node {node} serves {aborted:?} as committed"
             );
+
             let record = |value: String| {
                 (
                     value.split(' ').nth(1).unwrap().to_owned(),
                     Some(value).filter(|value| !value.starts_with("deleted")),
                 )
             };
+
             let mut view = BTreeMap::new();
             apply(&mut view, values.into_iter().map(record));
             assert_eq!(

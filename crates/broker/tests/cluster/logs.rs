@@ -37,6 +37,7 @@ pub(crate) fn print() {
             .with_ansi(false)
             .with_timer(SimulatedTime)
             .with_env_filter(EnvFilter::new(directives));
+
         // Another test of this process may have started it.
         let _ = subscriber.try_init();
     }
@@ -63,5 +64,6 @@ pub(crate) fn capture(work: impl FnOnce()) -> String {
         .with_ansi(false)
         .with_timer(SimulatedTime);
     tracing::subscriber::with_default(subscriber.finish(), work);
+
     String::from_utf8(CAPTURED.take()).unwrap()
 }

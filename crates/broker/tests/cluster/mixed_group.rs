@@ -99,6 +99,7 @@ impl MixedGroup {
             let until = Instant::now() + Duration::from_millis(500 + random.below(6000));
             let is_modern = random.below(2) == 0;
             let is_eager = random.below(2) == 0;
+
             let mut member = Member {
                 group: &self,
                 coordinator: None,
@@ -113,6 +114,7 @@ impl MixedGroup {
                 lost: None,
                 is_settled: false,
             };
+
             while Instant::now() < until || self.is_calm.load(Ordering::Relaxed) {
                 let step = if is_modern {
                     member.modern_step().await
@@ -122,6 +124,7 @@ impl MixedGroup {
                 let Err(code) = step else { continue };
                 member.is_settled = false;
                 sleep(RETRY).await;
+
                 match code {
                     ErrorCode::UnknownMemberId
                     | ErrorCode::FencedMemberEpoch
@@ -140,10 +143,12 @@ impl MixedGroup {
                     ),
                 }
             }
+
             // Some vanish without a word, and keep their leases.
             if random.below(4) > 0 {
                 member.leave(is_modern).await;
             }
+
             sleep(Duration::from_millis(random.below(1000))).await;
         }
     }
@@ -182,6 +187,7 @@ fn share_out(joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
             .remove(0)
             .partitions
     };
+
     let owned: Vec<_> = joined
         .members
         .iter()
@@ -200,15 +206,18 @@ fn share_out(joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
             topic: TOPIC.to_owned(),
             partitions,
         }];
+
         let assignment = embedded(&Assignment {
             assigned_partitions,
             user_data: None,
         });
+
         SyncGroupRequestAssignment {
             member_id: member.member_id.clone(),
             assignment,
         }
     });
+
     assignments.collect()
 }
 
@@ -223,6 +232,7 @@ impl Member<'_> {
         } else {
             REQUEST_TIMEOUT
         };
+
         // Later commits need the id of the topic.
         let version = Q::MAX_VERSION.min(9);
         let call = async |client: &mut Client| {
@@ -238,6 +248,7 @@ impl Member<'_> {
                 call,
             )
             .await;
+
         answer.unwrap_or(Err(ErrorCode::NetworkException))
     }
 
@@ -251,6 +262,7 @@ impl Member<'_> {
             .next()
             .map(|partition| (*partition, self.epoch))
             .or(self.lost);
+
         self.held = partitions;
     }
 
@@ -270,6 +282,7 @@ impl Member<'_> {
             }],
             ..Default::default()
         };
+
         let response: OffsetCommitResponse = self.call(ApiKey::OffsetCommit, &request).await?;
         checked(response.topics[0].partitions[0].error_code)
     }
@@ -280,7 +293,9 @@ impl Member<'_> {
         let (Some(first), sent) = (self.held.first().copied(), Instant::now()) else {
             return Ok(());
         };
+
         self.commit(first, self.epoch).await?;
+
         for (partition, lease) in self
             .group
             .leases
@@ -297,12 +312,14 @@ impl Member<'_> {
                 lease.member_id
             );
         }
+
         Ok(())
     }
 
     /// After a heartbeat without news, which was sent at `sent`.
     async fn renew(&mut self, sent: Instant) -> Result<(), ErrorCode> {
         self.confirm().await?;
+
         let lease = || Lease {
             member_id: self.id.clone(),
             from: Instant::now(),
@@ -312,6 +329,7 @@ impl Member<'_> {
             .leases
             .lock()
             .extend(self.held.iter().map(|partition| (*partition, lease())));
+
         if let Some((partition, epoch)) = self
             .lost
             .take()
@@ -324,6 +342,7 @@ impl Member<'_> {
                 self.id
             );
         }
+
         Ok(())
     }
 
@@ -339,6 +358,7 @@ impl Member<'_> {
     async fn modern_step(&mut self) -> Result<(), ErrorCode> {
         let mut request = self.modern_request(self.epoch);
         let sent = Instant::now();
+
         if !self.is_settled || self.coordinator.is_none() {
             let held = TopicPartitions {
                 topic_id: self.topic_id,
@@ -350,19 +370,23 @@ impl Member<'_> {
                 vec![held]
             });
         }
+
         if self.coordinator.is_none() {
             request.rebalance_timeout_ms = TIMEOUT_MS;
             request.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
         }
+
         let response: ConsumerGroupHeartbeatResponse =
             self.call(ApiKey::ConsumerGroupHeartbeat, &request).await?;
         checked(response.error_code)?;
         self.is_settled = response.assignment.is_none();
+
         if let Some(assignment) = response.assignment {
             self.topic_id = assignment
                 .topic_partitions
                 .first()
                 .map_or(self.topic_id, |topic| topic.topic_id);
+
             self.hold(
                 assignment
                     .topic_partitions
@@ -371,15 +395,19 @@ impl Member<'_> {
                     .collect(),
             );
         }
+
         self.epoch = response.member_epoch;
+
         if !self.is_settled {
             return self.confirm().await;
         }
+
         self.renew(sent).await?;
         sleep_until(
             sent + Duration::from_millis(response.heartbeat_interval_ms.try_into().unwrap()),
         )
         .await;
+
         Ok(())
     }
 
@@ -390,6 +418,7 @@ impl Member<'_> {
             }
             return self.join().await;
         }
+
         let group_id = GROUP.to_owned();
         let member_id = self.id.clone();
         let sent = Instant::now();
@@ -399,6 +428,7 @@ impl Member<'_> {
             member_id,
             ..Default::default()
         };
+
         checked(
             self.call::<_, HeartbeatResponse>(ApiKey::Heartbeat, &request)
                 .await?
@@ -406,6 +436,7 @@ impl Member<'_> {
         )?;
         self.renew(sent).await?;
         sleep(CLASSIC_INTERVAL).await;
+
         Ok(())
     }
 
@@ -431,11 +462,15 @@ impl Member<'_> {
             }],
             ..Default::default()
         };
+
         let joined: JoinGroupResponse = self.call(ApiKey::JoinGroup, &request).await?;
+
         if self.id.is_empty() {
             self.id.clone_from(&joined.member_id);
         }
+
         checked(joined.error_code)?;
+
         let request = SyncGroupRequest {
             assignments: share_out(&joined),
             group_id: request.group_id,
@@ -445,8 +480,10 @@ impl Member<'_> {
             protocol_name: joined.protocol_name,
             ..Default::default()
         };
+
         let synced: SyncGroupResponse = self.call(ApiKey::SyncGroup, &request).await?;
         checked(synced.error_code)?;
+
         let assigned = decode_versioned::<Assignment>(&synced.assignment)
             .unwrap()
             .assigned_partitions;
@@ -454,6 +491,7 @@ impl Member<'_> {
             .into_iter()
             .flat_map(|topic| topic.partitions)
             .collect();
+
         // A cooperative member joins again once it has released partitions.
         self.is_settled = self.held.is_subset(&assigned);
         self.hold(assigned);
@@ -464,6 +502,7 @@ impl Member<'_> {
     /// If the request fails, the session ends the membership.
     async fn leave(&mut self, is_modern: bool) {
         self.hold(BTreeSet::new());
+
         if is_modern {
             let request = self.modern_request(-1);
             let _ = self

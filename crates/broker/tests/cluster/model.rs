@@ -188,6 +188,7 @@ impl Model {
                 .first_since(released_end, self.now_ms - ms)
                 .unwrap_or(end_max),
         };
+
         let released = self.released.iter().map(|(reason, end)| (*reason, *end));
         released.chain([(Reason::Retention, expired_end)]).collect()
     }
@@ -225,6 +226,7 @@ impl Model {
                 );
             }
         }
+
         let record = self.committed.entry(offset).or_insert_with(|| Record {
             content: content.clone(),
             origin: Origin::default(),
@@ -233,10 +235,12 @@ impl Model {
             is_acknowledged: false,
             was_replaced: false,
         });
+
         assert_eq!(
             record.content, *content,
             "offset {offset} of {partition:?} has changed"
         );
+
         record
     }
 
@@ -294,6 +298,7 @@ impl Model {
     /// Notes records that are committed.
     pub(crate) fn note(&mut self, log: &Log) {
         self.note_written(log);
+
         let partition = self.partition;
         for (&offset, entry) in &log.entries {
             let record = self.commit(offset, &entry.content);
@@ -302,6 +307,7 @@ impl Model {
                 epoch, entry.epoch,
                 "{partition:?} has committed {offset} in two epochs"
             );
+
             let transaction = entry
                 .is_transactional
                 .then_some((entry.producer.0, entry.producer.1));
@@ -328,13 +334,16 @@ impl Model {
     /// these reasons. The bucket may stand in for the records below `uploaded_end`.
     pub(crate) fn check(&mut self, place: &str, log: &Log, uploaded_end: i64) -> Vec<Reason> {
         self.note(log);
+
         let mut limits = self.limits();
         limits.push((Reason::Upload, uploaded_end));
+
         let latest = self.latest_offsets();
         let missing = self
             .committed
             .range(..log.end)
             .filter(|(offset, _)| !log.entries.contains_key(offset));
+
         let mut reasons = Vec::new();
         for (&offset, record) in missing {
             let released = limits
@@ -352,6 +361,7 @@ impl Model {
                 )
             }));
         }
+
         self.check_gaps(place, log);
         reasons
     }
@@ -368,6 +378,7 @@ impl Model {
                 latest.insert(key.clone(), *offset);
             }
         }
+
         latest
     }
 
@@ -376,6 +387,7 @@ impl Model {
         let Policy::Compact { forgets } = self.policy else {
             return false;
         };
+
         match &record.content {
             Content::Data(key, value) => {
                 let may_be_aborted =
@@ -399,22 +411,26 @@ impl Model {
                     *known = limit.min(end).max(*known);
                     released
                 });
+
         let latest = self.latest_offsets();
         let lost = self.committed.split_off(&end);
         for value in lost.values().filter_map(|record| record.content.value()) {
             self.sent.remove(value);
         }
+
         let mut open = BTreeMap::<i64, Vec<&mut Record>>::new();
         for (offset, record) in &mut self.committed {
             if let Content::Data(key, _) = &record.content {
                 record.was_replaced |= latest.get(key).is_some_and(|latest| latest > offset);
             }
+
             match (record.origin.transaction, &record.content) {
                 (Some((id, _)), Content::Data(..)) => open.entry(id).or_default().push(record),
                 (Some((id, _)), _) => drop(open.remove(&id)),
                 (None, _) => {}
             }
         }
+
         let transactions = open
             .values()
             .filter_map(|records| records.last()?.origin.transaction)
@@ -422,6 +438,7 @@ impl Model {
         open.into_values()
             .flatten()
             .for_each(|record| record.is_committed = Some(false));
+
         Loss {
             record_count: lost.len(),
             transactions,
@@ -444,6 +461,7 @@ mod tests {
             timestamp: 1000,
             content: Content::Data(key.to_string(), Some("value".to_owned())),
         };
+
         let entries = (start..).zip(keys.chars()).filter(|(_, key)| *key != '.');
         Log {
             start,

@@ -53,6 +53,7 @@ async fn replicas(
         .into_iter()
         .find(|found| found.name.as_deref() == Some(topic));
     let mut partitions = topic.into_iter().flat_map(|topic| topic.partitions);
+
     Ok(partitions
         .find(|found| found.partition_index == partition)
         .map(|found| found.replica_nodes))
@@ -76,6 +77,7 @@ pub(crate) async fn assign(
         }],
         ..AlterPartitionReassignmentsRequest::default()
     };
+
     let response: AlterPartitionReassignmentsResponse = client
         .call(ApiKey::AlterPartitionReassignments, 0, &request)
         .await?;
@@ -140,6 +142,7 @@ impl Operator {
         let never = AtomicBool::new(false);
         let former: Option<Vec<i32>> =
             ask!(self, is_over, client => replicas(client, &topic, partition));
+
         // With another number, the partition is still returning from an earlier move.
         if let Some(former) = former.filter(|former| former.len() == REPLICAS) {
             let former = self
@@ -148,37 +151,46 @@ impl Operator {
                 .entry((topic.clone(), partition))
                 .or_insert(former)
                 .clone();
+
             let asked = Instant::now();
             let _: Option<()> =
                 ask!(self, is_over, client => assign(client, &topic, partition, &to));
             let was_given_up = asked.elapsed() >= REQUEST_TIMEOUT;
+
             while !is_over.load(Ordering::Relaxed) {
                 sleep(RETRY).await;
             }
+
             // An earlier request may have waited on its way, and take effect after this one.
             loop {
                 let _: Option<()> =
                     ask!(self, never, client => assign(client, &topic, partition, &former));
                 sleep(UNDER_WAY_MAX).await;
+
                 let now: Option<Vec<i32>> =
                     ask!(self, never, client => replicas(client, &topic, partition));
                 if now.is_some_and(|now| former.iter().all(|replica| now.contains(replica))) {
                     break;
                 }
             }
+
             // Such a request shows in the metadata only once its move has ended.
             let _: Option<()> =
                 ask!(self, never, client => assign(client, &topic, partition, &former));
+
             // A broker holds a request for as long as it finds no controller.
             if was_given_up {
                 while !self.faults_are_over.load(Ordering::Relaxed) {
                     sleep(RETRY).await;
                 }
+
                 sleep(UNDER_WAY_MAX).await;
+
                 let _: Option<()> =
                     ask!(self, never, client => assign(client, &topic, partition, &former));
             }
         }
+
         self.moving.fetch_sub(1, Ordering::Relaxed);
     }
 

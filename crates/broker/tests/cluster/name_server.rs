@@ -101,6 +101,7 @@ impl FromStr for NameFault {
                 .find(|it| it.name() == word)
                 .ok_or(())
         };
+
         Ok(match text.split_whitespace().collect::<Vec<_>>()[..] {
             ["stale", own, other] => Self::Stale(node(own)?, elsewhere(other)?),
             ["swapped", one, other] => Self::Swapped(node(one)?, node(other)?),
@@ -137,6 +138,7 @@ impl NameServer {
                 )]);
             }
         };
+
         let fault = self
             .0
             .lock()
@@ -144,6 +146,7 @@ impl NameServer {
             .iter()
             .copied()
             .rfind(|fault| fault.affects(node));
+
         let addresses = match fault {
             None => vec![address(node)],
             Some(NameFault::Stale(_, elsewhere)) => vec![elsewhere.address()],
@@ -159,6 +162,7 @@ impl NameServer {
                 return Err(io::Error::other("Temporary failure in name resolution"));
             }
         };
+
         Ok(addresses
             .into_iter()
             .map(|address| SocketAddr::new(address, port))
@@ -178,6 +182,7 @@ pub(crate) async fn listen_elsewhere(network: Arc<SimulatedNetwork>) {
             }
         })
     };
+
     let _hanging = listen(Elsewhere::Hanging);
     let listeners = Vec::from(listen(Elsewhere::Stranger));
     let _stranger = Server::start(
@@ -186,6 +191,7 @@ pub(crate) async fn listen_elsewhere(network: Arc<SimulatedNetwork>) {
         ConnectionLimits::default(),
         &Handle::current(),
     );
+
     std::future::pending::<()>().await;
 }
 
@@ -206,8 +212,10 @@ impl Service for Stranger {
             },
             _ => ResponderRole::Inactive(None),
         };
+
         let mut writer = Response::writer();
         encode_response_header_of(&mut writer, key, version, header.correlation_id, &role);
+
         match key {
             ApiKey::ApiVersions => {
                 let keys = (0..100).filter(|key| *key != ApiKey::FetchSnapshot.code());
@@ -218,6 +226,7 @@ impl Service for Stranger {
                         max_version: i16::MAX,
                     })
                     .collect();
+
                 ApiVersionsResponse {
                     api_keys,
                     ..Default::default()
@@ -242,6 +251,7 @@ impl Service for Stranger {
             }
             _ => {}
         }
+
         Outcome::Now(Response::from_writer(writer))
     }
 

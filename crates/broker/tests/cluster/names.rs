@@ -20,6 +20,7 @@ fn named_cluster(controllers: u8) -> Cluster {
     let mut cluster = Cluster::with_controllers(1, 4, controllers, "");
     cluster.use_names();
     cluster.start(&NODES);
+
     let network = Arc::clone(&cluster.network);
     cluster
         .run(async move {
@@ -29,6 +30,7 @@ fn named_cluster(controllers: u8) -> Cluster {
                 .await
         })
         .unwrap();
+
     cluster.run_for(Duration::from_millis(500));
     cluster
 }
@@ -52,10 +54,12 @@ fn check_heals(cluster: &mut Cluster, fault: NameFault) {
                 break;
             }
         }
+
         for partition in 0..4 {
             produce(&network, &NODES, partition, "value").await;
         }
     });
+
     loop {
         let reason = why_not_whole(cluster, 4);
         let time = cluster.time() - began;
@@ -63,9 +67,11 @@ fn check_heals(cluster: &mut Cluster, fault: NameFault) {
             time < HEALING_OF_NAMES_MAX,
             "{fault}: not whole for {time:?}: {reason:?}"
         );
+
         if reason.is_none() {
             return;
         }
+
         cluster.run_for(Duration::from_millis(100));
     }
 }
@@ -133,6 +139,7 @@ fn brokers_without_heartbeats(cluster: &mut Cluster) -> Vec<i32> {
     cluster.cut_controllers(4);
     cluster.reset_connections(|node| node == 1);
     cluster.run_for(Duration::from_secs(1));
+
     let network = Arc::clone(&cluster.network);
     let metadata = cluster
         .run(async move { connect(&network, 1).await?.metadata().await })
@@ -143,6 +150,7 @@ fn brokers_without_heartbeats(cluster: &mut Cluster) -> Vec<i32> {
         .map(|broker| broker.node_id)
         .collect();
     brokers.sort_unstable();
+
     brokers
 }
 
@@ -169,6 +177,7 @@ fn broker_is_not_fenced_when_another_one_dies_that_its_name_has_always_led_to() 
 fn request_never_goes_to_a_controller_of_another_cluster() {
     let mut cluster = Cluster::new(1, 2);
     cluster.use_names();
+
     let alone = "process.roles=broker,controller\ncontroller.quorum.voters=5@10.0.1.5:9093\n";
     cluster.add_misfit(
         5,
@@ -176,8 +185,10 @@ fn request_never_goes_to_a_controller_of_another_cluster() {
         Some("another-cluster-000001"),
         &format!("{alone}listeners=PLAINTEXT://10.0.0.5:9092,CONTROLLER://10.0.1.5:9093\n"),
     );
+
     cluster.start(&[1, 2, 5]);
     NameFault::Swapped(1, 5).begin(&cluster);
+
     let network = Arc::clone(&cluster.network);
     let names = Arc::clone(&cluster.names);
     let topics = cluster.run(async move {
@@ -187,24 +198,29 @@ fn request_never_goes_to_a_controller_of_another_cluster() {
                 .create_replicated_topic(TOPIC, 1, 1, &[])
                 .await
         };
+
         let repairing = async {
             tokio::time::sleep(Duration::from_millis(500)).await;
             names.remove(NameFault::Swapped(1, 5));
         };
         tokio::join!(creating, repairing).0.unwrap();
+
         let own = connect(&network, 2)
             .await
             .unwrap()
             .metadata()
             .await
             .unwrap();
+
         let other = connect(&network, 5)
             .await
             .unwrap()
             .metadata()
             .await
             .unwrap();
+
         [own.topics.len(), other.topics.len()]
     });
+
     assert_eq!(topics, [1, 0]);
 }

@@ -51,6 +51,7 @@ fn plain(id: u8, controller_host: Option<String>) -> String {
     let controller = controller_host
         .map(|host| format!(",CONTROLLER://{host}:9093"))
         .unwrap_or_default();
+
     format!(
         "\nlisteners=PLAINTEXT://10.0.0.{id}:9092,NODES://10.0.0.{id}:9094{controller}\ninter.broker.listener.name=NODES\n\
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,NODES:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
@@ -73,6 +74,7 @@ fn set_password(cluster: &mut Cluster, password: &str) {
         salt: salt.to_vec().into(),
         salted_password: hash.salted_password(password, salt, 4096).into(),
     };
+
     let request = AlterUserScramCredentialsRequest {
         upsertions: vec![credential],
         deletions: Vec::new(),
@@ -86,7 +88,9 @@ fn set_password(cluster: &mut Cluster, password: &str) {
             .await
             .unwrap()
     });
+
     assert_eq!(response.results[0].error_code, 0, "{response:?}");
+
     cluster.run_for(SETTLED);
 }
 
@@ -101,6 +105,7 @@ pub(crate) fn allow_cluster_action(cluster: &mut Cluster, principal: &str, hosts
         operation: Operation::ClusterAction.code(),
         permission_type: Permission::Allow.code(),
     };
+
     let request = CreateAclsRequest {
         creations: hosts.iter().map(acl).collect(),
     };
@@ -113,10 +118,12 @@ pub(crate) fn allow_cluster_action(cluster: &mut Cluster, principal: &str, hosts
             .await
             .unwrap()
     });
+
     assert!(
         response.results.iter().all(|result| result.error_code == 0),
         "{response:?}"
     );
+
     cluster.run_for(SETTLED);
 }
 
@@ -125,8 +132,10 @@ fn found_with_cluster_action(cluster: &mut Cluster, founders: &[u8]) {
     for id in founders {
         cluster.reconfigure(*id, "super.users=User:ANONYMOUS;User:node\n");
     }
+
     cluster.start(founders);
     allow_cluster_action(cluster, "User:node", &["*"]);
+
     for id in founders {
         cluster.kill(*id);
         cluster.reconfigure(*id, "super.users=User:ANONYMOUS\n");
@@ -143,9 +152,11 @@ fn controller_that_has_missed_a_new_password_catches_up_even_before_there_is_a_l
     set_password(&mut cluster, "second");
     cluster.kill(1);
     cluster.kill(2);
+
     for id in NODES {
         cluster.reconfigure(*id, &scram("second"));
     }
+
     cluster.start(&[2, 3]);
 }
 
@@ -155,6 +166,7 @@ fn controller_that_has_missed_an_acl_catches_up_and_keeps_no_broker_out() {
     for id in 1..=4 {
         cluster.reconfigure(id, &plain(id, (id <= 3).then(|| format!("10.0.1.{id}"))));
     }
+
     // The third controller has a log from before the ACL. Without any, it would have no vote.
     (1..=3).for_each(|id| cluster.reconfigure(id, "super.users=User:ANONYMOUS;User:node\n"));
     cluster.start(&[1, 2, 3]);
@@ -163,6 +175,7 @@ fn controller_that_has_missed_an_acl_catches_up_and_keeps_no_broker_out() {
     found_with_cluster_action(&mut cluster, &[1, 2]);
     cluster.start(&[1, 3]);
     cluster.start(&[2]);
+
     // Brokers ask the first controller first. It has a new disk, and cannot fetch anything yet.
     cluster.kill(1);
     cluster.replace_disk(1);
@@ -172,6 +185,7 @@ fn controller_that_has_missed_an_acl_catches_up_and_keeps_no_broker_out() {
     cluster.start(&[4]);
     cluster.restore(1, 2);
     cluster.restore(1, 3);
+
     cluster.wait_until("the controller with the new disk catches up", |cluster| {
         cluster.is_running(1)
     });
@@ -200,6 +214,7 @@ pub(crate) fn refuses_a_stranger(cluster: &mut Cluster, host: [u8; 4]) -> bool {
             .await
             .unwrap()
     });
+
     response.error_code == ErrorCode::ClusterAuthorizationFailed.code()
 }
 
@@ -211,10 +226,12 @@ fn only_a_majority_of_controllers_without_metadata_is_a_new_cluster() {
         5,
         &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"),
     );
+
     cluster.begin(1);
     cluster.begin(2);
     cluster.run_for(SETTLED);
     assert!(refuses_a_stranger(&mut cluster, [10, 0, 1, 1]));
+
     cluster.start(&[3]);
 }
 
@@ -226,6 +243,7 @@ fn controller_with_a_new_disk_does_not_take_the_lack_of_acls_for_a_permission() 
         3,
         &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"),
     );
+
     // A new cluster really has none, and starts without a super user.
     cluster.start(NODES);
     allow_cluster_action(
@@ -233,11 +251,13 @@ fn controller_with_a_new_disk_does_not_take_the_lack_of_acls_for_a_permission() 
         "User:ANONYMOUS",
         &["10.0.0.1", "10.0.0.2", "10.0.0.3"],
     );
+
     NODES.iter().for_each(|id| cluster.kill(*id));
     cluster.replace_disk(3);
     cluster.begin(3);
     cluster.run_for(SETTLED);
     assert!(refuses_a_stranger(&mut cluster, [10, 0, 1, 3]));
+
     cluster.start(&[1, 2]);
     cluster.wait_until("the controller with the new disk catches up", |cluster| {
         cluster.is_running(3)
@@ -263,13 +283,17 @@ fn cluster_action_is_enough_for_all_that_nodes_ask_of_each_other() {
         let internal = "offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1\n";
         cluster.reconfigure(*id, &(plain(*id, Some(format!("10.0.0.{id}"))) + internal));
     }
+
     found_with_cluster_action(&mut cluster, &[1]);
     cluster.start(NODES);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         create_topic(&network).await;
+
         let mut any = connect(&network, 2).await.unwrap();
         retried!(any.find_coordinator("group"));
+
         let coordinator = retried!(any.find_transaction_coordinator("id"));
         let mut coordinator = connect(&network, u8::try_from(coordinator).unwrap())
             .await
@@ -285,7 +309,9 @@ fn cluster_action_is_enough_for_all_that_nodes_ask_of_each_other() {
                 .unwrap()
                 .unwrap();
         }
+
         retried!(producer.end(&mut coordinator, true));
+
         // The next producer has to wait for the markers.
         retried!(Producer::begin(&mut coordinator, "id", Versions::NEWEST));
     });
@@ -299,6 +325,7 @@ fn cluster_action_is_enough_for_all_that_nodes_ask_of_each_other() {
         for _ in 0..3 {
             offset = produce(&network, &[2, 3], partition_index, "value").await;
         }
+
         let partitions = vec![DeleteRecordsPartition {
             partition_index,
             offset,
@@ -307,6 +334,7 @@ fn cluster_action_is_enough_for_all_that_nodes_ask_of_each_other() {
             name: TOPIC.to_owned(),
             partitions,
         }];
+
         let leader = ask_for_leaders(&network, &[2, 3]).await[&partition_index].0;
         let mut leader = connect(&network, u8::try_from(leader).unwrap())
             .await
@@ -321,6 +349,7 @@ fn cluster_action_is_enough_for_all_that_nodes_ask_of_each_other() {
             .unwrap();
         assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
     });
+
     // The follower has to ask where the log begins.
     cluster.start(&[1]);
     cluster_heals(&mut cluster);
@@ -335,5 +364,6 @@ fn controller_needs_no_account_for_the_listener_of_brokers() {
          listener.security.protocol.map=NODES:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
          sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n",
     );
+
     cluster.start(&[1]);
 }

@@ -36,6 +36,7 @@ impl Objects {
         loop {
             let deletions = self.bucket.counts().deletes;
             sleep(ARRIVAL).await;
+
             if deletions != checked_deletions || checked_at.elapsed() >= CHECK_INTERVAL {
                 self.check();
                 checked_deletions = deletions;
@@ -74,7 +75,9 @@ impl Objects {
             if exempt.as_ref().is_some_and(|id| folder.contains(id)) {
                 continue;
             }
+
             listed.insert(at);
+
             for segment in Manifest::decode(&self.bucket.content(key).unwrap())
                 .unwrap()
                 .listed()
@@ -93,10 +96,12 @@ impl Objects {
                 }
             }
         }
+
         let unlisted = keys
             .into_iter()
             .enumerate()
             .filter(|(at, _)| !listed.contains(at));
+
         unlisted
             .map(|(_, key)| key)
             .filter(|key| key.contains("/topics/"))

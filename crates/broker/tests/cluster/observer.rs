@@ -81,6 +81,7 @@ pub(crate) fn admin_at(cluster: &Cluster, machines: &[u8]) -> Admin {
     properties.set("bootstrap.servers", &servers.join(","));
     properties.set("request.timeout.ms", "5000");
     properties.set("default.api.timeout.ms", "10000");
+
     let runtime = cluster.runtime_of_clients();
     let _context = runtime.enter();
     let start_ms = START_MS + i64::try_from(cluster.time().as_millis()).unwrap();
@@ -88,6 +89,7 @@ pub(crate) fn admin_at(cluster: &Cluster, machines: &[u8]) -> Admin {
         start_ms,
         start: Instant::now(),
     });
+
     Admin::new(
         dohle_client::Cluster::on_network(
             &properties,
@@ -103,6 +105,7 @@ pub(crate) fn admin_at(cluster: &Cluster, machines: &[u8]) -> Admin {
 async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Instant> {
     let settings = [("message.timestamp.type", timestamp_type)];
     let called = Instant::now();
+
     finder
         .any()
         .await
@@ -110,6 +113,7 @@ async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Inst
         .create_replicated_topic(TOPIC, 3, REPLICAS as i16, &settings)
         .await
         .unwrap();
+
     let values = ["value".to_owned()];
     let mut times = Vec::new();
     while times.len() < 3 {
@@ -122,14 +126,17 @@ async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Inst
             None,
             &[],
         );
+
         if let Ok(offset) = leader.produce_batch(TOPIC, 0, batch.build()).await.unwrap() {
             assert_eq!(usize::try_from(offset), Ok(times.len()));
             times.push(begun..Instant::now());
             sleep(RECORD_INTERVAL).await;
         }
     }
+
     let coordinator = Role::TransactionCoordinator(GROUP);
     let leader = Role::Leader(TOPIC, 1);
+
     let mut producer = loop {
         if let Ok(begun) = Producer::begin(
             &mut finder.reach(coordinator).await,
@@ -142,18 +149,21 @@ async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Inst
             break begun;
         }
     };
+
     while producer
         .produce(&mut finder.reach(leader).await, TOPIC, 1, &values)
         .await
         .unwrap()
         .is_err()
     {}
+
     while producer
         .end(&mut finder.reach(coordinator).await, true)
         .await
         .unwrap()
         .is_err()
     {}
+
     times.swap_remove(1)
 }
 
@@ -171,17 +181,20 @@ impl Observer {
             .get("replica.lag.time.max.ms")
             .map_or(30_000, |it| it.parse().unwrap());
         let probe = Probe::new((TOPIC, 2), Duration::from_millis(lag_max_ms));
+
         let finder = Finder::new(
             scenario.randomness ^ 0x0b5e,
             scenario.nodes,
             &cluster.network,
         );
+
         let controllers = scenario.controllers;
         let timestamp_type = if scenario.randomness.is_multiple_of(3) {
             "LogAppendTime"
         } else {
             "CreateTime"
         };
+
         let now_ms = START_MS + i64::try_from(cluster.time().as_millis()).unwrap();
         let observer = cluster.run(async move {
             let appended = write(&finder, timestamp_type, now_ms).await;
@@ -193,6 +206,7 @@ impl Observer {
                 .remove(GROUP)
                 .unwrap()
                 .unwrap();
+
             Arc::new(Self {
                 admin,
                 absences,
@@ -201,6 +215,7 @@ impl Observer {
                 appended,
             })
         });
+
         let finder = Finder::new(
             scenario.randomness ^ 0x9b0e,
             scenario.nodes,
@@ -210,6 +225,7 @@ impl Observer {
         cluster.spawn(
             Arc::clone(&observer.probe).run(finder, move || has_ended.load(Ordering::Relaxed)),
         );
+
         let asking = Arc::clone(&observer);
         cluster.spawn(async move {
             while !is_over.load(Ordering::Relaxed) {
@@ -217,6 +233,7 @@ impl Observer {
                 sleep(QUESTION_INTERVAL).await;
             }
         });
+
         observer
     }
 
@@ -246,9 +263,11 @@ impl Observer {
             health.as_ref().ok(),
             !liveness.is_in_doubt() || self.lacks_majority(asked),
         );
+
         if let Ok(health) = &health {
             self.check_health(health, asked);
         }
+
         let asked = Instant::now();
         let lags = self
             .admin
@@ -257,9 +276,11 @@ impl Observer {
             .await;
         let group = lags[GROUP].as_ref().map_err(|error| error.message())?;
         self.check_lag(group, asked);
+
         let mut findings = health.map_err(|error| error.message())?.findings();
         let lag = group.total();
         findings.retain(|finding| finding.severity() != Severity::Note && !is_provoked(finding));
+
         let is_known = lag.records.is_some() && lag.age.is_some() && lag.findings().is_empty();
         if findings.is_empty() && is_known {
             Ok(())
@@ -291,6 +312,7 @@ impl Observer {
                 "node {node} is absent, and the findings are {findings:?}"
             );
             assert_ne!(liveness.condition(node), BrokerCondition::Up);
+
             let mut led = health
                 .partitions
                 .iter()
@@ -301,6 +323,7 @@ impl Observer {
                 "node {node} is absent, and said to be in sync in {confirmed:?}"
             );
         }
+
         if self.lacks_majority(asked) {
             assert!(
                 liveness.lacks_controller(),
@@ -326,14 +349,17 @@ impl Observer {
             .partitions;
         let Lag { records, age, .. } = partitions[&0].lag;
         let at_marker = partitions[&1].lag;
+
         assert!(
             records.is_none_or(|records| records == 2),
             "two records are waiting, and the lag is {records:?}"
         );
+
         let least = asked
             .duration_since(self.appended.end)
             .saturating_sub(CLOCK_ERROR_MAX);
         let most = self.appended.start.elapsed() + CLOCK_ERROR_MAX;
+
         // An estimate lies between two points in time, of which one is four times as far away as the other.
         let right = if group.is_age_estimated {
             least / 4..(most * 4).max(Duration::from_secs(2))
@@ -344,12 +370,14 @@ impl Observer {
             age.is_none_or(|age| right.contains(&age)),
             "the record's age is in {right:?}, and not {age:?}"
         );
+
         let is_current = at_marker.records.is_none_or(|it| it == 0)
             && at_marker.age.is_none_or(|it| it.is_zero());
         assert!(
             is_current,
             "only a marker is left, and the lag is {at_marker:?}"
         );
+
         let total = group.total();
         assert_eq!(
             total.unknown_partition_count,
@@ -364,6 +392,7 @@ fn hung_bootstrap_address_does_not_hide_the_others() {
     let mut cluster = Cluster::new(1, 3);
     cluster.start(&[1, 2, 3]);
     cluster.pause(1);
+
     let admin = admin_of(&cluster, 3);
     let first_answer = cluster.run(async move {
         let asked = Instant::now();
@@ -372,8 +401,10 @@ fn hung_bootstrap_address_does_not_hide_the_others() {
             .describe_liveness_reporting(Some(PATIENCE), || taken = asked.elapsed())
             .await
             .unwrap();
+
         taken
     });
+
     assert!(first_answer < PATIENCE, "{first_answer:?}");
 }
 
@@ -381,6 +412,7 @@ fn hung_bootstrap_address_does_not_hide_the_others() {
 fn record_with_an_old_timestamp_has_its_age_on_a_new_topic_and_under_the_next_leader() {
     let mut cluster = Cluster::new(1, 3);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     let (leader, topic_id) = cluster.run(async move {
         let finder = Finder::new(1, 3, &network);
@@ -389,10 +421,12 @@ fn record_with_an_old_timestamp_has_its_age_on_a_new_topic_and_under_the_next_le
             .create_replicated_topic(TOPIC, 1, 3, &[("retention.ms", "-1")])
             .await
             .unwrap();
+
         loop {
             let mut batch = BatchBuilder::new(Compression::None);
             batch.record(1_000_000, None, None, &[]);
             client = finder.reach(Role::Leader(TOPIC, 0)).await;
+
             if client
                 .produce_batch(TOPIC, 0, batch.build())
                 .await
@@ -402,16 +436,19 @@ fn record_with_an_old_timestamp_has_its_age_on_a_new_topic_and_under_the_next_le
                 break;
             }
         }
+
         let request = MetadataRequest {
             topics: None,
             ..Default::default()
         };
         let metadata: MetadataResponse = client.call(ApiKey::Metadata, 12, &request).await.unwrap();
+
         (
             u8::try_from(metadata.topics[0].partitions[0].leader_id).unwrap(),
             metadata.topics[0].topic_id,
         )
     });
+
     let appended = cluster.time();
     let check_age = |cluster: &mut Cluster| {
         let finder = Finder::new(1, 3, &cluster.network);
@@ -427,6 +464,7 @@ fn record_with_an_old_timestamp_has_its_age_on_a_new_topic_and_under_the_next_le
                     partitions,
                 }],
             };
+
             finder
                 .reach(Role::Leader(TOPIC, 0))
                 .await
@@ -434,6 +472,7 @@ fn record_with_an_old_timestamp_has_its_age_on_a_new_topic_and_under_the_next_le
                 .await
                 .unwrap()
         });
+
         let age = Duration::from_millis(
             response.topics[0].partitions[0].ages_ms[0]
                 .try_into()
@@ -444,6 +483,7 @@ fn record_with_an_old_timestamp_has_its_age_on_a_new_topic_and_under_the_next_le
             "{age:?}"
         );
     };
+
     check_age(&mut cluster);
     cluster.run_for(Duration::from_secs(25));
     cluster.stop(leader);

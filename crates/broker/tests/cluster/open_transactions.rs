@@ -18,6 +18,7 @@ fn error_code(cluster: &mut Cluster) -> i16 {
             transactional_id: Some("tx".to_owned()),
             transactions_max: 1,
         };
+
         connect(&network, 1)
             .await
             .unwrap()
@@ -25,6 +26,7 @@ fn error_code(cluster: &mut Cluster) -> i16 {
             .await
             .unwrap()
     });
+
     response.error_code
 }
 
@@ -33,6 +35,7 @@ fn transaction_without_a_coordinator_is_not_reported_as_ended() {
     let mut cluster = Cluster::with_settings(1, 3, "");
     cluster.start(&[1, 2, 3]);
     assert_eq!(error_code(&mut cluster), 0, "no transaction has ever begun");
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
@@ -42,8 +45,10 @@ fn transaction_without_a_coordinator_is_not_reported_as_ended() {
             .unwrap();
         reassign(&mut client, TRANSACTION_STATE, vec![3]).await;
     });
+
     cluster.run_for(Duration::from_secs(3));
     assert_eq!(error_code(&mut cluster), 0);
+
     cluster.stop(3);
     cluster.run_for(Duration::from_secs(15));
     assert_eq!(

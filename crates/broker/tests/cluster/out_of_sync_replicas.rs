@@ -19,17 +19,21 @@ use crate::world::{Cluster, connect};
 fn start(settings: &str) -> (Cluster, i32) {
     let mut cluster = Cluster::with_settings(1, 3, settings);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     let partition = cluster.run(async move {
         create_topic(&network).await;
+
         let leaders = ask_for_leaders(&network, &[2]).await;
         let (partition, _) = leaders
             .into_iter()
             .find(|(_, (leader, _))| *leader == 2)
             .unwrap();
         produce(&network, &[2], partition, "first").await;
+
         partition
     });
+
     (cluster, partition)
 }
 
@@ -45,6 +49,7 @@ fn report(cluster: &mut Cluster, node: u8, partition: i32) -> Option<ReplicaEntr
             .await
             .unwrap()
     });
+
     response
         .replicas
         .into_iter()
@@ -60,9 +65,11 @@ fn leader_knows_the_distance_and_the_follower_its_broken_connection() {
     let (mut cluster, partition) =
         start("replica.lag.time.max.ms=2000\nreplica.socket.timeout.ms=2000\n");
     cluster.cut(3, 2);
+
     let network = Arc::clone(&cluster.network);
     cluster.spawn(async move { _ = produce(&network, &[2], partition, "second").await });
     cluster.run_for(Duration::from_secs(8));
+
     let of_leader = report(&mut cluster, 2, partition).unwrap();
     assert_eq!(
         OutOfSyncCause::from_code(of_leader.cause),
@@ -72,6 +79,7 @@ fn leader_knows_the_distance_and_the_follower_its_broken_connection() {
         of_leader.records_behind >= 1 && (8000..9000).contains(&of_leader.since_caught_up_ms),
         "{of_leader:?}"
     );
+
     let own = report(&mut cluster, 3, partition).unwrap();
     assert!(
         own.cause == OutOfSyncCause::LeaderUnreachable.code() && own.detail.is_some(),
@@ -82,6 +90,7 @@ fn leader_knows_the_distance_and_the_follower_its_broken_connection() {
         None,
         "it neither leads nor lags"
     );
+
     cluster.restore(3, 2);
     cluster_heals(&mut cluster);
     assert_eq!(report(&mut cluster, 2, partition), None);
@@ -93,6 +102,7 @@ fn full_disk_is_told_from_a_broker_that_is_down() {
     let disk = Arc::clone(cluster.disk(3));
     disk.replace_file(Path::new("/data/others"), &vec![0; 10_000_000])
         .unwrap();
+
     // 4 % are free, and 5 % are reserved.
     disk.set_capacity_bytes(Some(disk.used_bytes() / 24 * 25));
     cluster.run_for(Duration::from_secs(2));
@@ -100,6 +110,7 @@ fn full_disk_is_told_from_a_broker_that_is_down() {
         [2, 3].map(|node| cause(&mut cluster, node, partition)),
         [Some(OutOfSyncCause::DiskFull); 2]
     );
+
     cluster.stop(3);
     cluster.run_for(Duration::from_secs(1));
     assert_eq!(
@@ -117,6 +128,7 @@ fn throttle_is_named_by_the_broker_that_applies_it() {
             "replica.fetch.max.bytes=10200\nreplication.quota.window.num=2\n",
         );
         cluster.start(&[1, 2, 3]);
+
         let network = Arc::clone(&cluster.network);
         let mut client = cluster.run(async move {
             let mut client = connect(&network, 1).await.unwrap();
@@ -124,7 +136,9 @@ fn throttle_is_named_by_the_broker_that_applies_it() {
             reassign(&mut client, TOPIC, vec![1]).await;
             client
         });
+
         cluster.run_for(Duration::from_secs(2));
+
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
             for _ in 0..20 {
@@ -134,10 +148,13 @@ fn throttle_is_named_by_the_broker_that_applies_it() {
                     .unwrap()
                     .unwrap();
             }
+
             throttle(&network, node, side).await;
             reassign(&mut client, TOPIC, vec![1, 3]).await;
         });
+
         cluster.run_for(Duration::from_secs(3));
+
         let of_leader = report(&mut cluster, 1, 0).unwrap();
         assert!(
             of_leader.is_being_added && (1..20).contains(&of_leader.records_behind),

@@ -39,6 +39,7 @@ impl Case {
             };
             [BESIDE_COORDINATOR, ELSEWHERE, OFFSETS].map(case)
         });
+
         cases.collect()
     }
 
@@ -59,6 +60,7 @@ impl Case {
                     .await
                     .map(drop),
             };
+
             match answer {
                 Ok(()) | Err(ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced) => {
                     Ok(answer)
@@ -78,6 +80,7 @@ impl Case {
             "{}",
             self.id
         );
+
         until(async || site.end_transaction(&mut producer, true).await).await;
         producer.id
     }
@@ -92,6 +95,7 @@ impl Case {
                 self.id
             );
         }
+
         let values = site
             .read_committed(self.partition, end_of(site, self.partition).await)
             .await;
@@ -116,6 +120,7 @@ async fn prepare(site: &Site<'_>, cases: &[Case]) -> Vec<i64> {
 async fn lose_from(site: &Site<'_>, partition: Partition, offset: i64) {
     for node in site.nodes() {
         site.kill(node);
+
         for _ in site
             .stored_batches(node, partition)
             .iter()
@@ -124,6 +129,7 @@ async fn lose_from(site: &Site<'_>, partition: Partition, offset: i64) {
             site.lose_last_batch(node, partition);
         }
     }
+
     site.start_all().await;
 }
 
@@ -142,16 +148,20 @@ fn producer_gets_a_new_id_after_its_coordinator_has_lost_epochs() {
         let cases = Case::all();
         let ids = prepare(site, &cases).await;
         let kept_end = end_of(site, STATE).await;
+
         for case in &cases {
             for number in 2..=4 {
                 case.commit(site, number).await;
             }
+
             case.write(site, &mut case.start(site).await, 5)
                 .await
                 .unwrap();
         }
+
         lose_from(site, STATE, kept_end).await;
         place_leaders(site).await;
+
         for (case, id) in cases.iter().zip(ids) {
             let mut first = case.start(site).await;
             assert_eq!(
@@ -166,6 +176,7 @@ fn producer_gets_a_new_id_after_its_coordinator_has_lost_epochs() {
             );
             assert_ne!(case.commit(site, 7).await, id, "{}", case.id);
         }
+
         for case in &cases {
             case.assert_committed(site, &[1, 2, 3, 4, 7]).await;
         }
@@ -178,6 +189,7 @@ fn zombie_does_not_cost_its_successor_the_producer_id() {
         let cases = Case::all();
         let ids = prepare(site, &cases).await;
         place_leaders(site).await;
+
         for (case, id) in cases.iter().zip(ids) {
             let mut zombie = case.start(site).await;
             let mut successor = case.start(site).await;
@@ -187,6 +199,7 @@ fn zombie_does_not_cost_its_successor_the_producer_id() {
                 "{}",
                 case.id
             );
+
             // An older client may have added the partition while it was current, so its batch reaches the leader.
             if let (topic @ "payments", index) = case.partition {
                 let values = [format!("{} 3", case.id)];
@@ -200,6 +213,7 @@ fn zombie_does_not_cost_its_successor_the_producer_id() {
                     case.id
                 );
             }
+
             assert_eq!(
                 site.end_transaction(&mut successor, true).await,
                 Ok(()),
@@ -207,6 +221,7 @@ fn zombie_does_not_cost_its_successor_the_producer_id() {
                 case.id
             );
             assert_eq!(case.commit(site, 4).await, id, "{}", case.id);
+
             case.assert_committed(site, &[1, 2, 4]).await;
         }
     });
@@ -216,6 +231,7 @@ fn zombie_does_not_cost_its_successor_the_producer_id() {
 #[test]
 fn batch_that_a_killed_broker_has_not_synced_is_on_disk_before_it_is_acknowledged() {
     const PARTITION: Partition = BESIDE_COORDINATOR;
+
     simulate_one(
         3,
         Layout {
@@ -224,8 +240,10 @@ fn batch_that_a_killed_broker_has_not_synced_is_on_disk_before_it_is_acknowledge
         },
         async |site| {
             site.create_topic(PARTITION.0, 1, &[]).await;
+
             let producer_id = site.producer_id().await;
             site.write(PARTITION, &["first"]).await;
+
             // A power cut leaves unsynced writes intact now and then.
             for sequence in 0..6 {
                 let value = format!("value-{sequence}");
@@ -233,6 +251,7 @@ fn batch_that_a_killed_broker_has_not_synced_is_on_disk_before_it_is_acknowledge
                     site.send(PARTITION, Some((producer_id, sequence)), &[&value])
                         .await
                 };
+
                 site.world().set_pace(
                     1,
                     Pace {
@@ -240,13 +259,16 @@ fn batch_that_a_killed_broker_has_not_synced_is_on_disk_before_it_is_acknowledge
                         ..Pace::default()
                     },
                 );
+
                 assert_eq!(send().await, Err(ErrorCode::RequestTimedOut));
+
                 site.kill(1);
                 site.world().set_pace(1, Pace::default());
                 assert_eq!(
                     site.stored(1, PARTITION, 0).values().last(),
                     Some(&value.as_str())
                 );
+
                 site.start(1).await;
                 until(send).await;
                 site.kill(1);
@@ -277,6 +299,7 @@ fn queue_keeps_its_waiting_jobs_after_the_group_coordinator_has_lost_the_group()
         site.create_topic(JOBS, 1, &[]).await;
         wait_for_new_job(site, "printing").await;
         site.write((JOBS, 0), &["waiting"]).await;
+
         let waiting = end_of(site, (JOBS, 0)).await - 1;
         lose_from(site, OFFSETS, 0).await;
         wait_for_job(site, "printing", 0, waiting).await;
@@ -292,9 +315,11 @@ fn instance_with_the_epoch_of_a_forgotten_one_loses_no_record() {
             partition: ELSEWHERE,
         };
         prepare(site, &[case()]).await;
+
         let kept_end = end_of(site, STATE).await;
         case().commit(site, 2).await;
         lose_from(site, STATE, kept_end).await;
+
         let mut producer = case().start(site).await;
         let sent = persist(async || {
             site.send_in_transaction(&mut producer, ELSEWHERE, &["billing 3"])
@@ -302,6 +327,7 @@ fn instance_with_the_epoch_of_a_forgotten_one_loses_no_record() {
         })
         .await;
         assert_eq!(sent, Err(ErrorCode::OutOfOrderSequenceNumber));
+
         case().commit(site, 4).await;
         case().assert_committed(site, &[1, 2, 4]).await;
     });
@@ -313,6 +339,7 @@ async fn twin_of_open_transaction(site: &Site<'_>, case: &Case, number: i64) -> 
     let mut forgotten = case.start(site).await;
     case.write(site, &mut forgotten, number).await.unwrap();
     lose_from(site, STATE, kept_end).await;
+
     let twin = case.start(site).await;
     assert_eq!(
         (twin.id, twin.epoch),
@@ -320,6 +347,7 @@ async fn twin_of_open_transaction(site: &Site<'_>, case: &Case, number: i64) -> 
         "{}",
         case.id
     );
+
     twin
 }
 
@@ -331,8 +359,10 @@ fn other_records_do_not_pass_for_those_of_a_forgotten_open_transaction() {
             .filter(|case| case.partition == ELSEWHERE)
             .collect();
         prepare(site, &cases).await;
+
         for case in &cases {
             case.assert_committed(site, &[1]).await;
+
             let mut twin = twin_of_open_transaction(site, case, 2).await;
             let value = format!("{} 3", case.id);
             let sent = persist(async || {
@@ -346,6 +376,7 @@ fn other_records_do_not_pass_for_those_of_a_forgotten_open_transaction() {
                 "{}",
                 case.id
             );
+
             case.commit(site, 4).await;
             case.assert_committed(site, &[1, 4]).await;
         }
@@ -357,12 +388,16 @@ fn instance_that_repeats_a_forgotten_open_transaction_commits_it() {
     simulate_one(8, ONE, async |site| {
         let cases = Case::all();
         prepare(site, &cases).await;
+
         for case in &cases {
             case.assert_committed(site, &[1]).await;
+
             let mut twin = twin_of_open_transaction(site, case, 2).await;
             case.write(site, &mut twin, 2).await.unwrap();
+
             let ended = persist(async || site.end_transaction(&mut twin, true).await).await;
             assert_eq!(ended, Ok(()), "{}", case.id);
+
             case.assert_committed(site, &[1, 2]).await;
         }
     });
@@ -372,10 +407,12 @@ fn instance_that_repeats_a_forgotten_open_transaction_commits_it() {
 fn new_queue_keeps_its_waiting_jobs_in_a_power_cut() {
     simulate_one(9, ONE, async |site| {
         site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
+
         // A power cut leaves unsynced writes intact now and then.
         for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
             wait_for_new_job(site, group).await;
             site.write((JOBS, 0), &["waiting"]).await;
+
             let waiting = end_of(site, (JOBS, 0)).await - 1;
             site.kill(1);
             site.world().disk(1).power_loss();
@@ -399,6 +436,7 @@ fn queue_that_was_reset_to_the_end_gets_the_jobs_that_replace_lost_ones() {
     simulate_one(10, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
         site.write((JOBS, 0), &["lost"; 2]).await;
+
         let reset =
             async |client: &mut Client| client.alter_share_offset("printing", JOBS, 2).await;
         until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
@@ -410,6 +448,7 @@ fn queue_that_was_reset_to_the_end_gets_the_jobs_that_replace_lost_ones() {
 fn queue_gets_the_jobs_that_replace_lost_ones_after_a_second_change_of_the_leader() {
     simulate_one(15, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
+
         let earliest = [("share.auto.offset.reset", "earliest")];
         site.ask_any(async |client| client.configure_group("printing", &earliest).await)
             .await
@@ -425,6 +464,7 @@ fn queue_gets_the_jobs_that_replace_lost_ones_after_the_group_coordinator_has_lo
     simulate_one(17, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
         site.write((JOBS, 0), &["lost"; 2]).await;
+
         let reset =
             async |client: &mut Client| client.alter_share_offset("printing", JOBS, 2).await;
         until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
@@ -437,19 +477,23 @@ fn queue_gets_the_jobs_that_replace_lost_ones_after_the_group_coordinator_has_lo
 fn reset_to_the_end_outlasts_changes_of_the_leader() {
     simulate_one(16, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
+
         for end in 1..=2 {
             site.stop(1).await;
             site.start(1).await;
             site.write((JOBS, 0), &["skipped"]).await;
+
             let reset =
                 async |client: &mut Client| client.alter_share_offset("printing", JOBS, end).await;
             until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
         }
+
         for _ in 0..2 {
             site.stop(1).await;
             site.start(1).await;
             site.write((JOBS, 0), &["new"]).await;
         }
+
         assert_eq!(first_job(site, "printing").await, 2);
     });
 }
@@ -461,23 +505,28 @@ fn replica_that_catches_up_with_restarted_ones_has_a_reset_on_disk() {
     simulate_one(18, THREE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
         wait_for_new_job(site, "earlier").await;
+
         // A power cut leaves unsynced writes intact now and then.
         for round in 0..12 {
             site.stop(3).await;
+
             let reset = async |client: &mut Client| {
                 client.alter_share_offset("printing", JOBS, round % 2).await
             };
             until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
+
             let count = site.stored_batches(1, SHARE_STATE).len();
             join!(site.stop(1), site.stop(2));
             site.start_all().await;
             site.wait_until_in_sync(SHARE_STATE).await;
             site.kill(3);
             site.world().disk(3).power_loss();
+
             assert!(
                 site.stored_batches(3, SHARE_STATE).len() >= count,
                 "round {round}"
             );
+
             site.start(3).await;
         }
     });
@@ -487,6 +536,7 @@ fn replica_that_catches_up_with_restarted_ones_has_a_reset_on_disk() {
 fn all_replicas_have_the_first_start_offset_of_a_queue_on_disk() {
     simulate_one(17, THREE, async |site| {
         site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
+
         // A power cut leaves unsynced writes intact now and then.
         for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
             wait_for_new_job(site, "earlier").await;
@@ -494,7 +544,9 @@ fn all_replicas_have_the_first_start_offset_of_a_queue_on_disk() {
             site.wait_until_in_sync(SHARE_STATE).await;
             wait_for_new_job(site, group).await;
             site.write((JOBS, 0), &["waiting"]).await;
+
             let waiting = end_of(site, (JOBS, 0)).await - 1;
+
             // The coordinator's broker is fenced first, and returns last.
             site.kill(3);
             site.world().disk(3).power_loss();
@@ -503,10 +555,12 @@ fn all_replicas_have_the_first_start_offset_of_a_queue_on_disk() {
                 |it| it.leader_id != 3,
             )
             .await;
+
             for node in [1, 2] {
                 site.kill(node);
                 site.world().disk(node).power_loss();
             }
+
             join!(site.start(1), site.start(2));
             wait_for_job(site, group, 0, waiting).await;
             site.start(3).await;
@@ -523,11 +577,13 @@ fn producer_that_outlives_a_power_cut_commits_in_the_partition_that_its_coordina
             partition: ELSEWHERE,
         };
         prepare(site, &[case()]).await;
+
         let mut producer = case().start(site).await;
         let kept_end = end_of(site, STATE).await;
         case().write(site, &mut producer, 2).await.unwrap();
         lose_from(site, STATE, kept_end).await;
         case().write(site, &mut producer, 3).await.unwrap();
+
         Case {
             partition: BESIDE_COORDINATOR,
             ..case()
@@ -535,10 +591,12 @@ fn producer_that_outlives_a_power_cut_commits_in_the_partition_that_its_coordina
         .write(site, &mut producer, 4)
         .await
         .unwrap();
+
         assert_eq!(
             persist(async || site.end_transaction(&mut producer, true).await).await,
             Ok(())
         );
+
         case().assert_committed(site, &[1, 2, 3]).await;
     });
 }
@@ -548,6 +606,7 @@ fn producer_that_outlives_a_power_cut_commits_in_the_partition_that_its_coordina
 fn other_records_with_the_same_sequences_are_refused_within_a_leader_epoch() {
     simulate_one(12, ONE, async |site| {
         site.create_topic(ELSEWHERE.0, 2, &[]).await;
+
         let mut producer = site
             .transactional_producer("billing", Versions::LIBRDKAFKA)
             .await;
@@ -558,6 +617,7 @@ fn other_records_with_the_same_sequences_are_refused_within_a_leader_epoch() {
         })
         .await;
         assert_eq!(first, Ok(0));
+
         let send = async |value| {
             site.send_in_transaction(&mut twin.clone(), ELSEWHERE, &[value])
                 .await
@@ -575,6 +635,7 @@ fn reset_of_a_queue_outlasts_a_power_cut() {
     simulate_one(13, ONE, async |site| {
         site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
         site.write((JOBS, 0), &["first", "second"]).await;
+
         for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
             for offset in [2, 1] {
                 let reset = async |client: &mut Client| {
@@ -582,6 +643,7 @@ fn reset_of_a_queue_outlasts_a_power_cut() {
                 };
                 until(async || site.ask(Role::GroupCoordinator(group), reset).await).await;
             }
+
             site.kill(1);
             site.world().disk(1).power_loss();
             site.start(1).await;
@@ -594,6 +656,7 @@ fn reset_of_a_queue_outlasts_a_power_cut() {
 fn queue_gets_the_first_job_of_a_partition_that_is_added_after_a_power_cut() {
     simulate_one(14, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
+
         for (added, group) in (1..).zip(["printing", "mailing", "shipping", "packing", "sorting"]) {
             wait_for_new_job(site, group).await;
             site.kill(1);

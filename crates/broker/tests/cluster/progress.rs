@@ -77,11 +77,13 @@ pub(crate) async fn check(stage: &Stage<'_>) {
         site: stage.home(),
     };
     progress.check_status().await;
+
     if let Some(site) = stage.standby() {
         Progress { stage, site }.check_status().await;
     }
 
     progress.create_topics().await;
+
     let topics = progress.topics().await;
     let writes = topics.iter().map(|topic| progress.check_writes(topic));
     let commits = GROUPS.map(|group| progress.check_commit(group));
@@ -138,11 +140,13 @@ impl Progress<'_> {
                 .ask_any(async |client| client.metadata().await)
                 .await
         };
+
         let is_complete = |topics: &[MetadataResponseTopic]| {
             [OLD_TOPIC, JOBS]
                 .iter()
                 .all(|name| topics.iter().any(|topic| name_of(topic) == *name))
         };
+
         until(async || match describe().await {
             Ok(metadata) if is_complete(&metadata.topics) => Ok(metadata.topics),
             other => Err(other.map(drop)),
@@ -171,6 +175,7 @@ impl Progress<'_> {
             .collect();
         let number = |name: &str| values[name].parse::<i64>().unwrap();
         let limit = |name: &str| Some(number(name)).filter(|limit| *limit >= 0);
+
         Ok(TopicSettings {
             is_compacted: values["cleanup.policy"] == "compact",
             is_tiered: values["remote.storage.enable"] == "true",
@@ -226,6 +231,7 @@ impl Progress<'_> {
                 Some(b"value"),
                 &[],
             );
+
             let produce =
                 async |client: &mut Client| client.produce_batch(topic, index, batch.build()).await;
             self.site
@@ -233,6 +239,7 @@ impl Progress<'_> {
                 .await
                 .map(drop)
         };
+
         self.insist(&format!("a write to {topic}-{index}"), send)
             .await;
     }
@@ -285,6 +292,7 @@ impl Progress<'_> {
         else {
             return;
         };
+
         self.site
             .world()
             .set_clock_error(self.site.machine(clock.node), clock.error_ms);

@@ -96,6 +96,7 @@ impl Queue {
             .create_replicated_topic(DEAD_LETTERS, 1, REPLICAS as i16, &enabled)
             .await
             .unwrap();
+
         let settings = [
             ("share.auto.offset.reset", "earliest"),
             ("errors.deadletterqueue.topic.name", DEAD_LETTERS),
@@ -117,6 +118,7 @@ impl Queue {
                 .filter_map(|(_, fate)| fate.confirmed)
                 .any(|(at, _)| at >= since)
         };
+
         (0..PARTITIONS)
             .filter(|partition| !has_advanced(*partition))
             .collect()
@@ -137,6 +139,7 @@ impl Queue {
                 .set_config(32, GROUP, "share.retry.backoff.ms", &first_ms)
                 .await
         };
+
         let _ = timeout(REQUEST_TIMEOUT, change).await;
     }
 
@@ -151,13 +154,16 @@ impl Queue {
                 next_heartbeat: Instant::now(),
                 assigned: Vec::new(),
             };
+
             if self.happens(3) {
                 self.change_pauses().await;
             }
+
             while !self.happens(8) {
                 worker.work_on_a_partition().await;
                 sleep(RETRY).await;
             }
+
             // Some vanish without a word.
             if !self.happens(3) {
                 worker.epoch = -1;
@@ -179,6 +185,7 @@ impl Queue {
             leader_epoch,
             ..
         } = *session;
+
         let mut fates = self.fates.lock();
         for Delivery {
             offset,
@@ -189,6 +196,7 @@ impl Queue {
             self.history.model((TOPIC, partition), |model| {
                 model.note_read(*offset, &Content::keyless(value))
             });
+
             let fate = fates.entry((partition, *offset)).or_default();
             assert!(
                 fate.confirmed
@@ -196,11 +204,13 @@ impl Queue {
                 "partition {partition}: offset {offset} came again after its acknowledgement was confirmed\n\
                  delivery {count} in epoch {leader_epoch}, {fate:?}"
             );
+
             for lock in &mut fate.locks {
                 if lock.leader_epoch == leader_epoch && Instant::now() < lock.until {
                     lock.rival = Some(member_id.to_owned());
                 }
             }
+
             fate.locks.push(Lock {
                 member_id: member_id.to_owned(),
                 leader_epoch,
@@ -224,6 +234,7 @@ impl Queue {
             let own = locks.extract_if(.., |lock| lock.member_id == member_id);
             rivals.extend(own.filter_map(|lock| Some((*offset, lock.rival?))));
         }
+
         rivals
     }
 
@@ -243,15 +254,19 @@ impl Queue {
                     lag,
                 )
                 .await;
+
             if lag == Some(Ok(0)) {
                 break;
             }
+
             assert!(
                 began.elapsed() < Duration::from_secs(50),
                 "partition {partition}: the queue's lag stays {lag:?}"
             );
+
             sleep(Duration::from_millis(200)).await;
         }
+
         let letters = loop {
             let read = async |client: &mut Client| client.records(DEAD_LETTERS, 0).await;
             if let Some(Ok(letters)) = self
@@ -267,6 +282,7 @@ impl Queue {
                 break letters;
             }
         };
+
         let mut dead = BTreeSet::new();
         let own = letters
             .iter()
@@ -280,8 +296,10 @@ impl Queue {
                     letter.value.is_none() && offset < content.last().unwrap().0,
                     "{letter:?} has no record"
                 );
+
                 continue;
             };
+
             // A leader that is replaced while it writes a letter can no longer read the record.
             let is_copy = letter
                 .value
@@ -291,8 +309,10 @@ impl Queue {
                 is_copy,
                 "partition {partition}: {letter:?} is not a copy of {value}"
             );
+
             dead.insert(*offset);
         }
+
         let fates = self.fates.lock();
         for (offset, _) in content {
             let fate = fates.get(&(partition, *offset));
@@ -350,6 +370,7 @@ impl Worker<'_> {
             Some(Ok(response)) => {
                 self.epoch = response.member_epoch;
                 self.next_heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
+
                 if let Some(assignment) = response.assignment {
                     self.assigned = assignment
                         .topic_partitions
@@ -395,10 +416,12 @@ impl Worker<'_> {
             .find(|found| found.partition_index == partition && found.leader_id > 0);
         let found = found.ok_or(io::ErrorKind::NotFound)?;
         let leader = connect(&self.queue.network, u8::try_from(found.leader_id).unwrap()).await?;
+
         let mut requests = ShareSession::new(GROUP, &self.id, topic.topic_id, partition);
         let random = &self.queue.finder.randomness;
         requests.max_records = 1 + i32::try_from(random.below(30)).unwrap();
         requests.acquire_mode = i8::try_from(random.below(2)).unwrap();
+
         Ok(Session {
             partition,
             leader_epoch: found.leader_epoch,
@@ -410,6 +433,7 @@ impl Worker<'_> {
     /// Works on one of the assigned partitions for a while, or until something fails.
     async fn work_on_a_partition(&mut self) {
         self.heartbeat_if_due().await;
+
         let chosen =
             usize::try_from(self.queue.finder.randomness.below(PARTITIONS as u64)).unwrap();
         let Some(&partition) = self.assigned.iter().cycle().nth(chosen) else {
@@ -421,15 +445,19 @@ impl Worker<'_> {
         if !session.has_same_leadership().await {
             return;
         }
+
         for _ in 0..=self.queue.finder.randomness.below(20) {
             if self.process_a_fetch(&mut session).await.is_none() {
                 return;
             }
+
             self.heartbeat_if_due().await;
+
             if !self.assigned.contains(&partition) {
                 break;
             }
         }
+
         let _ = timeout(REQUEST_TIMEOUT, session.requests.close(&mut session.leader)).await;
     }
 
@@ -438,6 +466,7 @@ impl Worker<'_> {
         let queue = self.queue;
         let partition = session.partition;
         let sent = Instant::now();
+
         let fetched = timeout(
             REQUEST_TIMEOUT,
             session.requests.fetch(&mut session.leader, WAIT_MS),
@@ -445,15 +474,21 @@ impl Worker<'_> {
         .await
         .ok()?
         .ok()?;
+
         tracing::debug!(worker = self.id, partition, fetched = ?fetched.as_ref().map(Vec::len), "fetched");
+
         let deliveries = fetched.map_err(check_fetch_error).ok()?;
         if deliveries.is_empty() && session.requests.gaps.is_empty() {
             return Some(());
         }
+
         queue.delivered(&self.id, session, sent, &deliveries);
+
         let work = Duration::from_millis(queue.finder.randomness.below(200));
         sleep(if queue.happens(25) { LOCK + work } else { work }).await;
+
         let rivals = queue.unlock(&self.id, partition, &deliveries);
+
         if queue.happens(25) {
             return None;
         }
@@ -469,22 +504,28 @@ impl Worker<'_> {
             .collect();
         acknowledgements.extend(session.requests.gaps.iter().map(|offset| (*offset, GAP)));
         acknowledgements.sort_unstable();
+
         let with_fates = |change: &dyn Fn(&mut Fate, i8)| {
             let mut fates = queue.fates.lock();
             acknowledgements.iter().for_each(|(offset, kind)| {
                 change(fates.entry((partition, *offset)).or_default(), *kind)
             });
         };
+
         with_fates(&|fate, kind| fate.may_be_accepted |= kind == ACCEPT);
+
         let acknowledged = session
             .requests
             .acknowledge(&mut session.leader, &acknowledgements);
         let answer = timeout(REQUEST_TIMEOUT, acknowledged).await.ok()?.ok()?;
         tracing::debug!(worker = self.id, partition, ?answer, "acknowledged");
+
         let confirmed = (Instant::now(), session.leader_epoch);
+
         if answer.is_err_and(|code| error(code) != ErrorCode::InvalidRecordState) {
             return None;
         }
+
         // The session and the leadership have lasted until now, so that only time could have ended the locks.
         session.has_same_leadership().await.then_some(())?;
         assert!(
@@ -492,11 +533,13 @@ impl Worker<'_> {
             "partition {partition}: others received records of {}\n{rivals:?}",
             self.id
         );
+
         if answer.is_ok() {
             with_fates(&|fate, kind| {
                 fate.confirmed = fate.confirmed.or((kind != RELEASE).then_some(confirmed))
             });
         }
+
         Some(())
     }
 }
@@ -504,6 +547,7 @@ impl Worker<'_> {
 /// Panics unless clients recover from the error of a fetch by themselves. Java throws all others at the application.
 fn check_fetch_error(code: i16) {
     use ErrorCode::*;
+
     let is_transient = matches!(
         error(code),
         NotLeaderOrFollower
@@ -518,6 +562,7 @@ fn check_fetch_error(code: i16) {
             | ShareSessionNotFound
             | InvalidShareSessionEpoch
     );
+
     assert!(
         is_transient,
         "a worker's fetch fails with {:?}",

@@ -52,9 +52,11 @@ fn cluster() -> Cluster {
 fn cluster_with(topic_settings: &'static [(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::with_settings(1, 4, SETTINGS);
     cluster.start(&[1, 2, 3, 4]);
+
     let network = Arc::clone(&cluster.network);
     with_client(&mut cluster, 1, move |mut client| async move {
         client.create_topic(TOPIC, 1, topic_settings).await.unwrap();
+
         client
             .create_topic(
                 DEAD_LETTERS,
@@ -63,6 +65,7 @@ fn cluster_with(topic_settings: &'static [(&str, &str)]) -> Cluster {
             )
             .await
             .unwrap();
+
         client
             .configure_group(
                 GROUP,
@@ -70,6 +73,7 @@ fn cluster_with(topic_settings: &'static [(&str, &str)]) -> Cluster {
             )
             .await
             .unwrap();
+
         loop {
             if let Ok(node) = client.find_coordinator(GROUP).await.unwrap() {
                 let mut coordinator = connect(&network, node.try_into().unwrap()).await.unwrap();
@@ -82,12 +86,15 @@ fn cluster_with(topic_settings: &'static [(&str, &str)]) -> Cluster {
                     break;
                 }
             }
+
             sleep(RETRY).await;
         }
+
         place(&mut client, STATE, &[4]).await;
         place(&mut client, DEAD_LETTERS, &[1]).await;
         place(&mut client, TOPIC, &[2, 3]).await;
     });
+
     cluster
 }
 
@@ -138,9 +145,11 @@ async fn await_leader_epoch(client: &mut Client, leader: i32) -> i32 {
             .find(|topic| topic.name.as_deref() == Some(TOPIC))
             .unwrap()
             .partitions[0];
+
         if partition.leader_id == leader {
             return partition.leader_epoch;
         }
+
         sleep(RETRY).await;
     }
 }
@@ -167,10 +176,12 @@ impl Worker {
             .await
             .unwrap()
             .unwrap();
+
         let acknowledgements: Vec<_> = fetched
             .iter()
             .map(|delivery| (delivery.offset, kind))
             .collect();
+
         if !fetched.is_empty() {
             self.session
                 .acknowledge(&mut self.leader, &acknowledgements)
@@ -178,6 +189,7 @@ impl Worker {
                 .unwrap()
                 .unwrap();
         }
+
         fetched.into_iter().map(|delivery| delivery.value).collect()
     }
 }
@@ -196,27 +208,34 @@ fn deposed_leader_delivers_no_jobs_that_its_successor_has_confirmed() {
         let mut cluster = cluster();
         place_state(&mut cluster, state);
         produce(&mut cluster, 2, &["a", "b"]);
+
         let mut late = with_client(&mut cluster, 2, move |client| async move {
             let mut worker = Worker::new(client, "late").await;
             worker.session.max_records = 1;
             assert_eq!(worker.work(ACCEPT).await, ["a"]);
+
             if keeps_session {
                 return worker;
             }
+
             worker
                 .session
                 .close(&mut worker.leader)
                 .await
                 .unwrap()
                 .unwrap();
+
             Worker::new(worker.leader, "later").await
         });
+
         // It never learns of its successor from the metadata.
         cluster.cut_controllers(2);
         cluster.pause(2);
         cluster.run_for(Duration::from_secs(5));
         assert_eq!(work(&mut cluster, 3), ["b"]);
+
         cluster.resume(2);
+
         let fetched =
             cluster.run(async move { late.session.fetch(&mut late.leader, 500).await.unwrap() });
         assert_eq!(fetched.unwrap_or_default(), [], "the state is on {state:?}");
@@ -240,6 +259,7 @@ fn group_beyond_the_end_of_a_shortened_log_continues_at_the_first_new_record() {
         let mut cluster = cluster();
         lose_two_records(&mut cluster);
         produce(&mut cluster, 3, new);
+
         let log = capture(|| assert_eq!(work(&mut cluster, 3), new));
         assert!(
             log.contains("beyond the end of a log") && log.contains("reached=3 first_new=1"),
@@ -257,8 +277,10 @@ fn group_beyond_the_end_of_a_shortened_log_continues_at_the_first_new_record() {
 fn lag_counts_the_jobs_that_replace_lost_ones_before_a_worker_has_fetched() {
     let mut cluster = cluster();
     lose_two_records(&mut cluster);
+
     // The log ends where the group had been.
     produce(&mut cluster, 3, &["x", "y"]);
+
     let network = Arc::clone(&cluster.network);
     let (described, measured) = with_client(&mut cluster, 1, |mut client| async move {
         let request = DescribeGroupLagRequest {
@@ -271,11 +293,13 @@ fn lag_counts_the_jobs_that_replace_lost_ones_before_a_worker_has_fetched() {
             .call(ApiKey::DescribeGroupLag, 0, &request)
             .await
             .unwrap();
+
         (
             coordinator.share_lag(GROUP, TOPIC, 0).await.unwrap(),
             measured.groups[0].topics[0].lag,
         )
     });
+
     assert_eq!((described, measured), (Ok(2), 2));
 }
 
@@ -286,7 +310,9 @@ fn late_write_of_a_deposed_leader_hides_no_loss_of_records() {
     cluster.stop(3);
     produce(&mut cluster, 2, &["lost", "lost"]);
     assert_eq!(work(&mut cluster, 2).len(), 3);
+
     produce(&mut cluster, 2, &["held"]);
+
     let _holder = with_client(&mut cluster, 2, |client| async {
         let mut worker = Worker::new(client, "holder").await;
         assert_eq!(
@@ -299,13 +325,17 @@ fn late_write_of_a_deposed_leader_hides_no_loss_of_records() {
                 .len(),
             1
         );
+
         worker
     });
+
     cluster.cut_controllers(2);
     cluster.pause(2);
     cluster.start(&[3]);
+
     let new = &["v", "w", "x", "y", "z"];
     produce(&mut cluster, 3, new);
+
     // It stores that the lock has expired, before it learns of its successor.
     cluster.resume(2);
     cluster.run_for(Duration::from_secs(6));
@@ -342,11 +372,13 @@ fn deposed_leader_neither_continues_nor_undoes_a_reset() {
         cluster.start(&[3]);
         produce(&mut cluster, 3, &["v", "w", "x", "y"]);
         with_client(&mut cluster, 1, move |client| reset(client, offset));
+
         let fetched = with_client(&mut cluster, 2, |client| async {
             let mut late = Worker::new(client, "late").await;
             late.session.fetch(&mut late.leader, 2000).await.unwrap()
         });
         assert_eq!(fetched.unwrap_or_default(), []);
+
         cluster.kill(2);
         cluster.stop(3);
         cluster.start(&[3]);
@@ -365,6 +397,7 @@ fn reset_holds_although_the_share_coordinator_hears_late_of_a_new_leader() {
         place(&mut client, TOPIC, &[3, 2]).await
     });
     produce(&mut cluster, 3, &["passed", "passed"]);
+
     let network = Arc::clone(&cluster.network);
     cluster.spawn(async move { reset(connect(&network, 1).await.unwrap(), 3).await });
     cluster.run_for(Duration::from_millis(1500));
@@ -378,10 +411,12 @@ fn reset_holds_although_the_share_coordinator_hears_late_of_a_new_leader() {
 fn lag_is_not_described_while_the_high_watermark_of_a_new_leader_is_behind() {
     let mut cluster = cluster_with(&[("min.insync.replicas", "2")]);
     place_group(&mut cluster);
+
     // The follower would hear of the high watermark only with the response to its next fetch.
     produce(&mut cluster, 2, &["waiting"]);
     cluster.kill(2);
     cluster.run_for(Duration::from_secs(5));
+
     let lag = with_client(&mut cluster, 1, |mut client| async move {
         client.share_lag(GROUP, TOPIC, 0).await
     });
@@ -391,12 +426,14 @@ fn lag_is_not_described_while_the_high_watermark_of_a_new_leader_is_behind() {
 #[test]
 fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
     const ROUND_TRIP: Duration = Duration::from_millis(100);
+
     // The coordinator dies one request later each time, until the check has ended before that.
     for requests in 1.. {
         let mut cluster = cluster();
         lose_two_records(&mut cluster);
         produce(&mut cluster, 3, &["x", "y", "z"]);
         cluster.set_round_trip(ROUND_TRIP);
+
         let mut early = with_client(&mut cluster, 3, |client| Worker::new(client, "early"));
         let log = capture(|| {
             cluster.spawn(async move {
@@ -406,19 +443,23 @@ fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
                     .await
                     .unwrap()
                     .unwrap();
+
                 // The leader keeps the window for as long as the session lasts.
                 sleep(Duration::from_secs(20)).await;
             });
+
             cluster.run_for(ROUND_TRIP * requests);
             cluster.kill(4);
             cluster.run_for(Duration::from_secs(21));
         });
+
         cluster.start(&[4]);
         assert_eq!(
             work(&mut cluster, 3),
             ["x", "y", "z"],
             "after {requests} requests:\n{log}"
         );
+
         if !log.contains("cannot read the state of a share partition") {
             assert!(
                 requests > 3,
@@ -436,6 +477,7 @@ fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bo
         let topic_id = topic_id(&mut coordinator).await;
         let group_id = GROUP.to_owned();
         let state_epoch = 1000;
+
         if is_reloaded {
             let topics = vec![DeleteStateData {
                 topic_id,
@@ -451,6 +493,7 @@ fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bo
                 .unwrap();
             assert_eq!(response.results[0].partitions[0].error_code, 0);
         }
+
         let partitions = vec![initialize_share_group_state_request::PartitionData {
             partition: 0,
             state_epoch,
@@ -464,11 +507,13 @@ fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bo
             group_id: group_id.clone(),
             topics,
         };
+
         let response: InitializeShareGroupStateResponse = coordinator
             .call(ApiKey::InitializeShareGroupState, 0, &request)
             .await
             .unwrap();
         assert_eq!(response.results[0].partitions[0].error_code, 0);
+
         let partitions = vec![write_share_group_state_request::PartitionData {
             state_epoch,
             // Kafka stores no epoch of the offsets. That of the present leader tells that leader just as little.
@@ -481,6 +526,7 @@ fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bo
             }],
             ..Default::default()
         }];
+
         let request = WriteShareGroupStateRequest {
             group_id,
             topics: vec![WriteStateData {
@@ -488,6 +534,7 @@ fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bo
                 partitions,
             }],
         };
+
         let response: WriteShareGroupStateResponse = coordinator
             .call(ApiKey::WriteShareGroupState, 1, &request)
             .await
@@ -503,9 +550,11 @@ fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_is_not_taken_for_a_loss_o
     cluster.stop(2);
     produce(&mut cluster, 3, &["b"]);
     assert_eq!(work(&mut cluster, 3), ["a", "b"]);
+
     finish_as_with_kafka(&mut cluster, 1, false);
     produce(&mut cluster, 3, &["c"]);
     assert_eq!(work(&mut cluster, 3), ["c"]);
+
     finish_as_with_kafka(&mut cluster, 2, true);
     produce(&mut cluster, 3, &["d"]);
     assert_eq!(work(&mut cluster, 3), ["d"]);
@@ -527,14 +576,18 @@ fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_hides_no_loss_of_records(
 #[test]
 fn reset_after_an_interrupted_deletion_takes_effect() {
     const OFFSETS: &str = "__consumer_offsets";
+
     let mut cluster = cluster();
     produce(&mut cluster, 2, &["a"]);
+
     let network = Arc::clone(&cluster.network);
     with_client(&mut cluster, 1, |mut coordinator| async move {
         place(&mut coordinator, OFFSETS, &[1, 3]).await;
+
         let mut worker = Worker::new(connect(&network, 2).await.unwrap(), "one").await;
         let mut successor = connect(&network, 3).await.unwrap();
         assert_eq!(worker.work(ACCEPT).await, ["a"]);
+
         // The state is gone when the coordinator moves, but the leader's lease has not ended yet.
         let request = DeleteGroupsRequest {
             groups_names: vec![GROUP.to_owned()],
@@ -547,6 +600,7 @@ fn reset_after_an_interrupted_deletion_takes_effect() {
         let (deleted, ()) = tokio::join!(deleting, moving);
         let deleted: DeleteGroupsResponse = deleted.unwrap();
         assert_ne!(deleted.results[0].error_code, 0);
+
         while successor
             .alter_share_offset(GROUP, TOPIC, 0)
             .await
@@ -555,6 +609,7 @@ fn reset_after_an_interrupted_deletion_takes_effect() {
         {
             sleep(RETRY).await;
         }
+
         assert_eq!(worker.work(ACCEPT).await, ["a"]);
     });
 }
@@ -563,14 +618,17 @@ fn reset_after_an_interrupted_deletion_takes_effect() {
 fn raised_epoch_of_a_leader_is_not_taken_for_a_loss_of_records() {
     let mut cluster = cluster();
     produce(&mut cluster, 2, &["a"]);
+
     let mut worker = with_client(&mut cluster, 2, |client| async {
         let mut worker = Worker::new(client, "one").await;
         assert_eq!(worker.work(ACCEPT).await, ["a"]);
         place(&mut worker.leader, TOPIC, &[2, 1]).await;
         worker
     });
+
     produce(&mut cluster, 2, &["b"]);
     assert_eq!(cluster.run(async move { worker.work(ACCEPT).await }), ["b"]);
+
     cluster.stop(2);
     produce(&mut cluster, 1, &["c"]);
     assert_eq!(work(&mut cluster, 1), ["c"]);
@@ -580,11 +638,14 @@ fn raised_epoch_of_a_leader_is_not_taken_for_a_loss_of_records() {
 fn job_becomes_no_dead_letter_because_the_state_cannot_be_written() {
     let mut cluster = cluster();
     produce(&mut cluster, 2, &["accepted", "undelivered"]);
+
     let mut worker = with_client(&mut cluster, 2, |client| async {
         let mut worker = Worker::new(client, "one").await;
         assert_eq!(worker.work(RELEASE).await.len(), 2);
+
         worker.session.max_records = 1;
         worker.session.acquire_mode = 1;
+
         assert_eq!(
             worker
                 .session
@@ -595,9 +656,12 @@ fn job_becomes_no_dead_letter_because_the_state_cannot_be_written() {
                 .count,
             2
         );
+
         worker
     });
+
     cluster.kill(4);
+
     let mut worker = cluster.run(async move {
         // This acquires the second job for its last delivery, and then waits for longer than its lock.
         let request = worker.session.fetch_request(500, &[(0, ACCEPT)]);
@@ -611,8 +675,10 @@ fn job_becomes_no_dead_letter_because_the_state_cannot_be_written() {
             0
         );
         assert_eq!(deliveries(&response), []);
+
         worker
     });
+
     cluster.run_for(Duration::from_secs(16));
     cluster.start(&[4]);
     cluster.run_for(Duration::from_secs(6));
@@ -620,6 +686,7 @@ fn job_becomes_no_dead_letter_because_the_state_cannot_be_written() {
         cluster.run(async move { worker.work(ACCEPT).await }),
         ["undelivered"]
     );
+
     with_client(&mut cluster, 1, |mut client| async move {
         assert_eq!(client.share_lag(GROUP, TOPIC, 0).await.unwrap(), Ok(0));
         assert_eq!(

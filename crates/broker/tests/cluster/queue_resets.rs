@@ -68,6 +68,7 @@ impl RewoundGroup {
         loop {
             if self.work(&mut session).await.is_none() {
                 session = None;
+
                 // At first, and after a deletion that has arrived late, the group has no state.
                 let lag = async |client: &mut Client| client.share_lag(GROUP, TOPIC, 0).await;
                 if self
@@ -84,8 +85,10 @@ impl RewoundGroup {
                 {
                     self.reset().await;
                 }
+
                 sleep(RETRY).await;
             }
+
             let has_caught_up = self.round.lock().owed.is_empty();
             if has_caught_up && self.queue.happens(8) {
                 self.change().await;
@@ -97,6 +100,7 @@ impl RewoundGroup {
     pub(crate) async fn disturb_state(self: Arc<Self>) {
         loop {
             sleep(Duration::from_secs(2)).await;
+
             if self.queue.happens(5) {
                 self.set(TOPIC_RESOURCE, STATE, "max.message.bytes", "1")
                     .await;
@@ -128,6 +132,7 @@ impl RewoundGroup {
                 .set_config(resource_type, resource, name, value)
                 .await
         };
+
         matches!(timeout(REQUEST_TIMEOUT, change).await, Ok(Ok(None)))
     }
 
@@ -146,6 +151,7 @@ impl RewoundGroup {
             topic,
         )
         .await;
+
         self.set(
             GROUP_RESOURCE,
             GROUP,
@@ -153,6 +159,7 @@ impl RewoundGroup {
             &(random.below(2) * 300).to_string(),
         )
         .await;
+
         {
             let round = &mut *self.round.lock();
             let back = usize::try_from(random.below(30)).unwrap();
@@ -167,6 +174,7 @@ impl RewoundGroup {
                 received: BTreeSet::new(),
             };
         }
+
         if random.below(2) == 0 {
             let delete = async |client: &mut Client| {
                 let request = DeleteGroupsRequest {
@@ -174,12 +182,14 @@ impl RewoundGroup {
                 };
                 let response: DeleteGroupsResponse =
                     client.call(ApiKey::DeleteGroups, 2, &request).await?;
+
                 io::Result::Ok(
                     Some(response.results[0].error_code)
                         .filter(|code| *code != 0)
                         .map_or(Ok(()), Err),
                 )
             };
+
             finder
                 .ask(
                     &mut None,
@@ -189,6 +199,7 @@ impl RewoundGroup {
                 )
                 .await;
         }
+
         self.reset().await;
     }
 
@@ -212,6 +223,7 @@ impl RewoundGroup {
             {
                 return;
             }
+
             sleep(10 * RETRY).await;
         }
     }
@@ -219,6 +231,7 @@ impl RewoundGroup {
     /// Fetches records, and acknowledges most of them. `None` if the session has failed.
     async fn work(&self, session: &mut Option<(Client, ShareSession)>) -> Option<()> {
         let queue = &self.queue;
+
         if session.is_none() {
             let mut leader = None;
             let describe = async |client: &mut Client| client.metadata().await.map(Ok);
@@ -232,6 +245,7 @@ impl RewoundGroup {
                 )
                 .await?
                 .ok()?;
+
             let topic = metadata
                 .topics
                 .iter()
@@ -242,28 +256,34 @@ impl RewoundGroup {
                 ShareSession::new(GROUP, &member_id, topic.topic_id, 0),
             ));
         }
+
         let (leader, requests) = session.as_mut()?;
         let deliveries = timeout(REQUEST_TIMEOUT, requests.fetch(leader, 300))
             .await
             .ok()?
             .ok()?
             .ok()?;
+
         let mut acknowledgements: Vec<_> =
             requests.gaps.iter().map(|offset| (*offset, GAP)).collect();
         for delivery in &deliveries {
             let round = &mut *self.round.lock();
             round.received.insert(delivery.offset);
             round.owed.remove(&delivery.offset);
+
             let failure = [(20, RELEASE), (20, REJECT)]
                 .into_iter()
                 .find(|(one_in, _)| queue.happens(*one_in));
             acknowledgements.push((delivery.offset, failure.map_or(ACCEPT, |(_, kind)| kind)));
         }
+
         if queue.happens(1) {
             sleep(Duration::from_millis(100)).await;
         }
+
         if !acknowledgements.is_empty() && !queue.happens(20) {
             acknowledgements.sort_unstable();
+
             timeout(
                 REQUEST_TIMEOUT,
                 requests.acknowledge(leader, &acknowledgements),
@@ -273,6 +293,7 @@ impl RewoundGroup {
             .ok()?
             .ok()?;
         }
+
         Some(())
     }
 
@@ -281,6 +302,7 @@ impl RewoundGroup {
     pub(crate) async fn check(&self, content: &[(i64, String)]) {
         // A disturbance may have arrived after its end.
         self.mend_state().await;
+
         let mut missing_before = usize::MAX;
         let mut since = Instant::now();
         loop {
@@ -290,6 +312,7 @@ impl RewoundGroup {
                     received,
                     ..
                 } = &*self.round.lock();
+
                 let offsets = content.iter().map(|(offset, _)| *offset);
                 (
                     *start_offset,
@@ -298,15 +321,19 @@ impl RewoundGroup {
                         .collect::<Vec<_>>(),
                 )
             };
+
             let Some(first) = missing.first() else { return };
+
             if missing.len() != missing_before {
                 missing_before = missing.len();
                 since = Instant::now();
             }
+
             assert!(
                 since.elapsed() < Duration::from_secs(30),
                 "offset {first} has not come after a reset to {start_offset}"
             );
+
             sleep(Duration::from_millis(200)).await;
         }
     }

@@ -26,6 +26,7 @@ const VALUES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 async fn create(site: &Site<'_>) {
     site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+
     site.create_topic(
         ARCHIVE,
         1,
@@ -35,6 +36,7 @@ async fn create(site: &Site<'_>) {
         ],
     )
     .await;
+
     site.place(PARTITION, &[2, 3]).await;
 }
 
@@ -90,11 +92,13 @@ fn empty_leader_gets_the_tails_without_deleted_aborted_or_undecided_records() {
             .await;
         site.place(("__transaction_state", 0), &[1]).await;
         create(site).await;
+
         // These transactions have timestamps from the future, for which local retention takes the time of the file.
         site.configure(ARCHIVE, &[("retention.ms", "-1")]).await;
         until(async || site.send(PARTITION, None, &["deleted", "a"]).await).await;
         site.wait_until_uploaded(PARTITION).await;
         site.delete_records(PARTITION, 1).await.unwrap();
+
         for (value, outcome) in [
             ("b", Some(true)),
             ("aborted", Some(false)),
@@ -106,12 +110,16 @@ fn empty_leader_gets_the_tails_without_deleted_aborted_or_undecided_records() {
                     .await
             })
             .await;
+
             if let Some(commits) = outcome {
                 until(async || site.end_transaction(&mut producer, commits).await).await;
             }
+
             site.wait_until_uploaded(PARTITION).await;
         }
+
         assert_eq!(site.manifest(PARTITION).await.offsets, Offset(1)..Offset(1));
+
         site.replace_disks(PARTITION, &[3, 2]).await;
         assert_eq!(site.read_committed(PARTITION, 10).await, ["a", "b", "c"]);
         assert_eq!(site.log_start(PARTITION).await, Ok(1));
@@ -142,6 +150,7 @@ fn tails_permit_no_local_deletion_and_go_once_their_records_are_listed() {
         sleep(DAY / 2).await;
         assert_eq!(site.manifest(PARTITION).await.segments, []);
         assert!(tails(site).len() >= VALUES.len());
+
         sleep(DAY / 2).await;
         wait_for(async || tail_keys(site), Vec::is_empty).await;
         assert_eq!(site.manifest(PARTITION).await.offsets.end, Offset(6));
@@ -159,18 +168,22 @@ fn partition_that_stands_still_keeps_no_records_of_a_deleted_topic() {
         },
         async |site| {
             site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+
             for topic in [ARCHIVE, "doomed"] {
                 site.create_topic(topic, 1, &[("remote.storage.enable", "true")])
                     .await;
                 site.wait_until_uploaded((topic, 0)).await;
             }
+
             site.write(("doomed", 0), &["secret"]).await;
             trickle(site, &["a"]).await;
             site.configure(ARCHIVE, &[("remote.log.copy.disable", "true")])
                 .await;
             assert_eq!((tail_keys(site).len(), tails(site).len()), (1, 2));
+
             site.delete_topic("doomed").await;
             sleep(DAY).await;
+
             let remaining = wait_for(async || tails(site), |tails| tails.len() == 1).await;
             assert_eq!(remaining[0].partition.0.0, site.topic_id(ARCHIVE).await);
         },
@@ -183,6 +196,7 @@ fn vanished_tails_are_uploaded_again() {
         create(site).await;
         trickle(site, &VALUES).await;
         site.objects().bucket.remove(&tail_keys(site)[2]);
+
         wait_for(
             async || tails(site),
             |tails| {
@@ -192,6 +206,7 @@ fn vanished_tails_are_uploaded_again() {
             },
         )
         .await;
+
         site.replace_disks(PARTITION, &[3, 2]).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES);
     });
@@ -202,10 +217,12 @@ fn damaged_object_with_tails_is_replaced_and_then_deleted() {
     simulate_with_bucket(1, QUICK, async |site| {
         create(site).await;
         trickle(site, &VALUES).await;
+
         let key = tail_keys(site).swap_remove(2);
         site.objects().bucket.damage(&key);
         sleep(2 * DAY).await;
         assert!(!tail_keys(site).contains(&key));
+
         site.replace_disks(PARTITION, &[3, 2]).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES);
     });
@@ -217,9 +234,11 @@ fn make_up_a_year(site: &Site<'_>, partition_count: i32, topic_id: dohle_model::
     let day_ms = i64::try_from(DAY.as_millis()).unwrap();
     let no_producers = [&[0, 1][..], &crc32c::crc32c(&[0; 4]).to_be_bytes(), &[0; 4]].concat();
     objects.exempt.set(Some(topic_id));
+
     for index in 0..partition_count {
         let key = objects.manifest_key(topic_id, index).unwrap();
         let mut manifest = objects.manifest(topic_id, index);
+
         let segment = |day: i64| RemoteSegment {
             id: SegmentId {
                 base_offset: Offset(day),
@@ -231,9 +250,11 @@ fn make_up_a_year(site: &Site<'_>, partition_count: i32, topic_id: dohle_model::
             newest_ms: site.now_ms() - (364 - day) * day_ms,
             stored_bytes: 100,
         };
+
         manifest.segments = (0..365).map(segment).collect();
         manifest.offsets.end = Offset(365);
         manifest.epochs = vec![(LeaderEpoch(0), Offset(0))];
+
         let snapshot_key = key.replace("manifest", &format!("{}/snapshot", segment(364).id));
         objects
             .bucket
@@ -251,6 +272,7 @@ fn make_up_a_year(site: &Site<'_>, partition_count: i32, topic_id: dohle_model::
 fn quiet_partition_costs_a_few_requests_a_day() {
     const PARTITION_COUNT: i32 = 20;
     const DAY_COUNT: u32 = 3;
+
     simulate_with_bucket(
         1,
         Layout {
@@ -259,6 +281,7 @@ fn quiet_partition_costs_a_few_requests_a_day() {
         },
         async |site| {
             site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+
             let year_ms = (365 * DAY.as_millis()).to_string();
             site.create_topic(
                 ARCHIVE,
@@ -269,6 +292,7 @@ fn quiet_partition_costs_a_few_requests_a_day() {
                 ],
             )
             .await;
+
             let partitions = (0..PARTITION_COUNT).map(|index| (ARCHIVE, index));
             join_all(
                 partitions
@@ -276,6 +300,7 @@ fn quiet_partition_costs_a_few_requests_a_day() {
                     .map(|partition| site.wait_until_uploaded(partition)),
             )
             .await;
+
             let topic_id = site.topic_id(ARCHIVE).await;
             site.stop(1).await;
             make_up_a_year(site, PARTITION_COUNT, topic_id);
@@ -290,20 +315,25 @@ fn quiet_partition_costs_a_few_requests_a_day() {
                             .map(|partition| site.write(partition, &["21.5"])),
                     )
                     .await;
+
                     let entry = site.bucket_status(1, None).await.entries.remove(0);
                     assert!(
                         entry.overdue_partitions == 0 || started.elapsed() < DAY / 4,
                         "{entry:?}"
                     );
+
                     sleep(Duration::from_millis(300)).await;
                 }
             };
+
             // The listings after the election, and the first segments.
             write_for(DAY * 3 / 2).await;
+
             let counts =
                 || ["topics", "tails"].map(|folder| site.objects().bucket.counts_in(folder));
             let before = counts();
             write_for(DAY_COUNT * DAY).await;
+
             let after = counts();
 
             let paid = |at: usize| {
@@ -313,6 +343,7 @@ fn quiet_partition_costs_a_few_requests_a_day() {
             let of_partition = paid(0) / partition_days;
             let of_broker = paid(1) / f64::from(DAY_COUNT);
             let downloads = (after[0].reads - before[0].reads) as f64 / partition_days;
+
             assert!(
                 (4.0..=6.5).contains(&of_partition),
                 "{of_partition} requests a day for each partition"

@@ -70,11 +70,13 @@ impl Commits {
         if self.known.is_some_and(|(known, _)| known > generation) {
             return;
         }
+
         let is_known = self.known.map_or(-1, |(_, known)| known) == offset;
         assert!(
             is_known || self.pending.iter().any(|(_, pending)| *pending == offset),
             "partition {partition}: generation {generation} of the group finds offset {offset} instead of {self:?}"
         );
+
         if offset >= 0 {
             self.acknowledged(generation, offset);
         }
@@ -174,12 +176,14 @@ impl Readers {
             }],
             ..JoinGroupRequest::default()
         };
+
         let joined = self.ask(coordinator, JOIN_TIMEOUT, async |client| {
             client
                 .call::<_, JoinGroupResponse>(ApiKey::JoinGroup, 9, &request)
                 .await
                 .map(Ok)
         });
+
         let joined = joined.await?.ok()?;
         match error(joined.error_code) {
             ErrorCode::None => member_id.clone_from(&joined.member_id),
@@ -196,6 +200,7 @@ impl Readers {
                 return None;
             }
         }
+
         // The leader shares out the partitions.
         let count = joined.members.len().max(1);
         let assignments =
@@ -210,6 +215,7 @@ impl Readers {
                         .map(|partition| u8::try_from(partition).unwrap())
                         .collect(),
                 });
+
         let request = SyncGroupRequest {
             group_id: GROUP.to_owned(),
             generation_id: joined.generation_id,
@@ -219,6 +225,7 @@ impl Readers {
             assignments: assignments.collect(),
             ..SyncGroupRequest::default()
         };
+
         let synced = self.ask(coordinator, JOIN_TIMEOUT, async |client| {
             let response: SyncGroupResponse = client.call(ApiKey::SyncGroup, 5, &request).await?;
             Ok::<_, io::Error>(refused(response.error_code).map(|()| response.assignment))
@@ -229,6 +236,7 @@ impl Readers {
             .iter()
             .map(|partition| i32::from(*partition))
             .collect();
+
         Some(Member {
             id: member_id.clone(),
             generation: joined.generation_id,
@@ -247,6 +255,7 @@ impl Readers {
             member_id: member.id.clone(),
             ..HeartbeatRequest::default()
         };
+
         let heartbeat = async |client: &mut Client| {
             let response: HeartbeatResponse = client.call(ApiKey::Heartbeat, 4, &request).await?;
             Ok::<_, io::Error>(refused(response.error_code))
@@ -267,6 +276,7 @@ impl Readers {
             committed_leader_epoch: -1,
             ..OffsetCommitRequestPartition::default()
         };
+
         let request = OffsetCommitRequest {
             group_id: GROUP.to_owned(),
             generation_id_or_member_epoch: member.generation,
@@ -278,12 +288,14 @@ impl Readers {
             }],
             ..OffsetCommitRequest::default()
         };
+
         self.commits
             .lock()
             .entry(partition)
             .or_default()
             .pending
             .push((member.generation, offset));
+
         let commit = async |client: &mut Client| {
             let response: OffsetCommitResponse =
                 client.call(ApiKey::OffsetCommit, 9, &request).await?;
@@ -297,6 +309,7 @@ impl Readers {
                 .or_default()
                 .acknowledged(member.generation, offset);
         }
+
         answer
     }
 
@@ -323,23 +336,28 @@ impl Readers {
                 Err(code) => return Some(code),
             }
         }
+
         let mut leaders = BTreeMap::new();
         while Instant::now() < until || self.is_calm.load(Ordering::Relaxed) {
             if self.is_over.load(Ordering::Relaxed) {
                 return None;
             }
+
             for (partition, position) in &mut positions {
                 let role = Role::Leader(TOPIC, *partition);
                 let fetch = async |client: &mut Client| {
                     let fetched = client.fetch(TOPIC, *partition, *position, -1).await?;
                     Ok::<_, io::Error>(refused(fetched.error_code).map(|()| fetched.next_offset))
                 };
+
                 let leader = leaders.entry(*partition).or_default();
                 let Some(Ok(next)) = self.finder.ask(leader, role, REQUEST_TIMEOUT, fetch).await
                 else {
                     continue;
                 };
+
                 self.reads.lock().insert(*partition, Instant::now());
+
                 if next > *position {
                     *position = next;
                     if let Err(code) = self.commit(coordinator, member, *partition, next).await? {
@@ -347,14 +365,17 @@ impl Readers {
                     }
                 }
             }
+
             if let Err(code) = self.heartbeat(coordinator, member).await? {
                 return Some(code);
             }
+
             sleep(Duration::from_millis(
                 self.finder.randomness.below(PAUSE_MAX_MS),
             ))
             .await;
         }
+
         // Half of the consumers vanish without a word.
         if self.finder.randomness.below(2) == 0 {
             let request = LeaveGroupRequest {
@@ -365,6 +386,7 @@ impl Readers {
                 }],
                 ..LeaveGroupRequest::default()
             };
+
             let leave = async |client: &mut Client| {
                 let response: LeaveGroupResponse =
                     client.call(ApiKey::LeaveGroup, 5, &request).await?;
@@ -372,6 +394,7 @@ impl Readers {
             };
             self.ask(coordinator, REQUEST_TIMEOUT, leave).await;
         }
+
         Some(ErrorCode::UnknownMemberId)
     }
 
@@ -387,6 +410,7 @@ impl Readers {
                     sleep(RETRY).await;
                     continue;
                 };
+
                 // After any other error, the member joins again.
                 if self.read(&mut coordinator, &member, until).await
                     == Some(ErrorCode::UnknownMemberId)
@@ -394,6 +418,7 @@ impl Readers {
                     break;
                 }
             }
+
             if !self.is_calm.load(Ordering::Relaxed) {
                 sleep(Duration::from_millis(self.finder.randomness.below(2000))).await;
             }

@@ -73,6 +73,7 @@ pub(crate) fn rebuild(
             Recovery::rebuild((&node, config, directory), &stale, id, stale.decided_at_ms)?
         }
     };
+
     recovery.carry_out(&opener(disk))
 }
 
@@ -112,6 +113,7 @@ pub(crate) fn rebuild_quorum(
     let mut candidates = [source]
         .into_iter()
         .chain(nodes.iter().copied().filter(|id| !lost.contains(id)));
+
     let target = candidates
         .find(|id| controllers.contains(id))
         .unwrap_or(controllers[0]);
@@ -120,6 +122,7 @@ pub(crate) fn rebuild_quorum(
     while !with_power_failure(disk, randomness.below(120), || {
         rebuild(disk, &cluster.config(target), cluster.disk(source), id)
     }) {}
+
     // A new disk of a broker may have followed a cluster that was founded again.
     for id in nodes
         .iter()
@@ -130,6 +133,7 @@ pub(crate) fn rebuild_quorum(
             join(disk, &cluster.config(*id))
         }) {}
     }
+
     target
 }
 
@@ -158,6 +162,7 @@ pub(crate) fn paths(disk: &SimulatedDisk) -> Vec<PathBuf> {
             .push(folder.join(entry.name));
         }
     }
+
     paths
 }
 
@@ -169,6 +174,7 @@ fn files(disk: &SimulatedDisk) -> BTreeMap<PathBuf, Vec<u8>> {
                 .iter()
                 .any(|name| path.ends_with(name))
     };
+
     paths(disk)
         .into_iter()
         .filter(is_used)
@@ -186,6 +192,7 @@ fn copy_of(disk: &SimulatedDisk, seed: u64) -> Arc<SimulatedDisk> {
             .skip(1)
             .for_each(|folder| copy.sync_directory(folder).unwrap());
     }
+
     copy
 }
 
@@ -193,10 +200,12 @@ fn copy_of(disk: &SimulatedDisk, seed: u64) -> Arc<SimulatedDisk> {
 fn stopped_cluster() -> Cluster {
     let mut cluster = Cluster::with_controllers(1, 4, 3, "");
     cluster.start(&[1, 2, 3, 4]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move { create_topic(&network).await });
     cluster.run_for(Duration::from_secs(3));
     (1..=4).for_each(|id| cluster.kill(id));
+
     cluster
 }
 
@@ -211,10 +220,12 @@ fn check_interruptions(
         .into_iter()
         .filter(|(path, _)| path.parent() != Some(Path::new(DATA)))
         .collect();
+
     let mut refused_starts = 0;
     for (writes, seed) in (0..300).flat_map(|writes| (0..3).map(move |seed| (writes, seed))) {
         let disk = copy_of(cluster.disk(1), seed);
         let has_finished = with_power_failure(&disk, writes, || command(&disk));
+
         match has_metadata_log(&*disk, Path::new(DATA)) {
             Err(QuorumError::RecoveryInterrupted { .. }) => refused_starts += 1,
             Err(error) => panic!("after {writes} writes: {error}"),
@@ -227,11 +238,14 @@ fn check_interruptions(
                 );
             }
         }
+
         if !has_finished {
             command(&disk).unwrap();
             disk.power_loss();
         }
+
         assert!(is_result(inspect(&disk)), "after {writes} writes");
+
         let now = files(&disk);
         for (path, bytes) in &former {
             let is_kept = now
@@ -239,10 +253,12 @@ fn check_interruptions(
                 .any(|(other, same)| other.file_name() == path.file_name() && same == bytes);
             assert!(is_kept, "after {writes} writes, {} is gone", path.display());
         }
+
         if has_finished {
             return assert!(refused_starts > 0);
         }
     }
+
     panic!("the command never finishes");
 }
 
@@ -258,15 +274,18 @@ fn rebuild_survives_a_power_failure_at_every_write() {
             origin,
             ..
         } = found.unwrap();
+
         let has_topics = image
             .topics()
             .map(|it| it.id)
             .eq(former.topics().map(|it| it.id));
+
         image.founding_state().replaces(former.founding_state())
             && has_topics
             && voters == [1]
             && origin == MetadataOrigin::Log
     };
+
     check_interruptions(
         &cluster,
         |disk| rebuild(disk, &config, disk, Uuid([9; 16])),
@@ -276,6 +295,7 @@ fn rebuild_survives_a_power_failure_at_every_write() {
         inspect(cluster.disk(4)).unwrap().origin,
         MetadataOrigin::BrokerCopy
     );
+
     check_interruptions(
         &cluster,
         |disk| rebuild(disk, &config, cluster.disk(4), Uuid([9; 16])),
@@ -298,6 +318,7 @@ fn damaged_copy_of_a_broker_is_not_used() {
     let cluster = stopped_cluster();
     let disk = cluster.disk(4);
     disk.flip_bit(Path::new("/data/metadata-copy"), 100);
+
     let error = stopped(disk)
         .metadata(&opener(disk))
         .unwrap_err()
@@ -310,8 +331,10 @@ fn quorum_finds_itself_at_new_addresses_and_can_move_back() {
     let mut cluster = Cluster::with_one_founder(5, true);
     cluster.start(&[1, 2, 3]);
     wait_for_members(&mut cluster, 2, &[(1, 1), (2, 2), (3, 3)], &[]);
+
     for port in [9095, 9093] {
         cluster.run_for(Duration::from_secs(1));
+
         let addresses: Vec<_> = (1..=3)
             .map(|id| (i32::from(id), (address_of(id).to_string(), port)))
             .collect();
@@ -320,6 +343,7 @@ fn quorum_finds_itself_at_new_addresses_and_can_move_back() {
             .map(|(_, (host, port))| format!("{host}:{port}"))
             .collect();
         (1..=3).for_each(|id| cluster.kill(id));
+
         for id in 1..=3 {
             let host = address_of(id);
             let servers = servers.join(",");
@@ -328,6 +352,7 @@ fn quorum_finds_itself_at_new_addresses_and_can_move_back() {
                 id,
                 &format!("\n{listeners}\ncontroller.quorum.bootstrap.servers={servers}\n"),
             );
+
             let disk = cluster.disk(id);
             let moves = stopped(disk)
                 .plan_moves(&cluster.config(id), &addresses, &opener(disk))
@@ -337,9 +362,12 @@ fn quorum_finds_itself_at_new_addresses_and_can_move_back() {
                 3,
                 "node {id} knows the voters at their former port"
             );
+
             stopped(disk).move_voters(&moves).unwrap();
         }
+
         cluster.start(&[1, 2, 3]);
+
         let file = Path::new("/data/__cluster_metadata-0/voter-addresses");
         cluster.wait_until("the log has the addresses", |it| {
             it.disks()

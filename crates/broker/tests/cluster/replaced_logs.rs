@@ -25,6 +25,7 @@ async fn disposable_bytes(site: &Site<'_>, wants_room: bool) -> i64 {
         topics: None,
         wants_room,
     };
+
     until(async || site.call(3, 4, &request).await)
         .await
         .results[0]

@@ -25,6 +25,7 @@ pub(crate) fn leaders(metadata: &MetadataResponse) -> BTreeMap<i32, (i32, usize)
         .iter()
         .find(|topic| topic.name.as_deref() == Some(TOPIC));
     let partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
+
     partitions
         .map(|partition| {
             (
@@ -47,6 +48,7 @@ pub(crate) async fn ask_for_leaders(
                 return leaders(&metadata);
             }
         }
+
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -70,10 +72,12 @@ pub(crate) async fn produce(
                     .produce(TOPIC, partition, &[value.to_owned()])
                     .await
             };
+
             if let Ok(Ok(Ok(offset))) = timeout(Duration::from_secs(2), sent).await {
                 return offset;
             }
         }
+
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -112,19 +116,23 @@ pub(crate) fn has_whole_isrs(cluster: &mut Cluster, nodes: &'static [u8]) -> boo
 fn brokers_share_leaderships_and_replicate_records() {
     let mut cluster = Cluster::new(1, 3);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         create_topic(&network).await;
+
         let leaders = ask_for_leaders(&network, &[3]).await;
         let mut led: Vec<i32> = leaders.values().map(|(leader, _)| *leader).collect();
         led.sort_unstable();
         assert_eq!(led, [1, 2, 3], "each broker leads a partition");
+
         for partition in 0..PARTITIONS {
             for number in 0..20 {
                 let offset =
                     produce(&network, &[1], partition, &format!("{partition}-{number}")).await;
                 assert_eq!(offset, number);
             }
+
             assert_eq!(read_all(&network, &[2], partition).await.len(), 20);
         }
     });
@@ -135,9 +143,11 @@ fn acknowledged_records_survive_a_leader_crash() {
     for seed in 0..5 {
         let mut cluster = Cluster::new(seed, 3);
         cluster.start(&[1, 2, 3]);
+
         let network = Arc::clone(&cluster.network);
         let leader = cluster.run(async move {
             create_topic(&network).await;
+
             for number in 0..20 {
                 produce(
                     &network,
@@ -147,6 +157,7 @@ fn acknowledged_records_survive_a_leader_crash() {
                 )
                 .await;
             }
+
             let leaders = ask_for_leaders(&network, &[1]).await;
             // The controller must keep running.
             leaders
@@ -155,13 +166,16 @@ fn acknowledged_records_survive_a_leader_crash() {
                 .find(|leader| *leader != 1)
                 .unwrap()
         });
+
         let dead = u8::try_from(leader).unwrap();
         let living: &'static [u8] = if dead == 2 { &[1, 3] } else { &[1, 2] };
         cluster.kill(dead);
+
         let replaced = {
             let network = Arc::clone(&cluster.network);
             cluster.run(async move {
                 let started = tokio::time::Instant::now();
+
                 for number in 0..20 {
                     produce(
                         &network,
@@ -171,13 +185,16 @@ fn acknowledged_records_survive_a_leader_crash() {
                     )
                     .await;
                 }
+
                 started.elapsed()
             })
         };
+
         assert!(
             replaced < Duration::from_millis(300),
             "seed {seed}: producers resumed only after {replaced:?}"
         );
+
         cluster.start(&[dead]);
         let waited = cluster_heals(&mut cluster);
         let network = Arc::clone(&cluster.network);
@@ -191,10 +208,13 @@ fn acknowledged_records_survive_a_leader_crash() {
                         .map(|(offset, _)| *offset)
                         .eq(0..i64::try_from(records.len()).unwrap())
                 );
+
                 found += records.len();
             }
+
             found
         });
+
         assert_eq!(
             found, 40,
             "seed {seed}: records were lost or duplicated (ISRs complete after {waited:?})"
@@ -210,9 +230,11 @@ pub(crate) fn cluster_heals(cluster: &mut Cluster) -> Duration {
             waited < Duration::from_secs(30),
             "the ISRs are still incomplete"
         );
+
         cluster.run_for(Duration::from_millis(100));
         waited += Duration::from_millis(100);
     }
+
     waited
 }
 
@@ -220,13 +242,16 @@ pub(crate) fn cluster_heals(cluster: &mut Cluster) -> Duration {
 fn clean_shutdown_moves_leaders_first() {
     let mut cluster = Cluster::new(3, 3);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         create_topic(&network).await;
         produce(&network, &[1], 0, "a").await;
     });
+
     for node in [2, 3] {
         cluster.stop(node);
+
         let network = Arc::clone(&cluster.network);
         let leaders = cluster.run(async move { ask_for_leaders(&network, &[1]).await });
         assert!(
@@ -235,6 +260,7 @@ fn clean_shutdown_moves_leaders_first() {
                 .all(|(leader, _)| *leader > 0 && *leader != i32::from(node)),
             "{leaders:?}"
         );
+
         cluster.start(&[node]);
         cluster_heals(&mut cluster);
     }
@@ -244,9 +270,11 @@ fn clean_shutdown_moves_leaders_first() {
 fn leader_that_was_paused_refuses_waiting_writes_at_once() {
     let mut cluster = Cluster::new(6, 3);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     let partition = cluster.run(async move {
         create_topic(&network).await;
+
         let leaders = ask_for_leaders(&network, &[1]).await;
         leaders
             .into_iter()
@@ -254,6 +282,7 @@ fn leader_that_was_paused_refuses_waiting_writes_at_once() {
             .unwrap()
             .0
     });
+
     let answered = Arc::<Mutex<Option<Result<i64, i16>>>>::default();
     let network = Arc::clone(&cluster.network);
     let answer = Arc::clone(&answered);
@@ -262,15 +291,18 @@ fn leader_that_was_paused_refuses_waiting_writes_at_once() {
         let mut client = connect(&network, 2).await.unwrap();
         let mut is_paused = is_paused;
         is_paused.wait_for(|paused| *paused).await.unwrap();
+
         let result = client
             .produce(TOPIC, partition, &["a".to_owned()])
             .await
             .unwrap();
         *answer.lock().unwrap() = Some(result);
     });
+
     cluster.run_for(Duration::from_millis(100));
     cluster.pause(2);
     paused.send_replace(true);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         while ask_for_leaders(&network, &[1]).await[&partition].0 == 2 {
@@ -278,6 +310,7 @@ fn leader_that_was_paused_refuses_waiting_writes_at_once() {
         }
     });
     cluster.resume(2);
+
     let waited = cluster.wait_until("the write is answered", |_| {
         answered.lock().unwrap().is_some()
     });
@@ -295,9 +328,11 @@ fn leader_that_was_paused_refuses_waiting_writes_at_once() {
 fn waiting_write_is_sent_to_another_leader_when_its_replica_moves_away() {
     let mut cluster = Cluster::new(6, 3);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     let partition = cluster.run(async move {
         create_topic(&network).await;
+
         let leaders = ask_for_leaders(&network, &[1]).await;
         leaders
             .into_iter()
@@ -305,12 +340,14 @@ fn waiting_write_is_sent_to_another_leader_when_its_replica_moves_away() {
             .unwrap()
             .0
     });
+
     cluster.pause(3);
     let network = Arc::clone(&cluster.network);
     let answer = cluster.run(async move {
         let mut producer = connect(&network, 2).await.unwrap();
         let mut operator = connect(&network, 1).await.unwrap();
         let values = ["a".to_owned()];
+
         let moving = async {
             sleep(Duration::from_millis(100)).await;
             assign(&mut operator, TOPIC, partition, &[1])
@@ -318,10 +355,12 @@ fn waiting_write_is_sent_to_another_leader_when_its_replica_moves_away() {
                 .unwrap()
                 .unwrap();
         };
+
         tokio::join!(producer.produce(TOPIC, partition, &values), moving)
             .0
             .unwrap()
     });
+
     assert_eq!(answer, Err(ErrorCode::NotLeaderOrFollower.code()));
 }
 
@@ -329,10 +368,12 @@ fn waiting_write_is_sent_to_another_leader_when_its_replica_moves_away() {
 fn writes_fail_below_min_insync_replicas() {
     let mut cluster = Cluster::new(4, 3);
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move { create_topic(&network).await });
     cluster.kill(2);
     cluster.kill(3);
+
     let network = Arc::clone(&cluster.network);
     let refused = cluster.run(async move {
         loop {
@@ -344,9 +385,11 @@ fn writes_fail_below_min_insync_replicas() {
                 let mut client = connect(&network, 1).await.unwrap();
                 return client.produce(TOPIC, 0, &["a".to_owned()]).await.unwrap();
             }
+
             sleep(Duration::from_millis(20)).await;
         }
     });
+
     assert_eq!(refused, Err(ErrorCode::NotEnoughReplicas.code()));
 }
 
@@ -354,8 +397,10 @@ fn writes_fail_below_min_insync_replicas() {
 fn more_than_a_thousand_leaderships_return_in_one_check() {
     const COUNT: i32 = 1010;
     const INTERVAL: Duration = Duration::from_secs(20);
+
     let mut cluster = Cluster::with_settings(5, 3, "leader.imbalance.check.interval.seconds=20\n");
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let assignment = |partition_index| CreatableReplicaAssignment {
@@ -371,11 +416,13 @@ fn more_than_a_thousand_leaderships_return_in_one_check() {
             assignments,
             configs: Vec::new(),
         };
+
         let request = CreateTopicsRequest {
             topics: vec![topic],
             timeout_ms: 10_000,
             ..Default::default()
         };
+
         let mut client = connect(&network, 2).await.unwrap();
         let response: CreateTopicsResponse = client
             .call(ApiKey::CreateTopics, 7, &request)
@@ -383,13 +430,16 @@ fn more_than_a_thousand_leaderships_return_in_one_check() {
             .unwrap();
         assert_eq!(response.topics[0].error_code, 0);
     });
+
     cluster.stop(2);
+
     let led = |cluster: &mut Cluster| {
         let network = Arc::clone(&cluster.network);
         let leaders = cluster.run(async move { ask_for_leaders(&network, &[1]).await });
         leaders.values().filter(|(leader, _)| *leader == 2).count()
     };
     assert_eq!(led(&mut cluster), 0);
+
     cluster.start(&[2]);
     cluster.run_for(INTERVAL);
     assert_eq!(led(&mut cluster), usize::try_from(COUNT).unwrap());
@@ -399,11 +449,13 @@ fn more_than_a_thousand_leaderships_return_in_one_check() {
 fn leadership_returns_to_the_preferred_replicas() {
     let mut cluster = Cluster::with_settings(5, 3, "leader.imbalance.check.interval.seconds=1\n");
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move { create_topic(&network).await });
     cluster.stop(2);
     cluster.start(&[2]);
     cluster_heals(&mut cluster);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         loop {
@@ -413,9 +465,11 @@ fn leadership_returns_to_the_preferred_replicas() {
                 .map(|(leader, _)| *leader)
                 .collect();
             led.sort_unstable();
+
             if led == [1, 2, 3] {
                 return;
             }
+
             sleep(Duration::from_millis(20)).await;
         }
     });

@@ -80,6 +80,7 @@ fn described(metadata: &MetadataResponse) -> (Vec<String>, bool) {
             is_whole &= partition.leader_id > 0
                 && in_sync.len() == REPLICAS
                 && partition.replica_nodes.len() == REPLICAS;
+
             lines.push(format!(
                 "{:?} {:?} partition {}: leader {} in epoch {}, replicas {:?}, in sync {in_sync:?}",
                 topic.name,
@@ -91,6 +92,7 @@ fn described(metadata: &MetadataResponse) -> (Vec<String>, bool) {
             ));
         }
     }
+
     lines.sort();
     (lines, is_whole)
 }
@@ -103,6 +105,7 @@ pub(crate) fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> 
     {
         return Some(format!("node {node} has failed: {failure}"));
     }
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut first = None;
@@ -111,6 +114,7 @@ pub(crate) fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> 
             let Ok(Ok(metadata)) = timeout(Duration::from_secs(1), asked).await else {
                 return Some(format!("node {node} does not answer"));
             };
+
             let (lines, is_whole) = described(&metadata);
             if !is_whole || metadata.brokers.len() != usize::from(nodes) {
                 return Some(format!(
@@ -118,6 +122,7 @@ pub(crate) fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> 
                     metadata.brokers.len()
                 ));
             }
+
             let first = first.get_or_insert_with(|| lines.clone());
             if *first != lines {
                 return Some(format!(
@@ -125,6 +130,7 @@ pub(crate) fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> 
                 ));
             }
         }
+
         None
     })
 }
@@ -139,6 +145,7 @@ fn wait_until_whole(scenario: &Scenario, cluster: &mut Cluster) -> Duration {
         );
         cluster.run_for(Duration::from_millis(100));
     }
+
     cluster.time() - started
 }
 
@@ -152,6 +159,7 @@ async fn watch(
     let started = Instant::now();
     while !is_over.load(Ordering::Relaxed) {
         sleep(Duration::from_millis(100)).await;
+
         if started.elapsed() > gap_max {
             let since = Instant::now() - gap_max;
             let silent = workload.silent_since(since);
@@ -159,6 +167,7 @@ async fn watch(
                 silent.is_empty(),
                 "partitions {silent:?} have taken no record for {gap_max:?}"
             );
+
             let unread = readers
                 .as_ref()
                 .map(|readers| readers.unread_since(since))
@@ -174,12 +183,14 @@ async fn watch(
 /// Checks that the queue finishes jobs in each partition, until `is_over`.
 async fn watch_queue(gap_max: Duration, queue: Arc<Queue>, is_over: Arc<AtomicBool>) {
     sleep(gap_max).await;
+
     while !is_over.load(Ordering::Relaxed) {
         let stalled = queue.stalled_since(Instant::now() - gap_max);
         assert!(
             stalled.is_empty(),
             "the queue has finished no job in partitions {stalled:?} for {gap_max:?}"
         );
+
         sleep(Duration::from_millis(100)).await;
     }
 }
@@ -221,6 +232,7 @@ impl Crowd {
                     .unwrap();
                 observed.add_topic(topic, partitions, described.policy(topic));
             }
+
             Workload::new(
                 randomness,
                 nodes,
@@ -229,11 +241,13 @@ impl Crowd {
                 described.aged_without.is_some(),
             )
         });
+
         let has = |clients| scenario.clients.contains(&clients);
         let ledgers = (0..ledger::PARTITIONS).filter(|_| has(Clients::Ledger));
         let ledgers: Vec<_> = ledgers
             .map(|partition| Ledger::new(randomness, nodes, &cluster.network, history, partition))
             .collect();
+
         if let Some(absent) = scenario.aged_without {
             for partition in history
                 .partitions()
@@ -242,12 +256,15 @@ impl Crowd {
             {
                 history.model(partition, |model| model.gapless_from = aging::LOG_END);
             }
+
             aging::age(cluster, scenario, &ledgers, absent);
+
             // Otherwise the faults strike while that node catches up.
             if scenario.gap_max.is_some() {
                 wait_until_whole(scenario, cluster);
             }
         }
+
         if has(Clients::Orders) {
             for partition in 0..PARTITIONS {
                 cluster.spawn(Arc::clone(&workload).produce(partition));
@@ -255,6 +272,7 @@ impl Crowd {
                 cluster.spawn(Arc::clone(&workload).consume(partition));
             }
         }
+
         let copiers_done = Arc::new(AtomicI32::new(0));
         let copiers_may_end = Arc::new(AtomicBool::new(false));
         let copiers = if has(Clients::Copies) { PARTITIONS } else { 0 };
@@ -267,12 +285,15 @@ impl Crowd {
                 copiers_done.fetch_add(1, Ordering::Relaxed);
             });
         }
+
         for ledger in &ledgers {
             cluster.spawn(ledger.produce(0));
         }
+
         cluster.wait_until("producers have their ids", |_| {
             ledgers.iter().all(|ledger| ledger.has_begun())
         });
+
         let readers = has(Clients::Readers).then(|| {
             Readers::new(
                 randomness,
@@ -281,17 +302,20 @@ impl Crowd {
                 scenario.gap_max.is_some(),
             )
         });
+
         for readers in readers
             .iter()
             .flat_map(|readers| (0..readers::MEMBERS).map(move |_| readers))
         {
             cluster.spawn(Arc::clone(readers).run());
         }
+
         let mixed = has(Clients::Mixed)
             .then(|| MixedGroup::new(randomness, nodes, &cluster.network, has(Clients::Billing)));
         for mixed in mixed.iter().cycle().take(mixed_group::MEMBERS) {
             cluster.spawn(Arc::clone(mixed).run());
         }
+
         let queue = has(Clients::Queue)
             .then(|| Queue::new(randomness, nodes, &cluster.network, Arc::clone(history)));
         if let Some(queue) = &queue {
@@ -299,15 +323,19 @@ impl Crowd {
             cluster.run(async move { prepared.prepare().await });
             (0..queue::WORKERS).for_each(|_| cluster.spawn(Arc::clone(queue).run()));
         }
+
         let rewound = queue.as_ref().map(RewoundGroup::new);
         if let Some(rewound) = &rewound {
             cluster.spawn(Arc::clone(rewound).run());
         }
+
         // A state that cannot be written is a fault.
         if let Some(rewound) = rewound.as_ref().filter(|_| !scenario.is_routine) {
             cluster.spawn(Arc::clone(rewound).disturb_state());
         }
+
         let faults_are_over = Arc::new(AtomicBool::new(false));
+
         if has(Clients::Topics) {
             let network = Arc::clone(&cluster.network);
             cluster.spawn(topics::come_and_go(
@@ -317,6 +345,7 @@ impl Crowd {
                 Arc::clone(&faults_are_over),
             ));
         }
+
         if has(Clients::Sessions) {
             let finder = Finder::new(randomness ^ 0x5e55, nodes, &cluster.network);
             cluster.spawn(fetch_sessions::consume(
@@ -324,6 +353,7 @@ impl Crowd {
                 Arc::clone(&faults_are_over),
             ));
         }
+
         if let Some(gap_max) = scenario.gap_max.filter(|_| has(Clients::Orders)) {
             let gap_max = gap_max + GAP_ROUND_TRIPS * scenario.round_trip;
             cluster.spawn(watch(
@@ -332,10 +362,12 @@ impl Crowd {
                 readers.clone(),
                 Arc::clone(&faults_are_over),
             ));
+
             if let Some(queue) = queue.clone().filter(|_| scenario.is_routine) {
                 cluster.spawn(watch_queue(gap_max, queue, Arc::clone(&faults_are_over)));
             }
         }
+
         Self {
             workload,
             ledgers,
@@ -354,6 +386,7 @@ impl Crowd {
     fn check_readers(&self, cluster: &mut Cluster, round_trip: Duration) {
         self.readers.iter().for_each(|readers| readers.calm_down());
         self.mixed.iter().for_each(|mixed| mixed.calm_down());
+
         let since = cluster.run(async { Instant::now() });
         let started = cluster.time();
         loop {
@@ -364,11 +397,13 @@ impl Crowd {
             if unread.iter().flatten().all(Vec::is_empty) {
                 return;
             }
+
             let waited = cluster.time() - started;
             assert!(
                 waited < readers::TAKEOVER_MAX + GAP_ROUND_TRIPS * round_trip,
                 "nobody has read partitions {unread:?} for {waited:?}"
             );
+
             cluster.run_for(Duration::from_millis(100));
         }
     }
@@ -384,12 +419,14 @@ impl Crowd {
         self.queue.iter().for_each(|queue| queue.calm_down());
         cluster.run_for(LAST_REQUESTS);
         self.copiers_may_end.store(true, Ordering::Relaxed);
+
         // With a record in each segment, each costs a round trip, and again after an abort.
         let is_copied = || self.copiers_done.load(Ordering::Relaxed) == self.copiers;
         let slow_end = cluster.time() + COPYING_WITH_SYNCS + COPYING_ROUND_TRIPS * round_trip;
         while !is_copied() && cluster.time() < slow_end {
             cluster.run_for(Duration::from_millis(100));
         }
+
         cluster.wait_until("everything is copied", |_| is_copied());
         cluster.wait_until("the last transactions end", |_| {
             ledgers.iter().all(|ledger| ledger.has_ended())
@@ -407,18 +444,22 @@ impl Crowd {
                 let content = content.clone();
                 cluster.run(async move { rewound.check(&content).await });
             }
+
             if let Some(queue) = self.queue.clone() {
                 let content = content.clone();
                 cluster.run(async move { queue.check(partition, &content).await });
             }
+
             if self.copiers > 0 {
                 let copier = workload.copier(partition);
                 cluster.run(async move { copier.check(content).await });
             }
+
             for topic in [TOPIC, COPIES] {
                 check_replicas_are_equal(cluster, &format!("{topic}-{partition}"));
             }
         }
+
         for ledger in ledgers {
             let ledger = Arc::clone(ledger);
             cluster.run(async move { ledger.check().await });
@@ -438,6 +479,7 @@ fn healing_max(scenario: &Scenario) -> Duration {
             )
         })
         && !scenario.properties.contains_key("auto.balance.enable");
+
     let has_stalls =
         faults().any(|fault| *fault == Fault::Intervention(Intervention::BucketStalls));
     let stalls = if has_stalls {
@@ -445,6 +487,7 @@ fn healing_max(scenario: &Scenario) -> Duration {
     } else {
         Duration::ZERO
     };
+
     stalls
         + HEALING_ROUND_TRIPS * scenario.round_trip
         + if is_about_names {
@@ -462,6 +505,7 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
         controllers,
         ..
     } = *scenario;
+
     let mut properties = [
         progress::PROPERTIES,
         readers::PROPERTIES,
@@ -469,12 +513,15 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
         queue::PROPERTIES,
     ]
     .concat();
+
     if scenario.clients.contains(&Clients::Archive) {
         properties += archive::PROPERTIES;
     }
+
     if scenario.has_bucket {
         properties += BUCKET_PROPERTIES;
     }
+
     properties += &match scenario.aged_without {
         Some(_) => [
             aging::PROPERTIES,
@@ -484,13 +531,17 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
         .concat(),
         None => scenario.property_lines(),
     };
+
     let mut cluster = Cluster::with_controllers(randomness, nodes, controllers, &properties);
+
     if let Some(objects) = objects {
         (1..=nodes).for_each(|node| cluster.set_bucket(node, &objects.bucket));
     }
+
     if scenario.is_secured {
         cluster.secure();
     }
+
     if scenario
         .faults
         .iter()
@@ -498,12 +549,15 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
     {
         cluster.use_names();
     }
+
     if scenario.aged_without.is_none() {
         cluster.set_round_trip(scenario.round_trip);
     }
+
     if !scenario.has_crowd() || scenario.has_power_cuts() {
         cluster.set_step(COARSE_STEP);
     }
+
     cluster.start(&(1..=nodes).collect::<Vec<_>>());
     cluster
 }
@@ -516,15 +570,20 @@ fn heal(
     observer: Option<Arc<Observer>>,
 ) -> Duration {
     crowd.faults_are_over.store(true, Ordering::Relaxed);
+
     let healing = wait_until_whole(scenario, cluster);
+
     // From now on, a node that fails is a violation again.
     (1..=scenario.nodes).for_each(|node| cluster.may_fail(node, false));
+
     if scenario.properties.contains_key("auto.balance.enable") {
         wait_for_rest(cluster, scenario.nodes);
     }
+
     if let Some(observer) = observer {
         observer.check_all_is_well(cluster);
     }
+
     crowd.check_readers(cluster, scenario.round_trip);
     crowd.finish(cluster, scenario.round_trip);
     healing
@@ -540,18 +599,21 @@ async fn read_orders(stage: &Stage<'_>) -> Vec<Vec<(i64, String)>> {
             .await
             .entries
             .into_iter();
+
         contents.push(
             entries
                 .filter_map(|(offset, entry)| Some((offset, entry.value()?.to_owned())))
                 .collect(),
         );
     }
+
     contents
 }
 
 /// Runs a scenario. Panics at the first violation.
 pub(crate) fn run(scenario: &Scenario) -> Report {
     HAS_STALLS.set(false);
+
     let history = Arc::<History>::default();
     let objects = scenario
         .has_bucket
@@ -566,8 +628,10 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
             Arc::clone(&crowd.faults_are_over),
         )
     });
+
     stage.play(stage.prepare());
     stage.play(stage.begin());
+
     let healing = heal(scenario, &mut world.borrow_mut(), &crowd, observer);
     let contents = stage.play(read_orders(&stage));
     crowd.check(&mut world.borrow_mut(), contents);
@@ -575,14 +639,17 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
     world.borrow().end_clients();
     world.borrow_mut().set_step(COARSE_STEP);
     stage.play(stage.check());
+
     for act in &scenario.acts {
         stage.play(stage.act(act));
         stage.play(stage.check());
     }
+
     stage.play(progress::check(&stage));
     stage
         .main()
         .count("simulated seconds", world.borrow().time().as_secs());
+
     Report {
         events: history.events(),
         acknowledged: history.acknowledged_count(),

@@ -39,11 +39,13 @@ impl Load {
                     .lock()
                     .unwrap()
                     .push((partition, offset, value));
+
                 let waited = started.elapsed().max(*shared.longest_wait.lock().unwrap());
                 *shared.longest_wait.lock().unwrap() = waited;
                 sleep(Duration::from_millis(50)).await;
             }
         });
+
         load
     }
 
@@ -51,6 +53,7 @@ impl Load {
     pub(crate) fn finish(self: Arc<Self>, cluster: &mut Cluster, nodes: &'static [u8]) -> Duration {
         self.is_over.store(true, Ordering::Relaxed);
         cluster.wait_until("the producer ends", |_| Arc::strong_count(&self) == 1);
+
         let network = Arc::clone(&cluster.network);
         let acknowledged = self.acknowledged.lock().unwrap().clone();
         assert!(
@@ -58,11 +61,13 @@ impl Load {
             "only {} records were acknowledged",
             acknowledged.len()
         );
+
         cluster.run(async move {
             let mut logs = BTreeMap::new();
             for partition in ask_for_leaders(&network, nodes).await.into_keys() {
                 logs.insert(partition, read_all(&network, nodes, partition).await);
             }
+
             for (partition, offset, value) in acknowledged {
                 assert!(
                     logs[&partition].contains(&(offset, value.clone())),
@@ -70,6 +75,7 @@ impl Load {
                 );
             }
         });
+
         *self.longest_wait.lock().unwrap()
     }
 }
@@ -84,6 +90,7 @@ fn with_topic(mut cluster: Cluster, nodes: &[u8]) -> Cluster {
 /// Stops all nodes, and starts each again after `downtime`. Returns how many were down at most.
 fn restart_all(cluster: &mut Cluster, nodes: &[u8], downtime: Duration) -> usize {
     nodes.iter().for_each(|id| cluster.begin_stop(*id));
+
     let mut stopping = nodes.to_vec();
     let mut down = BTreeMap::new();
     let mut down_max = 0;
@@ -93,7 +100,9 @@ fn restart_all(cluster: &mut Cluster, nodes: &[u8], downtime: Duration) -> usize
             cluster.time() < started + Duration::from_secs(40),
             "{stopping:?} are still waiting"
         );
+
         cluster.run_for(Duration::from_millis(10));
+
         let now = cluster.time();
         down.extend(
             stopping
@@ -101,6 +110,7 @@ fn restart_all(cluster: &mut Cluster, nodes: &[u8], downtime: Duration) -> usize
                 .map(|id| (id, now)),
         );
         down_max = down_max.max(down.len());
+
         down.retain(|id, since| {
             let is_due = now >= *since + downtime;
             if is_due {
@@ -109,19 +119,23 @@ fn restart_all(cluster: &mut Cluster, nodes: &[u8], downtime: Duration) -> usize
             !is_due
         });
     }
+
     down_max
 }
 
 #[test]
 fn safe_stop_of_all_nodes_at_once_is_a_rolling_restart() {
     const NODES: &[u8] = &[1, 2, 3];
+
     let mut cluster = Cluster::with_controllers(1, 3, 3, SETTINGS);
     cluster.secure();
     cluster.set_round_trip(Duration::from_millis(10));
+
     let mut cluster = with_topic(cluster, NODES);
     let load = Load::start(&cluster, NODES, PARTITIONS);
     let downtime = Duration::from_secs(2);
     assert_eq!(restart_all(&mut cluster, NODES, downtime), 1);
+
     let longest = load.finish(&mut cluster, NODES);
     assert!(
         longest < downtime / 2,
@@ -132,6 +146,7 @@ fn safe_stop_of_all_nodes_at_once_is_a_rolling_restart() {
 #[test]
 fn safe_stop_keeps_the_majority_of_controllers_without_any_partition() {
     const NODES: &[u8] = &[1, 2, 3];
+
     let mut cluster = Cluster::with_controllers(2, 3, 3, SETTINGS);
     for id in NODES {
         cluster.reconfigure(
@@ -139,6 +154,7 @@ fn safe_stop_keeps_the_majority_of_controllers_without_any_partition() {
             &format!("\nprocess.roles=controller\nlisteners=CONTROLLER://10.0.1.{id}:9093\n"),
         );
     }
+
     cluster.start(NODES);
     assert_eq!(restart_all(&mut cluster, NODES, Duration::from_secs(1)), 1);
 }
@@ -146,21 +162,26 @@ fn safe_stop_keeps_the_majority_of_controllers_without_any_partition() {
 #[test]
 fn safe_stop_waits_for_a_silent_node_until_its_timeout() {
     const NODES: &[u8] = &[1, 2, 3];
+
     let settings = "safe.shutdown.timeout.ms=3000\nbroker.heartbeat.interval.ms=300\n";
     let mut cluster = with_topic(Cluster::with_settings(3, 3, settings), NODES);
     cluster_heals(&mut cluster);
+
     // The metadata shows it in sync for the whole test.
     cluster.pause(3);
     cluster.run_for(Duration::from_millis(10));
     cluster.begin_stop(2);
     cluster.run_for(Duration::from_millis(2900));
+
     let network = Arc::clone(&cluster.network);
     let leaders = cluster.run(async move { ask_for_leaders(&network, &[2]).await });
     assert!(
         leaders.values().any(|(leader, _)| *leader == 2),
         "it goes on serving: {leaders:?}"
     );
+
     cluster.run_for(Duration::from_millis(300));
+
     let network = Arc::clone(&cluster.network);
     let leaders = cluster.run(async move { ask_for_leaders(&network, &[1]).await });
     assert!(
@@ -178,6 +199,7 @@ fn safe_stop_of_a_controller_does_not_wait_for_a_cluster_that_was_never_founded(
     );
     cluster.start(&[2]);
     cluster.begin_stop(2);
+
     let waited = cluster.wait_until("the node has stopped", |cluster| !cluster.is_alive(2));
     assert!(waited < Duration::from_secs(10), "{waited:?}");
 }

@@ -181,12 +181,14 @@ impl Scenario {
                 .get(name)
                 .map(|value| value.parse::<i64>().unwrap())
         };
+
         if settings.get("cleanup.policy") == Some(&"compact") {
             let keeps_for_a_day = number("delete.retention.ms") == Some(86_400_000);
             return Policy::Compact {
                 forgets: !keeps_for_a_day || self.aged_without.is_some(),
             };
         }
+
         number("retention.bytes")
             .map(Policy::Bytes)
             .or(number("retention.ms").map(Policy::Ms))
@@ -213,12 +215,14 @@ impl fmt::Display for Scenario {
             "nodes {}\ncontrollers {}\nrandomness {}",
             self.nodes, self.controllers, self.randomness
         )?;
+
         writeln!(
             f,
             "secured {}\nround-trip {}",
             self.is_secured,
             self.round_trip.as_millis()
         )?;
+
         let clients = Clients::ALL
             .iter()
             .filter(|(clients, _)| self.clients.contains(clients));
@@ -227,40 +231,51 @@ impl fmt::Display for Scenario {
             "clients {}",
             clients.map(|(_, name)| *name).collect::<Vec<_>>().join(" ")
         )?;
+
         if let Some(node) = self.aged_without {
             writeln!(f, "aged-without {node}")?;
         }
+
         if self.has_bucket {
             writeln!(f, "bucket true")?;
         }
+
         if let Some(Layout {
             nodes, controllers, ..
         }) = self.mirror
         {
             writeln!(f, "mirror {nodes} {controllers}")?;
         }
+
         if let Some(gap_max) = self.gap_max {
             writeln!(f, "serves {}", gap_max.as_millis())?;
         }
+
         if self.is_routine {
             writeln!(f, "routine true")?;
         }
+
         if let Some(WrongClock { node, error_ms }) = self.wrong_clock {
             writeln!(f, "wrong-clock {node} {error_ms}")?;
         }
+
         for (name, value) in &self.properties {
             writeln!(f, "set {name}={value}")?;
         }
+
         for (topic, settings) in &self.topics {
             for (name, value) in settings {
                 writeln!(f, "topic {topic} {name}={value}")?;
             }
         }
+
         write_faults(f, &self.faults)?;
+
         for Act { operation, faults } in &self.acts {
             writeln!(f, "then {operation}")?;
             write_faults(f, faults)?;
         }
+
         Ok(())
     }
 }
@@ -279,6 +294,7 @@ fn write_faults(f: &mut fmt::Formatter<'_>, faults: &[Planned]) -> fmt::Result {
             ends.as_millis()
         )?;
     }
+
     Ok(())
 }
 
@@ -316,6 +332,7 @@ impl Scenario {
                         .find(|(_, known)| *known == name)
                         .map(|(it, _)| *it)
                 };
+
                 self.clients = rest.split_whitespace().map(named).collect::<Option<_>>()?;
             }
             "aged-without" => self.aged_without = Some(rest.parse().ok()?),
@@ -361,6 +378,7 @@ impl Scenario {
             }
             _ => return None,
         }
+
         Some(())
     }
 }
@@ -381,6 +399,7 @@ impl FromStr for Scenario {
                 .apply(line)
                 .ok_or_else(|| format!("invalid line: {line}"))?;
         }
+
         Ok(scenario)
     }
 }
@@ -395,6 +414,7 @@ fn scenario_is_read_as_it_was_written() {
             "{scenario}"
         );
     }
+
     assert!("from 5 to 3 kill 1".parse::<Scenario>().is_err());
     assert!("surprise 1".parse::<Scenario>().is_err());
 }

@@ -12,23 +12,28 @@ fn smaller(scenario: &Scenario) -> Vec<Scenario> {
         change(&mut smaller);
         found.push(smaller);
     };
+
     for (at, act) in scenario.acts.iter().enumerate().rev() {
         add(&|smaller| drop(smaller.acts.remove(at)));
         for index in 0..act.faults.len() {
             add(&|smaller| drop(smaller.acts[at].faults.remove(index)));
         }
     }
+
     for index in 0..scenario.faults.len() {
         add(&|smaller| drop(smaller.faults.remove(index)));
     }
+
     for clients in &scenario.clients {
         add(&|smaller| {
             smaller.clients.remove(clients);
         });
     }
+
     for name in scenario.properties.keys() {
         add(&|smaller| drop(smaller.properties.remove(name)));
     }
+
     for (topic, settings) in &scenario.topics {
         for name in settings.keys() {
             add(&|smaller| {
@@ -41,6 +46,7 @@ fn smaller(scenario: &Scenario) -> Vec<Scenario> {
             });
         }
     }
+
     add(&|smaller| smaller.mirror = None);
     add(&|smaller| smaller.has_bucket = false);
     add(&|smaller| smaller.aged_without = None);
@@ -48,6 +54,7 @@ fn smaller(scenario: &Scenario) -> Vec<Scenario> {
     add(&|smaller| smaller.is_secured = false);
     add(&|smaller| smaller.round_trip = Duration::ZERO);
     found.retain(|smaller| smaller != scenario);
+
     found
 }
 
@@ -79,6 +86,7 @@ fn scenario_keeps_only_what_its_failure_needs() {
             .iter()
             .all(|needed| text.contains(needed))
     };
+
     let expected = "mirror 1 1\nclients\nthen fail-over\nfrom 3 to 4 pause 2\n";
     assert_eq!(Ok(shrink(&text.parse().unwrap(), fails)), expected.parse());
 }

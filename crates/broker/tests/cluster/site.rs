@@ -122,6 +122,7 @@ impl Wake for Alarm {
 pub(crate) fn play<T>(world: &RefCell<Cluster>, story: impl Future<Output = T>) -> T {
     let (clients, mut story) = (world.borrow().runtime_of_clients(), story.boxed_local());
     let _entered = clients.enter();
+
     let alarm = Arc::new(Alarm(AtomicBool::new(true)));
     let waker = Waker::from(Arc::clone(&alarm));
     let deadline = world.borrow().time() + STORY_MAX;
@@ -131,6 +132,7 @@ pub(crate) fn play<T>(world: &RefCell<Cluster>, story: impl Future<Output = T>) 
         {
             return result;
         }
+
         world.borrow_mut().step();
         assert!(world.borrow().time() < deadline, "the story does not end");
     }
@@ -159,12 +161,15 @@ pub(crate) fn simulate<T>(
         let objects = has_bucket.then(|| Rc::new(Objects::new(&SimulatedBucket::new(seed))));
         let site = Site::new(&world, seed, index, layout, objects);
         site.format();
+
         site
     });
+
     east.set_distance(&west);
     world
         .borrow_mut()
         .start(&[east.machines(), west.machines()].concat());
+
     play(&world, story(&east, &west))
 }
 
@@ -195,11 +200,13 @@ pub(crate) fn simulate_with_bucket<T>(
         layout,
         Some(Rc::new(Objects::new(&SimulatedBucket::new(seed)))),
     );
+
     site.format();
     site.machines()
         .into_iter()
         .for_each(|machine| site.world().reconfigure(machine, BUCKET_PROPERTIES));
     site.world().start(&site.machines());
+
     play(&world, async {
         select! {
             biased;
@@ -223,6 +230,7 @@ pub(crate) fn until<'a, T, E: std::fmt::Debug>(
             } else {
                 PATIENCE
             };
+
             match attempt().await {
                 Ok(result) => return result,
                 Err(last) => assert!(
@@ -230,6 +238,7 @@ pub(crate) fn until<'a, T, E: std::fmt::Debug>(
                     "timed out at {caller} with {last:?}"
                 ),
             }
+
             sleep((4 * STEP + started.elapsed() / 6).min(Duration::from_secs(1))).await;
         }
     })
@@ -281,6 +290,7 @@ impl<'a> Site<'a> {
             controllers,
             properties,
         } = self.layout;
+
         let controller = |node| format!("{}:9093", controller_address(self.machine(node)));
         let voters = (1..=controllers)
             .map(|node| format!("{node}@{}", controller(node)))
@@ -289,18 +299,22 @@ impl<'a> Site<'a> {
         for node in self.nodes() {
             let mut roles = "broker";
             let mut listeners = format!("PLAINTEXT://{}", self.address(node));
+
             if node <= controllers {
                 roles = "broker,controller";
                 listeners = format!("{listeners},CONTROLLER://{}", controller(node));
             }
+
             let all = format!(
                 "node.id={node}\nprocess.roles={roles}\nlisteners={listeners}\ncontroller.quorum.voters={voters}\n\
                  default.replication.factor={nodes}\noffsets.topic.replication.factor={nodes}\n\
                  transaction.state.log.replication.factor={nodes}\n\
                  share.coordinator.state.topic.replication.factor={nodes}\n{PROPERTIES}{properties}"
             );
+
             self.world()
                 .add_machine(self.machine(node), all, &self.cluster_id());
+
             if let Some(objects) = &self.objects {
                 self.world().set_bucket(self.machine(node), &objects.bucket);
             }
@@ -453,6 +467,7 @@ impl<'a> Site<'a> {
         } else {
             Cluster::cut
         };
+
         for machine in other.machines() {
             change(&self.world(), self.machine(node), machine);
             change(&self.world(), machine, self.machine(node));
@@ -462,6 +477,7 @@ impl<'a> Site<'a> {
     async fn connection(&self, node: u8) -> io::Result<Client> {
         let idle = self.idle.borrow_mut().entry(node).or_default().pop();
         let network = Arc::clone(&self.world().network);
+
         if let Some(client) = idle {
             Ok(client)
         } else {
@@ -481,6 +497,7 @@ impl<'a> Site<'a> {
             self.idle.borrow_mut().entry(node).or_default().push(client);
             io::Result::Ok(answer)
         };
+
         timeout(limit, asked.boxed_local())
             .await
             .ok()
@@ -529,6 +546,7 @@ impl<'a> Site<'a> {
         let mut partitions = topics
             .filter(|it| it.name.as_deref() == Some(topic))
             .flat_map(|it| it.partitions);
+
         partitions
             .find(|it| it.partition_index == index)
             .ok_or(ErrorCode::UnknownTopicOrPartition)
@@ -543,6 +561,7 @@ impl<'a> Site<'a> {
             let found = topics
                 .into_iter()
                 .find(|topic| topic.name.as_deref() == Some(name));
+
             found
                 .map(|topic| topic.topic_id)
                 .ok_or(ErrorCode::UnknownTopicOrPartition)
@@ -554,6 +573,7 @@ impl<'a> Site<'a> {
         if let Some(node) = self.roles.borrow().get(&format!("{role:?}")) {
             return Ok(*node);
         }
+
         let found = match role {
             Role::Leader(topic, index) => Ok(self.placement((topic, index)).await?.leader_id),
             Role::GroupCoordinator(id) => {
@@ -565,6 +585,7 @@ impl<'a> Site<'a> {
                     .await?
             }
         };
+
         u8::try_from(found.map_err(error)?).or(Err(ErrorCode::LeaderNotAvailable))
     }
 
@@ -592,6 +613,7 @@ impl<'a> Site<'a> {
             Ok(_) => self.roles.borrow_mut().insert(format!("{role:?}"), node),
             Err(_) => self.roles.borrow_mut().remove(&format!("{role:?}")),
         };
+
         answer
     }
 }

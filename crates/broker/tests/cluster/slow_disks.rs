@@ -72,16 +72,19 @@ impl SharedPace {
         if !blocking::can_sleep() {
             return Ok(());
         }
+
         let hangs = || self.get().is_stuck || self.get().is_stalled;
         while hangs() {
             if !blocking::sleep(STUCK_CHECK_INTERVAL) && hangs() {
                 return Err(io::Error::from_raw_os_error(EIO));
             }
         }
+
         let time = time(self.get());
         if !time.is_zero() {
             blocking::sleep(time);
         }
+
         Ok(())
     }
 
@@ -96,6 +99,7 @@ impl SharedPace {
     fn open_or_change(&self, path: &Path) -> io::Result<()> {
         let stops_node =
             self.get().is_stalled && !blocking::can_sleep() && !std::thread::panicking();
+
         // A controller writes its log on the control runtime, and cannot go on without that disk anyway.
         let is_metadata = || {
             path.components()
@@ -105,6 +109,7 @@ impl SharedPace {
             !stops_node || is_metadata(),
             "a worker waits for a stalled disk, and the whole node with it"
         );
+
         self.operate()
     }
 }
@@ -268,12 +273,15 @@ impl Offload for PacedOffload {
         let pool = self.clone();
         self.runtime.spawn(async move {
             tokio::time::sleep(delay).await;
+
             let _thread = pool.threads.acquire().await;
+
             if pool.pace.get() == Pace::default() && !pool.pauses.load(Ordering::Relaxed) {
                 HAS_PAUSED.set(false);
                 work();
                 return pool.pauses.store(HAS_PAUSED.get(), Ordering::Relaxed);
             }
+
             let mut work =
                 BlockingWork::start(Handle::current(), Arc::clone(&pool.is_killed), work);
             while let Some(time) = work.proceed() {
@@ -312,8 +320,10 @@ impl FolderCopy {
             files: Vec::new(),
             subfolders: Vec::new(),
         };
+
         for entry in disk.list(folder).unwrap() {
             let path = folder.join(entry.name);
+
             if entry.is_directory {
                 copy.subfolders.push(Self::new(disk, &path));
             } else {
@@ -321,6 +331,7 @@ impl FolderCopy {
                 copy.files.push((path, content));
             }
         }
+
         copy
     }
 
@@ -333,11 +344,13 @@ impl FolderCopy {
 
     fn write(&self, disk: &SimulatedDisk) {
         disk.create_directories(&self.folder).unwrap();
+
         for (path, content) in &self.files {
             let file = disk.open(path, OpenMode::CreateNew).unwrap();
             file.write_vectored_at(&[IoSlice::new(content)], 0).unwrap();
             file.sync().unwrap();
         }
+
         self.subfolders
             .iter()
             .for_each(|subfolder| subfolder.write(disk));

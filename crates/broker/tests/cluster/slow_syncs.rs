@@ -27,6 +27,7 @@ async fn prepare(site: &Site<'_>) {
         site.place(partition, &[2, 3, 1]).await;
         site.wait_until_in_sync(partition).await;
     }
+
     site.place((JOBS, 0), &[1]).await;
     wait_for_new_job(site, "earlier").await;
 }
@@ -50,19 +51,23 @@ fn slow_down(site: &Site<'_>, node: u8, sync: Duration) {
 #[test]
 fn other_groups_go_on_while_a_queue_waits_for_the_sync_of_a_follower_or_of_the_leader() {
     const SYNC: Duration = Duration::from_secs(30);
+
     for slow_node in [3, 2] {
         simulate_one(21, PATIENT, async move |site| {
             prepare(site).await;
             slow_down(site, slow_node, SYNC);
+
             let began = Instant::now();
 
             assert!(
                 reset(site, "printing").await.is_err(),
                 "a reset is confirmed only once it is on all disks"
             );
+
             for offset in 1..5 {
                 assert_eq!(site.commit("billing", (JOBS, 0), offset).await, Ok(()));
             }
+
             wait_for_new_job(site, "earlier").await;
 
             assert!(

@@ -80,9 +80,11 @@ impl<'a> Stage<'a> {
                 objects,
             ),
         ];
+
         sites
             .iter()
             .for_each(|site| site.set_history(Arc::clone(history)));
+
         Self {
             scenario,
             sites,
@@ -161,6 +163,7 @@ impl<'a> Stage<'a> {
         let Some(objects) = &main.objects else {
             return play(main.machinery(), story);
         };
+
         play(main.machinery(), async {
             select! {
                 biased;
@@ -174,11 +177,14 @@ impl<'a> Stage<'a> {
     pub(crate) async fn prepare(&self) {
         let scenario = self.scenario;
         let main = self.main();
+
         if self.guards_bucket() {
             main.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
         }
+
         // Aging replaces the files of this topic, so the bucket must not have seen them.
         main.configure(TOPIC, &scenario.tiering_of(TOPIC)).await;
+
         if scenario.clients.contains(&Clients::Archive) {
             main.create_topic(
                 ARCHIVE,
@@ -186,17 +192,21 @@ impl<'a> Stage<'a> {
                 &[&archive::SETTINGS[..], &scenario.topic(ARCHIVE)].concat(),
             )
             .await;
+
             main.history()
                 .add_topic(ARCHIVE, 2, scenario.policy(ARCHIVE));
         }
+
         if scenario.clients.contains(&Clients::Application) {
             application::create_topics(main).await;
         }
+
         if scenario.clients.contains(&Clients::Billing) {
             main.create_topic(PAYMENTS, 2, &scenario.topic(PAYMENTS))
                 .await;
             main.create_topic(JOBS, 1, &scenario.topic(JOBS)).await;
         }
+
         if let Some(mirror) = self.standby() {
             mirror.format();
             mirror.set_distance(main);
@@ -222,19 +232,25 @@ impl<'a> Stage<'a> {
         let is_over = Cell::new(false);
         let mut application = Application::new(site, self.position(site), &is_over);
         application.keeps_last_copy = self.standby().is_none();
+
         let mut clients = Vec::new();
+
         if self.has_archive(site) {
             clients.push(archive::work(site, &is_over).boxed_local());
         }
+
         if self.has_archive(site) && self.scenario.clients.contains(&Clients::Purger) {
             clients.push(archive::purge(site, &is_over).boxed_local());
         }
+
         if self.has_application(site) {
             clients.push(application.work().boxed_local());
         }
+
         if self.scenario.clients.contains(&Clients::Billing) {
             clients.push(billing::work(site, &is_over).boxed_local());
         }
+
         join!(
             event.map(|()| is_over.set(true)).boxed_local(),
             join_all(clients)
@@ -247,6 +263,7 @@ impl<'a> Stage<'a> {
         let Some(standby) = self.standby() else {
             return self.work_during(self.main(), faults).await;
         };
+
         let events = async {
             join!(faults, mirror::create(self, standby));
         };
@@ -276,6 +293,7 @@ impl<'a> Stage<'a> {
     pub(crate) async fn check(&self) {
         let home = self.home();
         home.wait_until_running().await;
+
         join_all(
             home.history()
                 .partitions()
@@ -283,16 +301,19 @@ impl<'a> Stage<'a> {
                 .map(|partition| home.check_replicas(partition)),
         )
         .await;
+
         let topics: BTreeSet<_> = home
             .history()
             .partitions()
             .into_iter()
             .map(|(topic, _)| topic)
             .collect();
+
         for node in home.nodes() {
             for topic in &topics {
                 home.check_now(node, topic).await;
             }
+
             let report = home.damage_of(node).await;
             let has_right_count = self.has_had_damage.get() || report.repaired_segments == 0;
             assert!(
@@ -300,12 +321,15 @@ impl<'a> Stage<'a> {
                 "node {node} reports {report:?}"
             );
         }
+
         if self.has_archive(home) {
             self.check_archive(home).boxed_local().await;
         }
+
         if self.has_application(home) {
             application::check(home).boxed_local().await;
         }
+
         if self.scenario.clients.contains(&Clients::Billing) {
             billing::check(home).boxed_local().await;
         } else if self.scenario.has_power_cuts() {
@@ -313,6 +337,7 @@ impl<'a> Stage<'a> {
                 .boxed_local()
                 .await;
         }
+
         if let Some(standby) = self.standby() {
             mirror::check(self, standby).boxed_local().await;
         }
@@ -325,6 +350,7 @@ impl<'a> Stage<'a> {
             .topic(ARCHIVE)
             .iter()
             .any(|(name, _)| name.starts_with("local."));
+
         for partition in archive::PARTITIONS
             .into_iter()
             .filter(|_| home.index == self.owner.get())
@@ -332,10 +358,12 @@ impl<'a> Stage<'a> {
             if self.is_tiered.get() && has_local_retention {
                 archive::wait_for_local_retention(home, partition).await;
             }
+
             if !self.has_stale_limits.get() {
                 archive::wait_for_remote_retention(home, partition, self.is_tiered.get()).await;
             }
         }
+
         archive::check_reads(home).await;
     }
 }

@@ -44,6 +44,7 @@ pub(crate) async fn throttle(network: &Arc<SimulatedNetwork>, node: u8, side: &s
                 value: Some(value),
             }],
         };
+
     let resources = vec![
         set(
             2,
@@ -58,10 +59,12 @@ pub(crate) async fn throttle(network: &Arc<SimulatedNetwork>, node: u8, side: &s
             RATE.to_string(),
         ),
     ];
+
     let request = IncrementalAlterConfigsRequest {
         resources,
         validate_only: false,
     };
+
     // Only the broker itself changes its settings.
     let mut client = connect(network, node).await.unwrap();
     let response: IncrementalAlterConfigsResponse = client
@@ -92,6 +95,7 @@ pub(crate) async fn reassign(client: &mut Client, topic: &str, replicas: Vec<i32
         timeout_ms: 10_000,
         ..Default::default()
     };
+
     let response: AlterPartitionReassignmentsResponse = client
         .call(ApiKey::AlterPartitionReassignments, 0, &request)
         .await
@@ -109,6 +113,7 @@ async fn fetch_as_follower(client: &mut Client, follower: i32) -> (usize, Durati
         .find(|topic| topic.name.as_deref() == Some(TOPIC))
         .unwrap()
         .topic_id;
+
     let partition = FetchPartition {
         current_leader_epoch: -1,
         last_fetched_epoch: -1,
@@ -116,6 +121,7 @@ async fn fetch_as_follower(client: &mut Client, follower: i32) -> (usize, Durati
         high_watermark: 0,
         ..Default::default()
     };
+
     let request = FetchRequest {
         replica_state: ReplicaState {
             replica_id: follower,
@@ -132,14 +138,17 @@ async fn fetch_as_follower(client: &mut Client, follower: i32) -> (usize, Durati
         }],
         ..Default::default()
     };
+
     let started = Instant::now();
     let response: FetchResponse = client.call(ApiKey::Fetch, 18, &request).await.unwrap();
     assert_eq!(response.error_code, 0);
+
     let records = response
         .responses
         .iter()
         .flat_map(|topic| &topic.partitions)
         .filter_map(|it| it.records.as_ref());
+
     (
         records.map(|records| records.len()).sum(),
         started.elapsed(),
@@ -156,6 +165,7 @@ async fn isr(client: &mut Client) -> (i32, Vec<i32>) {
         .unwrap()
         .partitions[0]
         .clone();
+
     (partition.leader_id, partition.isr_nodes)
 }
 
@@ -163,8 +173,10 @@ async fn isr(client: &mut Client) -> (i32, Vec<i32>) {
 async fn catch_up(network: &Arc<SimulatedNetwork>, side: Option<&str>) -> Duration {
     let mut client = connect(network, 1).await.unwrap();
     client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
     let leader = isr(&mut client).await.0;
     let new = if leader == 1 { 2 } else { 1 };
+
     let mut client = connect(network, u8::try_from(leader).unwrap())
         .await
         .unwrap();
@@ -175,12 +187,15 @@ async fn catch_up(network: &Arc<SimulatedNetwork>, side: Option<&str>) -> Durati
             .unwrap()
             .unwrap();
     }
+
     if let Some(side) = side {
         let node = if side == "leader" { leader } else { new };
         throttle(network, u8::try_from(node).unwrap(), side).await;
     }
+
     let started = Instant::now();
     reassign(&mut client, TOPIC, vec![leader, new]).await;
+
     if side == Some("leader") {
         let mut empty = 0;
         for _ in 0..5 {
@@ -189,16 +204,22 @@ async fn catch_up(network: &Arc<SimulatedNetwork>, side: Option<&str>) -> Durati
                 records_bytes > 0 || waited >= Duration::from_millis(500),
                 "answered after {waited:?}, without records"
             );
+
             empty += usize::from(records_bytes == 0);
         }
+
         assert!(empty > 0, "the limit was never exceeded");
     }
+
     while isr(&mut client).await.1.len() < 2 {
         sleep(Duration::from_millis(10)).await;
     }
+
     let took = started.elapsed();
+
     // In-sync replicas are not delayed, so that producers are not either.
     let started = Instant::now();
+
     for _ in 0..BATCHES {
         client
             .produce(TOPIC, 0, &["x".repeat(BATCH_BYTES)])
@@ -206,11 +227,13 @@ async fn catch_up(network: &Arc<SimulatedNetwork>, side: Option<&str>) -> Durati
             .unwrap()
             .unwrap();
     }
+
     assert!(
         started.elapsed() < Duration::from_secs(2),
         "producers waited for {:?}",
         started.elapsed()
     );
+
     took
 }
 
@@ -223,9 +246,11 @@ fn new_replicas_are_filled_at_the_throttled_rate() {
         );
         let mut cluster = Cluster::with_settings(8, 2, &settings);
         cluster.start(&[1, 2]);
+
         let network = Arc::clone(&cluster.network);
         let took = cluster.run(async move { catch_up(&network, side).await });
         let at_rate = Duration::from_secs((BATCHES * BATCH_BYTES / RATE) as u64);
+
         match side {
             None => assert!(took < Duration::from_secs(2), "{took:?} without a limit"),
             Some(_) => assert!(
@@ -246,13 +271,16 @@ fn throttled_follower_is_told_that_its_offset_is_out_of_range() {
         &format!("{ONE_SECOND}replica.fetch.max.bytes=10200\n"),
     );
     cluster.start(&[1, 2]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let leader = isr(&mut client).await.0;
         let node = u8::try_from(leader).unwrap();
         let new = 3 - leader;
+
         let mut client = connect(&network, node).await.unwrap();
         for _ in 0..BATCHES {
             client
@@ -261,6 +289,7 @@ fn throttled_follower_is_told_that_its_offset_is_out_of_range() {
                 .unwrap()
                 .unwrap();
         }
+
         let partitions = vec![DeleteRecordsPartition {
             partition_index: 0,
             offset: 1,
@@ -273,12 +302,14 @@ fn throttled_follower_is_told_that_its_offset_is_out_of_range() {
             topics,
             timeout_ms: 10_000,
         };
+
         let _: DeleteRecordsResponse = client
             .call(ApiKey::DeleteRecords, 2, &request)
             .await
             .unwrap();
         throttle(&network, node, "leader").await;
         reassign(&mut client, TOPIC, vec![leader, new]).await;
+
         // The real follower uses up the rate meanwhile.
         while isr(&mut client).await.1.len() < 2 {
             sleep(Duration::from_millis(300)).await;

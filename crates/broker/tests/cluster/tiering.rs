@@ -29,6 +29,7 @@ pub(crate) const LAYOUT: Layout = Layout {
 async fn prepare(site: &Site<'_>, local_bytes: &str) {
     Writer::new(site, true).await;
     site.place(("__transaction_state", 0), &[1]).await;
+
     let settings = [
         ("remote.storage.enable", "true"),
         ("internal.segment.bytes", "330"),
@@ -67,6 +68,7 @@ async fn lose_all_disks(site: &Site<'_>) {
         site.kill(node);
         site.world().wipe_disk(node);
     }
+
     wait_for(
         async || site.placement(PARTITION).await,
         |it| it.as_ref().is_ok_and(|it| it.leader_id < 0),
@@ -83,11 +85,13 @@ fn known_end(site: &Site<'_>) -> i64 {
 fn only_remote_reads_fail_during_an_outage_of_the_bucket() {
     simulate_with_bucket(1, LAYOUT, async |site| {
         prepare(site, "1").await;
+
         let mut writer = Writer::new(site, false).await;
         produce(&mut writer, 10).await;
         wait_for_local_start(site, 2, 8).await;
         wait_for_local_start(site, 3, 8).await;
         site.objects().bucket.set_outage(true);
+
         let started = Instant::now();
         produce(&mut writer, 5).await;
         site.kill(2);
@@ -95,6 +99,7 @@ fn only_remote_reads_fail_during_an_outage_of_the_bucket() {
         move_to(site, &[4, 3]).await;
         produce(&mut writer, 1).await;
         read_on(site, 4, PARTITION, 8).await;
+
         assert!(
             started.elapsed() < Duration::from_secs(3),
             "{:?}",
@@ -102,11 +107,13 @@ fn only_remote_reads_fail_during_an_outage_of_the_bucket() {
         );
 
         sleep(ROUNDS).await;
+
         for node in [3, 4] {
             let data = site.fetch(node, -1, PARTITION, 0, false).await.unwrap();
             assert_eq!(data.error_code, ErrorCode::ReplicaNotAvailable.code());
             assert_eq!(site.first_segment(node, PARTITION), 8);
         }
+
         site.objects().bucket.set_outage(false);
         wait_for_local_start(site, 4, 20).await;
         read_on(site, 4, PARTITION, 0).await;
@@ -127,17 +134,20 @@ fn new_follower_copies_only_local_records_and_leads_with_the_state_of_all_produc
             },
             async |site| {
                 prepare(site, "700").await;
+
                 let mut idempotent = Writer::new(site, false).await;
                 let mut transactional = Writer::new(site, true).await;
                 produce(&mut idempotent, 2).await;
                 produce(&mut transactional, 19).await;
                 transactional.end(false).await;
+
                 wait_for(
                     async || site.manifest(PARTITION).await.offsets.end.0,
                     |end| *end == 20,
                 )
                 .await;
                 wait_for_local_start(site, 2, 12).await;
+
                 // The follower keeps whatever it copies.
                 site.configure(ARCHIVE, &[("local.retention.bytes", "-2")])
                     .await;
@@ -146,6 +156,7 @@ fn new_follower_copies_only_local_records_and_leads_with_the_state_of_all_produc
 
                 idempotent.repeat(PARTITION).await.unwrap();
                 assert_eq!(site.check_log(PARTITION).await.end, 22);
+
                 read_on(site, 4, PARTITION, 0).await;
                 assert_eq!(
                     site.cases()["aborted remote records hidden"].cast_signed(),
@@ -161,6 +172,7 @@ fn partition_that_has_lost_all_disks_continues_from_the_bucket() {
     simulate_with_bucket(1, LAYOUT, async |site| {
         prepare(site, "1").await;
         produce(&mut Writer::new(site, false).await, 6).await;
+
         let mut transactional = Writer::new(site, true).await;
         produce(&mut transactional, 3).await;
         transactional.end(true).await;
@@ -171,6 +183,7 @@ fn partition_that_has_lost_all_disks_continues_from_the_bucket() {
         site.make_leader(PARTITION, 3, UNCLEAN).await;
         site.start(2).await;
         sleep(ROUNDS).await;
+
         // The first request goes to the former leader.
         for _ in 0..2 {
             assert!(
@@ -180,10 +193,13 @@ fn partition_that_has_lost_all_disks_continues_from_the_bucket() {
         }
 
         site.objects().bucket.set_outage(false);
+
         let loss = site.model(PARTITION, |model| model.cut_off(8));
         assert_eq!(loss.transactions.len(), 1, "a transaction has lost its end");
+
         produce(&mut Writer::new(site, false).await, 1).await;
         assert_eq!(known_end(site), 10);
+
         for node in site.wait_until_in_sync(PARTITION).await {
             read_on(site, node, PARTITION, 0).await;
         }
@@ -202,6 +218,7 @@ fn follower_with_another_bucket_deletes_nothing() {
         wait_for_local_start(site, 2, 12).await;
         sleep(ROUNDS).await;
         assert_eq!(site.segment_offsets(3, PARTITION), [0, 4, 8, 12]);
+
         read_on(site, 3, PARTITION, 0).await;
     });
 }
@@ -217,6 +234,7 @@ async fn failover_time(site: &Site<'_>, segment_count: i64) -> Duration {
     let objects = site.objects();
     let topic_id = site.topic_id(ARCHIVE).await;
     objects.exempt.set(Some(topic_id));
+
     let key = objects.manifest_key(topic_id, 0).unwrap();
     let mut manifest = objects.manifest(topic_id, 0);
     let real = manifest.segments[0].clone();
@@ -232,28 +250,34 @@ async fn failover_time(site: &Site<'_>, segment_count: i64) -> Duration {
             ..real
         }
     }));
+
     manifest.offsets.end = Offset(4 * segment_count);
+
     let snapshot_key =
         |segment: &RemoteSegment| key.replace("manifest", &format!("{}/snapshot", segment.id));
     let snapshot = objects.bucket.content(&snapshot_key(&real)).unwrap();
     objects
         .bucket
         .insert(&snapshot_key(manifest.segments.last().unwrap()), snapshot);
+
     objects.bucket.insert(&key, manifest.encode());
     site.model(PARTITION, |model| model.cut_off(4));
     site.start(2).await;
     site.make_leader(PARTITION, 2, UNCLEAN).await;
     site.start(3).await;
     site.wait_until_in_sync(PARTITION).await;
+
     let mut writer = Writer::new(site, false).await;
     produce(&mut writer, 1).await;
 
     let started = Instant::now();
     site.kill(2);
     produce(&mut writer, 1).await;
+
     let taken = started.elapsed();
     assert_eq!(known_end(site), 4 * segment_count + 2);
     assert_eq!(site.log_start(PARTITION).await, Ok(0));
+
     let epoch = LeaderEpoch(
         until(async || site.placement(PARTITION).await)
             .await
@@ -264,10 +288,12 @@ async fn failover_time(site: &Site<'_>, segment_count: i64) -> Duration {
         |claimed| *claimed == epoch,
     )
     .await;
+
     assert_eq!(
         objects.manifest(topic_id, 0).segments.len(),
         manifest.segments.len()
     );
+
     taken
 }
 

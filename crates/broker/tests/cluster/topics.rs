@@ -30,6 +30,7 @@ pub(crate) async fn come_and_go(
         let is_new = finder.randomness.below(2) == 0;
         let change = async {
             let mut client = finder.any().await?;
+
             if is_new {
                 client.try_to_create_topic(&name, 2, 3, &[]).await?;
                 let value = [format!("a value of {name}")];
@@ -44,8 +45,10 @@ pub(crate) async fn come_and_go(
                 let _: DeleteTopicsResponse =
                     client.call(ApiKey::DeleteTopics, 5, &request).await?;
             }
+
             Ok::<_, std::io::Error>(())
         };
+
         let _ = timeout(REQUEST_TIMEOUT, change).await;
         sleep(Duration::from_millis(finder.randomness.below(PAUSE_MAX_MS))).await;
     }

@@ -79,6 +79,7 @@ impl Copier {
         let leader = partitions
             .find(|found| found.partition_index == self.partition)
             .map(|found| found.leader_id);
+
         self.connect(
             leader
                 .filter(|leader| *leader > 0)
@@ -96,12 +97,14 @@ impl Copier {
         let coordinator = in_time(any.find_transaction_coordinator(&group)).await?;
         let groups = in_time(any.find_coordinator(&group)).await?;
         let mut coordinator = self.connect(coordinator).await?;
+
         let versions = if self.randomness.below(2) == 0 {
             Versions::NEWEST
         } else {
             Versions::LIBRDKAFKA
         };
         let producer = in_time(Producer::begin(&mut coordinator, &group, versions)).await?;
+
         Ok(Attempt {
             producer,
             coordinator,
@@ -120,6 +123,7 @@ impl Copier {
             mut input,
             mut output,
         } = self.begin().await?;
+
         let mut position = in_time(groups.stable_offset(&self.group(), self.input, self.partition))
             .await?
             .max(0);
@@ -130,9 +134,11 @@ impl Copier {
                 input.fetch(self.input, self.partition, position, -1),
             )
             .await??;
+
             if fetched.error_code != ErrorCode::None.code() {
                 return Err(refused(fetched.error_code));
             }
+
             // A fetch ends with its segment, which may have a single record.
             while let Some((last, _)) = fetched
                 .values
@@ -144,16 +150,20 @@ impl Copier {
                     input.fetch(self.input, self.partition, last + 1, -1),
                 )
                 .await??;
+
                 if more.values.is_empty() {
                     break;
                 }
+
                 fetched.values.extend(more.values);
             }
+
             fetched.values.truncate(if was_done {
                 FINAL_RECORDS_MAX
             } else {
                 RECORDS_MAX
             });
+
             let Some((last, _)) = fetched.values.last() else {
                 if was_done && position == fetched.high_watermark {
                     return Ok(());
@@ -161,6 +171,7 @@ impl Copier {
                 sleep(RETRY).await;
                 continue;
             };
+
             let next = last + 1;
             let is_committed = self.randomness.below(5) > 0;
             let copy = |(_, value)| {
@@ -170,7 +181,9 @@ impl Copier {
                     format!("aborted-{value}")
                 }
             };
+
             let copies: Vec<String> = fetched.values.into_iter().map(copy).collect();
+
             // The markers of the last transaction may not be written yet.
             loop {
                 match timeout(
@@ -186,9 +199,11 @@ impl Copier {
                     Err(code) => return Err(refused(code)),
                 }
             }
+
             for copies in copies.chunks(BATCH_RECORDS_MAX) {
                 in_time(producer.produce(&mut output, COPIES, self.partition, copies)).await?;
             }
+
             let group = self.group();
             let committing = producer.commit_offset(
                 &mut coordinator,
@@ -198,11 +213,14 @@ impl Copier {
                 self.partition,
                 next,
             );
+
             in_time(committing).await?;
             in_time(producer.end(&mut coordinator, is_committed)).await?;
+
             if is_committed {
                 position = next;
             }
+
             sleep(Duration::from_millis(self.randomness.below(PAUSE_MAX_MS))).await;
         }
     }
@@ -229,6 +247,7 @@ impl Copier {
             .unwrap()
             .unwrap()
             .values;
+
         let input: Vec<String> = input.into_iter().map(|(_, value)| value).collect();
         if let Some(position) =
             (0..input.len().max(copies.len())).find(|at| input.get(*at) != copies.get(*at))
@@ -248,8 +267,10 @@ impl Copier {
 fn transactions_end_after_a_restart() {
     const ALONE: &str = "default.replication.factor=1\nmin.insync.replicas=1\noffsets.topic.replication.factor=1\n\
                          transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n";
+
     let mut cluster = Cluster::with_settings(1, 1, ALONE);
     cluster.start(&[1]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         connect(&network, 1)
@@ -259,12 +280,14 @@ fn transactions_end_after_a_restart() {
             .await
             .unwrap();
     });
+
     for life in 0..20 {
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
             let mut client = connect(&network, 1).await.unwrap();
             let mut producer = loop {
                 let _ = client.find_transaction_coordinator("id").await.unwrap();
+
                 match Producer::begin(&mut client, "id", Versions::NEWEST)
                     .await
                     .unwrap()
@@ -273,17 +296,20 @@ fn transactions_end_after_a_restart() {
                     Err(_) => sleep(RETRY).await,
                 }
             };
+
             producer
                 .produce(&mut client, COPIES, 0, &[format!("{life}")])
                 .await
                 .unwrap()
                 .unwrap();
+
             producer
                 .end(&mut client, life % 2 == 0)
                 .await
                 .unwrap()
                 .unwrap();
         });
+
         cluster.kill(1);
         cluster.start(&[1]);
     }

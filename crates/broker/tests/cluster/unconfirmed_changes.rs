@@ -28,6 +28,7 @@ fn create(cluster: &Cluster, node: u8, topic: String) -> oneshot::Receiver<Optio
         let (code, _) = client.try_to_create_topic(&topic, 1, 1, &[]).await.unwrap();
         answer.send(ErrorCode::from_code(code)).unwrap();
     });
+
     answered
 }
 
@@ -42,11 +43,13 @@ fn change_is_confirmed_although_its_syncs_outlast_the_lease_of_the_controller() 
         CONTROLLERS
             .into_iter()
             .for_each(|id| cluster.set_pace(id, slow));
+
         let answered = create(&cluster, node, "new".to_owned());
         cluster.run_for(Duration::from_millis(1200));
         CONTROLLERS
             .into_iter()
             .for_each(|id| cluster.set_pace(id, Pace::default()));
+
         assert_eq!(
             cluster.run(answered).unwrap(),
             Some(ErrorCode::None),
@@ -59,6 +62,7 @@ fn change_is_confirmed_although_its_syncs_outlast_the_lease_of_the_controller() 
 fn client_is_not_told_that_its_own_topic_exists_if_the_controller_dies_before_it_answers() {
     let mut cluster = started(2);
     cluster.set_round_trip(Duration::from_millis(20));
+
     let mut answers = Vec::new();
     for delay_ms in [30, 45, 60, 75] {
         for victim in CONTROLLERS {
@@ -69,6 +73,7 @@ fn client_is_not_told_that_its_own_topic_exists_if_the_controller_dies_before_it
             cluster.start(&[victim]);
         }
     }
+
     let is_true =
         |answer: &ErrorCode| matches!(answer, ErrorCode::None | ErrorCode::RequestTimedOut);
     assert!(answers.iter().all(is_true), "{answers:?}");

@@ -24,6 +24,7 @@ async fn append_to_all(network: &Arc<SimulatedNetwork>, value: &str) -> Duration
         appended.expect("the partition accepts records");
         longest = longest.max(begun.elapsed());
     }
+
     longest
 }
 
@@ -32,18 +33,23 @@ fn almost_full_disk_delays_no_partition_that_has_other_replicas() {
     for seed in 0..3 {
         let mut cluster = Cluster::new(seed, 3);
         cluster.start(&[1, 2, 3]);
+
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
             create_topic(&network).await;
             append_to_all(&network, "before").await;
         });
+
         let disk = Arc::clone(cluster.disk(3));
         disk.replace_file(Path::new("/data/others"), &vec![0; 10_000_000])
             .unwrap();
+
         // 4 % are free, and 5 % are reserved.
         disk.set_capacity_bytes(Some(disk.used_bytes() / 24 * 25));
+
         // A broker looks at its disks once a second.
         cluster.run_for(Duration::from_secs(2));
+
         let network = Arc::clone(&cluster.network);
         let (longest, leaders) = cluster.run(async move {
             (
@@ -51,6 +57,7 @@ fn almost_full_disk_delays_no_partition_that_has_other_replicas() {
                 ask_for_leaders(&network, &[1]).await,
             )
         });
+
         assert!(
             longest < Duration::from_millis(500),
             "seed {seed}: an append took {longest:?}"
@@ -61,6 +68,7 @@ fn almost_full_disk_delays_no_partition_that_has_other_replicas() {
                 .all(|(leader, isr)| *leader != 3 && *isr == 2),
             "seed {seed}: {leaders:?}"
         );
+
         disk.set_capacity_bytes(None);
         cluster_heals(&mut cluster);
     }
@@ -74,6 +82,7 @@ fn rolling_restart_stops_at_a_full_broker_that_producers_need_until_retention_ma
         "log.retention.check.interval.ms=1000\nlog.retention.ms=-1\n",
     );
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         create_topic(&network).await;
@@ -81,11 +90,13 @@ fn rolling_restart_stops_at_a_full_broker_that_producers_need_until_retention_ma
     });
     cluster.run_for(Duration::from_secs(2));
     cluster.stop(3);
+
     let disk = Arc::clone(cluster.disk(3));
     disk.replace_file(Path::new("/data/others"), &vec![0; 10_000_000])
         .unwrap();
     disk.set_capacity_bytes(Some(disk.used_bytes() / 24 * 25));
     cluster.start(&[3]);
+
     for _ in 0..60 {
         cluster.run_for(Duration::from_secs(1));
         assert!(
@@ -105,6 +116,7 @@ fn rolling_restart_stops_at_a_full_broker_that_producers_need_until_retention_ma
             );
         }
     });
+
     cluster.wait_until("the broker has made room", |cluster| {
         cluster.has_caught_up(3)
     });
@@ -115,9 +127,11 @@ fn rolling_restart_stops_at_a_full_broker_that_producers_need_until_retention_ma
 fn rolling_restart_waits_for_spare_replicas_only_while_they_have_room() {
     let mut cluster = Cluster::with_settings(1, 3, "min.insync.replicas=1\n");
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     cluster.run(async move { create_topic(&network).await });
     cluster.stop(3);
+
     let disk = Arc::clone(cluster.disk(3));
     disk.replace_file(Path::new("/data/others"), &vec![0; 10_000_000])
         .unwrap();
@@ -126,6 +140,7 @@ fn rolling_restart_waits_for_spare_replicas_only_while_they_have_room() {
     cluster.wait_until("the full broker passes the check", |cluster| {
         cluster.has_caught_up(3)
     });
+
     let network = Arc::clone(&cluster.network);
     let leaders = cluster.run(async move { ask_for_leaders(&network, &[1]).await });
     assert!(leaders.values().all(|(_, isr)| *isr == 2), "{leaders:?}");
@@ -144,10 +159,12 @@ fn rolling_restart_waits_for_spare_replicas_only_while_they_have_room() {
 fn follower_leads_if_the_files_of_the_leader_are_gone() {
     let mut cluster = Cluster::with_settings(1, 3, "log.segment.bytes=1048576\n");
     cluster.start(&[1, 2, 3]);
+
     let network = Arc::clone(&cluster.network);
     let (partition, leader) = cluster.run(async move {
         create_topic(&network).await;
         append_to_all(&network, "before").await;
+
         let leaders = ask_for_leaders(&network, &[1]).await;
         // The controller is to run on.
         leaders
@@ -156,11 +173,13 @@ fn follower_leads_if_the_files_of_the_leader_are_gone() {
             .find(|(_, leader)| *leader != 1)
             .unwrap()
     });
+
     let damaged = u8::try_from(leader).unwrap();
     cluster
         .disk(damaged)
         .remove_directory_all(Path::new(&format!("/data/orders-{partition}")))
         .unwrap();
+
     let network = Arc::clone(&cluster.network);
     let leaders = cluster.run(async move {
         // The leader notices it when it begins the next segment.
@@ -169,10 +188,12 @@ fn follower_leads_if_the_files_of_the_leader_are_gone() {
         }
         ask_for_leaders(&network, &[1]).await
     });
+
     assert!(
         leaders[&partition].0 != leader && leaders[&partition].1 == 2,
         "{leaders:?}"
     );
+
     let others_have_it = leaders
         .iter()
         .all(|(other, (_, isr))| *other == partition || *isr == 3);
@@ -180,6 +201,7 @@ fn follower_leads_if_the_files_of_the_leader_are_gone() {
         others_have_it,
         "the broker still follows the other partitions: {leaders:?}"
     );
+
     cluster.stop(damaged);
     cluster.start(&[damaged]);
     cluster_heals(&mut cluster);

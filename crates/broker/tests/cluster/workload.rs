@@ -73,6 +73,7 @@ impl Workload {
                 }
             });
         }
+
         Arc::new(Self {
             network,
             nodes,
@@ -153,6 +154,7 @@ impl Workload {
         let found = found
             .filter(|found| found.leader_id > 0)
             .ok_or(io::ErrorKind::NotFound)?;
+
         let client = connect(&self.network, u8::try_from(found.leader_id).unwrap()).await?;
         Ok(Leader {
             client,
@@ -177,12 +179,15 @@ impl Workload {
             if answer.is_ok() {
                 *leader = Some(connected);
             }
+
             Ok::<_, io::Error>(answer)
         };
+
         let answer = timeout(REQUEST_TIMEOUT, asked).await;
         if !matches!(answer, Ok(Ok(Ok(_)))) {
             sleep(RETRY).await;
         }
+
         answer.ok()?.ok()
     }
 
@@ -194,9 +199,11 @@ impl Workload {
             if !self.goes_on() {
                 return;
             }
+
             let value = format!("plain-{partition}-{number}");
             self.history
                 .model((TOPIC, partition), |model| model.note_sent(&value));
+
             let values = [value];
             let answer = self
                 .ask(&mut leader, partition, async |leader| {
@@ -204,6 +211,7 @@ impl Workload {
                 })
                 .await;
             self.note(format_args!("{} {answer:?}", values[0]));
+
             if let Some(Ok(offset)) = answer {
                 self.acknowledged(partition, offset, &values[0]);
                 assert!(
@@ -211,8 +219,10 @@ impl Workload {
                     "{} is at offset {offset}, but the value before it at {last}",
                     values[0]
                 );
+
                 last = offset;
             }
+
             self.pause().await;
         }
     }
@@ -221,12 +231,14 @@ impl Workload {
     pub(crate) async fn produce_idempotently(self: Arc<Self>, partition: i32) {
         let mut leader = None;
         let mut last = -1;
+
         let producer_id = loop {
             let asked = self
                 .ask(&mut leader, partition, async |leader| {
                     leader.client.init_producer_id().await
                 })
                 .await;
+
             match asked {
                 Some(Ok(producer_id)) => break producer_id,
                 Some(Err(code)) => {
@@ -235,6 +247,7 @@ impl Workload {
                 None => {}
             }
         };
+
         // Clients ignore leaders that are older than one that they know.
         let mut newest_epoch = 0;
         let first_sequence = if self.is_aged { FIRST_SEQUENCE } else { 0 };
@@ -242,11 +255,14 @@ impl Workload {
             if !self.goes_on() {
                 return;
             }
+
             let value = format!("idempotent-{partition}-{sequence}");
             self.history
                 .model((TOPIC, partition), |model| model.note_sent(&value));
+
             let mut batch = BatchBuilder::new(Compression::None).producer(producer_id, 0, sequence);
             batch.record(1_767_225_600_000, None, Some(value.as_bytes()), &[]);
+
             let batch = batch.build();
             let offset = loop {
                 let batch = batch.clone();
@@ -257,8 +273,10 @@ impl Workload {
                     newest_epoch = leader.leader_epoch;
                     leader.client.produce_batch(TOPIC, partition, batch).await
                 };
+
                 let answer = self.ask(&mut leader, partition, produce).await;
                 self.note(format_args!("{value} {answer:?}"));
+
                 match answer {
                     Some(Ok(offset)) => break offset,
                     Some(Err(code)) => assert!(
@@ -268,15 +286,18 @@ impl Workload {
                     ),
                     None => {}
                 }
+
                 if !self.goes_on() {
                     return;
                 }
             };
+
             self.acknowledged(partition, offset, &value);
             assert!(
                 offset > last,
                 "{value} is at offset {offset}, but the value before it at {last}"
             );
+
             last = offset;
             self.pause().await;
         }
@@ -286,12 +307,14 @@ impl Workload {
     pub(crate) async fn consume(self: Arc<Self>, partition: i32) {
         let mut leader = None;
         let mut position = 0;
+
         // The highest end that a leader named, and the leader's epoch.
         let mut latest = (0, 0);
         while self.goes_on() {
             if self.randomness.below(REREAD) == 0 {
                 position = 0;
             }
+
             let answer = self
                 .ask(&mut leader, partition, async |leader| {
                     let end = leader
@@ -301,6 +324,7 @@ impl Workload {
                     let Ok(end) = end else {
                         return Ok(end.map(|_| unreachable!()));
                     };
+
                     let fetched = leader
                         .client
                         .fetch(TOPIC, partition, position, leader.leader_epoch)
@@ -308,6 +332,7 @@ impl Workload {
                     Ok(Ok((leader.leader_epoch, end, fetched)))
                 })
                 .await;
+
             if let Some(Ok((leader_epoch, end, fetched))) = answer {
                 // A leader that was replaced may not know it yet. It names an old end, which is not an error.
                 if leader_epoch >= latest.0 {
@@ -316,31 +341,39 @@ impl Workload {
                         "partition {partition}: the end went back from {latest:?} to {:?}",
                         (leader_epoch, end)
                     );
+
                     latest = (leader_epoch, end);
                 }
+
                 let code = fetched.error_code;
                 assert!(
                     code != ErrorCode::OffsetOutOfRange.code() || leader_epoch < latest.0,
                     "partition {partition}: the committed offset {position} is out of range in epoch {leader_epoch}"
                 );
+
                 for (expected, (offset, value)) in self.offsets_from(position).zip(&fetched.values)
                 {
                     assert_eq!(
                         *offset, expected,
                         "partition {partition}: consumers miss a record"
                     );
+
                     self.history.model((TOPIC, partition), |model| {
                         model.note_read(*offset, &Content::keyless(value))
                     });
                 }
+
                 position = fetched.next_offset;
+
                 if code != ErrorCode::None.code() {
                     leader = None;
                 }
+
                 self.note(format_args!(
                     "consumer {partition}: epoch {leader_epoch} end {end} at {position} {code}"
                 ));
             }
+
             self.pause().await;
         }
     }

@@ -94,6 +94,7 @@ impl Connect for NodeNetwork {
                     .round_trip(stream.local_address().ip(), stream.peer_address().ip()),
             )
             .await;
+
             Ok(stream)
         })
     }
@@ -229,6 +230,7 @@ fn formatted_disk(
     };
     let mut new_cluster = NewCluster::default();
     new_cluster.found_with_static_voters(config);
+
     if config.static_voters.is_empty() {
         let founder = (
             ReplicaKey {
@@ -237,12 +239,14 @@ fn formatted_disk(
             },
             Endpoints::default(),
         );
+
         new_cluster.set_founders(if config.node_id.0 == 1 && config.founders().is_empty() {
             vec![founder]
         } else {
             Vec::new()
         });
     }
+
     new_cluster.write(&*disk, Path::new("/data")).unwrap();
     LogDirectory::format(&*disk, Path::new("/data"), &meta).unwrap();
     disk
@@ -271,6 +275,7 @@ fn runtime(seed: u64) -> Runtime {
         .enable_time()
         .start_paused(true)
         .rng_seed(RngSeed::from_bytes(&seed.to_be_bytes()));
+
     // A panic is always a bug, even where a node would survive it.
     builder.unhandled_panic(UnhandledPanic::ShutdownRuntime);
     builder.build().unwrap()
@@ -282,6 +287,7 @@ fn secured(properties: String, address: &str) -> String {
     if properties.contains("NODES://") {
         return properties;
     }
+
     let account = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" password=\"p\" \
                    user_node=\"p\";";
     let listeners = format!("listeners=NODES://{address}:9094,");
@@ -308,6 +314,7 @@ fn properties(id: u8, node_id: u8, controllers: u8, extra: &str) -> String {
     let voters: Vec<_> = (1..=controllers)
         .map(|id| format!("{id}@{}:9093", controller_address(id)))
         .collect();
+
     let (roles, listeners) = match id {
         _ if id <= controllers => {
             let controller = controller_address(id);
@@ -318,6 +325,7 @@ fn properties(id: u8, node_id: u8, controllers: u8, extra: &str) -> String {
         }
         _ => ("broker", format!("PLAINTEXT://{address}:9092")),
     };
+
     let properties = format!(
         "node.id={node_id}\nbroker.rack=rack-{id}\nprocess.roles={roles}\nlisteners={listeners}\ncontroller.listener.names=CONTROLLER\n\
          controller.quorum.voters={}\nlog.dirs=/data\ndefault.replication.factor=3\nmin.insync.replicas=2\n\
@@ -325,6 +333,7 @@ fn properties(id: u8, node_id: u8, controllers: u8, extra: &str) -> String {
          transaction.state.log.num.partitions=3\n{extra}",
         voters.join(",")
     );
+
     if std::env::var_os("SECURED").is_some() {
         secured(properties, &address.to_string())
     } else {
@@ -346,6 +355,7 @@ impl Cluster {
     /// Formats the disks of `count` nodes. The first `controllers` of them are controllers, too.
     pub(crate) fn with_controllers(seed: u64, count: u8, controllers: u8, extra: &str) -> Self {
         logs::print();
+
         Self {
             seed,
             time: Duration::ZERO,
@@ -376,10 +386,12 @@ impl Cluster {
                  controller.quorum.auto.join.enable={auto_join}\ndefault.replication.factor=3\nmin.insync.replicas=2\n",
                 servers.join(",")
             );
+
             cluster
                 .machines
                 .push(Machine::of(seed, id, properties, CLUSTER_ID));
         }
+
         cluster
     }
 
@@ -397,6 +409,7 @@ impl Cluster {
                     founders.join(",")
                 ),
             );
+
             let machine = cluster.machine(id);
             machine.disk = formatted_disk(
                 seed + u64::from(id),
@@ -405,6 +418,7 @@ impl Cluster {
                 DirectoryId(Uuid([id; 16])),
             );
         }
+
         cluster
     }
 
@@ -424,6 +438,7 @@ impl Cluster {
             1,
             extra,
         );
+
         machine.may_fail = true;
         self.machines.push(machine);
     }
@@ -445,6 +460,7 @@ impl Cluster {
     /// Formats a second log directory on the disk of a stopped node.
     pub(crate) fn add_log_directory(&mut self, id: u8, path: &str) {
         self.reconfigure(id, &format!("\nlog.dirs=/data,{path}\n"));
+
         let directory_id = DirectoryId(Uuid([200 + id; 16]));
         let meta = MetaProperties {
             cluster_id: CLUSTER_ID.to_owned(),
@@ -474,11 +490,13 @@ impl Cluster {
                 .listeners
                 .iter()
                 .map(|it| format!("{}://broker-{id}:{}", it.name, it.port));
+
             let controllers = old
                 .controller_listeners
                 .iter()
                 .map(|it| format!("{}://controller-{id}:{}", it.name, it.port));
             let listeners: Vec<_> = brokers.chain(controllers).collect();
+
             let voters: Vec<_> = old
                 .static_voters
                 .iter()
@@ -491,6 +509,7 @@ impl Cluster {
             );
             machine.config = config(&machine.properties);
         }
+
         self.spawn(listen_elsewhere(Arc::clone(&self.network)));
     }
 
@@ -532,6 +551,7 @@ impl Cluster {
             randomness,
             until,
         });
+
         if self.is_alive(id) {
             self.resume(id);
         }
@@ -550,10 +570,13 @@ impl Cluster {
             else {
                 continue;
             };
+
             let id = *id;
+
             if now < starvation.until {
                 continue;
             }
+
             if life.paused.is_some() {
                 starvation.until = now + TIME_SLICE;
                 self.resume(id);
@@ -572,6 +595,7 @@ impl Cluster {
         let seed = self.seed;
         let machine = self.machine(id);
         assert!(machine.life.is_none(), "node {id} is running");
+
         let directory_id = DirectoryId(Uuid([100 + id; 16]));
         machine.disk = formatted_disk(
             seed + (u64::from(id) << 24),
@@ -681,6 +705,7 @@ impl Cluster {
         let names = Arc::clone(&self.names);
         let machine = self.machine(id);
         assert!(machine.life.is_none(), "node {id} is already running");
+
         machine.lives += 1;
         let seed = seed + (u64::from(id) << 8) + (machine.lives << 16);
         let runtime = runtime(seed);
@@ -694,9 +719,11 @@ impl Cluster {
         let cluster_id = machine.cluster_id.clone();
         let error_ms = Arc::clone(&machine.clock_error_ms);
         let refusal = Arc::<Mutex<Option<String>>>::default();
+
         let refused = Arc::clone(&refusal);
         runtime.spawn(async move {
             network.join(time);
+
             let mut environment = world_at(time, seed, Arc::clone(&disk));
             environment.offload = Arc::new(PacedOffload::new(!seed, pace.clone()));
             environment.workers = pace.workers();
@@ -705,6 +732,7 @@ impl Cluster {
                 right: environment.clock,
                 error_ms,
             });
+
             let disk = Arc::clone(&environment.disk);
             let offload = Arc::clone(&environment.offload);
             let open_store = move |folder: &Path| {
@@ -725,11 +753,13 @@ impl Cluster {
                 loggers: Arc::new(RememberedLevels::new(LogLevel::Info, &["dohle_broker"])),
                 open_store: Box::new(open_store),
             });
+
             match start.await {
                 Ok(node) => *started.lock().unwrap() = Some(node),
                 Err(error) => *refused.lock().unwrap() = Some(error.to_string()),
             }
         });
+
         machine.life = Some(Life {
             runtime,
             node,
@@ -793,6 +823,7 @@ impl Cluster {
             .unwrap()
             .take()
             .expect("the node has started");
+
         let has_stopped = Arc::clone(&life.has_stopped);
         life.runtime.spawn(async move {
             node.shutdown().await;
@@ -924,6 +955,7 @@ impl Cluster {
     pub(crate) fn step(&mut self) {
         logs::set_time(self.time);
         self.schedule();
+
         for machine in &mut self.machines {
             let running = machine.life.as_ref().filter(|life| life.paused.is_none());
             let mut absences = self.absences.lock().unwrap();
@@ -933,6 +965,7 @@ impl Cluster {
             } else {
                 *absence + self.step
             };
+
             if let Some(life) = running {
                 let _span = tracing::error_span!("node", id = machine.id).entered();
                 let foreign_bucket = machine
@@ -941,6 +974,7 @@ impl Cluster {
                     .filter(|_| !machine.may_change_bucket);
                 let changes = || foreign_bucket.map(|bucket| bucket.counts().changes());
                 let before = changes();
+
                 life.runtime
                     .block_on(async { tokio::time::sleep(self.step).await });
                 assert_eq!(
@@ -949,6 +983,7 @@ impl Cluster {
                     "node {} changes a bucket that its cluster does not own",
                     machine.id
                 );
+
                 if life.has_stopped.load(Ordering::Relaxed) {
                     self.network.close_all(address_of(machine.id));
                     self.network.close_all(controller_address(machine.id));
@@ -956,9 +991,11 @@ impl Cluster {
                 }
             }
         }
+
         self.clients
             .block_on(async { tokio::time::sleep(self.step).await });
         self.time += self.step;
+
         if self
             .time
             .as_millis()
@@ -975,6 +1012,7 @@ impl Cluster {
             .iter()
             .filter(|machine| machine.is_supervised)
             .map(|machine| machine.id);
+
         let may_restart = self
             .time
             .as_millis()
@@ -985,9 +1023,11 @@ impl Cluster {
                 self.begin(id);
             }
         }
+
         if may_restart {
             self.continue_restart_of_all(false);
         }
+
         for machine in self.machines.iter().filter(|machine| !machine.may_fail) {
             let failure = self.failure(machine.id);
             assert!(failure.is_none(), "node {} failed: {failure:?}", machine.id);
@@ -1014,8 +1054,10 @@ impl Cluster {
                 "seed {}: timed out before {what}",
                 self.seed
             );
+
             self.step();
         }
+
         self.time - started
     }
 
@@ -1068,6 +1110,7 @@ impl Cluster {
             *done.lock().unwrap() = Some(value);
         });
         self.wait_until("a client is done", |_| result.lock().unwrap().is_some());
+
         let value = result.lock().unwrap().take();
         value.unwrap()
     }

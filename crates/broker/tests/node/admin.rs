@@ -35,6 +35,7 @@ async fn metadata(
         allow_auto_topic_creation: create,
         ..MetadataRequest::default()
     };
+
     client
         .call(ApiKey::Metadata, version, &request)
         .await
@@ -59,7 +60,9 @@ fn metadata_requests_create_topics() {
         ] {
             let first = metadata(&mut client, 9, &[Some(name)], create).await;
             assert_eq!(first.topics[0].error_code, unknown, "{name}");
+
             tokio::time::sleep(Duration::from_secs(1)).await;
+
             let then = metadata(&mut client, 9, &[Some(name)], false).await;
             assert_eq!(
                 then.topics[0].error_code,
@@ -67,9 +70,11 @@ fn metadata_requests_create_topics() {
                 "{name}"
             );
         }
+
         // Old versions cannot disable automatic creation.
         metadata(&mut client, 1, &[Some("old")], false).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
+
         let old = metadata(
             &mut client,
             9,
@@ -77,6 +82,7 @@ fn metadata_requests_create_topics() {
             true,
         )
         .await;
+
         let found: Vec<_> = old
             .topics
             .iter()
@@ -87,6 +93,7 @@ fn metadata_requests_create_topics() {
             [("a b", code(ErrorCode::InvalidTopicException)), ("old", 0)],
             "each topic must be included once"
         );
+
         node.shutdown().await;
     });
 }
@@ -97,6 +104,7 @@ fn metadata_accepts_topic_ids_since_version_12() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let id = client.metadata().await.unwrap().topics[0].topic_id;
         let asked = |name: Option<&str>, topic_id| MetadataRequestTopic {
             name: name.map(str::to_owned),
@@ -110,6 +118,7 @@ fn metadata_accepts_topic_ids_since_version_12() {
             ]),
             ..MetadataRequest::default()
         };
+
         let response: MetadataResponse = client.call(ApiKey::Metadata, 12, &request).await.unwrap();
         let mut found: Vec<_> = response
             .topics
@@ -117,10 +126,12 @@ fn metadata_accepts_topic_ids_since_version_12() {
             .map(|topic| (topic.name.as_deref(), topic.error_code))
             .collect();
         found.sort_unstable();
+
         assert_eq!(
             found,
             [(None, code(ErrorCode::UnknownTopicId)), (Some(TOPIC), 0)]
         );
+
         // Version 10 has the field but does not support it.
         let response: MetadataResponse = client.call(ApiKey::Metadata, 10, &request).await.unwrap();
         assert!(
@@ -130,6 +141,7 @@ fn metadata_accepts_topic_ids_since_version_12() {
                 .all(|topic| topic.error_code == code(ErrorCode::InvalidRequest))
         );
         assert!(response.brokers.is_empty());
+
         node.shutdown().await;
     });
 }
@@ -162,6 +174,7 @@ async fn describe(
 fn settings_are_described_with_their_sources() {
     const TOPICS: i8 = 2;
     const BROKERS: i8 = 4;
+
     simulate(3, |mut world: World| async move {
         let node = world.start().await;
         let mut client = world.connect();
@@ -169,6 +182,7 @@ fn settings_are_described_with_their_sources() {
             .create_topic(TOPIC, 1, &[("retention.ms", "5000")])
             .await
             .unwrap();
+
         let described = describe(
             &mut client,
             4,
@@ -177,7 +191,9 @@ fn settings_are_described_with_their_sources() {
             Some(&["retention.ms", "nonsense"]),
         )
         .await;
+
         assert_eq!(described.configs.len(), 1);
+
         let retention = &described.configs[0];
         assert_eq!(
             (
@@ -189,6 +205,7 @@ fn settings_are_described_with_their_sources() {
         );
         assert_eq!(retention.synonyms[0].name, "retention.ms");
         assert!(retention.documentation.is_some());
+
         let all = describe(&mut client, 4, TOPICS, TOPIC, None)
             .await
             .configs
@@ -214,6 +231,7 @@ fn settings_are_described_with_their_sources() {
                 .len()
                 > 200
         );
+
         for (kind, name, expected) in [
             (TOPICS, "nowhere", ErrorCode::UnknownTopicOrPartition),
             (TOPICS, "a b", ErrorCode::InvalidTopicException),
@@ -231,6 +249,7 @@ fn settings_are_described_with_their_sources() {
                 "{kind} {name}"
             );
         }
+
         let of_all_brokers = describe(&mut client, 4, BROKERS, "", None).await.configs;
         let names: Vec<&str> = of_all_brokers
             .iter()
@@ -241,6 +260,7 @@ fn settings_are_described_with_their_sources() {
             ["min.insync.replicas"],
             "a new cluster has one value for all brokers"
         );
+
         node.shutdown().await;
     });
 }
@@ -251,6 +271,7 @@ fn topics_are_deleted_by_id_and_unknown_ones_reported() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let id = client.metadata().await.unwrap().topics[0].topic_id;
         let state = |name: Option<&str>, topic_id| DeleteTopicState {
             name: name.map(str::to_owned),
@@ -265,6 +286,7 @@ fn topics_are_deleted_by_id_and_unknown_ones_reported() {
             timeout_ms: 10_000,
             ..DeleteTopicsRequest::default()
         };
+
         let response: DeleteTopicsResponse = client
             .call(ApiKey::DeleteTopics, 6, &request)
             .await
@@ -275,6 +297,7 @@ fn topics_are_deleted_by_id_and_unknown_ones_reported() {
             .map(|topic| (topic.name.as_deref(), topic.error_code))
             .collect();
         found.sort_unstable();
+
         let unknown = code(ErrorCode::UnknownTopicOrPartition);
         assert_eq!(
             found,
@@ -285,6 +308,7 @@ fn topics_are_deleted_by_id_and_unknown_ones_reported() {
             ]
         );
         assert!(client.metadata().await.unwrap().topics.is_empty());
+
         node.shutdown().await;
     });
 }
@@ -297,10 +321,12 @@ fn partitions_are_described_in_pages() {
         for (name, partitions) in [("a", 3), ("b", 2)] {
             client.create_topic(name, partitions, &[]).await.unwrap();
         }
+
         let mut cursor: Option<Cursor> = None;
         let mut seen = Vec::new();
         for page in 0.. {
             assert!(page < 10, "the pages do not end");
+
             let request = DescribeTopicPartitionsRequest {
                 topics: ["b", "a"]
                     .map(|name| TopicRequest {
@@ -310,6 +336,7 @@ fn partitions_are_described_in_pages() {
                 response_partition_limit: 2,
                 cursor: cursor.take(),
             };
+
             let response: DescribeTopicPartitionsResponse = client
                 .call(ApiKey::DescribeTopicPartitions, 0, &request)
                 .await
@@ -323,16 +350,20 @@ fn partitions_are_described_in_pages() {
                         .map(|partition| (name.clone(), partition.partition_index)),
                 );
             }
+
             let Some(next) = response.next_cursor else {
                 break;
             };
+
             cursor = Some(Cursor {
                 topic_name: next.topic_name,
                 partition_index: next.partition_index,
             });
         }
+
         let expected = [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1)];
         assert_eq!(seen, expected.map(|(name, index)| (name.to_owned(), index)));
+
         node.shutdown().await;
     });
 }
@@ -345,6 +376,7 @@ fn pages_of_all_topics_are_full_and_miss_nothing() {
     ] {
         simulate(5, |mut world: World| async move {
             world.configure(&settings);
+
             let node = world.start().await;
             let mut client = world.connect();
             let mut expected = Vec::new();
@@ -352,6 +384,7 @@ fn pages_of_all_topics_are_full_and_miss_nothing() {
                 client.create_topic(name, partitions, &[]).await.unwrap();
                 expected.extend((0..partitions).map(|index| (Some(name.to_owned()), index)));
             }
+
             for limit in 1..=5 {
                 let mut request = DescribeTopicPartitionsRequest {
                     response_partition_limit: limit,
@@ -360,6 +393,7 @@ fn pages_of_all_topics_are_full_and_miss_nothing() {
                 for (number, wanted) in expected.chunks(usize::try_from(limit).unwrap()).enumerate()
                 {
                     assert_eq!(request.cursor.is_some(), number > 0);
+
                     let page: DescribeTopicPartitionsResponse = client
                         .call(ApiKey::DescribeTopicPartitions, 0, &request)
                         .await
@@ -371,13 +405,16 @@ fn pages_of_all_topics_are_full_and_miss_nothing() {
                             .map(|at| (it.name.clone(), at.partition_index))
                     });
                     assert_eq!(seen.collect::<Vec<_>>(), wanted);
+
                     request.cursor = page.next_cursor.map(|at| Cursor {
                         topic_name: at.topic_name,
                         partition_index: at.partition_index,
                     });
                 }
+
                 assert_eq!(request.cursor, None);
             }
+
             node.shutdown().await;
         });
     }
@@ -402,6 +439,7 @@ fn producer_ids_are_never_reused() {
                 assert_eq!((response.error_code, response.producer_epoch), (0, 0));
                 assert!(seen.insert(response.producer_id));
             }
+
             node.shutdown().await;
         }
     });
@@ -411,12 +449,14 @@ fn producer_ids_are_never_reused() {
 fn authorized_operations_of_groups_are_returned_on_request() {
     // READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS.
     const ALL: i32 = 3400;
+
     simulate(8, |mut world: World| async move {
         let node = world.start().await;
         let mut client = world.connect();
         while client.find_coordinator("group").await.unwrap().is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+
         // The group has no members. Version 6 returns an error for this; older versions report the group as dead.
         for (version, asked, error, operations) in [
             (3, true, ErrorCode::None, ALL),
@@ -439,6 +479,7 @@ fn authorized_operations_of_groups_are_returned_on_request() {
                 "{version} {asked}"
             );
         }
+
         node.shutdown().await;
     });
 }

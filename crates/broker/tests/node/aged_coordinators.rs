@@ -29,6 +29,7 @@ pub(crate) fn replace_log(world: &World, topic: &str, batches: &[u8]) {
     {
         world.disk.remove_file(&folder.join(&entry.name)).unwrap();
     }
+
     world
         .disk
         .replace_file(&folder.join(format!("{START:020}.log")), batches)
@@ -42,12 +43,14 @@ fn worn_out_state(transactional_id: &str) -> Vec<u8> {
     key.int16(0);
     key.string(transactional_id, false);
     value.int16(1);
+
     TransactionLogValue {
         producer_id: OLD_PRODUCER_ID,
         producer_epoch: i16::MAX - 3,
         ..Default::default()
     }
     .encode(&mut value, 1);
+
     let mut batch = BatchBuilder::default();
     batch.record(0, Some(&key.into_bytes()), Some(&value.into_bytes()), &[]);
     [&START.to_be_bytes(), &batch.build()[8..]].concat()
@@ -60,6 +63,7 @@ fn transactions_go_on_beyond_the_last_epoch_and_32_bit_offsets() {
             world.configure(
                 "offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1",
             );
+
             let node = world.start().await;
             world.connect().create_topic(TOPIC, 1, &[]).await.unwrap();
             begin(&mut world.connect(), "id", versions).await;
@@ -78,6 +82,7 @@ fn transactions_go_on_beyond_the_last_epoch_and_32_bit_offsets() {
                 let mut producer = begin(&mut client, "id", versions).await;
                 producer_ids.push(producer.id);
                 assert_eq!(stable_offset(&mut groups).await, committed);
+
                 // The next producer aborts the third transaction.
                 for number in 0..3 {
                     let offset = START + 3 * life + number;
@@ -87,11 +92,13 @@ fn transactions_go_on_beyond_the_last_epoch_and_32_bit_offsets() {
                         .await
                         .unwrap()
                         .unwrap();
+
                     producer
                         .commit_offset(&mut client, &mut groups, GROUP, TOPIC, 0, offset)
                         .await
                         .unwrap()
                         .unwrap();
+
                     if number < 2 {
                         producer.end(&mut client, true).await.unwrap().unwrap();
                         committed = offset;
@@ -99,6 +106,7 @@ fn transactions_go_on_beyond_the_last_epoch_and_32_bit_offsets() {
                         assert_eq!(settled(&mut client, 0).await.values, values);
                     }
                 }
+
                 assert!(
                     client
                         .latest_offset("__consumer_offsets", 0, -1)
@@ -107,8 +115,10 @@ fn transactions_go_on_beyond_the_last_epoch_and_32_bit_offsets() {
                         .unwrap()
                         > 1 << 32
                 );
+
                 node.shutdown().await;
             }
+
             producer_ids.dedup();
             assert!(
                 matches!(producer_ids[..], [OLD_PRODUCER_ID, _]),
@@ -122,9 +132,11 @@ fn transactions_go_on_beyond_the_last_epoch_and_32_bit_offsets() {
 fn more_transactions_time_out_at_once_than_a_batch_can_hold() {
     simulate(1, |mut world| async move {
         world.configure("transaction.state.log.num.partitions=1\nmessage.max.bytes=1000");
+
         let _node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         for number in 0..30 {
             let mut producer = begin(&mut client, &format!("id-{number}"), Versions::NEWEST).await;
             producer
@@ -133,8 +145,10 @@ fn more_transactions_time_out_at_once_than_a_batch_can_hold() {
                 .unwrap()
                 .unwrap();
         }
+
         // On the simulated clock, this is the timeout and the next check.
         sleep(Duration::from_secs(75)).await;
+
         assert_eq!(
             client
                 .read_committed(TOPIC, 0, 0)

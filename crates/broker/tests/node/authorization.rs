@@ -35,6 +35,7 @@ fn is_open(api: ApiKey) -> bool {
     use ApiKey::{
         ApiVersions, DescribeCluster, ListGroups, ListTransactions, SaslAuthenticate, SaslHandshake,
     };
+
     matches!(
         api,
         ApiVersions
@@ -57,6 +58,7 @@ fn every_api_is_denied_without_any_effect() {
             .await
             .unwrap()
             .unwrap();
+
         // Leader epochs change with each start.
         let topics = async |client: &mut Client| -> Vec<_> {
             let topics = client.metadata().await.unwrap().topics.into_iter();
@@ -64,10 +66,12 @@ fn every_api_is_denied_without_any_effect() {
                 .map(|topic| (topic.name, topic.topic_id, topic.partitions.len()))
                 .collect()
         };
+
         let before = topics(&mut client).await;
         node.shutdown().await;
 
         world.configure(AUTHORIZER);
+
         let node = world.start().await;
         let mut client = world.connect();
         for (api, min, max) in ADVERTISED {
@@ -76,6 +80,7 @@ fn every_api_is_denied_without_any_effect() {
             } else {
                 min
             };
+
             for version in served_from..=max {
                 let body = client
                     .call_raw(api.code(), version, &request(api, version, topic_id))
@@ -85,6 +90,7 @@ fn every_api_is_denied_without_any_effect() {
                 let is_denied = |code: &i16| DENIALS.iter().any(|denial| denial.code() == *code);
                 let is_right = found.iter().all(|code| *code == 0 || is_denied(code))
                     && found.iter().any(is_denied);
+
                 // It has no field for the error, and names no directory.
                 let is_empty = api == ApiKey::DescribeLogDirs && version < 3;
                 let needs_login = is_for_tokens(api)
@@ -96,11 +102,13 @@ fn every_api_is_denied_without_any_effect() {
                 );
             }
         }
+
         assert_eq!(
             client.metadata().await.unwrap().topics,
             [],
             "no topic is visible"
         );
+
         node.shutdown().await;
 
         world.configure("");
@@ -108,6 +116,7 @@ fn every_api_is_denied_without_any_effect() {
         let mut client = world.connect();
         assert_eq!(topics(&mut client).await, before);
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 1);
+
         node.shutdown().await;
     });
 }
@@ -118,9 +127,11 @@ fn audit_log_has_denials_and_changes() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\naudit.log.file=/audit/log.json\n"
         ));
+
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic("orders", 1, &[]).await.unwrap();
+
         let creations = vec![rule(3, 2, "orders")];
         let created: CreateAclsResponse = call(
             &mut client,
@@ -128,10 +139,12 @@ fn audit_log_has_denials_and_changes() {
             &CreateAclsRequest { creations },
         )
         .await;
+
         assert!(
             created.results.iter().all(|result| result.error_code == 0),
             "{created:?}"
         );
+
         for _ in 0..3 {
             let filters = vec![FetchTopic {
                 topic: "orders".to_owned(),
@@ -142,6 +155,7 @@ fn audit_log_has_denials_and_changes() {
                 topics: filters,
                 ..Default::default()
             };
+
             let mut writer = Writer::new();
             request.encode(&mut writer, 12);
             client
@@ -149,7 +163,9 @@ fn audit_log_has_denials_and_changes() {
                 .await
                 .unwrap();
         }
+
         node.shutdown().await;
+
         let text = loop {
             let written = world
                 .disk
@@ -158,8 +174,10 @@ fn audit_log_has_denials_and_changes() {
             if written.iter().filter(|byte| **byte == b'\n').count() >= 3 {
                 break String::from_utf8(written).unwrap();
             }
+
             tokio::time::sleep(Duration::from_millis(1)).await;
         };
+
         let lines: Vec<&str> = text
             .lines()
             .map(|line| line.split_once("Z\",").unwrap().1)
@@ -176,6 +194,7 @@ fn audit_log_has_denials_and_changes() {
 async fn call<Q: Message, R: Message>(client: &mut Client, api: ApiKey, request: &Q) -> R {
     let mut writer = Writer::new();
     request.encode(&mut writer, Q::MAX_VERSION);
+
     let body = client
         .call_raw(api.code(), Q::MAX_VERSION, writer.as_slice())
         .await
@@ -198,6 +217,7 @@ pub(crate) fn rule(operation: i8, permission_type: i8, name: &str) -> AclCreatio
 #[test]
 fn rules_apply_once_they_are_answered() {
     const DESCRIBE: i8 = 8;
+
     simulate(2, |mut world: World| async move {
         let node = world.start().await;
         let mut client = world.connect();
@@ -209,6 +229,7 @@ fn rules_apply_once_they_are_answered() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let node = world.start().await;
         let mut client = world.connect();
         let visible = async |client: &mut Client| -> Vec<String> {
@@ -218,7 +239,9 @@ fn rules_apply_once_they_are_answered() {
                 .filter_map(|topic| topic.name)
                 .collect()
         };
+
         assert_eq!(visible(&mut client).await, ["orders", "payments"]);
+
         let creations = vec![rule(DESCRIBE, 2, "pay"), rule(DESCRIBE, 3, "ord")];
         let created: CreateAclsResponse = call(
             &mut client,
@@ -226,6 +249,7 @@ fn rules_apply_once_they_are_answered() {
             &CreateAclsRequest { creations },
         )
         .await;
+
         assert!(
             created.results.iter().all(|result| result.error_code == 0),
             "{created:?}"
@@ -241,6 +265,7 @@ fn rules_apply_once_they_are_answered() {
             operation: 1,
             permission_type: 1,
         };
+
         let described: DescribeAclsResponse = call(&mut client, ApiKey::DescribeAcls, &every).await;
         let names: Vec<&str> = described
             .resources
@@ -258,14 +283,17 @@ fn rules_apply_once_they_are_answered() {
             operation: 1,
             permission_type: 1,
         }];
+
         let deleted: DeleteAclsResponse = call(
             &mut client,
             ApiKey::DeleteAcls,
             &DeleteAclsRequest { filters },
         )
         .await;
+
         assert_eq!(deleted.filter_results[0].matching_acls.len(), 1);
         assert_eq!(visible(&mut client).await, ["orders", "payments"]);
+
         node.shutdown().await;
     });
 }
@@ -273,13 +301,16 @@ fn rules_apply_once_they_are_answered() {
 #[test]
 fn followers_need_no_right_to_read() {
     const READ: i8 = 3;
+
     simulate(3, |mut world: World| async move {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic("orders", 1, &[]).await.unwrap();
+
         let topic_id = client.metadata().await.unwrap().topics[0].topic_id;
         let creations = vec![rule(READ, 2, "orders")];
         let created: CreateAclsResponse = call(
@@ -288,6 +319,7 @@ fn followers_need_no_right_to_read() {
             &CreateAclsRequest { creations },
         )
         .await;
+
         assert!(
             created.results.iter().all(|result| result.error_code == 0),
             "{created:?}"
@@ -307,15 +339,18 @@ fn followers_need_no_right_to_read() {
                 }],
                 ..Default::default()
             };
+
             let fetched: FetchResponse = call(&mut client, ApiKey::Fetch, &request).await;
             fetched.responses[0].partitions[0].error_code
         };
+
         assert_eq!(fetch(-1).await, ErrorCode::TopicAuthorizationFailed.code());
         assert_eq!(
             fetch(7).await,
             ErrorCode::NotLeaderOrFollower.code(),
             "it has no replica"
         );
+
         node.shutdown().await;
     });
 }
@@ -325,14 +360,17 @@ fn followers_need_no_right_to_read() {
 fn create_during_deletions(target: DeleteTopicState) -> Uuid {
     const CREATE: i8 = 5;
     const DESCRIBE: i8 = 8;
+
     let created = &Cell::new(Uuid::ZERO);
     simulate(4, |mut world: World| async move {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let node = world.start().await;
         let mut owner = world.connect();
         let mut intruder = world.connect();
+
         // Without a rule for the cluster, the client could delete every topic.
         let cluster = AclCreation {
             resource_type: 4,
@@ -350,11 +388,13 @@ fn create_during_deletions(target: DeleteTopicState) -> Uuid {
             &CreateAclsRequest { creations },
         )
         .await;
+
         let creating = async {
             owner.create_topic("orders", 1, &[]).await.unwrap();
             let topics = owner.metadata().await.unwrap().topics;
             created.set(topics.first().expect("the topic exists").topic_id);
         };
+
         let request = DeleteTopicsRequest {
             topics: vec![target],
             timeout_ms: 1000,
@@ -369,9 +409,11 @@ fn create_during_deletions(target: DeleteTopicState) -> Uuid {
                 tokio::time::sleep(Duration::from_micros(100)).await;
             }
         };
+
         tokio::join!(creating, deleting);
         node.shutdown().await;
     });
+
     created.get()
 }
 

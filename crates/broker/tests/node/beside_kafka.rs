@@ -31,6 +31,7 @@ pub(crate) async fn stable_offset(client: &mut Client) -> i64 {
         {
             return offset;
         }
+
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -41,6 +42,7 @@ fn markers_of_one_producer_get_one_result_with_all_partitions() {
         let _node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
+
         let marker = |(producer_epoch, partition)| WritableTxnMarker {
             producer_id: 7,
             producer_epoch,
@@ -50,6 +52,7 @@ fn markers_of_one_producer_get_one_result_with_all_partitions() {
             }],
             ..Default::default()
         };
+
         // The last one is left from an earlier transaction, and is refused.
         let request = WriteTxnMarkersRequest {
             markers: [(5, 0), (5, 2), (5, 1), (4, 0)].map(marker).into(),
@@ -61,6 +64,7 @@ fn markers_of_one_producer_get_one_result_with_all_partitions() {
         let [result] = &response.markers[..] else {
             panic!("{response:?}")
         };
+
         let errors: Vec<_> = result.topics[0]
             .partitions
             .iter()
@@ -83,6 +87,7 @@ fn transaction_gets_the_partitions_of_every_entry_of_a_topic() {
         let _node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
+
         let mut producer = begin(&mut client, "id", Versions::LIBRDKAFKA).await;
         let topic = |partition| AddPartitionsToTxnTopic {
             name: TOPIC.to_owned(),
@@ -95,6 +100,7 @@ fn transaction_gets_the_partitions_of_every_entry_of_a_topic() {
             topics: vec![topic(0), topic(1)],
             ..Default::default()
         };
+
         let request = AddPartitionsToTxnRequest {
             transactions: vec![transaction],
             ..Default::default()
@@ -103,6 +109,7 @@ fn transaction_gets_the_partitions_of_every_entry_of_a_topic() {
             .call(ApiKey::AddPartitionsToTxn, 5, &request)
             .await
             .unwrap();
+
         for partition in 0..2 {
             assert_eq!(
                 producer
@@ -120,15 +127,19 @@ fn offsets_in_transactions_have_the_sequence_0_and_are_never_taken_for_repetitio
     for versions in [Versions::LIBRDKAFKA, Versions::NEWEST] {
         simulate(1, |mut world| async move {
             world.configure("offsets.topic.num.partitions=1");
+
             let node = world.start().await;
             world.connect().create_topic(TOPIC, 1, &[]).await.unwrap();
+
             let mut producer = begin(&mut world.connect(), "id", versions).await;
             node.shutdown().await;
+
             for offsets in [[1, 2], [3, 4]] {
                 let node = world.start().await;
                 let mut client = world.connect();
                 let mut groups = world.connect();
                 stable_offset(&mut groups).await;
+
                 for offset in offsets {
                     while producer
                         .commit_offset(&mut client, &mut groups, GROUP, TOPIC, 0, offset)
@@ -139,10 +150,13 @@ fn offsets_in_transactions_have_the_sequence_0_and_are_never_taken_for_repetitio
                         sleep(Duration::from_millis(10)).await;
                     }
                 }
+
                 producer.end(&mut client, true).await.unwrap().unwrap();
                 assert_eq!(stable_offset(&mut groups).await, offsets[1]);
+
                 node.shutdown().await;
             }
+
             let path = world
                 .log_directory()
                 .join("__consumer_offsets-0/00000000000000000000.log");
@@ -156,6 +170,7 @@ fn offsets_in_transactions_have_the_sequence_0_and_are_never_taken_for_repetitio
                 );
                 rest = &rest[header.size_bytes()..];
             }
+
             assert_eq!(sequences, [0; 4]);
         });
     }
@@ -165,11 +180,13 @@ fn offsets_in_transactions_have_the_sequence_0_and_are_never_taken_for_repetitio
 fn offsets_of_an_invalid_producer_are_refused_even_without_verification() {
     simulate(1, |mut world| async move {
         world.configure("transaction.partition.verification.enable=false");
+
         let _node = world.start().await;
         let mut client = world.connect();
         let mut groups = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
         stable_offset(&mut groups).await;
+
         let mut producer = begin(
             &mut client,
             "id",
@@ -179,8 +196,10 @@ fn offsets_of_an_invalid_producer_are_refused_even_without_verification() {
             },
         )
         .await;
+
         for invalid in [(-1, 0), (producer.id, -1)] {
             (producer.id, producer.epoch) = invalid;
+
             let committed = producer
                 .commit_offset(&mut client, &mut groups, GROUP, TOPIC, 0, 1)
                 .await

@@ -39,6 +39,7 @@ pub(crate) async fn add_acl(
         operation: operation.code(),
         permission_type: permission.code(),
     };
+
     assert_eq!(
         ask(
             client,
@@ -65,6 +66,7 @@ fn only_the_own_client_learns_of_the_own_apis() {
     simulate(1, |mut world| async move {
         let _node = world.start().await;
         let mut client = world.connect();
+
         let own_keys = |versions: ApiVersionsResponse| -> Vec<_> {
             let keys = versions
                 .api_keys
@@ -72,7 +74,9 @@ fn only_the_own_client_learns_of_the_own_apis() {
                 .filter_map(|api| ApiKey::from_code(api.api_key));
             keys.filter(|key| key.is_own()).collect()
         };
+
         assert_eq!(own_keys(client.api_versions().await.unwrap()), []);
+
         let request = ApiVersionsRequest {
             client_software_name: CLIENT_SOFTWARE_NAME.to_owned(),
             client_software_version: "1".to_owned(),
@@ -88,6 +92,7 @@ fn throttled_client_is_listed_with_its_quota_until_it_disconnects() {
         let _node = world.start().await;
         let mut viewer = world.connect().with_id("viewer");
         viewer.create_topic("orders", 1, &[]).await.unwrap();
+
         viewer
             .set_quota(
                 ("user", Some("ANONYMOUS")),
@@ -96,6 +101,7 @@ fn throttled_client_is_listed_with_its_quota_until_it_disconnects() {
             )
             .await
             .unwrap();
+
         let mut connections = [
             world.connect().with_id("billing"),
             world.connect().with_id("billing"),
@@ -104,16 +110,19 @@ fn throttled_client_is_listed_with_its_quota_until_it_disconnects() {
             connection.api_versions().await.unwrap();
             produce(connection, "orders", 75_000).await.unwrap();
         }
+
         let described = describe_clients(&mut viewer).await;
         let [billing, own] = &described.clients[..] else {
             panic!("{described:?}")
         };
+
         let names = [
             &billing.client_id,
             &billing.principal,
             &billing.software_name,
             &billing.listener,
         ];
+
         assert_eq!(
             names,
             ["billing", "User:ANONYMOUS", "simulation", "PLAINTEXT"]
@@ -127,9 +136,11 @@ fn throttled_client_is_listed_with_its_quota_until_it_disconnects() {
             own.throttled_by.is_empty(),
             "it shares the quota, but was never delayed"
         );
+
         let [throttle] = &described.throttles[..] else {
             panic!("{described:?}")
         };
+
         assert_eq!(
             (
                 throttle.user.as_deref(),
@@ -146,6 +157,7 @@ fn throttled_client_is_listed_with_its_quota_until_it_disconnects() {
         );
         drop(connections);
         sleep(Duration::from_secs(61)).await;
+
         let described = describe_clients(&mut viewer).await;
         assert_eq!((described.clients.len(), described.throttles.len()), (1, 0));
     });
@@ -157,6 +169,7 @@ fn denial_names_the_acl_or_its_absence() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let _node = world.start().await;
         let mut client = world.connect();
         add_acl(
@@ -166,6 +179,7 @@ fn denial_names_the_acl_or_its_absence() {
             (ResourceType::Topic, "denied"),
         )
         .await;
+
         add_acl(
             &mut client,
             Permission::Allow,
@@ -173,12 +187,14 @@ fn denial_names_the_acl_or_its_absence() {
             (ResourceType::Topic, "read-only"),
         )
         .await;
+
         for topic in ["denied", "denied", "read-only"] {
             assert_eq!(
                 produce(&mut client, topic, 1).await,
                 Err(ErrorCode::TopicAuthorizationFailed.code())
             );
         }
+
         let denials = describe_clients(&mut client).await.denials;
         let found: Vec<_> = denials
             .iter()
@@ -191,6 +207,7 @@ fn denial_names_the_acl_or_its_absence() {
                 )
             })
             .collect();
+
         let acl = "WRITE on Topic:LITERAL:denied to User:ANONYMOUS from host *";
         assert_eq!(
             found,
@@ -208,6 +225,7 @@ fn idempotent_producer_that_may_write_no_topic_is_listed_as_denied() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let _node = world.start().await;
         let mut client = world.connect();
         add_acl(
@@ -217,6 +235,7 @@ fn idempotent_producer_that_may_write_no_topic_is_listed_as_denied() {
             (ResourceType::Cluster, CLUSTER_NAME),
         )
         .await;
+
         add_acl(
             &mut client,
             Permission::Deny,
@@ -224,6 +243,7 @@ fn idempotent_producer_that_may_write_no_topic_is_listed_as_denied() {
             (ResourceType::Topic, "*"),
         )
         .await;
+
         let request = InitProducerIdRequest {
             transactional_id: None,
             ..Default::default()
@@ -236,6 +256,7 @@ fn idempotent_producer_that_may_write_no_topic_is_listed_as_denied() {
             response.error_code,
             ErrorCode::ClusterAuthorizationFailed.code()
         );
+
         let denials = describe_clients(&mut client).await.denials;
         let found: Vec<_> = denials.iter().map(|it| (&*it.api, it.operation)).collect();
         assert_eq!(
@@ -249,10 +270,12 @@ fn idempotent_producer_that_may_write_no_topic_is_listed_as_denied() {
 fn acls_decide_what_is_reported() {
     const DENIED: i16 = ErrorCode::ClusterAuthorizationFailed.code();
     const CLUSTER: (ResourceType, &str) = (ResourceType::Cluster, CLUSTER_NAME);
+
     simulate(1, |mut world| async move {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let _node = world.start().await;
         let mut client = world.connect();
         client
@@ -263,12 +286,14 @@ fn acls_decide_what_is_reported() {
             )
             .await
             .unwrap();
+
         for topic in ["open", "secret"] {
             client.create_topic(topic, 1, &[]).await.unwrap();
             produce(&mut world.connect().with_id("billing"), topic, 75_000)
                 .await
                 .unwrap();
         }
+
         add_acl(
             &mut client,
             Permission::Deny,
@@ -276,6 +301,7 @@ fn acls_decide_what_is_reported() {
             (ResourceType::Topic, "secret"),
         )
         .await;
+
         add_acl(&mut client, Permission::Allow, Operation::Alter, CLUSTER).await;
         assert_eq!(
             describe_clients(&mut client).await.throttles[0].limit,
@@ -284,6 +310,7 @@ fn acls_decide_what_is_reported() {
         );
 
         add_acl(&mut client, Permission::Deny, Operation::Describe, CLUSTER).await;
+
         assert_eq!(
             describe_clients(&mut client).await,
             DescribeClientsResponse {
@@ -291,11 +318,13 @@ fn acls_decide_what_is_reported() {
                 ..Default::default()
             }
         );
+
         let traffic = |include_history| DescribeTrafficRequest {
             include_history,
             topic_names: None,
         };
         assert_eq!(ask(&mut client, &traffic(true)).await.error_code, DENIED);
+
         let topics = ask(&mut client, &traffic(false)).await.topics;
         assert_eq!(
             topics
@@ -304,6 +333,7 @@ fn acls_decide_what_is_reported() {
                 .collect::<Vec<_>>(),
             ["open"]
         );
+
         for (topic, error) in [
             ("open", ErrorCode::None),
             ("secret", ErrorCode::TopicAuthorizationFailed),
@@ -312,6 +342,7 @@ fn acls_decide_what_is_reported() {
                 topic_name: Some(topic.to_owned()),
             };
             assert_eq!(ask(&mut client, &request).await.error_code, error.code());
+
             let request = DescribeOutOfSyncReplicasRequest {
                 topic_name: Some(topic.to_owned()),
             };
@@ -328,11 +359,14 @@ fn traffic_is_known_without_an_earlier_request() {
         for topic in ["early", "steady"] {
             client.create_topic(topic, 1, &[]).await.unwrap();
         }
+
         produce(&mut client, "early", 1).await.unwrap();
+
         for _ in 0..95 {
             produce(&mut client, "steady", 1000).await.unwrap();
             sleep(Duration::from_secs(1)).await;
         }
+
         let traffic = ask(
             &mut client,
             &DescribeTrafficRequest {
@@ -341,6 +375,7 @@ fn traffic_is_known_without_an_earlier_request() {
             },
         )
         .await;
+
         let records: Vec<_> = traffic
             .history
             .iter()
@@ -356,13 +391,16 @@ fn traffic_is_known_without_an_earlier_request() {
             (11, 96, 10, 0),
             "{records:?}"
         );
+
         let [steady] = &traffic.topics[..] else {
             panic!("{traffic:?}")
         };
+
         assert!(
             (0.9..1.1).contains(&steady.records_in) && (1000.0..1200.0).contains(&steady.bytes_in),
             "{steady:?}"
         );
+
         let other = DescribeTrafficRequest {
             include_history: false,
             topic_names: Some(vec!["early".to_owned()]),

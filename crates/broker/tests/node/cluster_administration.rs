@@ -46,6 +46,7 @@ async fn create_partitions(
         .await
         .unwrap();
     assert_eq!(response.results[0].name, TOPIC);
+
     (
         response.results[0].error_code,
         response.results[0].error_message.clone(),
@@ -62,6 +63,7 @@ fn new_partitions_are_served_before_the_response() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         for version in 0..=3 {
             let index = i32::from(version) + 1;
             let assignments = (version % 2 == 1).then(|| {
@@ -73,6 +75,7 @@ fn new_partitions_are_served_before_the_response() {
                 create_partitions(&mut client, version, index + 1, assignments, 10_000).await,
                 (0, None)
             );
+
             let values = vec![format!("version {version}")];
             assert_eq!(client.produce(TOPIC, index, &values).await.unwrap(), Ok(0));
             assert_eq!(
@@ -80,6 +83,7 @@ fn new_partitions_are_served_before_the_response() {
                 usize::try_from(index).unwrap() + 1
             );
         }
+
         node.shutdown().await;
         let node = world.start().await;
         let mut client = world.connect();
@@ -90,6 +94,7 @@ fn new_partitions_are_served_before_the_response() {
                 "partition {index} after a restart"
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -100,6 +105,7 @@ fn zero_timeout_fails_without_a_message() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         for timeout_ms in [0, -1] {
             let timed_out = (ErrorCode::RequestTimedOut.code(), None);
             assert_eq!(
@@ -107,6 +113,7 @@ fn zero_timeout_fails_without_a_message() {
                 timed_out
             );
         }
+
         let elect = ElectLeadersRequest {
             timeout_ms: 0,
             ..ElectLeadersRequest::default()
@@ -118,6 +125,7 @@ fn zero_timeout_fails_without_a_message() {
             (7, 0)
         );
         assert_eq!(partition_count(&mut client).await, 1);
+
         node.shutdown().await;
     });
 }
@@ -128,6 +136,7 @@ fn single_replica_cannot_be_reassigned() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         for version in 0..=1 {
             for (replicas, expected) in [
                 (Some(vec![1]), ErrorCode::None),
@@ -147,6 +156,7 @@ fn single_replica_cannot_be_reassigned() {
                     timeout_ms: 10_000,
                     ..Default::default()
                 };
+
                 let response: AlterPartitionReassignmentsResponse = client
                     .call(ApiKey::AlterPartitionReassignments, version, &request)
                     .await
@@ -161,6 +171,7 @@ fn single_replica_cannot_be_reassigned() {
                 );
             }
         }
+
         let request = ListPartitionReassignmentsRequest {
             topics: None,
             timeout_ms: 10_000,
@@ -173,11 +184,13 @@ fn single_replica_cannot_be_reassigned() {
             (response.error_code, response.error_message, response.topics),
             (0, None, vec![])
         );
+
         let elect = ElectLeadersRequest {
             topic_partitions: None,
             timeout_ms: 10_000,
             election_type: 0,
         };
+
         for version in 0..=2 {
             let response: ElectLeadersResponse = client
                 .call(ApiKey::ElectLeaders, version, &elect)
@@ -193,6 +206,7 @@ fn single_replica_cannot_be_reassigned() {
                 (1, TOPIC, 0)
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -213,6 +227,7 @@ async fn describe_quorum(
         topic_name: topic.to_owned(),
         partitions,
     }];
+
     client
         .call(
             ApiKey::DescribeQuorum,
@@ -226,6 +241,7 @@ async fn describe_quorum(
 #[test]
 fn quorum_consists_of_this_node() {
     const METADATA: &str = "__cluster_metadata";
+
     simulate(4, |mut world: World| async move {
         let mut last = (0, 0);
         for _ in 0..2 {
@@ -234,6 +250,7 @@ fn quorum_consists_of_this_node() {
             for version in 0..=2 {
                 let response = describe_quorum(&mut client, version, METADATA, &[0]).await;
                 assert_eq!(response.error_code, 0);
+
                 let partition = &response.topics[0].partitions[0];
                 assert_eq!(
                     (
@@ -243,9 +260,11 @@ fn quorum_consists_of_this_node() {
                     ),
                     (0, 1, 0)
                 );
+
                 let [voter] = partition.current_voters.as_slice() else {
                     panic!("{partition:?}")
                 };
+
                 assert_eq!(
                     (voter.replica_id, voter.log_end_offset),
                     (1, partition.high_watermark)
@@ -253,8 +272,10 @@ fn quorum_consists_of_this_node() {
                 assert_eq!(voter.last_fetch_timestamp, voter.last_caught_up_timestamp);
                 assert_eq!(voter.last_fetch_timestamp > 0, version >= 1);
                 assert_eq!(voter.replica_directory_id != Uuid::ZERO, version >= 2);
+
                 let nodes: Vec<i32> = response.nodes.iter().map(|node| node.node_id).collect();
                 assert_eq!(nodes, if version >= 2 { vec![1] } else { vec![] });
+
                 // The finalized features epoch in ApiVersions is an offset in the same log.
                 let finalized = client
                     .api_versions()
@@ -265,14 +286,18 @@ fn quorum_consists_of_this_node() {
                     finalized < partition.high_watermark,
                     "{finalized} {partition:?}"
                 );
+
                 client
                     .create_topic(&format!("t-{}-{version}", partition.leader_epoch), 1, &[])
                     .await
                     .unwrap();
+
                 let now = (partition.leader_epoch, partition.high_watermark);
                 assert!(last < now, "{last:?}, then {now:?}");
+
                 last = now;
             }
+
             node.shutdown().await;
         }
     });
@@ -292,6 +317,7 @@ fn only_the_metadata_partition_has_a_quorum() {
             ] {
                 let response = describe_quorum(&mut client, version, topic, partitions).await;
                 assert_eq!((response.error_code, response.nodes.len()), (0, 0));
+
                 let found = response.topics[0].partitions.iter();
                 let found: Vec<_> = found
                     .map(|partition| (partition.partition_index, partition.error_code))
@@ -304,6 +330,7 @@ fn only_the_metadata_partition_has_a_quorum() {
                         .collect::<Vec<_>>()
                 );
             }
+
             let none: DescribeQuorumResponse = client
                 .call(
                     ApiKey::DescribeQuorum,
@@ -312,8 +339,10 @@ fn only_the_metadata_partition_has_a_quorum() {
                 )
                 .await
                 .unwrap();
+
             assert_eq!((none.error_code, none.topics.len()), (0, 0));
         }
+
         node.shutdown().await;
     });
 }
@@ -338,6 +367,7 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
                 .iter()
                 .map(|it| (it.name.as_str(), it.min_version, it.max_version))
                 .collect();
+
             let finalized = response.finalized_features.iter();
             let finalized: Vec<_> = finalized
                 .map(|it| (it.name.as_str(), it.min_version_level, it.max_version_level))
@@ -355,6 +385,7 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
                 (transaction, 2, 2),
                 (quorum, 1, 1),
             ];
+
             let expected = match version {
                 0..=2 => (vec![], vec![]),
                 3 => (vec![(metadata, 7, 33)], finalized_levels),
@@ -371,9 +402,11 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
                     finalized_levels,
                 ),
             };
+
             assert_eq!((supported, finalized), expected);
             assert_eq!(response.finalized_features_epoch > 0, version >= 3);
         }
+
         for version in 0..=2 {
             for (feature, level, expected) in [
                 ("metadata.version", 33, ErrorCode::None),
@@ -399,10 +432,12 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
                     .await
                     .unwrap();
                 assert_eq!(response.error_code, expected.code(), "{feature} {level}");
+
                 let is_per_feature = expected == ErrorCode::None && version < 2;
                 assert_eq!(response.results.len(), usize::from(is_per_feature));
             }
         }
+
         node.shutdown().await;
     });
 }
@@ -417,17 +452,20 @@ fn live_broker_can_be_unregistered() {
             .create_topic(TOPIC, 1, &[("flush.messages", "1")])
             .await
             .unwrap();
+
         client
             .produce(TOPIC, 0, &["kept".to_owned()])
             .await
             .unwrap()
             .unwrap();
+
         let request = UnregisterBrokerRequest { broker_id: 1 };
         let forget: UnregisterBrokerResponse = client
             .call(ApiKey::UnregisterBroker, 0, &request)
             .await
             .unwrap();
         assert_eq!(forget.error_code, 0);
+
         let request = DescribeClusterRequest {
             include_fenced_brokers: true,
             ..Default::default()
@@ -437,6 +475,7 @@ fn live_broker_can_be_unregistered() {
             .await
             .unwrap();
         assert_eq!((cluster.controller_id, cluster.brokers.len()), (-1, 0));
+
         let again: UnregisterBrokerResponse = client
             .call(
                 ApiKey::UnregisterBroker,
@@ -445,6 +484,7 @@ fn live_broker_can_be_unregistered() {
             )
             .await
             .unwrap();
+
         assert_eq!(again.error_code, ErrorCode::BrokerIdNotRegistered.code());
         assert_eq!(
             again.error_message.as_deref(),
@@ -452,12 +492,14 @@ fn live_broker_can_be_unregistered() {
         );
         drop(client);
         world.cut_the_power(node).await;
+
         let node = world.start().await;
         let mut client = world.connect();
         assert_eq!(
             client.read_all(TOPIC, 0).await.unwrap(),
             [(0, "kept".to_owned())]
         );
+
         node.shutdown().await;
     });
 }
@@ -472,6 +514,7 @@ fn topics_of_one_request_are_created_together() {
             .await
             .unwrap()
             .finalized_features_epoch;
+
         let topics = (0..500).map(|n| MetadataRequestTopic {
             name: Some(format!("t{n}")),
             ..Default::default()
@@ -483,7 +526,9 @@ fn topics_of_one_request_are_created_together() {
         let asked: MetadataResponse = client.call(ApiKey::Metadata, 12, &request).await.unwrap();
         let unknown = ErrorCode::UnknownTopicOrPartition.code();
         assert!(asked.topics.iter().all(|topic| topic.error_code == unknown));
+
         tokio::time::sleep(Duration::from_secs(1)).await;
+
         let found: MetadataResponse = client.call(ApiKey::Metadata, 12, &request).await.unwrap();
         assert!(
             found
@@ -491,6 +536,7 @@ fn topics_of_one_request_are_created_together() {
                 .iter()
                 .all(|topic| topic.error_code == 0 && topic.partitions.len() == 1)
         );
+
         let after = client
             .api_versions()
             .await
@@ -501,6 +547,7 @@ fn topics_of_one_request_are_created_together() {
             before + 1,
             "a single entry in the metadata log must contain all topics"
         );
+
         node.shutdown().await;
     });
 }

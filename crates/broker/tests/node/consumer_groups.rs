@@ -39,12 +39,14 @@ async fn join(
     while client.find_coordinator("group").await.unwrap().is_err() {
         sleep(Duration::from_millis(100)).await;
     }
+
     let request = ConsumerGroupHeartbeatRequest {
         rebalance_timeout_ms: 60_000,
         subscribed_topic_regex: Some(pattern.to_owned()),
         topic_partitions: Some(Vec::new()),
         ..plain(member_id, 0)
     };
+
     heartbeat(client, &request).await
 }
 
@@ -69,12 +71,15 @@ fn heartbeats_are_answered_at_once_with_the_configured_interval_and_follow_new_t
         ] {
             client.create_topic(topic, 2, &[]).await.unwrap();
             sleep(INTERVAL).await;
+
             let asked = Instant::now();
             let response = heartbeat(&mut client, &plain("first", epoch)).await;
             assert!(asked.elapsed() < Duration::from_millis(100));
             assert_eq!(assigned_topics(&response), assigned, "{topic}");
+
             epoch = response.member_epoch;
         }
+
         let waiting = join(&mut client, "second", "orders-.*").await;
         assert_eq!(
             (assigned_topics(&waiting), waiting.heartbeat_interval_ms),
@@ -87,6 +92,7 @@ fn heartbeats_are_answered_at_once_with_the_configured_interval_and_follow_new_t
 fn first_join_may_exceed_a_batch_unless_a_single_record_does() {
     simulate(2, |mut world| async move {
         world.configure("message.max.bytes=2000");
+
         let _node = world.start().await;
         let mut client = world.connect();
         for number in 0..60 {
@@ -99,6 +105,7 @@ fn first_join_may_exceed_a_batch_unless_a_single_record_does() {
                 .await
                 .unwrap();
         }
+
         let refused = join(&mut client, "first", "changes-.*").await;
         assert_eq!(refused.error_code, ErrorCode::UnknownServerError.code());
         assert!(refused.error_message.unwrap().contains("max.message.bytes"));

@@ -56,6 +56,7 @@ async fn authenticate(
         .error_code,
         0
     );
+
     loop {
         let response = call(
             client,
@@ -64,9 +65,11 @@ async fn authenticate(
             },
         )
         .await;
+
         if response.error_code != 0 {
             return None;
         }
+
         match exchange.advance(&response.auth_bytes).unwrap() {
             Some(next) => exchange = next,
             None => return Some(response.session_lifetime_ms),
@@ -88,6 +91,7 @@ async fn user(world: &World, name: &str) -> Client {
     authenticate(&mut client, &account, account.begin(""))
         .await
         .unwrap();
+
     client
 }
 
@@ -115,6 +119,7 @@ async fn create(client: &mut Client, owner: Option<&str>, renewers: &[&str]) -> 
         renewers: renewers.iter().map(renewer).collect(),
         max_lifetime_ms: -1,
     };
+
     call(client, &request).await
 }
 
@@ -166,12 +171,14 @@ async fn visible(client: &mut Client, asked: Option<&[&str]>) -> Vec<String> {
     };
     let response = call(client, &request).await;
     assert_eq!(response.error_code, 0);
+
     let mut owners: Vec<String> = response
         .tokens
         .into_iter()
         .map(|token| token.principal_name)
         .collect();
     owners.sort();
+
     owners
 }
 
@@ -191,6 +198,7 @@ async fn allow(
         operation: operation.code(),
         permission_type: Permission::Allow.code(),
     };
+
     let response = call(
         &mut world.connect(),
         &CreateAclsRequest {
@@ -198,6 +206,7 @@ async fn allow(
         },
     )
     .await;
+
     assert_eq!(response.results[0].error_code, 0, "{response:?}");
 }
 
@@ -205,10 +214,13 @@ async fn allow(
 fn holder_of_a_token_has_the_rights_of_its_owner_but_cannot_manage_tokens() {
     simulate(1, |mut world: World| async move {
         secure(&mut world, ENABLED);
+
         let node = world.start().await;
+
         for topic in ["orders", "payments"] {
             world.connect().create_topic(topic, 1, &[]).await.unwrap();
         }
+
         allow(
             &world,
             "alice",
@@ -217,6 +229,7 @@ fn holder_of_a_token_has_the_rights_of_its_owner_but_cannot_manage_tokens() {
             "orders",
         )
         .await;
+
         let token = create(&mut user(&world, "alice").await, None, &[]).await;
         let not_allowed = [ErrorCode::DelegationTokenRequestNotAllowed.code(); 4];
         for hash in ScramHash::ALL {
@@ -227,6 +240,7 @@ fn holder_of_a_token_has_the_rights_of_its_owner_but_cannot_manage_tokens() {
                     .await
                     .is_some()
             );
+
             let topics = holder.metadata().await.unwrap().topics;
             assert_eq!(
                 topics
@@ -236,18 +250,22 @@ fn holder_of_a_token_has_the_rights_of_its_owner_but_cannot_manage_tokens() {
                 ["orders"]
             );
             assert_eq!(errors(&mut holder, &token).await, not_allowed);
+
             // Without the extension, the id is the name of an unknown user.
             assert_eq!(
                 authenticate(&mut connect(&world), &account, account.begin("nonce")).await,
                 None
             );
         }
+
         assert_eq!(errors(&mut world.connect(), &token).await, not_allowed);
+
         let mistyped = Token {
             hmac: token.hmac.slice(1..),
             ..token
         };
         assert_eq!(log_in(&mut connect(&world), &mistyped).await, None);
+
         node.shutdown().await;
     });
 }
@@ -256,6 +274,7 @@ fn holder_of_a_token_has_the_rights_of_its_owner_but_cannot_manage_tokens() {
 fn session_ends_with_its_token_unless_that_is_renewed() {
     simulate(2, |mut world: World| async move {
         secure(&mut world, ENABLED);
+
         let node = world.start().await;
         let mut alice = user(&world, "alice").await;
         let mut holder = connect(&world);
@@ -264,8 +283,10 @@ fn session_ends_with_its_token_unless_that_is_renewed() {
         assert!((3000..=4000).contains(&log_in(&mut holder, &token).await.unwrap()));
         assert_eq!(renew(&mut alice, &token).await, 0);
         assert!((9000..=10_000).contains(&log_in(&mut holder, &token).await.unwrap()));
+
         sleep(Duration::from_secs(8)).await;
         assert!(holder.metadata().await.is_ok());
+
         sleep(Duration::from_secs(3)).await;
         assert!(holder.metadata().await.is_err());
         assert_eq!(visible(&mut alice, None).await, ["alice"]);
@@ -274,6 +295,7 @@ fn session_ends_with_its_token_unless_that_is_renewed() {
             None,
             "it has expired, although it is still stored"
         );
+
         sleep(Duration::from_secs(60)).await;
         assert!(visible(&mut alice, None).await.is_empty());
 
@@ -281,6 +303,7 @@ fn session_ends_with_its_token_unless_that_is_renewed() {
         assert!(log_in(&mut connect(&world), &token).await.is_some());
         assert_eq!(remove(&mut alice, &token).await, 0);
         assert_eq!(log_in(&mut connect(&world), &token).await, None);
+
         node.shutdown().await;
     });
 }
@@ -289,6 +312,7 @@ fn session_ends_with_its_token_unless_that_is_renewed() {
 fn tokens_of_other_users_need_acls() {
     simulate(3, |mut world: World| async move {
         secure(&mut world, ENABLED);
+
         let node = world.start().await;
         let mut alice = user(&world, "alice").await;
         let mut bob = user(&world, "bob").await;
@@ -298,6 +322,7 @@ fn tokens_of_other_users_need_acls() {
             create(&mut alice, Some("dave"), &[]).await.error_code,
             denied
         );
+
         allow(
             &world,
             "alice",
@@ -306,11 +331,13 @@ fn tokens_of_other_users_need_acls() {
             "User:dave",
         )
         .await;
+
         assert_eq!(create(&mut alice, Some("dave"), &[]).await.error_code, 0);
         assert_eq!(
             create(&mut alice, Some("bob"), &[]).await.error_code,
             denied
         );
+
         let own = create(&mut alice, Some("alice"), &["bob"]).await;
 
         assert_eq!(visible(&mut alice, None).await, ["alice", "dave"]);
@@ -322,6 +349,7 @@ fn tokens_of_other_users_need_acls() {
                 .await
                 .is_empty()
         );
+
         allow(
             &world,
             "carol",
@@ -330,7 +358,9 @@ fn tokens_of_other_users_need_acls() {
             "User:dave",
         )
         .await;
+
         assert_eq!(visible(&mut carol, None).await, ["dave"]);
+
         allow(
             &world,
             "carol",
@@ -339,7 +369,9 @@ fn tokens_of_other_users_need_acls() {
             &own.token_id,
         )
         .await;
+
         assert_eq!(visible(&mut carol, None).await, ["alice", "dave"]);
+
         node.shutdown().await;
     });
 }
@@ -348,9 +380,11 @@ fn tokens_of_other_users_need_acls() {
 fn token_outlasts_a_restart_but_not_its_secret() {
     simulate(4, |mut world: World| async move {
         secure(&mut world, ENABLED);
+
         let node = world.start().await;
         let token = create(&mut user(&world, "alice").await, None, &[]).await;
         node.shutdown().await;
+
         for (setting, error) in [
             (
                 "delegation.token.secret.key=another",
@@ -363,6 +397,7 @@ fn token_outlasts_a_restart_but_not_its_secret() {
             (ENABLED, ErrorCode::None),
         ] {
             secure(&mut world, setting);
+
             let node = world.start().await;
             assert_eq!(
                 log_in(&mut connect(&world), &token).await.is_some(),
@@ -374,6 +409,7 @@ fn token_outlasts_a_restart_but_not_its_secret() {
                 error.code(),
                 "{setting}"
             );
+
             node.shutdown().await;
         }
     });

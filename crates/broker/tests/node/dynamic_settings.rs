@@ -41,6 +41,7 @@ fn resource(resource_type: i8, name: &str, operations: Operations<'_>) -> AlterC
         config_operation: *config_operation,
         value: value.map(str::to_owned),
     };
+
     AlterConfigsResource {
         resource_type,
         resource_name: name.to_owned(),
@@ -60,6 +61,7 @@ async fn alter_all(
         .call(ApiKey::IncrementalAlterConfigs, 1, &request)
         .await
         .unwrap();
+
     response
         .responses
         .into_iter()
@@ -114,6 +116,7 @@ async fn shown(client: &mut Client, kind: i8, name: &str, setting: &str) -> Stri
     else {
         return "nothing".to_owned();
     };
+
     let text = |value: Option<String>| value.unwrap_or_else(|| "null".to_owned());
     let layers: String = config
         .synonyms
@@ -135,6 +138,7 @@ fn dynamic_layers_are_described_and_survive_a_restart() {
             shown(&mut client, BROKERS, "", "log.retention.ms").await,
             "1000000 3 3:1000000"
         );
+
         let of_broker = "2000000 2 2:2000000 3:1000000 5:168";
         let of_topic = "3000000 1 1:3000000 2:2000000 3:1000000 5:168";
         sets(&mut client, TOPICS, TOPIC, "retention.ms", "3000000").await;
@@ -146,6 +150,7 @@ fn dynamic_layers_are_described_and_survive_a_restart() {
             shown(&mut client, TOPICS, TOPIC, "retention.ms").await,
             of_topic
         );
+
         node.shutdown().await;
 
         let node = world.start().await;
@@ -158,6 +163,7 @@ fn dynamic_layers_are_described_and_survive_a_restart() {
             shown(&mut client, TOPICS, TOPIC, "retention.ms").await,
             of_topic
         );
+
         for (kind, name, setting) in [
             (TOPICS, TOPIC, "retention.ms"),
             (BROKERS, "1", "log.retention.ms"),
@@ -168,6 +174,7 @@ fn dynamic_layers_are_described_and_survive_a_restart() {
                 (0, None)
             );
         }
+
         assert_eq!(
             shown(&mut client, TOPICS, TOPIC, "retention.ms").await,
             "604800000 5"
@@ -176,6 +183,7 @@ fn dynamic_layers_are_described_and_survive_a_restart() {
             shown(&mut client, BROKERS, "", "log.retention.ms").await,
             "nothing"
         );
+
         node.shutdown().await;
     });
 }
@@ -186,6 +194,7 @@ fn settings_of_groups_and_client_metrics_are_stored_and_listed() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         sets(
             &mut client,
             GROUPS,
@@ -194,7 +203,9 @@ fn settings_of_groups_and_client_metrics_are_stored_and_listed() {
             "50000",
         )
         .await;
+
         sets(&mut client, CLIENT_METRICS, "m", "interval.ms", "1000").await;
+
         let session = "50000 8 8:50000 5:45000";
         assert_eq!(
             shown(&mut client, GROUPS, "g", "consumer.session.timeout.ms").await,
@@ -204,6 +215,7 @@ fn settings_of_groups_and_client_metrics_are_stored_and_listed() {
             shown(&mut client, CLIENT_METRICS, "m", "interval.ms").await,
             "1000 7 7:1000"
         );
+
         let mut listed = Vec::new();
         for (version, kinds) in [
             (0, vec![]),
@@ -224,6 +236,7 @@ fn settings_of_groups_and_client_metrics_are_stored_and_listed() {
                 .map(|it| format!("{}:{}", it.resource_type, it.resource_name));
             listed.push((response.error_code, names.collect::<Vec<_>>().join(" ")));
         }
+
         let unsupported = ErrorCode::UnsupportedVersion.code();
         let expected = [
             (0, "16:m"),
@@ -231,10 +244,12 @@ fn settings_of_groups_and_client_metrics_are_stored_and_listed() {
             (0, "32:g 2:orders"),
             (unsupported, ""),
         ];
+
         assert_eq!(
             listed,
             expected.map(|(code, names)| (code, names.to_owned()))
         );
+
         node.shutdown().await;
     });
 }
@@ -245,6 +260,7 @@ fn every_resource_has_its_own_result() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let set = |name| (name, SET, Some("1000"));
         let outcomes = alter_all(
             &mut client,
@@ -263,6 +279,7 @@ fn every_resource_has_its_own_result() {
             ],
         )
         .await;
+
         let invalid = ErrorCode::InvalidRequest;
         let once = "Each resource must appear at most once.";
         let level = "Cannot set the log level of root to loud as it is not a supported log level. Valid log levels are \
@@ -292,10 +309,12 @@ fn every_resource_has_its_own_result() {
             (invalid, Some(once)),
             (ErrorCode::None, None),
         ];
+
         assert_eq!(
             outcomes,
             expected.map(|(code, message)| (code.code(), message.map(str::to_owned)))
         );
+
         // Only the resources forwarded to the controller fail.
         let outcomes = alter_all(
             &mut client,
@@ -306,8 +325,10 @@ fn every_resource_has_its_own_result() {
             ],
         )
         .await;
+
         let nothing = (ErrorCode::UnknownServerError.code(), None);
         assert_eq!(outcomes, [nothing.clone(), nothing, (0, None)]);
+
         // A single unknown resource type fails the whole request.
         let described = describe_all(&mut client, &[(TOPICS, TOPIC), (3, "x")]).await;
         assert!(
@@ -315,6 +336,7 @@ fn every_resource_has_its_own_result() {
                 .iter()
                 .all(|it| it.error_code == invalid.code() && it.configs.is_empty())
         );
+
         node.shutdown().await;
     });
 }
@@ -328,6 +350,7 @@ fn legacy_requests_replace_all_settings() {
             .create_topic(TOPIC, 1, &[("retention.ms", "1000000")])
             .await
             .unwrap();
+
         for version in 0..=2 {
             let value = (version + 1).to_string();
             let config = alter_configs_request::AlterableConfig {
@@ -339,6 +362,7 @@ fn legacy_requests_replace_all_settings() {
                 resource_name: name.to_owned(),
                 configs: vec![config.clone()],
             };
+
             let loggers = alter_configs_request::AlterConfigsResource {
                 resource_type: LOGGERS,
                 resource_name: "1".to_owned(),
@@ -353,6 +377,7 @@ fn legacy_requests_replace_all_settings() {
                 .call(ApiKey::AlterConfigs, version, &request)
                 .await
                 .unwrap();
+
             let outcomes = response
                 .responses
                 .iter()
@@ -373,6 +398,7 @@ fn legacy_requests_replace_all_settings() {
                 "604800000 5"
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -383,6 +409,7 @@ fn logger_levels_change_immediately_and_are_not_stored() {
         let node = world.start().await;
         let mut client = world.connect();
         assert_eq!(shown(&mut client, LOGGERS, "1", "root").await, "INFO 6");
+
         sets(&mut client, LOGGERS, "1", "root", "WARN").await;
         sets(&mut client, LOGGERS, "1", "dohle_broker", "TRACE").await;
         assert_eq!(shown(&mut client, LOGGERS, "1", "root").await, "WARN 6");
@@ -398,6 +425,7 @@ fn logger_levels_change_immediately_and_are_not_stored() {
             shown(&mut client, LOGGERS, "1", "dohle_broker").await,
             "WARN 6"
         );
+
         let described = describe_all(&mut client, &[(LOGGERS, "1")]).await.remove(0);
         let root = described
             .configs
@@ -412,12 +440,14 @@ fn logger_levels_change_immediately_and_are_not_stored() {
             ),
             (0, Some(""), false)
         );
+
         node.shutdown().await;
         let node = world.start().await;
         assert_eq!(
             shown(&mut world.connect(), LOGGERS, "1", "root").await,
             "INFO 6"
         );
+
         node.shutdown().await;
     });
 }
@@ -432,7 +462,9 @@ fn partitions_use_the_settings_of_their_topic_and_the_defaults() {
             .create_topic("other", 1, &[("max.message.bytes", "1000000")])
             .await
             .unwrap();
+
         let too_large = Ok(Err(ErrorCode::MessageTooLarge.code()));
+
         let produce = async |client: &mut Client, topic: &str| {
             let produced = client
                 .produce(topic, 0, &["a value that takes its place".to_owned()])
@@ -441,7 +473,9 @@ fn partitions_use_the_settings_of_their_topic_and_the_defaults() {
                 .map(|produced| produced.map(drop))
                 .map_err(|error| error.kind())
         };
+
         assert_eq!(produce(&mut client, TOPIC).await, Ok(Ok(())));
+
         sets(&mut client, TOPICS, TOPIC, "max.message.bytes", "50").await;
         assert_eq!(produce(&mut client, TOPIC).await, too_large);
         assert_eq!(
@@ -455,6 +489,7 @@ fn partitions_use_the_settings_of_their_topic_and_the_defaults() {
             (0, None)
         );
         assert_eq!(produce(&mut client, TOPIC).await, Ok(Ok(())));
+
         sets(&mut client, BROKERS, "", "message.max.bytes", "50").await;
         assert_eq!(produce(&mut client, TOPIC).await, too_large);
         assert_eq!(
@@ -462,6 +497,7 @@ fn partitions_use_the_settings_of_their_topic_and_the_defaults() {
             Ok(Ok(())),
             "the topic has its own limit"
         );
+
         sets(&mut client, BROKERS, "1", "message.max.bytes", "1000000").await;
         assert_eq!(
             produce(&mut client, TOPIC).await,
@@ -478,11 +514,14 @@ fn partitions_use_the_settings_of_their_topic_and_the_defaults() {
             .await,
             (0, None)
         );
+
         node.shutdown().await;
+
         // Stored settings are applied at startup.
         let node = world.start().await;
         let mut client = world.connect();
         assert_eq!(produce(&mut client, TOPIC).await, too_large);
+
         client.create_topic("new", 1, &[]).await.unwrap();
         assert_eq!(produce(&mut client, "new").await, too_large);
         assert_eq!(
@@ -510,6 +549,7 @@ fn partitions_use_the_settings_of_their_topic_and_the_defaults() {
             shown(&mut client, TOPICS, "new", "cleanup.policy").await,
             "delete,compact 1 1:delete,compact 5:delete"
         );
+
         node.shutdown().await;
     });
 }
@@ -536,8 +576,10 @@ fn connection_limits_change_at_runtime() {
             );
             assert!(world.connect().metadata().await.is_ok());
         }
+
         for setting in ["max.connections", "listener.name.plaintext.max.connections"] {
             sets(&mut client, BROKERS, "", setting, "1").await;
+
             let mut waiting = world.connect();
             let mut asked = pin!(waiting.metadata());
             assert!(
@@ -550,6 +592,7 @@ fn connection_limits_change_at_runtime() {
             );
             assert!(asked.await.is_ok());
         }
+
         node.shutdown().await;
     });
 }
@@ -561,6 +604,7 @@ async fn creates(client: &mut Client, topic: &str) -> i16 {
         replication_factor: 1,
         ..CreatableTopic::default()
     };
+
     let request = CreateTopicsRequest {
         topics: vec![topic],
         timeout_ms: 10_000,
@@ -616,6 +660,7 @@ fn cordoned_log_directory_gets_no_new_partitions() {
             ),
             (0, false)
         );
+
         sets(&mut client, BROKERS, "1", "cordoned.log.dirs", "*").await;
         assert!(is_cordoned(&mut client).await);
         assert_eq!(
@@ -625,6 +670,7 @@ fn cordoned_log_directory_gets_no_new_partitions() {
             ),
             (refused, refused)
         );
+
         client
             .produce(TOPIC, 0, &["value".to_owned()])
             .await
@@ -641,6 +687,7 @@ fn cordoned_log_directory_gets_no_new_partitions() {
             ),
             (refused, true)
         );
+
         sets(&mut client, BROKERS, "1", "cordoned.log.dirs", "").await;
         assert!(!is_cordoned(&mut client).await);
         assert_eq!(
@@ -650,6 +697,7 @@ fn cordoned_log_directory_gets_no_new_partitions() {
             ),
             (0, 0)
         );
+
         node.shutdown().await;
     });
 }

@@ -136,15 +136,18 @@ fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
 /// Waits for all coordinators. Returns the id of the topic.
 pub(crate) async fn prepare(client: &mut Client) -> Uuid {
     client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
     for version in 1..=6 {
         client
             .create_topic(&format!("deleted-{version}"), 1, &[])
             .await
             .unwrap();
     }
+
     while client.find_coordinator(GROUP).await.unwrap().is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     while client
         .find_transaction_coordinator(TRANSACTIONAL_ID)
         .await
@@ -153,6 +156,7 @@ pub(crate) async fn prepare(client: &mut Client) -> Uuid {
     {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     while client
         .alter_share_offset(SHARE_GROUP, TOPIC, 0)
         .await
@@ -161,6 +165,7 @@ pub(crate) async fn prepare(client: &mut Client) -> Uuid {
     {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     let topics = client.metadata().await.unwrap().topics;
     topics
         .iter()
@@ -184,12 +189,14 @@ fn every_advertised_version_is_supported() {
             advertised,
             ADVERTISED.map(|(api, min, max)| (api.code(), min, max))
         );
+
         for (api, min, max) in ADVERTISED {
             let served_from = if api == ApiKey::Produce {
                 PRODUCE_SERVED_FROM
             } else {
                 min
             };
+
             for version in served_from..=max {
                 let body = client
                     .call_raw(api.code(), version, &request(api, version, topic_id))
@@ -197,17 +204,20 @@ fn every_advertised_version_is_supported() {
                     .unwrap();
                 let expected = expected_error(api, version).code();
                 let found = errors(api, version, &body);
+
                 // The top level often has no error even if there is one below.
                 let is_expected = found.iter().all(|code| *code == 0 || *code == expected)
                     && found.contains(&expected);
                 assert!(is_expected, "{} version {version}: {found:?}", api.name());
             }
         }
+
         let batches = i64::from(ADVERTISED[0].2 - PRODUCE_SERVED_FROM + 1);
         assert_eq!(
             client.read_all(TOPIC, 0).await.unwrap().len() as i64,
             batches
         );
+
         node.shutdown().await;
     });
 }
@@ -235,11 +245,13 @@ fn unadvertised_versions_close_the_connection() {
                 }
                 None => vec![0, 1],
             };
+
             for version in versions {
                 let closed = world.connect().call_raw(key, version, &[0; 64]).await;
                 assert!(closed.is_err(), "key {key} version {version}");
             }
         }
+
         // Advertised for old clients, but not supported.
         assert!(
             world
@@ -248,6 +260,7 @@ fn unadvertised_versions_close_the_connection() {
                 .await
                 .is_err()
         );
+
         node.shutdown().await;
     });
 }
@@ -256,26 +269,32 @@ fn unadvertised_versions_close_the_connection() {
 fn unknown_version_of_api_versions_gets_a_response_in_version_0() {
     simulate(3, |mut world: World| async move {
         let node = world.start().await;
+
         for version in [6, 99, i16::MAX] {
             let mut client = world.connect();
             client
                 .send_bytes(&unknown_api_versions(version))
                 .await
                 .unwrap();
+
             let response = client.read_frame().await.unwrap();
             let mut reader = Reader::new(&response);
             assert_eq!(reader.int32().unwrap(), 7);
+
             let answer = ApiVersionsResponse::decode(&mut reader, 0).unwrap();
             reader.finish().unwrap();
             assert_eq!(answer.error_code, ErrorCode::UnsupportedVersion.code());
+
             let range = &answer.api_keys[0];
             assert_eq!(
                 (range.api_key, range.min_version, range.max_version),
                 (18, 0, 5)
             );
+
             // The connection stays open.
             assert!(client.metadata().await.is_ok());
         }
+
         node.shutdown().await;
     });
 }
@@ -284,6 +303,7 @@ fn unknown_version_of_api_versions_gets_a_response_in_version_0() {
 fn client_that_expects_another_broker_is_told_to_bootstrap_again() {
     simulate(4, |mut world: World| async move {
         let node = world.start().await;
+
         let own = world
             .connect()
             .metadata()
@@ -291,6 +311,7 @@ fn client_that_expects_another_broker_is_told_to_bootstrap_again() {
             .unwrap()
             .cluster_id
             .unwrap();
+
         for (cluster_id, node_id, expected) in [
             (None, -1, ErrorCode::None),
             (Some(own.as_str()), 1, ErrorCode::None),
@@ -305,6 +326,7 @@ fn client_that_expects_another_broker_is_told_to_bootstrap_again() {
                 cluster_id: cluster_id.map(str::to_owned),
                 node_id,
             };
+
             let response: ApiVersionsResponse = world
                 .connect()
                 .call(ApiKey::ApiVersions, 5, &request)
@@ -317,6 +339,7 @@ fn client_that_expects_another_broker_is_told_to_bootstrap_again() {
                 "{request:?}"
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -329,6 +352,7 @@ fn unknown_api_versions(version: i16) -> Vec<u8> {
     frame.extend_from_slice(&7_i32.to_be_bytes());
     frame.extend_from_slice(&(-1_i16).to_be_bytes());
     frame.extend_from_slice(&[0, 1, 2, 3]);
+
     let mut framed = i32::try_from(frame.len()).unwrap().to_be_bytes().to_vec();
     framed.extend(frame);
     framed

@@ -36,6 +36,7 @@ async fn forward(broker: &mut Client, user: &str, api: ApiKey, topic_id: Uuid) -
         .into_iter()
         .find(|(key, ..)| *key == api)
         .unwrap();
+
     let client = ForwardedClient {
         principal_kind: "User".to_owned(),
         principal_name: user.to_owned(),
@@ -43,15 +44,18 @@ async fn forward(broker: &mut Client, user: &str, api: ApiKey, topic_id: Uuid) -
         client_id: None,
         knows_quota_errors: true,
     };
+
     let header = RequestHeader {
         api_key: api.code(),
         api_version: version,
         correlation_id: 0,
         client_id: None,
     };
+
     let mut writer = Writer::new();
     header.encode_as_node(Some(&client), &mut writer);
     writer.raw(&request(api, version, topic_id));
+
     broker
         .send_bytes(
             &i32::try_from(writer.as_slice().len())
@@ -60,11 +64,14 @@ async fn forward(broker: &mut Client, user: &str, api: ApiKey, topic_id: Uuid) -
         )
         .await
         .unwrap();
+
     broker.send_bytes(writer.as_slice()).await.unwrap();
+
     let frame: Bytes = broker.read_frame().await.unwrap();
     let mut reader = Reader::new(&frame);
     reader.int32().unwrap();
     decode_responder(&mut reader, api, version).unwrap();
+
     errors(api, version, &frame.slice(reader.position()..))
 }
 
@@ -76,22 +83,27 @@ fn controller_decides_by_the_rights_of_the_client_and_not_by_those_of_its_broker
              listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\
              controller.quorum.voters=1@localhost:9093\n"
         ));
+
         let node = world.start().await;
         let topic_id = prepare(&mut world.connect()).await;
         let mut broker = Client::new(world.network.connect("CONTROLLER").unwrap());
         let is_denial = |code: &i16| DENIALS.iter().any(|denial| denial.code() == *code);
         let before = world.connect().metadata().await.unwrap().topics;
+
         for api in FORWARDED {
             let codes = forward(&mut broker, "alice", api, topic_id).await;
             let is_denied = codes.iter().any(is_denial)
                 && codes.iter().all(|code| *code == 0 || is_denial(code));
             assert!(is_denied, "{}: {codes:?}", api.name());
         }
+
         assert_eq!(world.connect().metadata().await.unwrap().topics, before);
+
         for api in FORWARDED {
             let codes = forward(&mut broker, "admin", api, topic_id).await;
             assert!(!codes.iter().any(is_denial), "{}: {codes:?}", api.name());
         }
+
         node.shutdown().await;
     });
 }

@@ -42,6 +42,7 @@ async fn start(world: &mut World) -> (Node, Client) {
     world.configure(&format!(
         "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
     ));
+
     let node = world.start().await;
     let mut client = world.connect().with_id("tester");
     for topic in [OPEN, HIDDEN] {
@@ -53,7 +54,9 @@ async fn start(world: &mut World) -> (Node, Client) {
             .unwrap();
         commit(&mut client, "readers", topic, 4).await;
     }
+
     commit(&mut client, HIDDEN, OPEN, 10).await;
+
     while client
         .alter_share_offset("workers", OPEN, 7)
         .await
@@ -62,6 +65,7 @@ async fn start(world: &mut World) -> (Node, Client) {
     {
         sleep(RETRY).await;
     }
+
     (node, client)
 }
 
@@ -80,6 +84,7 @@ async fn commit(client: &mut Client, group: &str, topic: &str, committed_offset:
         topics,
         ..Default::default()
     };
+
     loop {
         let _ = client.find_coordinator(group).await.unwrap();
         let response: OffsetCommitResponse = client
@@ -89,6 +94,7 @@ async fn commit(client: &mut Client, group: &str, topic: &str, committed_offset:
         if response.topics[0].partitions[0].error_code == 0 {
             return;
         }
+
         sleep(RETRY).await;
     }
 }
@@ -103,6 +109,7 @@ async fn hide(client: &mut Client) {
         operation: Operation::All.code(),
         permission_type: Permission::Deny.code(),
     };
+
     let request = CreateAclsRequest {
         creations: vec![deny(ResourceType::Topic), deny(ResourceType::Group)],
     };
@@ -129,6 +136,7 @@ async fn describe(
         .await
         .unwrap();
     assert_eq!(response.error_code, 0);
+
     response.groups.sort_by_key(|group| group.group_id.clone());
     response.groups
 }
@@ -149,14 +157,17 @@ async fn lags(
                     .filter(|it| *it != ErrorCode::None)
                     .map(|it| format!("{it:?}")),
             );
+
             words.extend(
                 group
                     .topics
                     .iter()
                     .map(|topic| format!("{}={}", topic.topic_name, topic.lag)),
             );
+
             words.join(" ")
         });
+
     lines.collect()
 }
 
@@ -169,6 +180,7 @@ fn lag_is_reported_for_the_groups_and_topics_that_the_client_may_describe() {
             .await
             .unwrap()
             .unwrap();
+
         assert_eq!(
             lags(&mut client, None, None).await,
             [
@@ -218,6 +230,7 @@ async fn history(client: &mut Client, group: Option<&str>) -> DescribeLagHistory
 #[test]
 fn earlier_lag_is_known_although_nobody_has_asked_for_it() {
     const MINUTE_MS: i64 = 60_000;
+
     let minutes = |count: u64| sleep(Duration::from_secs(60 * count));
     simulate(4, move |mut world| async move {
         let (_node, _) = start(&mut world).await;
@@ -228,10 +241,13 @@ fn earlier_lag_is_known_although_nobody_has_asked_for_it() {
             .await
             .unwrap()
             .unwrap();
+
         minutes(6).await;
+
         for (topic, end) in [(OPEN, 15), (HIDDEN, 10)] {
             commit(&mut world.connect(), "readers", topic, end).await;
         }
+
         minutes(4).await;
 
         let samples = history(&mut world.connect(), Some("readers"))
@@ -249,9 +265,11 @@ fn earlier_lag_is_known_although_nobody_has_asked_for_it() {
                 .windows(2)
                 .all(|pair| (1..=MINUTE_MS).contains(&(pair[0].age_ms - pair[1].age_ms)))
         );
+
         let mut lags: Vec<i64> = samples.iter().map(|sample| sample.lag).collect();
         lags.dedup();
         assert_eq!(lags, [12, 17, 0]);
+
         for LagSample {
             age_ms,
             lag,
@@ -272,6 +290,7 @@ fn a_history_of_lag_needs_the_permission_for_its_group_and_for_all_its_topics() 
     simulate(5, |mut world| async move {
         let (_node, mut client) = start(&mut world).await;
         sleep(Duration::from_secs(40)).await;
+
         let ids = |response: DescribeLagHistoryResponse| {
             let mut ids: Vec<String> = response
                 .groups
@@ -279,12 +298,15 @@ fn a_history_of_lag_needs_the_permission_for_its_group_and_for_all_its_topics() 
                 .map(|group| group.group_id)
                 .collect();
             ids.sort();
+
             ids
         };
+
         assert_eq!(
             ids(history(&mut client, None).await),
             [HIDDEN, "readers", "workers"]
         );
+
         hide(&mut client).await;
         assert_eq!(ids(history(&mut client, None).await), ["workers"]);
         assert_eq!(ids(history(&mut client, Some("readers")).await), [""; 0]);
@@ -300,12 +322,14 @@ fn a_partition_has_the_age_of_its_lag_and_its_last_stable_offset() {
     simulate(2, |mut world| async move {
         let (_node, mut client) = start(&mut world).await;
         sleep(Duration::from_secs(120)).await;
+
         let mut producer = begin(&mut client, "transfer", Versions::NEWEST).await;
         producer
             .produce(&mut client, OPEN, 0, &["open".to_owned()])
             .await
             .unwrap()
             .unwrap();
+
         let topic = describe(&mut client, Some(&["readers"]), Some(&[OPEN]))
             .await
             .remove(0)
@@ -340,6 +364,7 @@ async fn delete_before(client: &mut Client, offset: i64) {
         topics,
         timeout_ms: 1000,
     };
+
     let response: DeleteRecordsResponse = client
         .call(ApiKey::DeleteRecords, 2, &request)
         .await
@@ -356,6 +381,7 @@ async fn series(node: &Node, metric: &str) -> Vec<String> {
         .flat_map(|family| &family.samples);
     let mut labels: Vec<_> = samples.map(|it| it.labels.join(" ")).collect();
     labels.sort();
+
     labels
 }
 
@@ -369,6 +395,7 @@ fn deleted_markers_and_aborted_records_are_not_missed_but_a_single_record_is() {
             .await
             .unwrap()
             .unwrap();
+
         producer.end(&mut client, false).await.unwrap().unwrap();
         commit(&mut client, "readers", OPEN, 9).await;
         sleep(Duration::from_secs(40)).await;
@@ -377,6 +404,7 @@ fn deleted_markers_and_aborted_records_are_not_missed_but_a_single_record_is() {
             series(&node, DELETED).await,
             ["readers open", "workers open"]
         );
+
         // The coordinator gets no chance to look at this group's marker.
         commit(&mut client, "unseen", OPEN, 11).await;
         delete_before(&mut client, 12).await;
@@ -385,6 +413,7 @@ fn deleted_markers_and_aborted_records_are_not_missed_but_a_single_record_is() {
             series(&node, DELETED).await,
             ["readers open", "workers open"]
         );
+
         let groups = describe(&mut client, Some(&[HIDDEN, "unseen"]), None).await;
         assert_eq!(
             Vec::from_iter(groups.iter().map(|it| it.topics[0].deleted_unread)),
@@ -397,6 +426,7 @@ fn deleted_markers_and_aborted_records_are_not_missed_but_a_single_record_is() {
 fn a_group_without_a_commit_is_idle_until_a_record_arrives() {
     simulate(10, |mut world| async move {
         let (node, mut client) = start(&mut world).await;
+
         let join = ConsumerGroupHeartbeatRequest {
             group_id: HIDDEN.to_owned(),
             member_id: "member".to_owned(),
@@ -405,6 +435,7 @@ fn a_group_without_a_commit_is_idle_until_a_record_arrives() {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
+
         let _: ConsumerGroupHeartbeatResponse = client
             .call(ApiKey::ConsumerGroupHeartbeat, 1, &join)
             .await
@@ -413,6 +444,7 @@ fn a_group_without_a_commit_is_idle_until_a_record_arrives() {
             series(&node, UNKNOWN).await,
             ["hidden hidden no-commit-idle"]
         );
+
         client
             .produce(HIDDEN, 0, &["value".to_owned()])
             .await
@@ -429,6 +461,7 @@ fn deleted_records_leave_the_lag_of_every_group_and_are_named() {
         let (_node, mut client) = start(&mut world).await;
         for (offset, lag) in [(8, 2), (10, 0)] {
             delete_before(&mut client, offset).await;
+
             let groups = describe(&mut client, Some(&["readers", "workers"]), Some(&[OPEN])).await;
             let found: Vec<_> = groups
                 .iter()
@@ -460,6 +493,7 @@ fn markers_and_aborted_records_are_no_lag_and_have_no_age() {
                 .await
                 .unwrap()
                 .unwrap();
+
             producer
                 .end(&mut client, is_committed)
                 .await
@@ -467,6 +501,7 @@ fn markers_and_aborted_records_are_no_lag_and_have_no_age() {
                 .unwrap();
             sleep(Duration::from_secs(1)).await;
         }
+
         commit(&mut client, "readers", OPEN, 11).await;
         sleep(Duration::from_secs(300)).await;
         assert_eq!(lag_and_age(&mut client).await, (0, 0));
@@ -477,6 +512,7 @@ fn markers_and_aborted_records_are_no_lag_and_have_no_age() {
             .unwrap()
             .unwrap();
         sleep(Duration::from_secs(60)).await;
+
         let (lag, age) = lag_and_age(&mut client).await;
         assert!(
             lag == 1 && (60..=70).contains(&age),
@@ -497,6 +533,7 @@ fn the_lag_behind_a_large_aborted_transaction_is_unknown_until_the_search_has_pa
                 .unwrap()
                 .unwrap();
         }
+
         producer.end(&mut client, false).await.unwrap().unwrap();
         sleep(Duration::from_secs(1)).await;
         client
@@ -504,6 +541,7 @@ fn the_lag_behind_a_large_aborted_transaction_is_unknown_until_the_search_has_pa
             .await
             .unwrap()
             .unwrap();
+
         assert_eq!(series(&node, UNKNOWN).await, ["hidden open no-answer"]);
         assert_eq!(
             lags(&mut client, Some(&[HIDDEN]), None).await,
@@ -517,6 +555,7 @@ fn an_offset_beyond_the_end_is_named_and_its_lag_is_unknown() {
     simulate(7, |mut world| async move {
         let (node, mut client) = start(&mut world).await;
         commit(&mut client, "readers", OPEN, 11).await;
+
         let topic = describe(&mut client, Some(&["readers"]), Some(&[OPEN]))
             .await
             .remove(0)
@@ -536,6 +575,7 @@ fn rebalances_name_only_the_groups_and_topics_that_the_client_may_describe() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let _node = world.start().await;
         let mut client = world.connect().with_id("tester");
         for group in [OPEN, HIDDEN] {
@@ -549,12 +589,14 @@ fn rebalances_name_only_the_groups_and_topics_that_the_client_may_describe() {
                 sleep(RETRY).await;
             }
         }
+
         sleep(Duration::from_secs(10)).await;
         client
             .share_heartbeat(OPEN, ("one", 0), HIDDEN)
             .await
             .unwrap()
             .unwrap();
+
         let describe = async |client: &mut Client, groups: Option<&[&str]>, max_age_ms| {
             let request = DescribeRebalancesRequest {
                 group_ids: names(groups),
@@ -574,8 +616,10 @@ fn rebalances_name_only_the_groups_and_topics_that_the_client_may_describe() {
                 .collect::<Vec<_>>(),
             [(OPEN, 2), (HIDDEN, 1)]
         );
+
         let recent = describe(&mut client, None, 5_000).await;
         assert_eq!((recent.len(), recent[0].rebalances.len()), (1, 1));
+
         let cause = &recent[0].rebalances[0].causes[0];
         assert_eq!(
             (cause.reason, &*cause.client_id),
@@ -584,11 +628,13 @@ fn rebalances_name_only_the_groups_and_topics_that_the_client_may_describe() {
         assert_eq!(cause.topic_names, [HIDDEN]);
 
         hide(&mut client).await;
+
         let all = describe(&mut client, None, -1).await;
         assert_eq!(
             (all.len(), all[0].rebalances[0].causes[0].topic_names.len()),
             (1, 0)
         );
+
         let denied = describe(&mut client, Some(&[HIDDEN]), -1).await;
         assert_eq!(
             (denied[0].error_code, denied[0].rebalances.len()),

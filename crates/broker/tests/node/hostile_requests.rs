@@ -59,6 +59,7 @@ thread_local! {
 
 fn watch_panics() {
     static WATCHED: Once = Once::new();
+
     WATCHED.call_once(|| {
         let report = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
@@ -92,6 +93,7 @@ async fn attack(world: &World, api: ApiKey, version: i16, body: &[u8]) {
 
 async fn assert_alive(world: &World) {
     assert!(!PANICKED.get(), "the broker panicked");
+
     let mut client = world.connect();
     assert_eq!(client.metadata().await.unwrap().brokers.len(), 1);
     assert!(
@@ -113,13 +115,16 @@ fn served() -> impl Iterator<Item = (ApiKey, i16)> {
 fn truncated_bodies_do_no_harm() {
     simulate(1, |mut world: World| async move {
         let node = start(&mut world).await;
+
         for (api, version) in served() {
             let body = request(api, version, Uuid([7; 16]));
             for length in 0..body.len() {
                 attack(&world, api, version, &body[..length]).await;
             }
         }
+
         assert_alive(&world).await;
+
         node.shutdown().await;
     });
 }
@@ -128,6 +133,7 @@ fn truncated_bodies_do_no_harm() {
 fn impossible_lengths_do_no_harm() {
     simulate(2, |mut world: World| async move {
         let node = start(&mut world).await;
+
         for (api, version) in served() {
             let body = request(api, version, Uuid([7; 16]));
             for at in 0..body.len().saturating_sub(3) {
@@ -138,7 +144,9 @@ fn impossible_lengths_do_no_harm() {
                 }
             }
         }
+
         assert_alive(&world).await;
+
         node.shutdown().await;
     });
 }
@@ -147,6 +155,7 @@ fn impossible_lengths_do_no_harm() {
 fn random_damage_does_no_harm() {
     simulate(3, |mut world: World| async move {
         let node = start(&mut world).await;
+
         for (api, version) in served() {
             let good = request(api, version, Uuid([7; 16]));
             for _ in 0..40 {
@@ -158,13 +167,17 @@ fn random_damage_does_no_harm() {
                         world.randomness.fill(&mut body[at..=at]);
                     }
                 }
+
                 attack(&world, api, version, &body).await;
             }
+
             let mut noise = vec![0; usize::try_from(world.randomness.below(200)).unwrap()];
             world.randomness.fill(&mut noise);
             attack(&world, api, version, &noise).await;
         }
+
         assert_alive(&world).await;
+
         node.shutdown().await;
     });
 }
@@ -173,15 +186,19 @@ fn random_damage_does_no_harm() {
 fn invalid_frames_close_the_connection() {
     simulate(4, |mut world: World| async move {
         let node = start(&mut world).await;
+
         for size in [-1, i32::MIN, i32::MAX, 0, 1, 7] {
             let mut client = world.connect();
             let mut bytes = size.to_be_bytes().to_vec();
             bytes.extend_from_slice(&[0; 7]);
             client.send_bytes(&bytes).await.unwrap();
+
             let ended = timeout(ANSWER_TIME_MAX, client.read_frame()).await;
             assert!(matches!(ended, Ok(Err(_))), "size {size}");
         }
+
         assert_alive(&world).await;
+
         node.shutdown().await;
     });
 }
@@ -192,21 +209,25 @@ fn invalid_frames_close_the_connection() {
 fn names_of_maximum_length_do_no_harm() {
     simulate(5, |mut world: World| async move {
         let node = start(&mut world).await;
+
         for filler in [b'a', 0xff] {
             let name = vec![filler; i16::MAX as usize];
             for flexible in [false, true] {
                 let version = if flexible { 9 } else { 4 };
                 let mut body = Writer::new();
                 body.array_length(1, flexible);
+
                 if flexible {
                     body.unsigned_varint(1 + i16::MAX as u32);
                 } else {
                     body.int16(i16::MAX);
                 }
+
                 body.raw(&name);
                 body.raw(&[0; 8]);
                 attack(&world, ApiKey::Metadata, version, &body.into_bytes()).await;
             }
+
             let mut body = Writer::new();
             body.int32(1);
             body.int16(i16::MAX);
@@ -219,7 +240,9 @@ fn names_of_maximum_length_do_no_harm() {
             body.int8(0);
             attack(&world, ApiKey::CreateTopics, 2, &body.into_bytes()).await;
         }
+
         assert_alive(&world).await;
+
         node.shutdown().await;
     });
 }

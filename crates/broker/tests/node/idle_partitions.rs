@@ -43,6 +43,7 @@ impl Session {
             epoch: 0,
             max_bytes: i32::MAX,
         };
+
         session
             .fetch(
                 (0..PARTITIONS)
@@ -50,12 +51,15 @@ impl Session {
                     .collect(),
             )
             .await;
+
         assert_eq!(session.fetch(Vec::new()).await, []);
+
         session
     }
 
     fn request(&mut self, changed: Vec<FetchPartition>) -> FetchRequest {
         self.epoch += 1;
+
         FetchRequest {
             max_wait_ms: i32::try_from(WAIT.as_millis()).unwrap(),
             max_bytes: self.max_bytes,
@@ -73,6 +77,7 @@ impl Session {
             .await
             .unwrap();
         assert_eq!(response.error_code, 0);
+
         self.id = response.session_id;
         partitions(&response).into_iter().cloned().collect()
     }
@@ -124,6 +129,7 @@ async fn visits(node: &Node) -> String {
     else {
         panic!()
     };
+
     count.to_string()
 }
 
@@ -133,6 +139,7 @@ fn fetch_visits_only_partitions_with_news() {
         let node = world.start().await;
         let mut admin = world.connect();
         admin.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
+
         let mut session = Session::idle(&world, 0).await;
         assert_eq!(visits(&node).await, "40");
 
@@ -162,6 +169,7 @@ fn fetch_visits_only_partitions_with_news() {
             [3],
             "a client may go back"
         );
+
         node.shutdown().await;
     });
 }
@@ -172,10 +180,13 @@ fn partitions_that_did_not_fit_into_a_response_come_before_a_busy_one() {
         let node = world.start().await;
         let mut admin = world.connect();
         admin.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
+
         let mut session = Session::idle(&world, 0).await;
+
         for partition in [0, 0, 5, 9] {
             produce(&mut admin, partition).await;
         }
+
         session.max_bytes = 1;
         assert_eq!(with_records(&session.fetch(Vec::new()).await), [0]);
         assert_eq!(
@@ -190,6 +201,7 @@ fn partitions_that_did_not_fit_into_a_response_come_before_a_busy_one() {
             with_records(&session.fetch(vec![position(9, 1)]).await),
             [0]
         );
+
         node.shutdown().await;
     });
 }
@@ -203,9 +215,11 @@ fn new_log_start_and_deletion_of_idle_partitions_are_reported() {
             .create_topic(TOPIC, PARTITIONS, &[("retention.ms", "-1")])
             .await
             .unwrap();
+
         for partition in 0..PARTITIONS {
             produce(&mut admin, partition).await;
         }
+
         let mut session = Session::idle(&world, 1).await;
         let starts = |found: &[PartitionData]| -> Vec<_> {
             found
@@ -213,6 +227,7 @@ fn new_log_start_and_deletion_of_idle_partitions_are_reported() {
                 .map(|it| (it.partition_index, it.log_start_offset))
                 .collect()
         };
+
         assert_eq!(delete_one(&mut admin, TOPIC, 4, 1).await, (1, 0));
         assert_eq!(starts(&session.fetch(Vec::new()).await), [(4, 1)]);
 
@@ -223,12 +238,15 @@ fn new_log_start_and_deletion_of_idle_partitions_are_reported() {
                 .unwrap(),
             None
         );
+
         let mut expired = Vec::new();
         // Retention is checked every five minutes.
         for _ in 0..7 {
             expired.extend(starts(&session.fetch(Vec::new()).await));
         }
+
         expired.sort_unstable();
+
         assert_eq!(
             expired,
             (0..PARTITIONS)
@@ -238,6 +256,7 @@ fn new_log_start_and_deletion_of_idle_partitions_are_reported() {
         );
 
         assert_eq!(session.fetch(Vec::new()).await, []);
+
         let delete = async {
             let topics = vec![DeleteTopicState {
                 name: Some(TOPIC.to_owned()),
@@ -251,12 +270,14 @@ fn new_log_start_and_deletion_of_idle_partitions_are_reported() {
             let _: DeleteTopicsResponse =
                 admin.call(ApiKey::DeleteTopics, 6, &request).await.unwrap();
         };
+
         let (found, waited) = session.fetch_during(delete).await;
         assert_eq!(
             found[0].error_code,
             ErrorCode::UnknownTopicOrPartition.code()
         );
         assert!(waited < 2 * SECOND, "{waited:?}");
+
         node.shutdown().await;
     });
 }
@@ -265,13 +286,16 @@ fn new_log_start_and_deletion_of_idle_partitions_are_reported() {
 fn idle_partitions_are_denied_once_an_acl_says_so() {
     const READ: i8 = 3;
     const DENY: i8 = 2;
+
     simulate(4, |mut world: World| async move {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let node = world.start().await;
         let mut admin = world.connect();
         admin.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
+
         let mut session = Session::idle(&world, 0).await;
         assert_eq!(session.fetch(Vec::new()).await, []);
         assert_eq!(
@@ -286,13 +310,16 @@ fn idle_partitions_are_denied_once_an_acl_says_so() {
         let created: CreateAclsResponse =
             admin.call(ApiKey::CreateAcls, 3, &request).await.unwrap();
         assert_eq!(created.results[0].error_code, 0);
+
         let errors: Vec<_> = session
             .fetch(Vec::new())
             .await
             .iter()
             .map(|it| it.error_code)
             .collect();
+
         assert_eq!(errors, [ErrorCode::TopicAuthorizationFailed.code(); 20]);
+
         node.shutdown().await;
     });
 }
@@ -303,6 +330,7 @@ fn abandoned_request_takes_no_mark_from_its_successor() {
         let node = world.start().await;
         let mut admin = world.connect();
         admin.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
+
         let mut session = Session::idle(&world, 0).await;
         let mut other = world.connect();
         let abandoned = session.request(Vec::new());
@@ -311,9 +339,11 @@ fn abandoned_request_takes_no_mark_from_its_successor() {
             .await
             .unwrap();
         sleep(SECOND).await;
+
         let (found, waited) = session.fetch_during(produce(&mut admin, 2)).await;
         assert_eq!(with_records(&found), [2]);
         assert!(waited < 2 * SECOND, "{waited:?}");
+
         node.shutdown().await;
     });
 }

@@ -66,6 +66,7 @@ async fn begin(
         .await
         .unwrap();
     assert_eq!(response.error_code, 0);
+
     account.begin("nonce")
 }
 
@@ -108,6 +109,7 @@ async fn set_password(world: &World, user: &str, password: Option<&str>) -> io::
     let hash = ScramHash::Sha512;
     let salt = Bytes::from_static(b"salt");
     let mut request = AlterUserScramCredentialsRequest::default();
+
     match password {
         None => request.deletions.push(ScramCredentialDeletion {
             name,
@@ -121,11 +123,13 @@ async fn set_password(world: &World, user: &str, password: Option<&str>) -> io::
             salt,
         }),
     }
+
     let response: AlterUserScramCredentialsResponse = world
         .connect()
         .call(ApiKey::AlterUserScramCredentials, 0, &request)
         .await?;
     assert_eq!(response.results[0].error_code, 0, "{response:?}");
+
     Ok(())
 }
 
@@ -133,21 +137,27 @@ async fn set_password(world: &World, user: &str, password: Option<&str>) -> io::
 fn password_in_the_metadata_replaces_that_in_the_settings_for_both_mechanisms() {
     simulate(1, |mut world: World| async move {
         secure(&mut world, "first");
+
         let node = world.start().await;
+
         for hash in [SHA_256, SHA_512] {
             assert!(
                 log_in(&world, hash, "admin", "first").await.is_ok(),
                 "{hash:?}"
             );
         }
+
         set_password(&world, "admin", Some("second")).await.unwrap();
+
         for hash in [SHA_256, SHA_512] {
             assert!(
                 log_in(&world, hash, "admin", "first").await.is_err(),
                 "{hash:?}"
             );
         }
+
         assert!(log_in(&world, SHA_512, "admin", "second").await.is_ok());
+
         node.shutdown().await;
     });
 }
@@ -156,15 +166,19 @@ fn password_in_the_metadata_replaces_that_in_the_settings_for_both_mechanisms() 
 fn login_fails_if_its_password_is_replaced_or_removed_before_the_proof() {
     simulate(2, |mut world: World| async move {
         secure(&mut world, "first");
+
         let node = world.start().await;
+
         for next in [Some("second"), None] {
             set_password(&world, "bob", Some("first")).await.unwrap();
+
             let mut client = connect(&world);
             let exchange = begin(&mut client, SHA_512, "bob", "first").await;
             let proof = step(&mut client, exchange).await.unwrap().unwrap();
             set_password(&world, "bob", next).await.unwrap();
             assert!(finish(&mut client, proof).await.is_err(), "{next:?}");
         }
+
         node.shutdown().await;
     });
 }
@@ -173,16 +187,20 @@ fn login_fails_if_its_password_is_replaced_or_removed_before_the_proof() {
 fn empty_password_in_the_settings_lets_nobody_in() {
     simulate(3, |mut world: World| async move {
         secure(&mut world, "");
+
         let node = world.start().await;
         let refusal = log_in(&world, PLAIN, "admin", "").await.err();
         assert_eq!(
             refusal.as_deref(),
             Some("Authentication failed: password not specified")
         );
+
         for hash in [SHA_256, SHA_512] {
             assert!(log_in(&world, hash, "admin", "").await.is_err(), "{hash:?}");
         }
+
         assert!(log_in(&world, PLAIN, "alice", "secret").await.is_ok());
+
         node.shutdown().await;
     });
 }
@@ -191,9 +209,12 @@ fn empty_password_in_the_settings_lets_nobody_in() {
 fn empty_password_in_the_metadata_lets_nobody_in() {
     simulate(5, |mut world: World| async move {
         secure(&mut world, "first");
+
         let node = world.start().await;
+
         for (password, is_accepted) in [("secret", true), ("", false), ("another", true)] {
             set_password(&world, "bob", Some(password)).await.unwrap();
+
             for attempt in 1..=2 {
                 let login = log_in(&world, SHA_512, "bob", password).await;
                 assert_eq!(
@@ -203,6 +224,7 @@ fn empty_password_in_the_metadata_lets_nobody_in() {
                 );
             }
         }
+
         node.shutdown().await;
     });
 }
@@ -211,6 +233,7 @@ fn empty_password_in_the_metadata_lets_nobody_in() {
 fn only_a_complete_renewal_prolongs_a_session() {
     simulate(4, |mut world: World| async move {
         secure(&mut world, "first");
+
         let node = world.start().await;
         let mut client = log_in(&world, PLAIN, "alice", "secret").await.unwrap();
 
@@ -222,8 +245,10 @@ fn only_a_complete_renewal_prolongs_a_session() {
 
         begin(&mut client, PLAIN, "alice", "secret").await;
         assert!(client.metadata().await.is_ok(), "the session still lasts");
+
         sleep(SESSION).await;
         assert!(client.metadata().await.is_err());
+
         node.shutdown().await;
     });
 }
@@ -232,11 +257,15 @@ fn only_a_complete_renewal_prolongs_a_session() {
 fn clients_are_listed_with_their_principals_and_failed_logins_with_their_reasons() {
     simulate(1, |mut world: World| async move {
         secure(&mut world, "first");
+
         let _node = world.start().await;
+
         for _ in 0..2 {
             assert!(log_in(&world, PLAIN, "alice", "wrong").await.is_err());
         }
+
         assert!(connect(&world).metadata().await.is_err());
+
         let described =
             describe_clients(&mut log_in(&world, PLAIN, "alice", "secret").await.unwrap()).await;
         assert_eq!(
@@ -247,6 +276,7 @@ fn clients_are_listed_with_their_principals_and_failed_logins_with_their_reasons
                 .collect::<Vec<_>>(),
             ["User:alice"]
         );
+
         let failed: Vec<_> = described
             .failed_logins
             .iter()
@@ -264,6 +294,7 @@ fn clients_are_listed_with_their_principals_and_failed_logins_with_their_reasons
                 1,
             ),
         ];
+
         assert_eq!(failed, expected);
     });
 }

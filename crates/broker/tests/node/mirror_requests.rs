@@ -76,6 +76,7 @@ async fn create_mirror(world: &World, client: &mut Client) -> i64 {
         .error_code,
         0
     );
+
     let configs = vec![AlteredConfig {
         name: "bootstrap.servers".to_owned(),
         value: Some("localhost:9192".to_owned()),
@@ -94,17 +95,20 @@ async fn create_mirror(world: &World, client: &mut Client) -> i64 {
         replication_factor: 1,
         ..Default::default()
     };
+
     let mut request = UpdateMirrorRequest {
         broker_id: 1,
         name: MIRROR.to_owned(),
         topics: vec![topic],
         ..Default::default()
     };
+
     // No response to a client has the epoch.
     while ask(&mut controller, &request).await.error_code == ErrorCode::StaleBrokerEpoch.code() {
         request.broker_epoch += 1;
         assert!(request.broker_epoch < 100);
     }
+
     wait_until(async || describe(client).await.topics.len() == 1).await;
     request.broker_epoch
 }
@@ -113,6 +117,7 @@ async fn create_mirror(world: &World, client: &mut Client) -> i64 {
 fn only_the_newest_offsets_of_the_coordinator_are_taken_and_none_after_a_stop() {
     simulate(1, |mut world| async move {
         world.configure(LISTENERS);
+
         let _node = world.start().await;
         let mut client = world.connect();
         let epoch = create_mirror(&world, &mut client).await;
@@ -128,6 +133,7 @@ fn only_the_newest_offsets_of_the_coordinator_are_taken_and_none_after_a_stop() 
                 is_share_group: false,
                 offsets,
             }];
+
             SyncMirrorRequest {
                 name: MIRROR.to_owned(),
                 coordinator_epoch,
@@ -136,7 +142,9 @@ fn only_the_newest_offsets_of_the_coordinator_are_taken_and_none_after_a_stop() 
                 ..Default::default()
             }
         };
+
         wait_until(async || client.find_coordinator("app").await.unwrap().is_ok()).await;
+
         wait_until(async || {
             ask(&mut client, &copy(epoch, 5))
                 .await
@@ -144,6 +152,7 @@ fn only_the_newest_offsets_of_the_coordinator_are_taken_and_none_after_a_stop() 
                 .is_empty()
         })
         .await;
+
         assert_eq!(
             ask(&mut client, &copy(epoch, 4)).await.refused_groups.len(),
             1
@@ -152,6 +161,7 @@ fn only_the_newest_offsets_of_the_coordinator_are_taken_and_none_after_a_stop() 
             ask(&mut client, &copy(epoch + 1, 6)).await.error_code,
             ErrorCode::StaleBrokerEpoch.code()
         );
+
         let from_the_future = SyncMirrorRequest {
             metadata_offset: i64::MAX,
             ..copy(epoch, 7)
@@ -166,6 +176,7 @@ fn only_the_newest_offsets_of_the_coordinator_are_taken_and_none_after_a_stop() 
             describe(&mut client).await.topics[0].state == MirrorState::Stopped.code()
         })
         .await;
+
         assert_eq!(
             ask(&mut client, &copy(epoch, 8)).await.refused_groups.len(),
             1
@@ -174,6 +185,7 @@ fn only_the_newest_offsets_of_the_coordinator_are_taken_and_none_after_a_stop() 
             client.stable_offset("app", "orders", 0).await.unwrap(),
             Ok(5)
         );
+
         let stopped = describe(&mut client).await.mirrors.remove(0);
         assert_eq!(
             (stopped.source_problem, stopped.findings),
@@ -186,9 +198,11 @@ fn only_the_newest_offsets_of_the_coordinator_are_taken_and_none_after_a_stop() 
 fn cut_over_without_the_source_changes_nothing() {
     simulate(1, |mut world| async move {
         world.configure(LISTENERS);
+
         let _node = world.start().await;
         let mut client = world.connect();
         create_mirror(&world, &mut client).await;
+
         for (request, error) in [
             (
                 CutOverMirrorRequest {
@@ -221,10 +235,12 @@ fn cut_over_without_the_source_changes_nothing() {
         ] {
             assert_eq!(ask(&mut client, &request).await.error_code, error.code());
         }
+
         assert!(
             ask(&mut client, &cut_over()).await.obstacles[0]
                 .starts_with("The source cannot be asked")
         );
+
         let DescribeMirrorsResponse {
             mirrors, topics, ..
         } = describe(&mut client).await;
@@ -240,10 +256,12 @@ fn cut_over_without_the_source_changes_nothing() {
 fn acls_decide_who_sees_and_stops_a_mirror() {
     const DENIED: i16 = ErrorCode::ClusterAuthorizationFailed.code();
     const CLUSTER: (ResourceType, &str) = (ResourceType::Cluster, CLUSTER_NAME);
+
     simulate(1, |mut world| async move {
         world.configure(&format!(
             "{LISTENERS}{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let _node = world.start().await;
         let mut client = world.connect();
         create_mirror(&world, &mut client).await;
@@ -256,7 +274,9 @@ fn acls_decide_who_sees_and_stops_a_mirror() {
             (ResourceType::Topic, "orders"),
         )
         .await;
+
         add_acl(&mut client, Permission::Allow, Operation::Alter, CLUSTER).await;
+
         let described = describe(&mut client).await;
         assert!(
             described.topics.is_empty() && described.mirrors[0].configs.is_empty(),
@@ -270,6 +290,7 @@ fn acls_decide_who_sees_and_stops_a_mirror() {
         );
 
         add_acl(&mut client, Permission::Deny, Operation::Describe, CLUSTER).await;
+
         assert_eq!(
             describe(&mut client).await,
             DescribeMirrorsResponse {
@@ -278,6 +299,7 @@ fn acls_decide_who_sees_and_stops_a_mirror() {
             }
         );
         assert_eq!(ask(&mut client, &cut_over()).await.error_code, 0);
+
         add_acl(&mut client, Permission::Deny, Operation::Alter, CLUSTER).await;
         assert_eq!(ask(&mut client, &cut_over()).await.error_code, DENIED);
     });

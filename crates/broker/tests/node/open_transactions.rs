@@ -28,6 +28,7 @@ async fn describe(
         transactional_id: id.map(str::to_owned),
         transactions_max,
     };
+
     client
         .call(ApiKey::DescribeOpenTransactions, 0, &request)
         .await
@@ -37,12 +38,14 @@ async fn describe(
 /// The number of all open transactions, and each reported one with its client and its topics.
 fn summary(response: &DescribeOpenTransactionsResponse) -> (i32, Vec<String>) {
     assert_eq!(response.error_code, 0);
+
     let lines = response.transactions.iter().map(|open| {
         let topics: Vec<_> = open
             .topics
             .iter()
             .map(|topic| topic.name.as_str())
             .collect();
+
         let client_id = open.client_id.as_ref().unwrap();
         let principal = open.principal.as_ref().unwrap();
         format!(
@@ -51,6 +54,7 @@ fn summary(response: &DescribeOpenTransactionsResponse) -> (i32, Vec<String>) {
             topics.join(",")
         )
     });
+
     (response.open_count, lines.collect())
 }
 
@@ -60,17 +64,20 @@ fn oldest_transactions_that_a_client_may_see_are_reported_with_their_clients() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let node = world.start().await;
         let mut viewer = world.connect();
         let topics = [HIDDEN, "orders"];
         for topic in topics {
             viewer.create_topic(topic, 1, &[]).await.unwrap();
         }
+
         assert_eq!(
             summary(&describe(&mut viewer, None, 9).await),
             (0, Vec::new()),
             "there is no coordinator yet"
         );
+
         for (id, client_id) in [(HIDDEN, "first"), ("older", "second"), ("newer", "third")] {
             let mut client = world.connect().with_id(client_id);
             let mut producer = begin(&mut client, id, Versions::NEWEST).await;
@@ -81,9 +88,12 @@ fn oldest_transactions_that_a_client_may_see_are_reported_with_their_clients() {
                     .unwrap()
                     .unwrap();
             }
+
             sleep(Duration::from_secs(1)).await;
         }
+
         begin(&mut viewer, "idle", Versions::NEWEST).await;
+
         let oldest = describe(&mut viewer, None, 1).await;
         assert_eq!(
             summary(&oldest),
@@ -107,12 +117,14 @@ fn oldest_transactions_that_a_client_may_see_are_reported_with_their_clients() {
                 operation: Operation::All.code(),
                 permission_type: Permission::Deny.code(),
             });
+
         let request = CreateAclsRequest {
             creations: creations.to_vec(),
         };
         let created: CreateAclsResponse =
             viewer.call(ApiKey::CreateAcls, 3, &request).await.unwrap();
         assert!(created.results.iter().all(|result| result.error_code == 0));
+
         let older = vec!["older of second as User:ANONYMOUS in orders".to_owned()];
         assert_eq!(
             summary(&describe(&mut viewer, None, 1).await),
@@ -126,11 +138,13 @@ fn oldest_transactions_that_a_client_may_see_are_reported_with_their_clients() {
             summary(&describe(&mut viewer, Some("idle"), 9).await),
             (0, Vec::new())
         );
+
         let denied = describe(&mut viewer, Some(HIDDEN), 9).await;
         assert_eq!(
             (denied.error_code, denied.open_count),
             (ErrorCode::TransactionalIdAuthorizationFailed.code(), 0)
         );
+
         node.shutdown().await;
     });
 }

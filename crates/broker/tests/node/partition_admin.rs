@@ -65,6 +65,7 @@ async fn delete_records(
             offset: *offset,
         }],
     };
+
     let request = DeleteRecordsRequest {
         topics: asked.iter().map(topic).collect(),
         timeout_ms: 1000,
@@ -83,6 +84,7 @@ async fn delete_records(
             )
         })
     });
+
     answers.collect()
 }
 
@@ -125,6 +127,7 @@ fn fetch_from(offset: i64, min_bytes: i32, max_wait_ms: i32) -> FetchRequest {
         partition_max_bytes: 1 << 20,
         ..Default::default()
     }];
+
     FetchRequest {
         replica_id: -1,
         min_bytes,
@@ -157,6 +160,7 @@ fn records_are_deleted_permanently_up_to_an_offset() {
             .await
             .unwrap()
             .unwrap();
+
         assert_eq!(delete_one(&mut client, TOPIC, 0, 4).await, (4, 0));
         assert_eq!(
             delete_one(&mut client, TOPIC, 0, 2).await,
@@ -174,6 +178,7 @@ fn records_are_deleted_permanently_up_to_an_offset() {
             (OUT_OF_RANGE, -1)
         );
         assert_eq!(fetch(&mut client, &fetch_from(4, 1, 0)).await, (0, 4));
+
         for offset in [11, -2, i64::MIN] {
             assert_eq!(
                 delete_one(&mut client, TOPIC, 0, offset).await,
@@ -181,6 +186,7 @@ fn records_are_deleted_permanently_up_to_an_offset() {
                 "{offset}"
             );
         }
+
         node.shutdown().await;
 
         let node = world.start().await;
@@ -196,10 +202,12 @@ fn records_are_deleted_permanently_up_to_an_offset() {
             "all committed records are deleted"
         );
         assert_eq!(client.produce(TOPIC, 0, &values(1)).await.unwrap(), Ok(10));
+
         node.shutdown().await;
         let node = world.start().await;
         let mut client = world.connect();
         assert_eq!(list_offset(&mut client, TOPIC, EARLIEST).await, 10);
+
         node.shutdown().await;
     });
 }
@@ -214,13 +222,16 @@ fn invalid_deletions_keep_all_records() {
             .create_topic("compacted", 1, &[("cleanup.policy", "compact")])
             .await
             .unwrap();
+
         client
             .create_topic("both", 1, &[("cleanup.policy", "compact,delete")])
             .await
             .unwrap();
+
         while client.find_coordinator(GROUP).await.unwrap().is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+
         let policy = ErrorCode::PolicyViolation.code();
         let topic = ErrorCode::InvalidTopicException.code();
         assert_eq!(
@@ -236,6 +247,7 @@ fn invalid_deletions_keep_all_records() {
             delete_one(&mut client, "__consumer_offsets", 99, 0).await,
             (-1, UNKNOWN)
         );
+
         for (topic, partition) in [(TOPIC, 1), (TOPIC, -1), ("nothing", 0), ("a b", 0)] {
             assert_eq!(
                 delete_one(&mut client, topic, partition, 0).await,
@@ -243,16 +255,19 @@ fn invalid_deletions_keep_all_records() {
                 "{topic}-{partition}"
             );
         }
+
         client
             .produce(TOPIC, 0, &values(10))
             .await
             .unwrap()
             .unwrap();
+
         let answers = delete_records(
             &mut client,
             &[(TOPIC, 0, 6), ("nothing", 0, 1), (TOPIC, 0, 7)],
         )
         .await;
+
         let expected = [
             ("nothing".to_owned(), 0, -1, UNKNOWN),
             (TOPIC.to_owned(), 0, 7, 0),
@@ -262,6 +277,7 @@ fn invalid_deletions_keep_all_records() {
             "there is one result per partition, for its last offset"
         );
         assert_eq!(delete_records(&mut client, &[]).await, []);
+
         node.shutdown().await;
     });
 }
@@ -277,8 +293,10 @@ fn deleting_records_wakes_waiting_fetches() {
             .await
             .unwrap()
             .unwrap();
+
         let mut waiting = world.connect();
         let began = Instant::now();
+
         let (heard, _) = tokio::join!(
             async { fetch(&mut waiting, &fetch_from(5, 1 << 19, 60_000)).await },
             async {
@@ -287,12 +305,14 @@ fn deleting_records_wakes_waiting_fetches() {
                 delete_one(&mut client, TOPIC, 0, 8).await
             }
         );
+
         assert_eq!(heard, (OUT_OF_RANGE, -1));
         assert!(
             began.elapsed() < Duration::from_secs(2),
             "{:?}",
             began.elapsed()
         );
+
         node.shutdown().await;
     });
 }
@@ -307,6 +327,7 @@ async fn produce_idempotent(client: &mut Client, partition: i32, sequence: i32, 
             &[],
         );
     }
+
     let partition_data = vec![PartitionProduceData {
         index: partition,
         records: Some(builder.build()),
@@ -322,6 +343,7 @@ async fn produce_idempotent(client: &mut Client, partition: i32, sequence: i32, 
         topic_data,
         ..Default::default()
     };
+
     let response: ProduceResponse = client.call(ApiKey::Produce, 9, &request).await.unwrap();
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
@@ -334,6 +356,7 @@ fn producers_are_described_with_their_last_batch() {
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
         produce_idempotent(&mut client, 1, 0, 3).await;
         produce_idempotent(&mut client, 1, 3, 2).await;
+
         let topic = |name: &str, partition_indexes: &[i32]| TopicRequest {
             name: name.to_owned(),
             partition_indexes: partition_indexes.to_vec(),
@@ -345,6 +368,7 @@ fn producers_are_described_with_their_last_batch() {
                 topic("a b", &[0]),
             ],
         };
+
         let response: DescribeProducersResponse = client
             .call(ApiKey::DescribeProducers, 0, &request)
             .await
@@ -352,6 +376,7 @@ fn producers_are_described_with_their_last_batch() {
         let [known, unknown, invalid] = &response.topics[..] else {
             panic!("{response:?}")
         };
+
         let found: Vec<_> = known
             .partitions
             .iter()
@@ -363,8 +388,10 @@ fn producers_are_described_with_their_last_batch() {
                 )
             })
             .collect();
+
         assert_eq!(found, [(1, 0, 1), (0, 0, 0), (9, UNKNOWN, 0), (1, 0, 1)]);
         assert_eq!(known.partitions[2].error_message, None);
+
         let producer = &known.partitions[0].active_producers[0];
         assert_eq!(
             (
@@ -382,6 +409,7 @@ fn producers_are_described_with_their_last_batch() {
             ),
             (-1, -1)
         );
+
         let error =
             |topic: &dohle_protocol::messages::describe_producers_response::TopicResponse| {
                 (
@@ -389,6 +417,7 @@ fn producers_are_described_with_their_last_batch() {
                     topic.partitions[0].error_message.clone().unwrap(),
                 )
             };
+
         assert_eq!(
             error(unknown),
             (
@@ -396,12 +425,14 @@ fn producers_are_described_with_their_last_batch() {
                 "This server does not host this topic-partition.".to_owned()
             )
         );
+
         let (code, message) = error(invalid);
         assert_eq!(code, ErrorCode::InvalidTopicException.code());
         assert!(
             message.starts_with("Topic name is invalid: 'a b'"),
             "{message}"
         );
+
         node.shutdown().await;
     });
 }
@@ -419,6 +450,7 @@ async fn describe_log_dirs(
         topics: topics.map(|topics| topics.iter().map(topic).collect()),
         ..Default::default()
     };
+
     client
         .call(ApiKey::DescribeLogDirs, version, &request)
         .await
@@ -433,8 +465,10 @@ fn log_directories_are_described_with_their_replicas() {
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
         client.create_topic("other", 1, &[]).await.unwrap();
         client.produce(TOPIC, 0, &values(3)).await.unwrap().unwrap();
+
         let all = describe_log_dirs(&mut client, 5, None).await;
         assert_eq!((all.error_code, all.results.len()), (0, 1));
+
         let directory = &all.results[0];
         assert!(
             directory.log_dir.starts_with('/')
@@ -442,12 +476,14 @@ fn log_directories_are_described_with_their_replicas() {
                 && !directory.is_cordoned
         );
         assert!(directory.usable_bytes > 0 && directory.usable_bytes < directory.total_bytes);
+
         let names: Vec<_> = directory
             .topics
             .iter()
             .map(|topic| topic.name.as_str())
             .collect();
         assert_eq!(names, [TOPIC, "other"]);
+
         let topic = directory
             .topics
             .iter()
@@ -467,6 +503,7 @@ fn log_directories_are_described_with_their_replicas() {
             (&[(TOPIC, &[])], 0),
             (&[(TOPIC, &[0, 1, 1])], 2),
         ];
+
         for (wanted, count) in cases {
             let told = describe_log_dirs(&mut client, 4, Some(wanted)).await;
             let partitions: usize = told.results[0]
@@ -476,12 +513,14 @@ fn log_directories_are_described_with_their_replicas() {
                 .sum();
             assert_eq!(partitions, count, "{wanted:?}");
         }
+
         let old = describe_log_dirs(&mut client, 1, None).await;
         assert_eq!(
             (old.results[0].total_bytes, old.results[0].usable_bytes),
             (-1, -1),
             "old versions do not contain the sizes"
         );
+
         node.shutdown().await;
     });
 }
@@ -492,6 +531,7 @@ fn requests_to_move_replicas_are_checked() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
+
         let home = describe_log_dirs(&mut client, 2, Some(&[])).await.results[0]
             .log_dir
             .clone();
@@ -508,6 +548,7 @@ fn requests_to_move_replicas_are_checked() {
             (home.clone(), TOPIC, -1, UNKNOWN),
             (home.clone(), &long, 0, too_long),
         ];
+
         let wanted = |path: &str, topic: &str, partition: i32| AlterReplicaLogDir {
             path: path.to_owned(),
             topics: vec![AlterReplicaLogDirTopic {
@@ -515,6 +556,7 @@ fn requests_to_move_replicas_are_checked() {
                 partitions: vec![partition],
             }],
         };
+
         for (path, topic, partition, expected) in cases {
             let request = AlterReplicaLogDirsRequest {
                 dirs: vec![wanted(&path, topic, partition)],
@@ -536,6 +578,7 @@ fn requests_to_move_replicas_are_checked() {
                 "{topic}-{partition} in {path}"
             );
         }
+
         let dirs = vec![
             wanted("/nowhere", TOPIC, 0),
             wanted(&home, TOPIC, 1),
@@ -549,13 +592,16 @@ fn requests_to_move_replicas_are_checked() {
             )
             .await
             .unwrap();
+
         assert_eq!(response.results.len(), 1);
+
         let codes: Vec<_> = response.results[0]
             .partitions
             .iter()
             .map(|partition| partition.error_code)
             .collect();
         assert_eq!(codes, [0, 0], "the last directory counts");
+
         node.shutdown().await;
     });
 }
@@ -573,6 +619,7 @@ async fn commit(
         committed_leader_epoch: -1,
         ..Default::default()
     }];
+
     let topics = vec![OffsetCommitRequestTopic {
         name: topic.to_owned(),
         partitions,
@@ -585,6 +632,7 @@ async fn commit(
         topics,
         ..Default::default()
     };
+
     let response: OffsetCommitResponse = client
         .call(ApiKey::OffsetCommit, 7, &request)
         .await
@@ -605,6 +653,7 @@ async fn offset_count(client: &mut Client, group: &str) -> usize {
     };
     let response: OffsetFetchResponse =
         client.call(ApiKey::OffsetFetch, 8, &request).await.unwrap();
+
     response.groups[0]
         .topics
         .iter()
@@ -620,6 +669,7 @@ async fn delete_groups(client: &mut Client, groups: &[&str]) -> Vec<(String, i16
         .call(ApiKey::DeleteGroups, 2, &request)
         .await
         .unwrap();
+
     response
         .results
         .into_iter()
@@ -641,10 +691,12 @@ async fn offset_delete(
             })
             .collect(),
     };
+
     let request = OffsetDeleteRequest {
         group_id: group.to_owned(),
         topics: topics.iter().map(topic).collect(),
     };
+
     client
         .call(ApiKey::OffsetDelete, 0, &request)
         .await
@@ -659,6 +711,7 @@ fn codes(response: &OffsetDeleteResponse) -> Vec<Code<'_>> {
             .iter()
             .map(|found| (topic.name.as_str(), found))
     });
+
     partitions
         .map(|(topic, found)| (topic, found.partition_index, found.error_code))
         .collect()
@@ -679,6 +732,7 @@ fn groups_and_offsets_are_deleted_permanently() {
         let node = world.start().await;
         let mut client = world.connect();
         with_coordinator(&mut client).await;
+
         for (group, topic, partition) in [
             (GROUP, TOPIC, 0),
             (GROUP, TOPIC, 1),
@@ -688,28 +742,33 @@ fn groups_and_offsets_are_deleted_permanently() {
         ] {
             commit(&mut client, group, None, topic, partition).await;
         }
+
         let deleted = offset_delete(
             &mut client,
             GROUP,
             &[(TOPIC, &[0, 5, 0]), ("nothing", &[0]), ("other", &[])],
         )
         .await;
+
         let expected = [
             (TOPIC, 5, UNKNOWN),
             (TOPIC, 0, 0),
             (TOPIC, 0, 0),
             ("nothing", 0, UNKNOWN),
         ];
+
         assert_eq!(
             (deleted.error_code, codes(&deleted)),
             (0, expected.to_vec())
         );
+
         let twice = offset_delete(&mut client, GROUP, &[(TOPIC, &[0]), (TOPIC, &[0])]).await;
         assert_eq!(
             (twice.topics.len(), codes(&twice)),
             (2, vec![(TOPIC, 0, 0); 2]),
             "there is one result per occurrence"
         );
+
         let not_found = ErrorCode::GroupIdNotFound.code();
         for (group, code) in [("nobody", not_found), ("", 0)] {
             let refused = offset_delete(&mut client, group, &[(TOPIC, &[1])])
@@ -722,6 +781,7 @@ fn groups_and_offsets_are_deleted_permanently() {
             };
             assert_eq!(refused, expected, "{group:?}");
         }
+
         let unknown = offset_delete(&mut client, "nobody", &[("nothing", &[0])]).await;
         assert_eq!(
             (unknown.error_code, unknown.topics.len()),
@@ -733,6 +793,7 @@ fn groups_and_offsets_are_deleted_permanently() {
         let expected = [("", 0), ("gone", 0), ("nobody", not_found)]
             .map(|(group, code)| (group.to_owned(), code));
         assert_eq!(results, expected, "there is one result per group");
+
         node.shutdown().await;
 
         let node = world.start().await;
@@ -740,9 +801,11 @@ fn groups_and_offsets_are_deleted_permanently() {
         while client.find_coordinator(GROUP).await.unwrap().is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+
         assert_eq!(offset_count(&mut client, GROUP).await, 2);
         assert_eq!(offset_count(&mut client, "gone").await, 0);
         assert_eq!(delete_groups(&mut client, &["gone"]).await[0].1, not_found);
+
         node.shutdown().await;
     });
 }
@@ -756,6 +819,7 @@ async fn join(
 ) -> (String, i32) {
     use dohle_protocol::messages::JoinGroupRequest;
     use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+
     let mut request = JoinGroupRequest {
         group_id: group.to_owned(),
         session_timeout_ms: 30_000,
@@ -767,18 +831,23 @@ async fn join(
         }],
         ..Default::default()
     };
+
     let first: JoinGroupResponse = client.call(ApiKey::JoinGroup, 4, &request).await.unwrap();
     request.member_id = first.member_id;
+
     let joined: JoinGroupResponse = client.call(ApiKey::JoinGroup, 4, &request).await.unwrap();
     assert_eq!(joined.error_code, 0);
+
     let sync = SyncGroupRequest {
         group_id: group.to_owned(),
         generation_id: joined.generation_id,
         member_id: joined.member_id.clone(),
         ..Default::default()
     };
+
     let synced: SyncGroupResponse = client.call(ApiKey::SyncGroup, 3, &sync).await.unwrap();
     assert_eq!(synced.error_code, 0);
+
     (joined.member_id, joined.generation_id)
 }
 
@@ -791,6 +860,7 @@ fn offsets_of_subscribed_topics_cannot_be_deleted() {
         let node = world.start().await;
         let mut client = world.connect();
         with_coordinator(&mut client).await;
+
         let in_use = ErrorCode::GroupSubscribedToTopic.code();
         let non_empty = ErrorCode::NonEmptyGroup.code();
         let cases: [(&str, &str, &Bytes, i16, &[Code<'_>]); 3] = [
@@ -810,11 +880,13 @@ fn offsets_of_subscribed_topics_cannot_be_deleted() {
                 &[(TOPIC, 0, in_use), ("other", 0, in_use)],
             ),
         ];
+
         for (group, protocol_type, metadata, code, partitions) in cases {
             let (member, generation) = join(&mut client, group, protocol_type, metadata).await;
             for topic in [TOPIC, "other"] {
                 commit(&mut client, group, Some((&member, generation)), topic, 0).await;
             }
+
             let deleted =
                 offset_delete(&mut client, group, &[(TOPIC, &[0]), ("other", &[0])]).await;
             assert_eq!(
@@ -826,9 +898,11 @@ fn offsets_of_subscribed_topics_cannot_be_deleted() {
                 delete_groups(&mut client, &[group]).await,
                 [(group.to_owned(), non_empty)]
             );
+
             let left = 2 - partitions.iter().filter(|(.., code)| *code == 0).count();
             assert_eq!(offset_count(&mut client, group).await, left, "{group}");
         }
+
         node.shutdown().await;
     });
 }
@@ -839,6 +913,7 @@ fn duplicate_topic_is_listed_once() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
+
         let asked = |partition_index| ListOffsetsTopic {
             name: TOPIC.to_owned(),
             partitions: vec![ListOffsetsPartition {
@@ -847,6 +922,7 @@ fn duplicate_topic_is_listed_once() {
                 timestamp: EARLIEST,
             }],
         };
+
         let request = ListOffsetsRequest {
             replica_id: -1,
             topics: vec![asked(0), asked(0), asked(1)],
@@ -855,12 +931,14 @@ fn duplicate_topic_is_listed_once() {
         let response: ListOffsetsResponse =
             client.call(ApiKey::ListOffsets, 7, &request).await.unwrap();
         assert_eq!(response.topics.len(), 1);
+
         let found: Vec<_> = response.topics[0]
             .partitions
             .iter()
             .map(|found| (found.partition_index, found.error_code))
             .collect();
         assert_eq!(found, [(0, ErrorCode::InvalidRequest.code()), (1, 0)]);
+
         node.shutdown().await;
     });
 }
@@ -871,6 +949,7 @@ fn unknown_isolation_level_is_rejected_for_every_requested_partition() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let asked = |indexes: &[i32]| ListOffsetsTopic {
             name: TOPIC.to_owned(),
             partitions: indexes
@@ -882,6 +961,7 @@ fn unknown_isolation_level_is_rejected_for_every_requested_partition() {
                 })
                 .collect(),
         };
+
         let topics = vec![asked(&[0, 0]), asked(&[9]), asked(&[])];
         for isolation_level in [-1, 2] {
             let request = ListOffsetsRequest {
@@ -890,6 +970,7 @@ fn unknown_isolation_level_is_rejected_for_every_requested_partition() {
                 topics: topics.clone(),
                 ..Default::default()
             };
+
             let response: ListOffsetsResponse =
                 client.call(ApiKey::ListOffsets, 7, &request).await.unwrap();
             let found: Vec<Vec<_>> = response
@@ -903,12 +984,14 @@ fn unknown_isolation_level_is_rejected_for_every_requested_partition() {
                         .collect()
                 })
                 .collect();
+
             let unknown = ErrorCode::UnknownServerError.code();
             assert_eq!(
                 found,
                 [vec![(0, unknown), (0, unknown)], vec![(9, unknown)], vec![]]
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -919,6 +1002,7 @@ fn negative_leader_epoch_is_fenced() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         for (current_leader_epoch, error) in [
             (-2, ErrorCode::FencedLeaderEpoch),
             (-1, ErrorCode::None),
@@ -938,6 +1022,7 @@ fn negative_leader_epoch_is_fenced() {
                 topics,
                 ..Default::default()
             };
+
             let listed: ListOffsetsResponse =
                 client.call(ApiKey::ListOffsets, 7, &request).await.unwrap();
             let partitions = vec![OffsetForLeaderPartition {
@@ -953,6 +1038,7 @@ fn negative_leader_epoch_is_fenced() {
                 replica_id: -1,
                 topics,
             };
+
             let ended: OffsetForLeaderEpochResponse = client
                 .call(ApiKey::OffsetForLeaderEpoch, 4, &request)
                 .await
@@ -967,6 +1053,7 @@ fn negative_leader_epoch_is_fenced() {
                 "{current_leader_epoch}"
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -979,6 +1066,7 @@ fn failed_start_keeps_the_clean_shutdown_marker() {
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
         node.shutdown().await;
         assert!(world.was_stopped_in_order());
+
         let refused = timeout(Duration::from_secs(60), world.start_without_network())
             .await
             .expect("it fails immediately");
@@ -987,11 +1075,13 @@ fn failed_start_keeps_the_clean_shutdown_marker() {
             "the start must fail because it cannot listen"
         );
         assert!(world.was_stopped_in_order(), "the marker must remain");
+
         let node = world.start().await;
         assert!(
             !world.was_stopped_in_order(),
             "the marker is removed before logs are opened"
         );
+
         node.shutdown().await;
     });
 }

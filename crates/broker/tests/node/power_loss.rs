@@ -27,6 +27,7 @@ async fn produce(
     for number in 0.. {
         let partition = number % PARTITIONS;
         let count = 1 + number % 4;
+
         // Some values are long, so that power losses tear writes in the middle.
         let filler = "x".repeat(usize::try_from(number % 7).unwrap() * 100);
         let values: Vec<String> = (0..count)
@@ -44,6 +45,7 @@ async fn produce(
                         "offset {offset} of partition {partition} was assigned twice"
                     );
                 }
+
                 trace.note(started, format_args!("{name} {partition} {base_offset}"));
             }
             // The broker is losing power.
@@ -64,6 +66,7 @@ async fn check(world: &World, acknowledged: &Acknowledged) -> io::Result<()> {
             "partition {partition} holds {} records",
             found.len()
         ));
+
         assert!(
             found
                 .iter()
@@ -71,6 +74,7 @@ async fn check(world: &World, acknowledged: &Acknowledged) -> io::Result<()> {
                 .eq(0..i64::try_from(found.len()).unwrap()),
             "offsets have gaps"
         );
+
         let acknowledged = acknowledged.lock().unwrap();
         for (offset, value) in acknowledged.get(&partition).into_iter().flatten() {
             let there = usize::try_from(*offset)
@@ -84,6 +88,7 @@ async fn check(world: &World, acknowledged: &Acknowledged) -> io::Result<()> {
             );
         }
     }
+
     Ok(())
 }
 
@@ -91,6 +96,7 @@ async fn live_and_die(mut world: World) {
     let acknowledged = Acknowledged::default();
     for life in 0..LIVES {
         let node = world.start().await;
+
         if life == 0 {
             world
                 .connect()
@@ -98,7 +104,9 @@ async fn live_and_die(mut world: World) {
                 .await
                 .unwrap();
         }
+
         check(&world, &acknowledged).await.unwrap();
+
         let producers: Vec<_> = (0..PRODUCERS)
             .map(|producer| {
                 let name = format!("life {life} producer {producer}");
@@ -112,15 +120,18 @@ async fn live_and_die(mut world: World) {
                 ))
             })
             .collect();
+
         tokio::time::sleep(Duration::from_micros(
             world.randomness.below(LIFE_MAX_MICROS),
         ))
         .await;
         world.cut_the_power(node).await;
+
         for producer in producers {
             producer.await.unwrap();
         }
     }
+
     let node = world.start().await;
     check(&world, &acknowledged).await.unwrap();
     node.shutdown().await;

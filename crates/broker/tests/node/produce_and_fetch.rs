@@ -45,6 +45,7 @@ fn produce_request(
         topic_id,
         partition_data,
     }];
+
     ProduceRequest {
         acks,
         timeout_ms: 1000,
@@ -70,10 +71,12 @@ fn idempotent(producer_id: i64, epoch: i16, sequence: i32) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.record(1_767_225_600_000, Some(b"k"), Some(b"a"), &[]);
     builder.record(1_767_225_600_000, Some(b"k"), Some(b"b"), &[]);
+
     let mut bytes = builder.build().to_vec();
     bytes[43..51].copy_from_slice(&producer_id.to_be_bytes());
     bytes[51..53].copy_from_slice(&epoch.to_be_bytes());
     bytes[53..57].copy_from_slice(&sequence.to_be_bytes());
+
     with_crc(bytes)
 }
 
@@ -109,6 +112,7 @@ pub(crate) fn fetch_request(
         topic_id,
         partitions,
     }];
+
     FetchRequest {
         min_bytes: 1,
         topics,
@@ -152,12 +156,14 @@ fn every_partition_has_its_own_result() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 3, &[]).await.unwrap();
+
         let batches = vec![
             (0, Some(batch())),
             (7, Some(batch())),
             (1, Some(with_attributes(0x20))),
             (2, Some(batch())),
         ];
+
         let request = produce_request(TOPIC, Uuid::ZERO, ALL, batches);
         let response: ProduceResponse =
             client.call(ApiKey::Produce, NAMES, &request).await.unwrap();
@@ -166,12 +172,14 @@ fn every_partition_has_its_own_result() {
             .iter()
             .map(|p| (p.index, p.error_code, p.base_offset))
             .collect();
+
         let unknown = code(ErrorCode::UnknownTopicOrPartition);
         let invalid = code(ErrorCode::InvalidRecord);
         assert_eq!(
             results,
             [(0, 0, 0), (7, unknown, -1), (1, invalid, -1), (2, 0, 0)]
         );
+
         node.shutdown().await;
     });
 }
@@ -186,18 +194,23 @@ fn invalid_batches_are_rejected_like_in_kafka() {
             .create_topic("small", 1, &[("max.message.bytes", "60")])
             .await
             .unwrap();
+
         client
             .create_topic("compacted", 1, &[("cleanup.policy", "compact")])
             .await
             .unwrap();
+
         while client.find_coordinator("g").await.unwrap().is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+
         let mut keyless = BatchBuilder::new(Compression::None);
         keyless.record(1_767_225_600_000, Some(b"k"), None, &[]);
         keyless.record(1_767_225_600_000, None, Some(b"v"), &[]);
+
         let mut broken = batch().to_vec();
         *broken.last_mut().unwrap() ^= 1;
+
         for (topic, acks, batch, expected) in [
             (
                 "nowhere",
@@ -246,6 +259,7 @@ fn invalid_batches_are_rejected_like_in_kafka() {
                 usize::from(topic == "compacted")
             );
         }
+
         // With a topic id.
         let request = produce_request("", Uuid([9; 16]), LEADER, vec![(0, Some(batch()))]);
         let response: ProduceResponse = client.call(ApiKey::Produce, IDS, &request).await.unwrap();
@@ -254,6 +268,7 @@ fn invalid_batches_are_rejected_like_in_kafka() {
             code(ErrorCode::UnknownTopicId)
         );
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap(), []);
+
         node.shutdown().await;
     });
 }
@@ -264,6 +279,7 @@ fn duplicate_batches_are_stored_once() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let unordered = code(ErrorCode::OutOfOrderSequenceNumber);
         let fenced = code(ErrorCode::InvalidProducerEpoch);
         for (epoch, sequence, expected) in [
@@ -284,7 +300,9 @@ fn duplicate_batches_are_stored_once() {
                 "epoch {epoch} sequence {sequence}"
             );
         }
+
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 8);
+
         node.shutdown().await;
     });
 }
@@ -296,8 +314,10 @@ fn batch_does_not_overtake_one_that_came_before_its_topic() {
         let mut client = world.connect();
         let first = produce(&mut client, TOPIC, ALL, idempotent(5, 0, 0)).await;
         assert_eq!(first.error_code, code(ErrorCode::UnknownTopicOrPartition));
+
         produce(&mut client, "another", ALL, idempotent(6, 0, 0)).await;
         world.connect().create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let again = code(ErrorCode::NotLeaderOrFollower);
         // Producer 6 has expired, and has nothing to overtake.
         for (id, sequence, expected) in [
@@ -313,6 +333,7 @@ fn batch_does_not_overtake_one_that_came_before_its_topic() {
                 "producer {id} sequence {sequence}"
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -323,6 +344,7 @@ fn pipelined_requests_get_responses_in_order() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let request = |acks| produce_request(TOPIC, Uuid::ZERO, acks, vec![(0, Some(batch()))]);
         for number in 0..50 {
             // Requests without acks get no response.
@@ -332,17 +354,20 @@ fn pipelined_requests_get_responses_in_order() {
                 .await
                 .unwrap();
         }
+
         for number in (0..50).filter(|number| number % 3 != 2) {
             let frame = client.read_frame().await.unwrap();
             let mut reader = Reader::new(&frame);
             reader.int32().unwrap();
             reader.skip_tagged_fields().unwrap();
+
             let response = ProduceResponse::decode(&mut reader, NAMES).unwrap();
             assert_eq!(
                 response.responses[0].partition_responses[0].base_offset,
                 number
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -352,9 +377,11 @@ fn pipelined_requests_that_do_not_fit_into_the_memory_together_are_appended_once
     simulate(16, |mut world: World| async move {
         // There is room for 8,192 elements.
         world.configure("memory.limit.bytes=67108864");
+
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let batches = (0..5000)
             .map(|index| (index, (index == 0).then(batch)))
             .collect();
@@ -362,18 +389,22 @@ fn pipelined_requests_that_do_not_fit_into_the_memory_together_are_appended_once
         for _ in 0..3 {
             client.send(ApiKey::Produce, NAMES, &request).await.unwrap();
         }
+
         for number in 0..3 {
             let frame = client.read_frame().await.unwrap();
             let mut reader = Reader::new(&frame);
             reader.int32().unwrap();
             reader.skip_tagged_fields().unwrap();
+
             let response = ProduceResponse::decode(&mut reader, NAMES).unwrap();
             assert_eq!(
                 response.responses[0].partition_responses[0].base_offset,
                 number
             );
         }
+
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 3);
+
         node.shutdown().await;
     });
 }
@@ -383,19 +414,23 @@ fn failure_without_acks_closes_the_connection() {
     simulate(5, |mut world: World| async move {
         let node = world.start().await;
         world.connect().create_topic(TOPIC, 1, &[]).await.unwrap();
+
         for (topic, batch) in [
             ("nowhere", batch()),
             (TOPIC, with_attributes(0x20)),
             (TOPIC, idempotent(5, 0, 9)),
         ] {
             let mut client = world.connect();
+
             if topic == TOPIC {
                 produce(&mut client, TOPIC, ALL, idempotent(5, 0, 0)).await;
             }
+
             let request = produce_request(topic, Uuid::ZERO, NO_ACKS, vec![(0, Some(batch))]);
             client.send(ApiKey::Produce, NAMES, &request).await.unwrap();
             assert!(client.read_frame().await.is_err());
         }
+
         node.shutdown().await;
     });
 }
@@ -409,10 +444,12 @@ fn topic_determines_timestamps_and_compression() {
             .create_topic("stamped", 1, &[("message.timestamp.type", "LogAppendTime")])
             .await
             .unwrap();
+
         client
             .create_topic("packed", 1, &[("compression.type", "zstd")])
             .await
             .unwrap();
+
         let stamped = produce(&mut client, "stamped", ALL, batch()).await;
         assert!(stamped.log_append_time_ms > 0);
         assert_eq!(
@@ -421,6 +458,7 @@ fn topic_determines_timestamps_and_compression() {
                 .log_append_time_ms,
             -1
         );
+
         for topic in ["stamped", "packed"] {
             let response = fetch(
                 &mut client,
@@ -428,13 +466,16 @@ fn topic_determines_timestamps_and_compression() {
                 &fetch_request(topic, Uuid::ZERO, vec![position(0, 0)]),
             )
             .await;
+
             let records = partitions(&response)[0].records.clone().unwrap();
             let header = BatchHeader::decode(&records).unwrap();
+
             match topic {
                 "stamped" => assert_eq!(header.max_timestamp, stamped.log_append_time_ms),
                 _ => assert_eq!(header.compression(), Ok(Compression::Zstd)),
             }
         }
+
         node.shutdown().await;
     });
 }
@@ -446,11 +487,13 @@ fn fetch_waits_until_there_are_records() {
         let mut reader = world.connect();
         let mut writer = world.connect();
         writer.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let wait = |max_wait_ms, min_bytes| FetchRequest {
             max_wait_ms,
             min_bytes,
             ..fetch_request(TOPIC, Uuid::ZERO, vec![position(0, 0)])
         };
+
         let started = Instant::now();
         let empty = fetch(&mut reader, NAMES, &wait(500, 1)).await;
         assert!(
@@ -466,11 +509,13 @@ fn fetch_waits_until_there_are_records() {
             tokio::time::sleep(Duration::from_secs(2)).await;
             produce(&mut writer, TOPIC, LEADER, batch()).await;
         });
+
         assert!(
             (2000..2100).contains(&started.elapsed().as_millis()),
             "{:?}",
             started.elapsed()
         );
+
         let one = size(partitions(&response)[0]);
         assert!(one > 0);
 
@@ -483,12 +528,14 @@ fn fetch_waits_until_there_are_records() {
                 produce(&mut writer, TOPIC, LEADER, batch()).await;
             }
         });
+
         assert!(
             (2000..2100).contains(&started.elapsed().as_millis()),
             "{:?}",
             started.elapsed()
         );
         assert_eq!(size(partitions(&response)[0]), 3 * one);
+
         node.shutdown().await;
     });
 }
@@ -500,6 +547,7 @@ fn woken_fetch_without_a_session_has_the_response_of_a_new_one() {
         let mut reader = world.connect();
         let mut writer = world.connect();
         writer.create_topic(TOPIC, 4, &[]).await.unwrap();
+
         let request = FetchRequest {
             max_wait_ms: 60_000,
             min_bytes: i32::try_from(2 * batch().len()).unwrap(),
@@ -510,7 +558,9 @@ fn woken_fetch_without_a_session_has_the_response_of_a_new_one() {
                 [2, 3, 0, 1].map(|index| position(index, 0)).into(),
             )
         };
+
         let started = Instant::now();
+
         let (woken, ()) = tokio::join!(fetch(&mut reader, NAMES, &request), async {
             for index in [1, 3] {
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -520,6 +570,7 @@ fn woken_fetch_without_a_session_has_the_response_of_a_new_one() {
                     writer.call(ApiKey::Produce, NAMES, &request).await.unwrap();
             }
         });
+
         assert_eq!(started.elapsed().as_secs(), 2);
         assert_eq!(
             partitions(&woken)
@@ -529,6 +580,7 @@ fn woken_fetch_without_a_session_has_the_response_of_a_new_one() {
             [0, 1, 0, 1]
         );
         assert_eq!(woken, fetch(&mut reader, NAMES, &request).await);
+
         node.shutdown().await;
     });
 }
@@ -543,6 +595,7 @@ fn deleting_a_topic_ends_fetches_that_wait_for_it() {
             (IDS, ErrorCode::UnknownTopicId),
         ] {
             admin.create_topic(TOPIC, 1, &[]).await.unwrap();
+
             let id = topic_id(&mut admin, TOPIC).await;
             let mut reader = world.connect();
             let request = FetchRequest {
@@ -550,6 +603,7 @@ fn deleting_a_topic_ends_fetches_that_wait_for_it() {
                 ..fetch_request(TOPIC, id, vec![position(0, 0)])
             };
             let started = Instant::now();
+
             let (response, ()) = tokio::join!(fetch(&mut reader, version, &request), async {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 let topics = vec![DeleteTopicState {
@@ -575,6 +629,7 @@ fn deleting_a_topic_ends_fetches_that_wait_for_it() {
                         .all(|topic| topic.name.as_deref() != Some(TOPIC))
                 );
             });
+
             assert_eq!(partitions(&response)[0].error_code, code(expected));
             assert!(
                 started.elapsed() < Duration::from_secs(2),
@@ -582,6 +637,7 @@ fn deleting_a_topic_ends_fetches_that_wait_for_it() {
                 started.elapsed()
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -592,6 +648,7 @@ fn only_a_single_batch_may_exceed_the_limits() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 3, &[]).await.unwrap();
+
         let values = vec!["x".repeat(1000); 3];
         for partition in 0..3 {
             for value in &values {
@@ -602,12 +659,14 @@ fn only_a_single_batch_may_exceed_the_limits() {
                     .unwrap();
             }
         }
+
         let sizes = |response: &FetchResponse| {
             partitions(response)
                 .iter()
                 .map(|p| size(p))
                 .collect::<Vec<_>>()
         };
+
         let all = || vec![position(0, 0), position(1, 0), position(2, 0)];
         let full = fetch(&mut client, NAMES, &fetch_request(TOPIC, Uuid::ZERO, all())).await;
         let batch_size = sizes(&full)[0] / 3;
@@ -620,6 +679,7 @@ fn only_a_single_batch_may_exceed_the_limits() {
                 ..position
             })
             .collect();
+
         let response = fetch(&mut client, NAMES, &fetch_request(TOPIC, Uuid::ZERO, tiny)).await;
         assert_eq!(sizes(&response), [batch_size, 0, 0]);
 
@@ -633,7 +693,9 @@ fn only_a_single_batch_may_exceed_the_limits() {
             },
         )
         .await;
+
         assert_eq!(sizes(&response), [3 * batch_size, batch_size, 0]);
+
         node.shutdown().await;
     });
 }
@@ -645,11 +707,13 @@ fn positions_outside_the_log_are_rejected() {
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
         produce(&mut client, TOPIC, ALL, batch()).await;
+
         let epoch = |current_leader_epoch, last_fetched_epoch, offset| FetchPartition {
             current_leader_epoch,
             last_fetched_epoch,
             ..position(0, offset)
         };
+
         for (asked, expected) in [
             (position(0, 2), ErrorCode::OffsetOutOfRange),
             (position(0, -1), ErrorCode::OffsetOutOfRange),
@@ -664,6 +728,7 @@ fn positions_outside_the_log_are_rejected() {
                 &fetch_request(TOPIC, Uuid::ZERO, vec![asked.clone()]),
             )
             .await;
+
             let partition = partitions(&response)[0];
             assert_eq!(partition.error_code, code(expected), "{asked:?}");
             assert_eq!(
@@ -671,6 +736,7 @@ fn positions_outside_the_log_are_rejected() {
                 if expected == ErrorCode::None { 1 } else { -1 }
             );
         }
+
         // The client's log is longer than this one, so the response contains the point of divergence.
         let response = fetch(
             &mut client,
@@ -678,6 +744,7 @@ fn positions_outside_the_log_are_rejected() {
             &fetch_request(TOPIC, Uuid::ZERO, vec![epoch(0, 0, 5)]),
         )
         .await;
+
         let partition = partitions(&response)[0];
         assert_eq!(partition.error_code, 0);
         assert_eq!(
@@ -687,6 +754,7 @@ fn positions_outside_the_log_are_rejected() {
             ),
             (0, 1)
         );
+
         // A request from a replica that does not exist.
         let asked = FetchRequest {
             replica_state: ReplicaState {
@@ -695,9 +763,11 @@ fn positions_outside_the_log_are_rejected() {
             },
             ..fetch_request("", topic_id(&mut client, TOPIC).await, vec![position(0, 0)])
         };
+
         let response = fetch(&mut client, 16, &asked).await;
         let partition = partitions(&response)[0];
         assert_eq!(partition.error_code, code(ErrorCode::NotLeaderOrFollower));
+
         // Replicas already know the endpoints of other brokers.
         assert_eq!(
             (
@@ -706,6 +776,7 @@ fn positions_outside_the_log_are_rejected() {
             ),
             (1, 0)
         );
+
         node.shutdown().await;
     });
 }
@@ -716,6 +787,7 @@ fn session_returns_only_changes() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 3, &[]).await.unwrap();
+
         let id = topic_id(&mut client, TOPIC).await;
         let session = |session_id, session_epoch, partitions: Vec<FetchPartition>| FetchRequest {
             max_wait_ms: 10,
@@ -723,16 +795,19 @@ fn session_returns_only_changes() {
             session_epoch,
             ..fetch_request("", id, partitions)
         };
+
         let indexes = |response: &FetchResponse| -> Vec<i32> {
             partitions(response)
                 .iter()
                 .map(|partition| partition.partition_index)
                 .collect()
         };
+
         let all = vec![position(0, 0), position(1, 0), position(2, 0)];
         let opened = fetch(&mut client, IDS, &session(0, 0, all)).await;
         assert_ne!(opened.session_id, 0);
         assert_eq!(indexes(&opened), [0, 1, 2]);
+
         let next = |epoch, changed| session(opened.session_id, epoch, changed);
         assert_eq!(
             indexes(&fetch(&mut client, IDS, &next(1, vec![])).await),
@@ -744,25 +819,30 @@ fn session_returns_only_changes() {
             .await
             .unwrap()
             .unwrap();
+
         client
             .produce(TOPIC, 2, &["b".to_owned()])
             .await
             .unwrap()
             .unwrap();
+
         let response = fetch(&mut client, IDS, &next(2, vec![])).await;
         assert_eq!(indexes(&response), [0, 2]);
+
         // Both have returned records, so partition 1 is first now.
         client
             .produce(TOPIC, 1, &["c".to_owned()])
             .await
             .unwrap()
             .unwrap();
+
         let response = fetch(
             &mut client,
             IDS,
             &next(3, vec![position(2, 1), position(0, 1)]),
         )
         .await;
+
         assert_eq!(indexes(&response), [1]);
 
         let forgetting = FetchRequest {
@@ -773,18 +853,24 @@ fn session_returns_only_changes() {
             }],
             ..next(4, vec![])
         };
+
         assert_eq!(
             indexes(&fetch(&mut client, IDS, &forgetting).await),
             [] as [i32; 0]
         );
+
         let error = fetch(&mut client, IDS, &next(4, vec![])).await.error_code;
         assert_eq!(error, code(ErrorCode::InvalidFetchSessionEpoch));
+
         let error = fetch(&mut client, NAMES, &next(5, vec![])).await.error_code;
         assert_eq!(error, code(ErrorCode::FetchSessionTopicIdError));
+
         // A full request with the session's id closes it.
         fetch(&mut client, IDS, &next(-1, vec![position(0, 0)])).await;
+
         let error = fetch(&mut client, IDS, &next(5, vec![])).await.error_code;
         assert_eq!(error, code(ErrorCode::FetchSessionIdNotFound));
+
         node.shutdown().await;
     });
 }
@@ -806,6 +892,7 @@ fn fetch_from_an_older_segment_does_not_wait() {
             )
             .await
             .unwrap();
+
         for _ in 0..3 {
             client
                 .produce(TOPIC, 0, &["x".repeat(700_000)])
@@ -813,6 +900,7 @@ fn fetch_from_an_older_segment_does_not_wait() {
                 .unwrap()
                 .unwrap();
         }
+
         let request = FetchRequest {
             max_wait_ms: 60_000,
             min_bytes: 10_000_000,
@@ -822,6 +910,7 @@ fn fetch_from_an_older_segment_does_not_wait() {
         let response = fetch(&mut client, NAMES, &request).await;
         assert!(started.elapsed() < Duration::from_secs(1));
         assert!(size(partitions(&response)[0]) > 700_000);
+
         node.shutdown().await;
     });
 }
@@ -843,6 +932,7 @@ fn fetch_of_records_outside_the_page_cache_waits_for_the_disk() {
             )
             .await
             .unwrap();
+
         for _ in 0..3 {
             client
                 .produce(TOPIC, 0, &["x".repeat(700_000)])
@@ -850,8 +940,10 @@ fn fetch_of_records_outside_the_page_cache_waits_for_the_disk() {
                 .unwrap()
                 .unwrap();
         }
+
         for offset in 0..3 {
             world.disk.drop_memory();
+
             let request = fetch_request(TOPIC, Uuid::ZERO, vec![position(0, offset)]);
             let response = fetch(&mut client, NAMES, &request).await;
             assert!(
@@ -859,6 +951,7 @@ fn fetch_of_records_outside_the_page_cache_waits_for_the_disk() {
                 "from offset {offset}"
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -870,14 +963,17 @@ fn invalid_magic_fails_the_whole_request() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
+
         let mut wrong = batch().to_vec();
         wrong[16] = 3;
+
         let request = produce_request(
             TOPIC,
             Uuid::ZERO,
             ALL,
             vec![(0, Some(batch())), (1, Some(wrong.into()))],
         );
+
         let response: ProduceResponse =
             client.call(ApiKey::Produce, NAMES, &request).await.unwrap();
         let answers: Vec<_> = response.responses[0]
@@ -891,6 +987,7 @@ fn invalid_magic_fails_the_whole_request() {
                 )
             })
             .collect();
+
         let corrupt = code(ErrorCode::CorruptMessage);
         let message = Some("Invalid magic found in record: 3");
         assert_eq!(answers, [(0, corrupt, message), (1, corrupt, message)]);
@@ -899,6 +996,7 @@ fn invalid_magic_fails_the_whole_request() {
             0,
             "nothing was written"
         );
+
         node.shutdown().await;
     });
 }
@@ -909,9 +1007,11 @@ fn duplicate_partition_has_one_result() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
+
         for _ in 0..2 {
             produce(&mut client, TOPIC, ALL, batch()).await;
         }
+
         let request = fetch_request(
             TOPIC,
             Uuid::ZERO,
@@ -927,6 +1027,7 @@ fn duplicate_partition_has_one_result() {
             [(0, batch().len()), (1, 0)],
             "the last position counts"
         );
+
         node.shutdown().await;
     });
 }
@@ -935,13 +1036,16 @@ fn duplicate_partition_has_one_result() {
 fn fetch_without_memory_to_wait_in_is_delayed_unless_there_are_records() {
     simulate(15, |mut world: World| async move {
         world.configure("memory.limit.bytes=67108864");
+
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         let mut timed = async |partition_count, is_produced| {
             if is_produced {
                 produce(&mut client, TOPIC, ALL, batch()).await;
             }
+
             let positions = (0..partition_count)
                 .map(|partition| position(partition, 0))
                 .collect();
@@ -949,6 +1053,7 @@ fn fetch_without_memory_to_wait_in_is_delayed_unless_there_are_records() {
                 max_wait_ms: 10_000,
                 ..fetch_request(TOPIC, Uuid::ZERO, positions)
             };
+
             let began = Instant::now();
             let response = fetch(&mut client, NAMES, &request).await;
             (
@@ -956,7 +1061,9 @@ fn fetch_without_memory_to_wait_in_is_delayed_unless_there_are_records() {
                 size(partitions(&response)[0]),
             )
         };
+
         assert_eq!(timed(6000, false).await, (20, 0));
+
         // There is room for 16,384 partitions.
         let positions = (0..6000).map(|partition| position(partition, 0)).collect();
         let request = FetchRequest {
@@ -967,9 +1074,11 @@ fn fetch_without_memory_to_wait_in_is_delayed_unless_there_are_records() {
         for other in &mut others {
             other.send(ApiKey::Fetch, NAMES, &request).await.unwrap();
         }
+
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(timed(6000, false).await, (1, 0));
         assert_eq!(timed(6000, true).await, (0, batch().len()));
+
         node.shutdown().await;
     });
 }

@@ -41,6 +41,7 @@ async fn start(
 fn produce_request(acks: i16, size_bytes: usize) -> ProduceRequest {
     let mut batch = BatchBuilder::new(Compression::None);
     batch.record(1_767_225_600_000, None, Some(&vec![b'x'; size_bytes]), &[]);
+
     let partition_data = vec![PartitionProduceData {
         index: 0,
         records: Some(batch.build()),
@@ -50,6 +51,7 @@ fn produce_request(acks: i16, size_bytes: usize) -> ProduceRequest {
         partition_data,
         ..Default::default()
     }];
+
     ProduceRequest {
         acks,
         timeout_ms: 10_000,
@@ -99,14 +101,17 @@ async fn fetch_up_to(
         max_wait_ms: 5000,
         ..Default::default()
     };
+
     let response: FetchResponse = client.call(ApiKey::Fetch, 12, &request).await.unwrap();
     assert_eq!(response.error_code, 0);
+
     let size_bytes = response
         .responses
         .iter()
         .flat_map(|it| &it.partitions[0].records)
         .map(|it| it.len())
         .sum();
+
     (response, size_bytes)
 }
 
@@ -133,6 +138,7 @@ async fn metric(node: &Node, definition: &Definition) -> (String, f64) {
     else {
         panic!("{family:?}")
     };
+
     (labels.join("/"), *value)
 }
 
@@ -140,6 +146,7 @@ async fn metric(node: &Node, definition: &Definition) -> (String, f64) {
 fn producer_is_answered_at_once_and_then_muted() {
     simulate(1, |mut world| async move {
         world.configure("connections.max.idle.ms=6000");
+
         let (_node, mut client) = start(&mut world, EACH_CLIENT, "producer_byte_rate", LIMIT).await;
         let began = Instant::now();
         assert_eq!(produce(&mut client, 150_000).await, 5);
@@ -152,12 +159,14 @@ fn producer_is_answered_at_once_and_then_muted() {
         assert_eq!(muted(&mut client).await, 5);
 
         assert_eq!(produce(&mut client, 50_000).await, 5);
+
         sleep(Duration::from_secs(7)).await;
         assert_eq!(
             muted(&mut client).await,
             0,
             "a muted connection is not idle"
         );
+
         client
             .set_quota(EACH_CLIENT, "producer_byte_rate", None)
             .await
@@ -171,6 +180,7 @@ fn producer_without_acks_is_held_to_its_limit_after_a_restart() {
     simulate(2, |mut world| async move {
         let (node, _) = start(&mut world, USER, "producer_byte_rate", 100.0).await;
         node.shutdown().await;
+
         let _node = world.start().await;
         let mut client = world.connect();
         for _ in 0..10 {
@@ -180,7 +190,9 @@ fn producer_without_acks_is_held_to_its_limit_after_a_restart() {
                 .await
                 .unwrap();
         }
+
         drop(client);
+
         for (time, appended) in [(5, 2), (10, 3), (80, 10)] {
             sleep(Duration::from_secs(time)).await;
             assert_eq!(
@@ -200,30 +212,36 @@ fn connections_that_ignore_their_delays_share_the_limit_of_their_user() {
         simulate(3, |mut world| async move {
             let (node, mut client) = start(&mut world, USER, key, LIMIT).await;
             produce(&mut client, 10_000).await;
+
             let began = Instant::now();
             let hurry = async |id| {
                 let mut client = world.connect().with_id(id);
                 let mut in_minute = 0;
                 while began.elapsed().as_secs() < 70 {
                     let mut size_bytes = 10_000;
+
                     if resource == "Fetch" {
                         size_bytes = fetch(&mut client, (0, -1)).await.1;
                     } else {
                         produce(&mut client, size_bytes).await;
                     }
+
                     in_minute += if (10..70).contains(&began.elapsed().as_secs()) {
                         size_bytes
                     } else {
                         0
                     };
                 }
+
                 in_minute
             };
+
             let rate = join_all(["a", "b", "c", "d"].map(hurry))
                 .await
                 .iter()
                 .sum::<usize>() as f64
                 / 60.0;
+
             let (labels, reported) = metric(&node, &metrics::QUOTA_BYTE_RATE).await;
             assert_eq!(labels, format!("{resource}/ANONYMOUS//"));
             assert!(
@@ -243,12 +261,14 @@ fn throttled_fetch_is_empty_and_keeps_its_session() {
         for _ in 0..20 {
             produce(&mut client, 9_900).await;
         }
+
         let (first, size_bytes) = fetch(&mut client, (0, 0)).await;
         assert!(
             (99_000..=100_000).contains(&size_bytes),
             "ten seconds of the quota, not {size_bytes}"
         );
         assert!(first.session_id != 0 && first.throttle_time_ms == 0);
+
         for (client, session) in [
             (&mut client, (first.session_id, 1)),
             (&mut world.connect(), (0, 0)),
@@ -263,7 +283,9 @@ fn throttled_fetch_is_empty_and_keeps_its_session() {
                 (0, session.0, 10)
             );
         }
+
         assert_eq!(muted(&mut client).await, 10);
+
         let (_, size_bytes) = fetch(&mut client, (first.session_id, 2)).await;
         assert!(
             (49_000..=50_000).contains(&size_bytes),
@@ -279,16 +301,20 @@ fn consumer_with_large_fetches_gets_its_turn_beside_one_with_small_fetches() {
         for _ in 0..20 {
             produce(&mut client, 9_900).await;
         }
+
         let began = Instant::now();
         let consume = async |(after_s, max_bytes)| {
             sleep(Duration::from_secs(after_s)).await;
+
             let mut client = world.connect();
             let mut total = 0;
             while began.elapsed().as_secs() < 100 {
                 total += fetch_up_to(&mut client, (0, -1), max_bytes).await.1;
             }
+
             total
         };
+
         let totals = join_all([(0, 20_000), (3, i32::MAX)].map(consume)).await;
         assert!(totals.iter().all(|total| *total > 200_000), "{totals:?}");
     });
@@ -299,9 +325,11 @@ fn waiting_is_not_request_time() {
     simulate(5, |mut world| async move {
         let (_node, mut client) = start(&mut world, USER, "request_percentage", 0.001).await;
         let began = Instant::now();
+
         for _ in 0..2 {
             assert_eq!(fetch(&mut client, (0, -1)).await.0.throttle_time_ms, 0);
         }
+
         assert_eq!(began.elapsed().as_secs(), 10);
     });
 }
@@ -336,6 +364,7 @@ fn client_with_a_debt_of_partitions_is_refused_or_muted() {
             timeout_ms: 10_000,
             validate_only: false,
         };
+
         for (version, expected) in [(3, (89, 5)), (2, (0, 7))] {
             let grown: CreatePartitionsResponse = world
                 .connect()
@@ -347,11 +376,13 @@ fn client_with_a_debt_of_partitions_is_refused_or_muted() {
                 expected
             );
         }
+
         let delete = DeleteTopicsRequest {
             topic_names: vec![TOPIC.to_owned()],
             timeout_ms: 10_000,
             topics: Vec::new(),
         };
+
         for (version, expected) in [(5, (89, 7)), (4, (0, 3))] {
             let deleted: DeleteTopicsResponse = client
                 .call(ApiKey::DeleteTopics, version, &delete)
@@ -362,6 +393,7 @@ fn client_with_a_debt_of_partitions_is_refused_or_muted() {
                 expected
             );
         }
+
         client.create_topic("next", 1, &[]).await.unwrap();
         assert_eq!(
             metric(&node, &metrics::QUOTA_LIMIT).await,
@@ -376,6 +408,7 @@ fn connection_beyond_the_quota_of_its_address_is_held_and_closed() {
         simulate(7, |mut world| async move {
             let (node, mut client) =
                 start(&mut world, ("ip", host), "connection_creation_rate", 1.0).await;
+
             let served = async |address: &str, count: usize| {
                 let connect = || {
                     Client::new(
@@ -385,12 +418,14 @@ fn connection_beyond_the_quota_of_its_address_is_held_and_closed() {
                             .unwrap(),
                     )
                 };
+
                 join_all((0..count).map(|_| async { connect().api_versions().await }))
                     .await
                     .iter()
                     .flatten()
                     .count()
             };
+
             let began = Instant::now();
             assert_eq!(served("127.0.0.1", 15).await, 10);
             assert!((900..1100).contains(&began.elapsed().as_millis()));
@@ -404,6 +439,7 @@ fn connection_beyond_the_quota_of_its_address_is_held_and_closed() {
                 "refused connections do not count"
             );
             assert_eq!(served("127.0.0.2", 10).await, 10);
+
             client
                 .set_quota(("ip", host), "connection_creation_rate", None)
                 .await

@@ -30,6 +30,7 @@ async fn describe_acls(client: &mut Client, elements: [i8; 4]) -> Option<i16> {
         operation,
         permission_type,
     ] = elements;
+
     let request = DescribeAclsRequest {
         resource_type_filter,
         pattern_type_filter,
@@ -37,6 +38,7 @@ async fn describe_acls(client: &mut Client, elements: [i8; 4]) -> Option<i16> {
         permission_type,
         ..DescribeAclsRequest::default()
     };
+
     let response: DescribeAclsResponse =
         client.call(ApiKey::DescribeAcls, 3, &request).await.ok()?;
     Some(response.error_code)
@@ -55,6 +57,7 @@ async fn create_acls(client: &mut Client, elements: [i8; 4]) -> Option<i16> {
         permission_type,
         ..AclCreation::default()
     };
+
     let request = CreateAclsRequest {
         creations: vec![creation(ELEMENTS), creation(elements)],
     };
@@ -75,6 +78,7 @@ async fn delete_acls(client: &mut Client, elements: [i8; 4]) -> Option<i16> {
         permission_type,
         ..DeleteAclsFilter::default()
     };
+
     let request = DeleteAclsRequest {
         filters: vec![filter(ELEMENTS), filter(elements)],
     };
@@ -86,9 +90,11 @@ async fn delete_acls(client: &mut Client, elements: [i8; 4]) -> Option<i16> {
 fn unknown_element_of_an_acl_closes_the_connection() {
     simulate(1, |mut world: World| async move {
         let node = world.start().await;
+
         for (place, element) in [(0, 2), (0, 0), (1, 0), (2, 0), (3, 0), (2, 99), (3, -1)] {
             let mut elements = ELEMENTS;
             elements[place] = element;
+
             // Only the code for UNKNOWN is rejected, not any unknown code.
             let expected = (element != 0).then_some(ErrorCode::SecurityDisabled.code());
             assert_eq!(
@@ -107,6 +113,7 @@ fn unknown_element_of_an_acl_closes_the_connection() {
                 "{elements:?}"
             );
         }
+
         node.shutdown().await;
     });
 }
@@ -120,6 +127,7 @@ fn topic_without_name_and_id_fails_the_request() {
             name: Some(name.to_owned()),
             ..Default::default()
         };
+
         let nameless = MetadataRequestTopic {
             name: None,
             ..Default::default()
@@ -145,6 +153,7 @@ fn topic_without_name_and_id_fails_the_request() {
                 .iter()
                 .map(|topic| (topic.name.as_deref(), topic.error_code))
                 .collect();
+
             assert_eq!(
                 found,
                 [(Some(TOPIC), error), (Some(""), error)],
@@ -157,12 +166,14 @@ fn topic_without_name_and_id_fails_the_request() {
                 "version 13 adds an error for the whole response"
             );
         }
+
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(
             client.metadata().await.unwrap().topics,
             [],
             "no topic may be created"
         );
+
         node.shutdown().await;
     });
 }
@@ -173,12 +184,14 @@ fn invalid_topic_or_cursor_fails_the_whole_page() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
+
         let at = |topic: &str, partition_index| {
             Some(Cursor {
                 topic_name: topic.to_owned(),
                 partition_index,
             })
         };
+
         let cases: [(&[&str], Option<Cursor>, &[i16]); 8] = [
             (&[TOPIC, TOPIC], None, &[0]),
             (
@@ -193,6 +206,7 @@ fn invalid_topic_or_cursor_fails_the_whole_page() {
             (&[TOPIC], at("", 0), &[INVALID]),
             (&[], at("", 0), &[0]),
         ];
+
         for (names, cursor, expected) in cases {
             let topics = names
                 .iter()
@@ -200,6 +214,7 @@ fn invalid_topic_or_cursor_fails_the_whole_page() {
                     name: (*name).to_owned(),
                 })
                 .collect();
+
             let request = DescribeTopicPartitionsRequest {
                 topics,
                 response_partition_limit: 10,
@@ -216,6 +231,7 @@ fn invalid_topic_or_cursor_fails_the_whole_page() {
                 .collect();
             assert_eq!(found, expected, "{names:?} {cursor:?}");
         }
+
         node.shutdown().await;
     });
 }
@@ -228,6 +244,7 @@ fn coordinator_messages_match_kafka() {
         while client.find_coordinator(GROUP).await.unwrap().is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+
         while client
             .find_transaction_coordinator(GROUP)
             .await
@@ -236,6 +253,7 @@ fn coordinator_messages_match_kafka() {
         {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+
         let malformed = "This most likely occurs because of a request being malformed by the client library or the \
                          message was sent to an incompatible broker. See the broker logs for more details.";
         for (version, key_type, error, words) in [
@@ -269,6 +287,7 @@ fn coordinator_messages_match_kafka() {
                     .map(|coordinator| (coordinator.error_code, coordinator.error_message))
                     .collect()
             };
+
             let count = if version < 4 { 1 } else { 2 };
             assert_eq!(
                 found,
@@ -276,6 +295,7 @@ fn coordinator_messages_match_kafka() {
                 "version {version}, type {key_type}"
             );
         }
+
         node.shutdown().await;
     });
 }

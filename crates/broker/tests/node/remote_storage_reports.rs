@@ -35,6 +35,7 @@ async fn metric(node: &Node, definition: &Definition, labels: &[&str]) -> Option
         .await
         .into_iter()
         .find(|it| it.definition.name == definition.name)?;
+
     let Value::Number(value) = family
         .samples
         .iter()
@@ -43,6 +44,7 @@ async fn metric(node: &Node, definition: &Definition, labels: &[&str]) -> Option
     else {
         return None;
     };
+
     Some(value)
 }
 
@@ -68,6 +70,7 @@ fn node_without_a_bucket_reports_nothing() {
 fn outage_makes_uploads_overdue_and_new_leaders_unknown_until_it_ends() {
     simulate(1, |mut world| async move {
         world.configure(SETTINGS);
+
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic("orders", 2, &[TIERED]).await.unwrap();
@@ -75,6 +78,7 @@ fn outage_makes_uploads_overdue_and_new_leaders_unknown_until_it_ends() {
             .create_topic("paused", 1, &[TIERED, ("remote.log.copy.disable", "true")])
             .await
             .unwrap();
+
         let delayed = [
             TIERED,
             ("remote.copy.lag.ms", "3600000"),
@@ -84,6 +88,7 @@ fn outage_makes_uploads_overdue_and_new_leaders_unknown_until_it_ends() {
         sleep(ROUNDS).await;
         world.bucket.set_outage(true);
         client.create_topic("young", 1, &[TIERED]).await.unwrap();
+
         for topic in ["orders", "paused", "slow"] {
             client
                 .produce(topic, 0, &["x".to_owned()])
@@ -91,8 +96,10 @@ fn outage_makes_uploads_overdue_and_new_leaders_unknown_until_it_ends() {
                 .unwrap()
                 .unwrap();
         }
+
         sleep(ROUNDS).await;
         assert_eq!(metric(&node, &metrics::BUCKET_USABLE, &[]).await, Some(0.0));
+
         for (topic, overdue) in [("orders", 1.0), ("paused", 0.0), ("slow", 0.0)] {
             assert_eq!(
                 metric(&node, &metrics::REMOTE_OVERDUE, &[topic]).await,
@@ -100,11 +107,13 @@ fn outage_makes_uploads_overdue_and_new_leaders_unknown_until_it_ends() {
                 "{topic}"
             );
         }
+
         assert_eq!(
             metric(&node, &metrics::REMOTE_UNKNOWN, &["young"]).await,
             Some(1.0)
         );
         assert_eq!(metric(&node, &metrics::REMOTE_SIZE, &[]).await, None);
+
         let sum = describe(&mut client, None).await.entries.remove(0);
         assert_eq!(
             (
@@ -117,6 +126,7 @@ fn outage_makes_uploads_overdue_and_new_leaders_unknown_until_it_ends() {
 
         world.bucket.set_outage(false);
         sleep(ROUNDS).await;
+
         let response = describe(&mut client, Some("orders")).await;
         let found = response
             .entries
@@ -140,14 +150,18 @@ fn acls_hide_topics_and_the_address_and_errors_of_the_bucket() {
         world.configure(&format!(
             "{SETTINGS}{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let _node = world.start().await;
         let mut client = world.connect();
         sleep(ROUNDS).await;
         world.bucket.set_outage(true);
+
         for topic in ["open", "secret"] {
             client.create_topic(topic, 1, &[TIERED]).await.unwrap();
         }
+
         assert!(describe(&mut client, None).await.bucket.is_some());
+
         add_acl(
             &mut client,
             Permission::Deny,
@@ -155,6 +169,7 @@ fn acls_hide_topics_and_the_address_and_errors_of_the_bucket() {
             (ResourceType::Topic, "secret"),
         )
         .await;
+
         add_acl(
             &mut client,
             Permission::Deny,
@@ -162,12 +177,15 @@ fn acls_hide_topics_and_the_address_and_errors_of_the_bucket() {
             (ResourceType::Cluster, CLUSTER_NAME),
         )
         .await;
+
         sleep(ROUNDS).await;
         let response = describe(&mut client, None).await;
         let [open] = &response.entries[..] else {
             panic!("{response:?}")
         };
+
         assert_eq!((&*open.topic_name, &response.bucket), ("open", &None));
+
         for problem in [&response.problem, &open.problem] {
             assert!(
                 problem

@@ -43,12 +43,14 @@ fn with_entries<Q: Message, T: Clone>(
         && let Some(model) = list.first().cloned()
     {
         *list = vec![model; entries.len()];
+
         for (element, entry) in list.iter_mut().zip(entries) {
             if let Entry::Hidden(id) = entry {
                 hide(element, HIDDEN.to_owned(), *id);
             }
         }
     }
+
     let mut writer = Writer::new();
     request.encode(&mut writer, version);
     writer.into_bytes()
@@ -58,6 +60,7 @@ fn with_entries<Q: Message, T: Clone>(
 fn requests(api: ApiKey, version: i16, topic_id: Uuid, entries: &[Entry]) -> Vec<Bytes> {
     let body = request(api, version, topic_id);
     let model = (&body, version, entries);
+
     /// The list has plain names, or elements with a field for the name and perhaps one for the id.
     macro_rules! list {
         ($request:ty: $list:ident) => {
@@ -82,7 +85,9 @@ fn requests(api: ApiKey, version: i16, topic_id: Uuid, entries: &[Entry]) -> Vec
             )
         };
     }
+
     use ApiKey::*;
+
     match api {
         Produce => vec![list!(ProduceRequest: topic_data.name, topic_id)],
         Fetch => vec![list!(FetchRequest: topics.topic, topic_id)],
@@ -218,6 +223,7 @@ async fn hide(client: &mut Client) -> (Uuid, Uuid) {
         .await
         .unwrap()
         .unwrap();
+
     let topics = client.metadata().await.unwrap().topics;
     let hidden_id = topics
         .iter()
@@ -230,9 +236,11 @@ async fn hide(client: &mut Client) -> (Uuid, Uuid) {
         open_id,
         &[Entry::Open, Entry::Hidden(hidden_id)],
     )[0];
+
     for group in [GROUP, HIDDEN] {
         let mut commit = OffsetCommitRequest::decode(&mut Reader::new(body), 9).unwrap();
         commit.group_id = group.to_owned();
+
         loop {
             let response: OffsetCommitResponse =
                 client.call(ApiKey::OffsetCommit, 9, &commit).await.unwrap();
@@ -243,16 +251,19 @@ async fn hide(client: &mut Client) -> (Uuid, Uuid) {
             {
                 break;
             }
+
             // The coordinator is still loading.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
+
     // Topic, group, transactional id. Rights on the cluster would include some on all topics.
     let denials = [(2, HIDDEN), (3, HIDDEN), (5, HIDDEN), (4, "kafka-cluster")].map(
         |(resource_type, name)| {
             const LITERAL: i8 = 3;
             const ALL: i8 = 2;
             const DENY: i8 = 2;
+
             AclCreation {
                 resource_type,
                 resource_name: name.to_owned(),
@@ -264,6 +275,7 @@ async fn hide(client: &mut Client) -> (Uuid, Uuid) {
             }
         },
     );
+
     let request = CreateAclsRequest {
         creations: denials.to_vec(),
     };
@@ -272,6 +284,7 @@ async fn hide(client: &mut Client) -> (Uuid, Uuid) {
         created.results.iter().all(|result| result.error_code == 0),
         "{created:?}"
     );
+
     (open_id, hidden_id)
 }
 
@@ -297,8 +310,10 @@ fn no_api_shows_or_does_more_if_a_name_appears_twice() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let node = world.start().await;
         let mut client = world.connect();
+
         let (open_id, hidden_id) = hide(&mut client).await;
         let open = Entry::Open;
         let hidden = Entry::Hidden(hidden_id);
@@ -308,6 +323,7 @@ fn no_api_shows_or_does_more_if_a_name_appears_twice() {
             } else {
                 min
             };
+
             for version in served_from..=max {
                 let case = format!("{} version {version}", api.name());
                 let allowed = requests(api, version, open_id, &[open, open]);
@@ -318,6 +334,7 @@ fn no_api_shows_or_does_more_if_a_name_appears_twice() {
                         .unwrap();
                     assert!(!String::from_utf8_lossy(&body).contains(HIDDEN), "{case}");
                 }
+
                 for entries in [[open, hidden, hidden, open], [hidden, open, open, hidden]] {
                     let mixed = requests(api, version, open_id, &entries);
                     for (allowed, mixed) in allowed
@@ -335,6 +352,7 @@ fn no_api_shows_or_does_more_if_a_name_appears_twice() {
                 }
             }
         }
+
         node.shutdown().await;
 
         world.configure("");
@@ -344,6 +362,7 @@ fn no_api_shows_or_does_more_if_a_name_appears_twice() {
             client.read_all(HIDDEN, 0).await.unwrap(),
             [(0, "kept".to_owned())]
         );
+
         node.shutdown().await;
     });
 }
@@ -354,9 +373,11 @@ fn each_entry_of_a_repeated_group_gets_the_offsets_that_it_would_get_alone() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let node = world.start().await;
         let mut client = world.connect();
         let (open_id, hidden_id) = hide(&mut client).await;
+
         let topic = |name: &str, topic_id| {
             vec![OffsetFetchRequestTopics {
                 name: name.to_owned(),
@@ -364,6 +385,7 @@ fn each_entry_of_a_repeated_group_gets_the_offsets_that_it_would_get_alone() {
                 partition_indexes: vec![0],
             }]
         };
+
         let entries = [
             None,
             Some(topic(TOPIC, open_id)),
@@ -374,6 +396,7 @@ fn each_entry_of_a_repeated_group_gets_the_offsets_that_it_would_get_alone() {
             topics,
             ..Default::default()
         });
+
         for version in 8..=OffsetFetchRequest::MAX_VERSION {
             let mut fetch = async |groups: &[&OffsetFetchRequestGroup]| {
                 let groups = groups.iter().copied().cloned().collect();
@@ -387,8 +410,10 @@ fn each_entry_of_a_repeated_group_gets_the_offsets_that_it_would_get_alone() {
                     .unwrap();
                 response.groups
             };
+
             let all = fetch(&[&entries[0]]).await;
             assert_eq!(all[0].topics.len(), 1, "only the open topic is shown");
+
             for first in &entries {
                 for second in &entries {
                     let alone = [fetch(&[first]).await, fetch(&[second]).await].concat();
@@ -396,6 +421,7 @@ fn each_entry_of_a_repeated_group_gets_the_offsets_that_it_would_get_alone() {
                 }
             }
         }
+
         node.shutdown().await;
     });
 }
@@ -409,12 +435,15 @@ const MEMORY_LIMITS: [(&str, bool); 2] = [
 #[test]
 fn only_limited_memory_keeps_repeated_names_from_multiplying_a_response() {
     use ApiKey::*;
+
     for (limit, is_limited) in MEMORY_LIMITS {
         simulate(3, |mut world: World| async move {
             world.configure(limit);
+
             let node = world.start().await;
             let mut client = world.connect();
             let topic_id = prepare(&mut client).await;
+
             let groups = [
                 DescribeGroups,
                 ConsumerGroupDescribe,
@@ -422,6 +451,7 @@ fn only_limited_memory_keeps_repeated_names_from_multiplying_a_response() {
                 StreamsGroupDescribe,
                 OffsetFetch,
             ];
+
             let is_checked = |api| {
                 groups.contains(&api) || [DescribeProducers, DescribeTransactions].contains(&api)
             };
@@ -440,12 +470,14 @@ fn only_limited_memory_keeps_repeated_names_from_multiplying_a_response() {
                                     .len(),
                             );
                         }
+
                         let expected = sizes[1]
                             + if is_limited {
                                 0
                             } else {
                                 48 * (sizes[1] - sizes[0])
                             };
+
                         assert!(
                             sizes[0] < sizes[1] && sizes[2] == expected,
                             "{} version {version}: {sizes:?}",
@@ -468,6 +500,7 @@ fn only_limited_memory_keeps_repeated_names_from_multiplying_a_response() {
                 .call(DescribeProducers, 0, &DescribeProducersRequest { topics })
                 .await
                 .unwrap();
+
             let counts: Vec<_> = response
                 .topics
                 .iter()
@@ -486,6 +519,7 @@ fn only_limited_memory_keeps_repeated_names_from_multiplying_a_response() {
                 };
                 5
             ];
+
             let response: DescribeShareGroupOffsetsResponse = client
                 .call(
                     DescribeShareGroupOffsets,
@@ -494,7 +528,9 @@ fn only_limited_memory_keeps_repeated_names_from_multiplying_a_response() {
                 )
                 .await
                 .unwrap();
+
             assert_eq!(response.groups.len(), if is_limited { 2 } else { 5 });
+
             node.shutdown().await;
         });
     }
@@ -505,9 +541,11 @@ fn settings_beyond_the_memory_are_refused_but_each_topic_is_described_once() {
     for (limit, is_limited) in MEMORY_LIMITS {
         simulate(4, |mut world: World| async move {
             world.configure(limit);
+
             let node = world.start().await;
             let mut client = world.connect();
             client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
             let resource = |resource_type, resource_name| DescribeConfigsResource {
                 resource_type,
                 resource_name,
@@ -523,6 +561,7 @@ fn settings_beyond_the_memory_are_refused_but_each_topic_is_described_once() {
                 include_synonyms: true,
                 include_documentation: false,
             };
+
             let response: DescribeConfigsResponse = client
                 .call(ApiKey::DescribeConfigs, 4, &request)
                 .await
@@ -533,12 +572,14 @@ fn settings_beyond_the_memory_are_refused_but_each_topic_is_described_once() {
                     response.results[at].configs.is_empty(),
                 )
             });
+
             let beyond = if is_limited {
                 (ErrorCode::InvalidRequest.code(), true)
             } else {
                 (0, false)
             };
             assert_eq!(results, [(0, false), beyond, (0, false), beyond]);
+
             node.shutdown().await;
         });
     }
@@ -549,10 +590,13 @@ fn filters_that_match_the_same_acls_too_often_for_the_memory_remove_none() {
     for (limit, is_limited) in MEMORY_LIMITS {
         simulate(5, |mut world: World| async move {
             const ANY: i8 = 1;
+
             world.configure(&format!("{AUTHORIZER}super.users=User:ANONYMOUS\n{limit}"));
+
             let node = world.start().await;
             let mut client = world.connect();
             hide(&mut client).await;
+
             let filter = DeleteAclsFilter {
                 resource_type_filter: ANY,
                 resource_name_filter: None,
@@ -562,6 +606,7 @@ fn filters_that_match_the_same_acls_too_often_for_the_memory_remove_none() {
                 operation: ANY,
                 permission_type: ANY,
             };
+
             let mut results = Vec::new();
             for count in [3000, 2] {
                 let request = DeleteAclsRequest {
@@ -574,6 +619,7 @@ fn filters_that_match_the_same_acls_too_often_for_the_memory_remove_none() {
                     response.filter_results[1].matching_acls.len(),
                 ));
             }
+
             assert_eq!(
                 results,
                 if is_limited {
@@ -582,6 +628,7 @@ fn filters_that_match_the_same_acls_too_often_for_the_memory_remove_none() {
                     [(0, 4), (0, 0)]
                 }
             );
+
             node.shutdown().await;
         });
     }
@@ -592,7 +639,9 @@ fn only_limited_memory_lowers_the_number_of_elements_in_a_request() {
     for (limit, is_limited) in MEMORY_LIMITS {
         simulate(3, |mut world: World| async move {
             world.configure(limit);
+
             let _node = world.start().await;
+
             for (count, is_served) in [(8191, true), (8192, !is_limited)] {
                 let topics = vec![TopicRequest {
                     name: TOPIC.to_owned(),
@@ -606,6 +655,7 @@ fn only_limited_memory_lowers_the_number_of_elements_in_a_request() {
                         &DescribeProducersRequest { topics },
                     )
                     .await;
+
                 assert_eq!(response.is_ok(), is_served, "{count} partitions");
 
                 let partition = |index| produce_request::PartitionProduceData {
@@ -623,6 +673,7 @@ fn only_limited_memory_lowers_the_number_of_elements_in_a_request() {
                     topic_data: vec![topic],
                     ..Default::default()
                 };
+
                 let response: Result<ProduceResponse, _> =
                     world.connect().call(ApiKey::Produce, 9, &request).await;
                 assert_eq!(

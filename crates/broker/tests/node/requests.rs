@@ -75,6 +75,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
     let topic = || TOPIC.to_owned();
     let group_id = || GROUP.to_owned();
     let member_id = || "nobody".to_owned();
+
     match api {
         ApiKey::Produce => {
             let partition_data = vec![PartitionProduceData {
@@ -86,6 +87,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 topic_id,
                 partition_data,
             }];
+
             encode(
                 &ProduceRequest {
                     acks: -1,
@@ -106,6 +108,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 topic_id,
                 partitions,
             }];
+
             encode(
                 &FetchRequest {
                     min_bytes: 1,
@@ -125,6 +128,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 name: topic(),
                 partitions,
             }];
+
             encode(
                 &ListOffsetsRequest {
                     replica_id: -1,
@@ -139,6 +143,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 name: Some(topic()),
                 ..Default::default()
             }];
+
             encode(
                 &MetadataRequest {
                     topics: Some(topics),
@@ -157,6 +162,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 topic_id,
                 partitions,
             }];
+
             encode(
                 &OffsetCommitRequest {
                     group_id: group_id(),
@@ -181,12 +187,14 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 topics: Some(vec![new]),
                 ..Default::default()
             };
+
             let request = OffsetFetchRequest {
                 group_id: group_id(),
                 topics: Some(vec![old]),
                 groups: vec![group],
                 ..Default::default()
             };
+
             encode(&request, version)
         }
         ApiKey::FindCoordinator => {
@@ -209,6 +217,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 }],
                 ..Default::default()
             };
+
             encode(&request, version)
         }
         ApiKey::Heartbeat => {
@@ -224,6 +233,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 member_id: member_id(),
                 ..Default::default()
             }];
+
             encode(
                 &LeaveGroupRequest {
                     group_id: group_id(),
@@ -241,6 +251,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 protocol_name: Some("range".to_owned()),
                 ..Default::default()
             };
+
             encode(&request, version)
         }
         ApiKey::DescribeGroups => encode(
@@ -266,6 +277,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 replication_factor: 1,
                 ..Default::default()
             };
+
             encode(
                 &CreateTopicsRequest {
                     topics: vec![topic],
@@ -281,6 +293,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 name: Some(name.clone()),
                 topic_id: Uuid::ZERO,
             }];
+
             encode(
                 &DeleteTopicsRequest {
                     topics,
@@ -299,6 +312,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 name: topic(),
                 partitions,
             }];
+
             encode(
                 &DeleteRecordsRequest {
                     topics,
@@ -323,6 +337,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 topic: topic(),
                 partitions: vec![0],
             }]);
+
             encode(
                 &DescribeLogDirsRequest {
                     topics,
@@ -343,6 +358,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 name: topic(),
                 partitions,
             }];
+
             encode(
                 &OffsetDeleteRequest {
                     group_id: group_id(),
@@ -374,6 +390,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 topic: topic(),
                 partitions,
             }];
+
             encode(
                 &OffsetForLeaderEpochRequest {
                     topics,
@@ -423,6 +440,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
             decode::<$response>(body, version)
         };
     }
+
     match api {
         ApiKey::Produce => {
             let topics = decode!(ProduceResponse).responses.into_iter();
@@ -437,6 +455,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
                 .responses
                 .into_iter()
                 .flat_map(|topic| topic.partitions);
+
             partitions
                 .map(|partition| partition.error_code)
                 .chain([response.error_code])
@@ -475,12 +494,14 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
                 .into_iter()
                 .flat_map(|topic| topic.partitions)
                 .map(|p| p.error_code);
+
             let new = response.groups.into_iter().flat_map(|group| {
                 let partitions = group.topics.into_iter().flat_map(|topic| topic.partitions);
                 partitions
                     .map(|partition| partition.error_code)
                     .chain([group.error_code])
             });
+
             old.chain(new).chain([response.error_code]).collect()
         }
         ApiKey::FindCoordinator => {
@@ -555,6 +576,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
                 .topics
                 .into_iter()
                 .flat_map(|topic| topic.partitions);
+
             partitions
                 .map(|partition| partition.error_code)
                 .chain([response.error_code])

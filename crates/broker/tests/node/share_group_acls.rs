@@ -32,10 +32,12 @@ async fn start(world: &mut World) -> (Node, Client) {
     world.configure(&format!(
         "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
     ));
+
     let node = world.start().await;
     let mut client = world.connect();
     for topic in [OPEN, HIDDEN] {
         client.create_topic(topic, 1, &[]).await.unwrap();
+
         while client.find_coordinator(GROUP).await.unwrap().is_err()
             || client
                 .alter_share_offset(GROUP, topic, 7)
@@ -46,11 +48,13 @@ async fn start(world: &mut World) -> (Node, Client) {
             sleep(Duration::from_millis(10)).await;
         }
     }
+
     client
         .share_heartbeat(GROUP, ("one", 0), HIDDEN)
         .await
         .unwrap()
         .unwrap();
+
     let deny = |resource: ResourceType| AclCreation {
         resource_type: resource.code(),
         resource_name: HIDDEN.to_owned(),
@@ -60,11 +64,13 @@ async fn start(world: &mut World) -> (Node, Client) {
         operation: Operation::All.code(),
         permission_type: Permission::Deny.code(),
     };
+
     let request = CreateAclsRequest {
         creations: vec![deny(ResourceType::Topic), deny(ResourceType::Group)],
     };
     let created: CreateAclsResponse = client.call(ApiKey::CreateAcls, 3, &request).await.unwrap();
     assert!(created.results.iter().all(|result| result.error_code == 0));
+
     (node, client)
 }
 
@@ -86,6 +92,7 @@ fn each_entry_of_a_request_for_offsets_is_restricted_by_itself() {
             entry(GROUP, None),
             entry(GROUP, None),
         ];
+
         let response: DescribeShareGroupOffsetsResponse = client
             .call(
                 ApiKey::DescribeShareGroupOffsets,
@@ -94,6 +101,7 @@ fn each_entry_of_a_request_for_offsets_is_restricted_by_itself() {
             )
             .await
             .unwrap();
+
         let seen = response.groups.iter().map(|group| {
             let topics = group.topics.iter().map(|it| {
                 (
@@ -103,12 +111,14 @@ fn each_entry_of_a_request_for_offsets_is_restricted_by_itself() {
                     it.partitions[0].error_code,
                 )
             });
+
             (
                 &*group.group_id,
                 group.error_code,
                 topics.collect::<Vec<_>>(),
             )
         });
+
         let open = (OPEN, false, 7, 0);
         let hidden = (HIDDEN, true, -1, TOPIC_DENIED);
         let expected = [
@@ -117,6 +127,7 @@ fn each_entry_of_a_request_for_offsets_is_restricted_by_itself() {
             (GROUP, 0, vec![open]),
             (GROUP, 0, vec![open]),
         ];
+
         assert_eq!(seen.collect::<Vec<_>>(), expected);
     });
 }
@@ -156,6 +167,7 @@ fn hidden_topic_can_be_neither_subscribed_to_nor_seen_in_an_assignment_nor_chang
             .iter()
             .map(|group| (group.error_code, group.members.len()))
             .collect();
+
         assert_eq!(
             seen,
             [(GROUP_DENIED, 0), (TOPIC_DENIED, 0), (TOPIC_DENIED, 0)]
@@ -170,6 +182,7 @@ fn hidden_topic_can_be_neither_subscribed_to_nor_seen_in_an_assignment_nor_chang
             client.alter_share_offset(GROUP, HIDDEN, 0).await.unwrap(),
             Err(TOPIC_DENIED)
         );
+
         let topics = [OPEN, HIDDEN].map(|name| DeleteShareGroupOffsetsRequestTopic {
             topic_name: name.to_owned(),
         });

@@ -98,9 +98,11 @@ impl Worker {
     async fn join(world: &World, id: &'static str) -> Self {
         let mut client = world.connect().with_id(id);
         let mut epoch = 0;
+
         while client.find_coordinator(GROUP).await.unwrap().is_err() {
             sleep(RETRY).await;
         }
+
         let topic_id: Uuid = loop {
             match client
                 .share_heartbeat(GROUP, (id, epoch), TOPIC)
@@ -116,6 +118,7 @@ impl Worker {
                     {
                         break topic.topic_id;
                     }
+
                     epoch = response.member_epoch;
                     sleep(Duration::from_millis(
                         response.heartbeat_interval_ms.try_into().unwrap(),
@@ -131,10 +134,12 @@ impl Worker {
                         transient.map(ErrorCode::code).contains(&error),
                         "error {error}"
                     );
+
                     sleep(RETRY).await;
                 }
             }
         };
+
         Self {
             id,
             client,
@@ -150,9 +155,11 @@ impl Worker {
             .await
             .unwrap()
             .unwrap();
+
         for delivery in &delivered {
             assert_eq!(delivery.value, format!("job-{}", delivery.offset));
         }
+
         delivered
             .iter()
             .map(|delivery| (delivery.offset, delivery.count))
@@ -189,11 +196,13 @@ fn two_workers_get_different_records_of_one_partition() {
         for first in [0, 2, 4] {
             produce(&mut client, first..first + 2).await;
         }
+
         let mut one = Worker::join(&world, "one").await;
         let mut other = Worker::join(&world, "other").await;
         one.session.max_records = 1;
         other.session.max_records = 1;
         other.session.acquire_mode = RECORD_LIMIT;
+
         assert_eq!(
             one.fetch().await,
             [(0, 1), (1, 1)],
@@ -209,6 +218,7 @@ fn two_workers_get_different_records_of_one_partition() {
 
         // A fetch can carry the acknowledgements.
         one.session.max_records = 500;
+
         let request = one.session.fetch_request(WAIT_MS, &each(0..2, ACCEPT));
         let response: ShareFetchResponse = one
             .client
@@ -228,6 +238,7 @@ fn two_workers_get_different_records_of_one_partition() {
         );
         assert_eq!(one.acknowledge(&each(3..6, ACCEPT)).await, Ok(()));
         assert_eq!(lag(&mut client).await, 0);
+
         sleep(2 * LOCK).await;
         assert_eq!(other.fetch().await, []);
     });
@@ -238,6 +249,7 @@ fn first_group_of_a_cluster_gets_its_first_record_without_a_second_heartbeat() {
     simulate(2, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..1).await;
+
         let began = Instant::now();
         assert_eq!(Worker::join(&world, "one").await.fetch().await, [(0, 1)]);
         assert!(
@@ -253,8 +265,10 @@ fn new_group_starts_at_the_end_and_a_record_wakes_its_waiting_fetch() {
     simulate(3, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[TWO_DELIVERIES]).await;
         produce(&mut client, 0..3).await;
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, []);
+
         let began = Instant::now();
         let later = async {
             sleep(Duration::from_secs(2)).await;
@@ -270,6 +284,7 @@ fn released_record_comes_again_until_its_delivery_limit() {
     simulate(4, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..3).await;
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, [(0, 1), (1, 1), (2, 1)]);
         assert_eq!(
@@ -278,10 +293,12 @@ fn released_record_comes_again_until_its_delivery_limit() {
                 .await,
             Ok(())
         );
+
         for count in 2..=5 {
             assert_eq!(worker.fetch().await, [(1, count)]);
             assert_eq!(worker.acknowledge(&[(1, RELEASE)]).await, Ok(()));
         }
+
         assert_eq!(worker.fetch().await, []);
         assert_eq!(lag(&mut client).await, 0);
     });
@@ -292,10 +309,12 @@ fn record_goes_to_another_worker_when_its_lock_expires_unless_it_is_renewed() {
     simulate(5, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..2).await;
+
         let mut slow = Worker::join(&world, "slow").await;
         let mut other = Worker::join(&world, "other").await;
         let began = Instant::now();
         assert_eq!(slow.fetch().await, [(0, 1), (1, 1)]);
+
         sleep(LOCK / 3).await;
         assert_eq!(slow.acknowledge(&[(1, RENEW)]).await, Ok(()));
         assert_eq!(other.fetch_within(60_000).await, [(0, 2)]);
@@ -314,13 +333,16 @@ fn closed_session_or_connection_releases_its_records_at_once() {
     simulate(6, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..1).await;
+
         let mut leaving = Worker::join(&world, "leaving").await;
         let mut dying = Worker::join(&world, "dying").await;
         let mut last = Worker::join(&world, "last").await;
         assert_eq!(leaving.fetch().await, [(0, 1)]);
         assert_eq!((dying.fetch().await, last.fetch().await), (vec![], vec![]));
+
         leaving.leave().await;
         assert_eq!(dying.fetch().await, [(0, 2)]);
+
         let Worker {
             client: connection,
             mut session,
@@ -328,6 +350,7 @@ fn closed_session_or_connection_releases_its_records_at_once() {
         } = dying;
         drop(connection);
         assert_eq!(last.fetch().await, [(0, 3)]);
+
         let resumed = session.fetch(&mut client, 0).await.unwrap();
         assert_eq!(resumed, Err(ErrorCode::ShareSessionNotFound.code()));
     });
@@ -341,9 +364,11 @@ fn unfinished_record_blocks_its_partition_once_the_window_is_full() {
             &[EARLIEST, ("share.partition.max.record.locks", "100")],
         )
         .await;
+
         for first in [0, 50, 100] {
             produce(&mut client, first..first + 50).await;
         }
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await.len(), 100);
         assert_eq!(worker.acknowledge(&each(1..100, ACCEPT)).await, Ok(()));
@@ -363,6 +388,7 @@ fn group_that_reads_committed_records_gets_neither_open_nor_aborted_ones() {
         .await;
         let mut producer = begin(&mut client, "producer", Versions::NEWEST).await;
         let mut worker = Worker::join(&world, "one").await;
+
         // Each marker takes an offset.
         for (offset, commits) in [(0, false), (2, true), (4, false), (6, true)] {
             let produced = producer
@@ -371,7 +397,9 @@ fn group_that_reads_committed_records_gets_neither_open_nor_aborted_ones() {
                 .unwrap();
             assert_eq!(produced, Ok(offset));
             assert_eq!(worker.fetch().await, [], "the transaction is open");
+
             producer.end(&mut client, commits).await.unwrap().unwrap();
+
             let expected = if commits {
                 vec![(offset, 1)]
             } else {
@@ -390,6 +418,7 @@ fn acknowledgements_and_delivery_counts_outlast_a_restart() {
     simulate(9, |mut world| async move {
         let (node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..4).await;
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await.len(), 4);
         assert_eq!(
@@ -398,6 +427,7 @@ fn acknowledgements_and_delivery_counts_outlast_a_restart() {
                 .await,
             Ok(())
         );
+
         produce(&mut client, 4..5).await;
         node.shutdown().await;
 
@@ -413,24 +443,29 @@ fn only_an_empty_group_can_be_rewound_or_deleted() {
     simulate(10, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..3).await;
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await.len(), 3);
         assert_eq!(worker.acknowledge(&each(0..3, ACCEPT)).await, Ok(()));
+
         let non_empty = ErrorCode::NonEmptyGroup.code();
         assert_eq!(
             client.alter_share_offset(GROUP, TOPIC, 1).await.unwrap(),
             Err(non_empty)
         );
         assert_eq!(delete_group(&mut client).await, non_empty);
+
         worker.leave().await;
 
         assert_eq!(
             client.alter_share_offset(GROUP, TOPIC, 1).await.unwrap(),
             Ok(())
         );
+
         let mut worker = Worker::join(&world, "two").await;
         assert_eq!(worker.fetch().await, [(1, 1), (2, 1)]);
         assert_eq!(worker.acknowledge(&each(1..3, ACCEPT)).await, Ok(()));
+
         worker.leave().await;
 
         assert_eq!(delete_group(&mut client).await, 0);
@@ -445,17 +480,21 @@ fn only_an_empty_group_can_be_rewound_or_deleted() {
 fn worker_is_held_to_its_byte_rate_and_still_gets_every_record() {
     const RATE: f64 = 1000.0;
     const RECORDS: i64 = 6000;
+
     simulate(11, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         for first in (0..RECORDS).step_by(100) {
             produce(&mut client, first..first + 100).await;
         }
+
         client
             .set_quota(("client-id", Some("one")), "consumer_byte_rate", Some(RATE))
             .await
             .unwrap();
+
         let mut worker = Worker::join(&world, "one").await;
         worker.session.max_records = 100;
+
         let began = Instant::now();
         let mut accepted = Vec::new();
         while lag(&mut client).await != 0 {
@@ -465,13 +504,17 @@ fn worker_is_held_to_its_byte_rate_and_still_gets_every_record() {
                 .into_iter()
                 .map(|(offset, _)| (offset, ACCEPT))
                 .collect();
+
             if !fetched.is_empty() {
                 assert_eq!(worker.acknowledge(&fetched).await, Ok(()));
             }
+
             accepted.extend(fetched);
         }
+
         accepted.sort_unstable();
         assert_eq!(accepted, each(0..RECORDS, ACCEPT));
+
         // The records take about 95 kB, and the first ten seconds of the quota are available at once.
         assert!(
             (70..150).contains(&began.elapsed().as_secs()),
@@ -485,6 +528,7 @@ fn worker_is_held_to_its_byte_rate_and_still_gets_every_record() {
 fn workers_that_share_a_byte_rate_take_turns_and_keep_their_locks() {
     const RECORDS: i64 = 6000;
     const BATCH: i64 = 500;
+
     simulate(11, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         // A batch takes about 8 kB, so four of them are worth more than a lock's time.
@@ -496,6 +540,7 @@ fn workers_that_share_a_byte_rate_take_turns_and_keep_their_locks() {
             )
             .await
             .unwrap();
+
         let mut workers = Vec::new();
         for id in ["one", "two", "three", "four"] {
             workers.push(Worker {
@@ -503,6 +548,7 @@ fn workers_that_share_a_byte_rate_take_turns_and_keep_their_locks() {
                 ..Worker::join(&world, id).await
             });
         }
+
         let accepted = Cell::new(0);
         let work = async |mut worker: Worker| {
             let mut turns = 0;
@@ -513,14 +559,17 @@ fn workers_that_share_a_byte_rate_take_turns_and_keep_their_locks() {
                     .into_iter()
                     .map(|(offset, _)| (offset, ACCEPT))
                     .collect();
+
                 if !fetched.is_empty() {
                     assert_eq!(worker.acknowledge(&fetched).await, Ok(()));
                     accepted.set(accepted.get() + i64::try_from(fetched.len()).unwrap());
                     turns += 1;
                 }
             }
+
             turns
         };
+
         let fill = async {
             for batch in 0..RECORDS / BATCH {
                 produce(&mut client, batch * BATCH..(batch + 1) * BATCH).await;
@@ -538,11 +587,15 @@ fn worker_that_loses_the_right_to_read_can_neither_fetch_nor_acknowledge() {
         world.configure(&format!(
             "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
         ));
+
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..1).await;
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, [(0, 1)]);
+
         produce(&mut client, 1..2).await;
+
         // With an ACL that allows only Describe, everything else is denied.
         let acl = AclCreation {
             resource_type: ResourceType::Topic.code(),
@@ -553,6 +606,7 @@ fn worker_that_loses_the_right_to_read_can_neither_fetch_nor_acknowledge() {
             operation: Operation::Describe.code(),
             permission_type: Permission::Allow.code(),
         };
+
         let request = CreateAclsRequest {
             creations: vec![acl],
         };
@@ -565,6 +619,7 @@ fn worker_that_loses_the_right_to_read_can_neither_fetch_nor_acknowledge() {
         for times in 0..=2 {
             let mut request = worker.session.fetch_request(WAIT_MS, &[(0, ACCEPT)]);
             request.topics = vec![request.topics[0].clone(); times];
+
             let response: ShareFetchResponse = worker
                 .client
                 .call(ApiKey::ShareFetch, 2, &request)
@@ -577,6 +632,7 @@ fn worker_that_loses_the_right_to_read_can_neither_fetch_nor_acknowledge() {
             let codes: Vec<_> = partitions
                 .map(|it| (it.error_code, it.acknowledge_error_code))
                 .collect();
+
             assert_eq!(
                 codes,
                 [(denied, if times == 0 { 0 } else { denied })],
@@ -584,9 +640,11 @@ fn worker_that_loses_the_right_to_read_can_neither_fetch_nor_acknowledge() {
             );
             assert_eq!(deliveries(&response), []);
         }
+
         for times in 1..=2 {
             let mut request = worker.session.acknowledge_request(&[(0, ACCEPT)]);
             request.topics = vec![request.topics[0].clone(); times];
+
             let response: ShareAcknowledgeResponse = worker
                 .client
                 .call(ApiKey::ShareAcknowledge, 2, &request)
@@ -599,6 +657,7 @@ fn worker_that_loses_the_right_to_read_can_neither_fetch_nor_acknowledge() {
                 .map(|it| it.error_code);
             assert_eq!(codes.collect::<Vec<_>>(), [denied], "named {times} times");
         }
+
         assert_eq!(lag(&mut client).await, 2);
     });
 }
@@ -626,7 +685,9 @@ fn rejected_record_becomes_a_dead_letter_with_its_key_its_value_and_new_headers(
             )
             .await
             .unwrap();
+
         produce(&mut client, 0..1).await;
+
         let mut batch = BatchBuilder::new(Compression::None);
         batch.record(
             1_767_225_600_000,
@@ -634,11 +695,13 @@ fn rejected_record_becomes_a_dead_letter_with_its_key_its_value_and_new_headers(
             Some(b"job-1"),
             &[("own", Some(b"header"))],
         );
+
         client
             .produce_batch(TOPIC, 0, batch.build())
             .await
             .unwrap()
             .unwrap();
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, [(0, 1), (1, 1)]);
         assert_eq!(
@@ -649,10 +712,12 @@ fn rejected_record_becomes_a_dead_letter_with_its_key_its_value_and_new_headers(
         let [letter] = &dead_letters(&mut client, 1).await[..] else {
             panic!("an accepted record left a letter")
         };
+
         assert_eq!(
             (letter.key.as_deref(), letter.value.as_deref()),
             (Some(&b"key"[..]), Some(&b"job-1"[..]))
         );
+
         let expected = [
             ("topic", TOPIC),
             ("partition", "0"),
@@ -661,6 +726,7 @@ fn rejected_record_becomes_a_dead_letter_with_its_key_its_value_and_new_headers(
             ("delivery.count", "1"),
             ("message", "Offset rejected by client."),
         ];
+
         let expected =
             expected.map(|(name, value)| (format!("__dlq.errors.{name}"), Some(value.into())));
         assert_eq!(letter.headers, expected);
@@ -673,19 +739,23 @@ fn rejected_record_becomes_a_dead_letter_with_its_key_its_value_and_new_headers(
 fn every_way_to_exhaust_the_deliveries_leaves_a_dead_letter_in_a_created_topic() {
     simulate(14, |mut world| async move {
         world.configure("errors.deadletterqueue.auto.create.topics.enable=true");
+
         let (_node, mut client) =
             start(&mut world, &[EARLIEST, WITH_DEAD_LETTERS, TWO_DELIVERIES]).await;
         for (offset, failure) in (0..).zip(["release", "expired lock", "closed connection"]) {
             produce(&mut client, offset..offset + 1).await;
+
             let mut worker = Worker::join(&world, failure).await;
             assert_eq!(worker.fetch().await, [(offset, 1)]);
             assert_eq!(worker.acknowledge(&[(offset, RELEASE)]).await, Ok(()));
             assert_eq!(worker.fetch().await, [(offset, 2)]);
+
             match failure {
                 "release" => assert_eq!(worker.acknowledge(&[(offset, RELEASE)]).await, Ok(())),
                 "expired lock" => sleep(LOCK).await,
                 _ => drop(worker),
             }
+
             let began = Instant::now();
             let letters = dead_letters(&mut client, usize::try_from(offset).unwrap() + 1).await;
             assert!(
@@ -693,6 +763,7 @@ fn every_way_to_exhaust_the_deliveries_leaves_a_dead_letter_in_a_created_topic()
                 "{failure}: {:?}",
                 began.elapsed()
             );
+
             let letter = letters.last().unwrap();
             assert_eq!(
                 (letter.offset, &letter.key, &letter.value),
@@ -719,6 +790,7 @@ fn topic_that_takes_no_dead_letters_does_not_block_the_queue() {
         let (_node, mut client) = start(&mut world, &[EARLIEST, WITH_DEAD_LETTERS]).await;
         client.create_topic(DEAD_LETTERS, 1, &[]).await.unwrap();
         produce(&mut client, 0..1).await;
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, [(0, 1)]);
         assert_eq!(worker.acknowledge(&[(0, REJECT)]).await, Ok(()));

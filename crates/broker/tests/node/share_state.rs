@@ -54,6 +54,7 @@ async fn initialize(client: &mut Client, topic_id: Uuid, start_offset: i64) {
         group_id: GROUP.to_owned(),
         topics,
     };
+
     let response: InitializeShareGroupStateResponse = client
         .call(ApiKey::InitializeShareGroupState, 0, &request)
         .await
@@ -82,6 +83,7 @@ async fn start_offset(client: &mut Client, topic_id: Uuid) -> i64 {
             _ => sleep(RETRY).await,
         }
     }
+
     panic!("the share coordinator does not answer");
 }
 
@@ -90,13 +92,16 @@ fn power_loss_after_pruning_keeps_the_snapshot_that_replaced_the_others() {
     for seed in 0..5 {
         simulate(seed, |mut world| async move {
             world.configure(SETTINGS);
+
             let node = world.start().await;
             let mut client = world.connect();
             client.create_topic("jobs", 1, &[]).await.unwrap();
+
             let topics = client.metadata().await.unwrap().topics;
             let [topic] = &topics[..] else {
                 panic!("nothing has asked for {STATE_TOPIC} yet: {topics:?}")
             };
+
             let topic_id = topic.topic_id;
             let first = find_coordinator(&mut client, format!("{GROUP}:{topic_id}:0")).await;
             assert_eq!(first, ErrorCode::CoordinatorNotAvailable.code());
@@ -105,13 +110,16 @@ fn power_loss_after_pruning_keeps_the_snapshot_that_replaced_the_others() {
                 find_coordinator(&mut client, format!("{GROUP}:{topic_id}:0")).await,
                 0
             );
+
             initialize(&mut client, topic_id, 3).await;
             initialize(&mut client, topic_id, 7).await;
 
             // On the simulated clock, this is time for the pruning and for a checkpoint with its result.
             sleep(Duration::from_secs(5)).await;
+
             let pruned = client.fetch(STATE_TOPIC, 0, 0, -1).await.unwrap();
             assert_eq!(pruned.error_code, ErrorCode::OffsetOutOfRange.code());
+
             world.cut_the_power(node).await;
 
             let _node = world.start().await;
@@ -133,10 +141,12 @@ async fn prepare(client: &mut Client) -> Uuid {
 fn failed_write_is_not_hidden_by_a_later_one_in_the_same_request() {
     simulate(1, |mut world| async move {
         world.configure(SETTINGS);
+
         let _node = world.start().await;
         let mut client = world.connect();
         let topic_id = prepare(&mut client).await;
         initialize(&mut client, topic_id, 0).await;
+
         let write = |state_epoch| write_share_group_state_request::PartitionData {
             state_epoch,
             ..Default::default()
@@ -149,6 +159,7 @@ fn failed_write_is_not_hidden_by_a_later_one_in_the_same_request() {
             group_id: GROUP.to_owned(),
             topics,
         };
+
         let response: WriteShareGroupStateResponse = client
             .call(ApiKey::WriteShareGroupState, 1, &request)
             .await
@@ -164,6 +175,7 @@ fn failed_write_is_not_hidden_by_a_later_one_in_the_same_request() {
 fn state_is_stored_and_pruned_beyond_32_bit_offsets() {
     simulate(1, |mut world| async move {
         world.configure(SETTINGS);
+
         let node = world.start().await;
         let topic_id = prepare(&mut world.connect()).await;
         node.shutdown().await;
@@ -172,9 +184,11 @@ fn state_is_stored_and_pruned_beyond_32_bit_offsets() {
         let node = world.start().await;
         let mut client = world.connect();
         start_offset(&mut client, topic_id).await;
+
         for shift in 30..=40 {
             initialize(&mut client, topic_id, 1 << shift).await;
         }
+
         assert!(
             client
                 .latest_offset(STATE_TOPIC, 0, -1)
@@ -183,10 +197,13 @@ fn state_is_stored_and_pruned_beyond_32_bit_offsets() {
                 .unwrap()
                 > 1 << 32
         );
+
         // On the simulated clock, this is time for the pruning.
         sleep(Duration::from_secs(5)).await;
+
         let pruned = client.fetch(STATE_TOPIC, 0, 1 << 32, -1).await.unwrap();
         assert_eq!(pruned.error_code, ErrorCode::OffsetOutOfRange.code());
+
         node.shutdown().await;
 
         let _node = world.start().await;

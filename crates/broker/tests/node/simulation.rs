@@ -134,6 +134,7 @@ impl World {
             directory_id: DirectoryId(first.randomness.uuid()),
         };
         LogDirectory::format(&*disk, Path::new(&config.metadata_log_dir), &meta).unwrap();
+
         Self {
             seed,
             started: Instant::now(),
@@ -174,6 +175,7 @@ impl World {
 
     async fn start_with(&mut self, network: Arc<dyn Listen>) -> Result<Node, NodeError> {
         self.lives += 1;
+
         let fresh = world(self.seed + (self.lives << 32), Arc::clone(&self.disk));
         // The clock continues after a restart, and randomness does not repeat.
         let environment = Environment {
@@ -186,6 +188,7 @@ impl World {
             let store = FileStore::open(&*disk, offload, folder)?;
             Ok(Arc::new(store) as Arc<dyn MetadataLogStore>)
         };
+
         let options = NodeOptions {
             bucket: self
                 .config
@@ -199,6 +202,7 @@ impl World {
             loggers: Arc::new(RememberedLevels::new(LogLevel::Info, &["dohle_broker"])),
             open_store: Box::new(open_store),
         };
+
         Node::start(options).await
     }
 
@@ -239,12 +243,14 @@ impl World {
 /// in vain fails.
 pub fn simulate<F: Future<Output = ()>>(seed: u64, run: impl FnOnce(World) -> F) -> String {
     const TIME_MAX: Duration = Duration::from_mins(20);
+
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .rng_seed(RngSeed::from_bytes(&seed.to_be_bytes()))
         .build()
         .unwrap();
+
     runtime.block_on(async {
         let world = World::new(seed);
         let trace = world.trace.clone();
@@ -253,6 +259,7 @@ pub fn simulate<F: Future<Output = ()>>(seed: u64, run: impl FnOnce(World) -> F)
             outcome.is_ok(),
             "seed {seed}: the test still waits after {TIME_MAX:?}"
         );
+
         trace.text()
     })
 }

@@ -34,18 +34,21 @@ fn word_count(source: &str, replication_factor: i16) -> Topology {
             value: policy.to_owned(),
         }],
     };
+
     let splitting = Subtopology {
         subtopology_id: "0".to_owned(),
         source_topics: vec![source.to_owned()],
         repartition_sink_topics: vec!["words".to_owned()],
         ..Default::default()
     };
+
     let counting = Subtopology {
         subtopology_id: "1".to_owned(),
         repartition_source_topics: vec![topic("words", "delete")],
         state_changelog_topics: vec![topic("counts", "compact")],
         ..Default::default()
     };
+
     Topology {
         epoch: 0,
         subtopologies: vec![splitting, counting],
@@ -77,6 +80,7 @@ impl Member {
             }),
             ..Default::default()
         };
+
         Self {
             client: world.connect(),
             next,
@@ -90,9 +94,11 @@ impl Member {
             .call(ApiKey::StreamsGroupHeartbeat, 1, &self.next)
             .await
             .unwrap();
+
         if response.error_code != 0 {
             return response;
         }
+
         let owned = |tasks: &Vec<AssignedTaskIds>| {
             let ids = |it: &AssignedTaskIds| TaskIds {
                 subtopology_id: it.subtopology_id.clone(),
@@ -100,6 +106,7 @@ impl Member {
             };
             tasks.iter().map(ids).collect()
         };
+
         let next = &mut self.next;
         next.member_epoch = response.member_epoch;
         next.topology = None;
@@ -109,11 +116,13 @@ impl Member {
             .as_ref()
             .map(owned)
             .or(next.active_tasks.take());
+
         next.standby_tasks = response
             .standby_tasks
             .as_ref()
             .map(owned)
             .or(next.standby_tasks.take());
+
         if let Some(endpoints) = &response.partitions_by_user_endpoint {
             let counts = endpoints.iter().map(|it| {
                 (
@@ -124,9 +133,11 @@ impl Member {
                         .sum(),
                 )
             });
+
             self.endpoints = counts.collect();
             self.endpoints.sort();
         }
+
         response
     }
 
@@ -134,6 +145,7 @@ impl Member {
     async fn status(&mut self) -> String {
         let response = self.heartbeat().await;
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
+
         response
             .status
             .into_iter()
@@ -155,12 +167,15 @@ async fn start(world: &mut World, settings: &str) -> (Node, Client) {
     world.configure(&format!(
         "group.streams.initial.rebalance.delay.ms=0\n{settings}"
     ));
+
     let node = world.start().await;
     let mut client = world.connect();
     client.create_topic("lines", 4, &[]).await.unwrap();
+
     while client.find_coordinator(GROUP).await.unwrap().is_err() {
         sleep(Duration::from_millis(100)).await;
     }
+
     (node, client)
 }
 
@@ -208,6 +223,7 @@ async fn add_acl(
         operation: operation.code(),
         permission_type: permission.code(),
     };
+
     let request = CreateAclsRequest {
         creations: vec![creation],
     };
@@ -222,8 +238,10 @@ fn internal_topics_are_created_with_their_settings_and_again_after_a_deletion() 
         let mut member = Member::new(&world, "one", word_count("later", 0));
         assert_eq!(member.status().await, "Source topics later are missing.");
         assert_eq!(describe(&mut client).await.group_state, "NotReady");
+
         client.create_topic("later", 3, &[]).await.unwrap();
         assert!(member.status().await.contains(MISSING));
+
         settle(&mut [&mut member]).await;
         assert_eq!(
             (member.status().await, member.task_counts()),
@@ -243,6 +261,7 @@ fn internal_topics_are_created_with_their_settings_and_again_after_a_deletion() 
             .call(ApiKey::DescribeConfigs, 4, &request)
             .await
             .unwrap();
+
         assert_eq!(
             response.results[0].configs[0].value.as_deref(),
             Some("compact")
@@ -258,7 +277,9 @@ fn internal_topics_are_created_with_their_settings_and_again_after_a_deletion() 
             .await
             .unwrap();
         assert_eq!(partition_count(&mut client, "words").await, None);
+
         settle(&mut [&mut member]).await;
+
         assert_eq!(
             (
                 partition_count(&mut client, "words").await,
@@ -278,11 +299,13 @@ fn failed_creation_is_reported_for_two_heartbeat_intervals_and_then_tried_again(
         for _ in 0..5 {
             let status = member.status().await;
             assert!(status.contains(MISSING), "{status}");
+
             reports.push(status.contains(
                 "; Creation failed: counts (Unable to replicate the partition 3 time(s)",
             ));
             sleep(Duration::from_secs(4)).await;
         }
+
         assert_eq!(reports, [false, true, true, false, true]);
     });
 }
@@ -297,6 +320,7 @@ fn member_needs_to_see_all_topics_and_to_be_allowed_to_create_the_internal_ones(
         .await;
         let cluster = (ResourceType::Cluster, "kafka-cluster");
         add_acl(&mut client, Permission::Allow, Operation::Alter, cluster).await;
+
         add_acl(
             &mut client,
             Permission::Allow,
@@ -304,11 +328,13 @@ fn member_needs_to_see_all_topics_and_to_be_allowed_to_create_the_internal_ones(
             (ResourceType::Topic, "counts"),
         )
         .await;
+
         let mut member = Member::new(&world, "one", word_count("lines", 0));
         assert_eq!(
             member.status().await,
             format!("{MISSING}; Unauthorized to CREATE on topics counts.")
         );
+
         settle(&mut [&mut member]).await;
         assert_eq!(partition_count(&mut client, "words").await, None);
 
@@ -319,7 +345,9 @@ fn member_needs_to_see_all_topics_and_to_be_allowed_to_create_the_internal_ones(
             (ResourceType::Topic, "counts"),
         )
         .await;
+
         settle(&mut [&mut member]).await;
+
         assert_eq!(
             (
                 member.task_counts(),
@@ -335,11 +363,13 @@ fn member_needs_to_see_all_topics_and_to_be_allowed_to_create_the_internal_ones(
             (ResourceType::Topic, "counts"),
         )
         .await;
+
         let mut other = Member::new(&world, "two", word_count("lines", 0));
         assert_eq!(
             other.heartbeat().await.error_code,
             ErrorCode::TopicAuthorizationFailed.code()
         );
+
         let hidden = describe(&mut client).await;
         assert_eq!(
             hidden.error_code,
@@ -354,6 +384,7 @@ fn member_needs_to_see_all_topics_and_to_be_allowed_to_create_the_internal_ones(
             (ResourceType::Group, GROUP),
         )
         .await;
+
         let errors = [
             member.heartbeat().await.error_code,
             describe(&mut client).await.error_code,
@@ -366,6 +397,7 @@ fn member_needs_to_see_all_topics_and_to_be_allowed_to_create_the_internal_ones(
 fn topology_with_a_coordinators_topic_or_an_invalid_name_creates_no_group() {
     simulate(4, |mut world| async move {
         let (_node, mut client) = start(&mut world, "").await;
+
         for (source, message) in [
             (
                 "__consumer_offsets",
@@ -382,6 +414,7 @@ fn topology_with_a_coordinators_topic_or_an_invalid_name_creates_no_group() {
             );
             assert_eq!(response.error_message.as_deref(), Some(message));
         }
+
         assert_eq!(
             describe(&mut client).await.error_code,
             ErrorCode::GroupIdNotFound.code()
@@ -414,6 +447,7 @@ fn members_learn_each_others_partitions_follow_the_groups_settings_and_outlast_a
 
         let before = describe(&mut client).await;
         node.shutdown().await;
+
         let _node = world.start().await;
         let mut client = world.connect();
         one.client = world.connect();
@@ -433,6 +467,7 @@ fn requests_are_refused_without_the_feature_or_the_protocol() {
                 "group.coordinator.rebalance.protocols=classic,consumer"
             };
             let (_node, mut client) = start(&mut world, settings).await;
+
             if is_feature_off {
                 let update = FeatureUpdateKey {
                     feature: "streams.version".into(),
@@ -449,6 +484,7 @@ fn requests_are_refused_without_the_feature_or_the_protocol() {
                     .unwrap();
                 assert_eq!(response.error_code, 0, "{:?}", response.error_message);
             }
+
             let joined = Member::new(&world, "one", word_count("lines", 0))
                 .heartbeat()
                 .await;

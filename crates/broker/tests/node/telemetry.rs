@@ -37,6 +37,7 @@ async fn subscribe(client: &mut Client, metrics: &str) {
         config_operation: 0,
         value: Some(value.to_owned()),
     });
+
     let resource = AlterConfigsResource {
         resource_type: 16,
         resource_name: "m".to_owned(),
@@ -92,6 +93,7 @@ async fn metric(node: &Node, definition: &Definition) -> Vec<Value> {
         .await
         .into_iter()
         .filter(|it| it.definition.name == definition.name);
+
     families
         .flat_map(|family| family.samples)
         .map(|sample| sample.value)
@@ -106,6 +108,7 @@ fn apis_are_only_offered_with_a_collector() {
     ] {
         simulate(1, |mut world| async move {
             world.configure(settings);
+
             let _node = world.start().await;
             let mut client = world.connect();
             let apis = client.api_versions().await.unwrap().api_keys;
@@ -124,11 +127,14 @@ fn apis_are_only_offered_with_a_collector() {
 fn clients_follow_a_changed_subscription_and_keep_it_across_a_restart() {
     simulate(1, |mut world| async move {
         world.configure(COLLECTOR);
+
         let node = world.start().await;
         let mut client = world.connect().with_id("orders");
         subscribe(&mut client, "b.,a.").await;
+
         let first = get(&mut client, Uuid::ZERO).await;
         let id = first.client_instance_id;
+
         let expected = GetTelemetrySubscriptionsResponse {
             accepted_compression_types: vec![4, 3, 1, 2],
             push_interval_ms: 1000,
@@ -138,11 +144,13 @@ fn clients_follow_a_changed_subscription_and_keep_it_across_a_restart() {
             error_code: 0,
             ..first.clone()
         };
+
         assert_eq!((&first, id.is_zero()), (&expected, false));
         assert_eq!(
             get(&mut client, id).await.error_code,
             ErrorCode::ThrottlingQuotaExceeded.code()
         );
+
         let other = get(&mut world.connect(), Uuid::ZERO).await;
         assert_eq!(
             (other.requested_metrics.len(), other.push_interval_ms),
@@ -156,8 +164,10 @@ fn clients_follow_a_changed_subscription_and_keep_it_across_a_restart() {
             ErrorCode::UnknownSubscriptionId,
         )
         .await;
+
         let second = get(&mut client, id).await;
         assert_eq!(second.requested_metrics, ["*"]);
+
         // The other client has closed its connection.
         assert_eq!(
             metric(&node, &metrics::TELEMETRY_INSTANCES).await,
@@ -165,6 +175,7 @@ fn clients_follow_a_changed_subscription_and_keep_it_across_a_restart() {
         );
 
         world.cut_the_power(node).await;
+
         let _node = world.start().await;
         let mut client = world.connect().with_id("orders");
         expect(
@@ -180,15 +191,18 @@ fn clients_follow_a_changed_subscription_and_keep_it_across_a_restart() {
 fn running_clients_learn_that_sums_are_now_cumulative() {
     simulate(1, |mut world| async move {
         world.configure(COLLECTOR);
+
         let node = world.start().await;
         let mut client = world.connect().with_id("orders");
         subscribe(&mut client, "*").await;
+
         let first = get(&mut client, Uuid::ZERO).await;
 
         world.cut_the_power(node).await;
         world.configure(&format!(
             "{COLLECTOR}\ntelemetry.otlp.temporality=cumulative"
         ));
+
         let _node = world.start().await;
         let mut client = world.connect().with_id("orders");
         expect(
@@ -197,11 +211,13 @@ fn running_clients_learn_that_sums_are_now_cumulative() {
             ErrorCode::UnknownSubscriptionId,
         )
         .await;
+
         let second = get(&mut client, first.client_instance_id).await;
         assert_eq!(
             (first.delta_temporality, second.delta_temporality),
             (true, false)
         );
+
         expect(
             &mut client,
             &push_of(&second, Compression::None, METRICS),
@@ -215,9 +231,11 @@ fn running_clients_learn_that_sums_are_now_cumulative() {
 fn pushes_are_read_with_every_codec_and_within_the_limit() {
     simulate(1, |mut world| async move {
         world.configure(&format!("{COLLECTOR}\ntelemetry.max.bytes=200"));
+
         let _node = world.start().await;
         let mut client = world.connect().with_id("orders");
         subscribe(&mut client, "*").await;
+
         let subscription = get(&mut client, Uuid::ZERO).await;
         for codec in (0..5).filter_map(Compression::from_code) {
             let push = |plain: &[u8]| push_of(&subscription, codec, plain);
@@ -261,9 +279,11 @@ fn pushes_are_read_with_every_codec_and_within_the_limit() {
 fn full_queue_throttles_clients_and_delays_a_shutdown_by_two_seconds_at_most() {
     simulate(1, |mut world| async move {
         world.configure(&format!("{COLLECTOR}\ntelemetry.otlp.queue.max.bytes=1024"));
+
         let node = world.start().await;
         let mut client = world.connect().with_id("orders");
         subscribe(&mut client, "*").await;
+
         let push = push_of(
             &get(&mut client, Uuid::ZERO).await,
             Compression::Zstd,
@@ -271,6 +291,7 @@ fn full_queue_throttles_clients_and_delays_a_shutdown_by_two_seconds_at_most() {
         );
         expect(&mut client, &push, ErrorCode::None).await;
         expect(&mut client, &push, ErrorCode::ThrottlingQuotaExceeded).await;
+
         assert_eq!(
             metric(&node, &metrics::TELEMETRY_PUSHES).await,
             [0.0, 0.0, 1.0].map(Value::Number)

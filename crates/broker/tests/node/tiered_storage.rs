@@ -36,6 +36,7 @@ pub(crate) async fn start_tiered(world: &mut World, topic: &str, lines: &str) ->
     world.configure(&format!(
         "remote.log.storage.system.enable=true\nremote.log.manager.task.interval.ms=500\n{lines}"
     ));
+
     let node = world.start().await;
     let mut client = world.connect();
     let settings = [
@@ -44,6 +45,7 @@ pub(crate) async fn start_tiered(world: &mut World, topic: &str, lines: &str) ->
         ("local.retention.bytes", "0"),
         ("file.delete.delay.ms", "0"),
     ];
+
     client.create_topic(topic, 2, &settings).await.unwrap();
     (node, client)
 }
@@ -64,6 +66,7 @@ async fn list_offset(client: &mut Client, topic: &str, timestamp: i64) -> Result
         timeout_ms: 3000,
         ..Default::default()
     };
+
     let response: ListOffsetsResponse = client
         .call(ApiKey::ListOffsets, 11, &request)
         .await
@@ -93,6 +96,7 @@ async fn produce(client: &mut Client, offsets: Range<i64>, value_bytes: usize) {
     for offset in offsets.clone() {
         batch.record(10 * offset, None, Some(&vec![b'x'; value_bytes]), &[]);
     }
+
     assert_eq!(
         client.produce_batch(TOPIC, 0, batch.build()).await.unwrap(),
         Ok(offsets.start)
@@ -152,11 +156,14 @@ fn offsets_and_times_are_found_in_the_bucket_also_after_a_power_loss() {
         let (node, mut client) = start_tiered(&mut world, TOPIC, "").await;
         assert_eq!(list_offset(&mut client, TOPIC, LATEST_TIERED).await, Ok(-1));
         assert_eq!(list_offset(&mut client, TOPIC, PENDING_UPLOAD).await, Ok(0));
+
         fill(&mut client).await;
         world.cut_the_power(node).await;
+
         let _node = world.start().await;
         let mut client = world.connect();
         await_offset(&mut client, TOPIC, LATEST_TIERED, 29).await;
+
         for (timestamp, offset) in [
             (EARLIEST, 0),
             (PENDING_UPLOAD, 30),
@@ -171,6 +178,7 @@ fn offsets_and_times_are_found_in_the_bucket_also_after_a_power_loss() {
                 "{timestamp}"
             );
         }
+
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 30);
     });
 }
@@ -185,6 +193,7 @@ fn hanging_bucket_delays_no_local_record_of_the_same_fetch() {
             stalls: 100,
             ..Faults::each(0)
         });
+
         let partitions = [0, 1].map(|partition| FetchPartition {
             partition,
             partition_max_bytes: 9999,
@@ -201,6 +210,7 @@ fn hanging_bucket_delays_no_local_record_of_the_same_fetch() {
             ..Default::default()
         };
         let began = Instant::now();
+
         let fetch = async |client: &mut Client| {
             let response: FetchResponse = client.call(ApiKey::Fetch, 12, &request).await.unwrap();
             let answers = response.responses[0].partitions.iter();
@@ -208,10 +218,12 @@ fn hanging_bucket_delays_no_local_record_of_the_same_fetch() {
                 .map(|it| (it.error_code, it.records.iter().any(|it| !it.is_empty())))
                 .collect::<Vec<_>>()
         };
+
         assert_eq!(
             (fetch(&mut client).await, began.elapsed().as_secs()),
             (vec![(0, false), (0, false)], 2)
         );
+
         let (found, _) = join(
             fetch(&mut client),
             world.connect().produce(TOPIC, 1, &["new".to_owned()]),
@@ -244,9 +256,11 @@ fn outage_is_a_transient_error_and_keeps_the_local_records() {
         fill(&mut client).await;
         world.bucket.set_outage(true);
         node.shutdown().await;
+
         let _node = world.start().await;
         let mut client = world.connect();
         produce(&mut client, 30..40, 100).await;
+
         assert_eq!(
             client
                 .produce(TOPIC, 1, &["first".to_owned()])
@@ -254,6 +268,7 @@ fn outage_is_a_transient_error_and_keeps_the_local_records() {
                 .unwrap(),
             Ok(0)
         );
+
         sleep(FORGOTTEN).await;
         assert_eq!(
             read(&mut client, 5).await,
@@ -264,6 +279,7 @@ fn outage_is_a_transient_error_and_keeps_the_local_records() {
             Err(ErrorCode::ReplicaNotAvailable)
         );
         assert_eq!(read(&mut client, 30).await, Ok(40));
+
         world.bucket.set_outage(false);
         await_remote(&mut client, TOPIC, 40).await;
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 40);
@@ -280,13 +296,16 @@ fn damaged_or_missing_object_is_an_error_until_it_is_back() {
             let (node, mut client) = start_tiered(&mut world, TOPIC, "").await;
             fill(&mut client).await;
             node.shutdown().await;
+
             let key = keys(&world, end).remove(0);
             let content = world.bucket.content(&key).unwrap();
+
             if is_removed {
                 drop(world.bucket.remove(&key))
             } else {
                 world.bucket.damage(&key)
             }
+
             let _node = world.start().await;
             let mut client = world.connect();
             sleep(Duration::from_secs(3)).await;
@@ -295,6 +314,7 @@ fn damaged_or_missing_object_is_an_error_until_it_is_back() {
                 Err(ErrorCode::CorruptMessage),
                 "{key}"
             );
+
             world.bucket.insert(&key, content);
             sleep(Duration::from_secs(6)).await;
             assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 30, "{key}");
@@ -307,20 +327,25 @@ fn transaction_is_hidden_although_its_marker_is_segments_later() {
     simulate(1, |mut world| async move {
         let (_node, mut client) = start_tiered(&mut world, TOPIC, "").await;
         set(&mut client, "internal.segment.bytes", "100").await;
+
         let mut producer = begin(&mut client, "one", Versions::NEWEST).await;
         producer
             .produce(&mut client, TOPIC, 0, &["aborted".to_owned()])
             .await
             .unwrap()
             .unwrap();
+
         for offset in 1..4 {
             produce(&mut client, offset..offset + 1, 1).await;
         }
+
         sleep(Duration::from_secs(3)).await;
         assert_eq!(keys(&world, ".log"), [""; 0]);
+
         // The marker stays local at first.
         set(&mut client, "local.retention.bytes", "1").await;
         producer.end(&mut client, false).await.unwrap().unwrap();
+
         for local_start in [4, 5] {
             await_remote(&mut client, TOPIC, local_start).await;
             assert_eq!(settled(&mut client, 0).await.values, ["x"; 3]);
@@ -340,6 +365,7 @@ fn retention_and_the_end_of_tiering_delete_objects() {
             (read(&mut client, 9).await, read(&mut client, 10).await),
             (Err(ErrorCode::OffsetOutOfRange), Ok(20))
         );
+
         for (name, value) in [
             ("retention.bytes", "-1"),
             ("local.retention.bytes", "-2"),
@@ -347,12 +373,15 @@ fn retention_and_the_end_of_tiering_delete_objects() {
         ] {
             set(&mut client, name, value).await;
         }
+
         produce(&mut client, 30..40, 100).await;
         assert_eq!(read(&mut client, 20).await, Ok(30));
+
         set(&mut client, "remote.log.delete.on.disable", "true").await;
         set(&mut client, "remote.storage.enable", "false").await;
         await_chunks(&world, 0).await;
         assert_eq!(list_offset(&mut client, TOPIC, EARLIEST).await, Ok(30));
+
         for (name, value) in [
             ("remote.log.copy.disable", "false"),
             ("remote.storage.enable", "true"),
@@ -360,6 +389,7 @@ fn retention_and_the_end_of_tiering_delete_objects() {
         ] {
             set(&mut client, name, value).await;
         }
+
         await_remote(&mut client, TOPIC, 40).await;
         assert_eq!(read(&mut client, 30).await, Ok(40));
     });
@@ -376,6 +406,7 @@ fn manifest_from_the_return_to_tiering_deletes_nothing_when_it_is_put_back() {
         set(&mut client, "remote.log.delete.on.disable", "true").await;
         set(&mut client, "remote.storage.enable", "false").await;
         await_chunks(&world, 0).await;
+
         let key = keys(&world, "/0/manifest").remove(0);
         let old = world.bucket.content(&key).unwrap();
         set(&mut client, "remote.storage.enable", "true").await;
@@ -385,18 +416,24 @@ fn manifest_from_the_return_to_tiering_deletes_nothing_when_it_is_put_back() {
 
         let newest = world.bucket.content(&key).unwrap();
         world.bucket.insert(&key, old);
+
         // The second leader finds the manifest that the first one has made of it.
         for _ in 0..2 {
             let unclaimed = world.bucket.content(&key);
             let node = world.start().await;
             let mut client = world.connect();
+
             while world.bucket.content(&key) == unclaimed {
                 sleep(Duration::from_millis(100)).await;
             }
+
             assert_eq!(read(&mut client, 0).await, Err(ErrorCode::CorruptMessage));
+
             node.shutdown().await;
         }
+
         world.bucket.insert(&key, newest);
+
         let _node = world.start().await;
         let mut client = world.connect();
         assert_eq!(read(&mut client, 0).await, Ok(10));
@@ -409,8 +446,10 @@ fn quiet_topic_is_uploaded_within_the_age_limit_whatever_its_timestamps() {
         let (_node, mut client) =
             start_tiered(&mut world, TOPIC, "remote.log.copy.max.age.ms=20000").await;
         set(&mut client, "local.retention.bytes", "-1").await;
+
         for offset in 0..2 {
             sleep(Duration::from_secs(12)).await;
+
             let began = Instant::now();
             produce(&mut client, offset..offset + 1, 1).await;
             await_offset(&mut client, TOPIC, LATEST_TIERED, offset).await;
@@ -434,25 +473,31 @@ fn quotas_hold_and_a_node_without_memory_or_disk_to_spare_still_reads() {
         );
         let (_node, mut client) = start_tiered(&mut world, TOPIC, &lines).await;
         let began = Instant::now();
+
         for offset in 0..12 {
             produce(&mut client, offset..offset + 1, 1_000_000).await;
         }
+
         await_remote(&mut client, TOPIC, 12).await;
+
         // The bytes of the first eleven seconds and one chunk pass at once.
         assert!(
             (14..30).contains(&began.elapsed().as_secs()),
             "{:?}",
             began.elapsed()
         );
+
         sleep(Duration::from_secs(1)).await;
         world
             .disk
             .set_capacity_bytes(Some(world.disk.used_bytes() + 500_000));
+
         let began = Instant::now();
         let mut offset = 0;
         while offset < 12 {
             offset = read(&mut client, offset).await.unwrap();
         }
+
         assert!(
             (14..30).contains(&began.elapsed().as_secs()),
             "{:?}",
@@ -468,12 +513,14 @@ fn tiering_can_be_turned_off_after_the_bucket_is_gone() {
         fill(&mut client).await;
         node.shutdown().await;
         world.configure("");
+
         let _node = world.start().await;
         let mut client = world.connect();
         assert_eq!(
             read(&mut client, 0).await,
             Err(ErrorCode::NotLeaderOrFollower)
         );
+
         set(&mut client, "remote.log.delete.on.disable", "true").await;
         set(&mut client, "remote.storage.enable", "false").await;
         await_offset(&mut client, TOPIC, EARLIEST, 30).await;
@@ -490,6 +537,7 @@ fn replica_without_files_waits_for_a_missing_manifest() {
             .disk
             .remove_directory_all(&world.log_directory().join(format!("{TOPIC}-0")))
             .unwrap();
+
         let key = keys(&world, "manifest").remove(0);
         let manifest = world.bucket.remove(&key).unwrap();
         let _node = world.start().await;
@@ -499,6 +547,7 @@ fn replica_without_files_waits_for_a_missing_manifest() {
             read(&mut client, 0).await,
             Err(ErrorCode::NotLeaderOrFollower)
         );
+
         world.bucket.insert(&key, manifest);
         await_remote(&mut client, TOPIC, 30).await;
         produce(&mut client, 30..31, 1).await;
@@ -511,23 +560,27 @@ fn lag_in_remote_records_needs_none_of_them_and_leaves_out_an_aborted_end() {
     simulate(1, |mut world| async move {
         let (_node, mut client) = start_tiered(&mut world, TOPIC, "").await;
         produce(&mut client, 0..10, 1).await;
+
         let mut producer = begin(&mut client, "one", Versions::NEWEST).await;
         producer
             .produce(&mut client, TOPIC, 0, &["aborted".to_owned()])
             .await
             .unwrap()
             .unwrap();
+
         producer.end(&mut client, false).await.unwrap().unwrap();
         await_remote(&mut client, TOPIC, 12).await;
         keys(&world, ".log")
             .iter()
             .for_each(|key| world.bucket.damage(key));
+
         let topics = client.metadata().await.unwrap().topics;
         let topic_id = topics
             .iter()
             .find(|topic| topic.name.as_deref() == Some(TOPIC))
             .unwrap()
             .topic_id;
+
         let partitions = vec![LagPartition {
             partition_index: 0,
             offsets: vec![5, 10],
@@ -539,6 +592,7 @@ fn lag_in_remote_records_needs_none_of_them_and_leaves_out_an_aborted_end() {
                 partitions,
             }],
         };
+
         loop {
             let response: DescribeLagResponse =
                 client.call(ApiKey::DescribeLag, 0, &request).await.unwrap();
@@ -546,6 +600,7 @@ fn lag_in_remote_records_needs_none_of_them_and_leaves_out_an_aborted_end() {
             if answer.next_offsets == [5, 12] && answer.ages_ms[0] >= 0 {
                 break;
             }
+
             sleep(FORGOTTEN).await;
         }
     });

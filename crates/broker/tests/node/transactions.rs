@@ -76,6 +76,7 @@ pub(crate) async fn begin(
     {
         sleep(Duration::from_millis(10)).await;
     }
+
     loop {
         match Producer::begin(client, transactional_id, versions)
             .await
@@ -84,6 +85,7 @@ pub(crate) async fn begin(
             Ok(producer) => return producer,
             Err(error) => assert!(is_temporary(error), "{error}"),
         }
+
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -106,6 +108,7 @@ pub(crate) async fn settled(client: &mut Client, partition: i32) -> Committed {
             .await
             .unwrap()
             .unwrap();
+
         if committed.last_stable_offset
             == client
                 .latest_offset(TOPIC, partition, -1)
@@ -115,6 +118,7 @@ pub(crate) async fn settled(client: &mut Client, partition: i32) -> Committed {
         {
             return committed;
         }
+
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -126,9 +130,11 @@ fn consumers_see_committed_transactions_of_every_generation() {
         let mut client = world.connect();
         let count = i32::try_from(GENERATIONS.len()).unwrap();
         client.create_topic(TOPIC, count, &[]).await.unwrap();
+
         while client.find_coordinator(GROUP).await.unwrap().is_err() {
             sleep(Duration::from_millis(10)).await;
         }
+
         for (partition, versions) in (0..).zip(GENERATIONS) {
             let mut producer = begin(&mut client, &format!("id-{partition}"), versions).await;
             for (number, is_committed) in [(0, true), (1, false), (2, true)] {
@@ -139,6 +145,7 @@ fn consumers_see_committed_transactions_of_every_generation() {
                     .await
                     .unwrap()
                     .unwrap();
+
                 for value in values.chunks(1) {
                     producer
                         .produce(&mut client, TOPIC, partition, value)
@@ -146,6 +153,7 @@ fn consumers_see_committed_transactions_of_every_generation() {
                         .unwrap()
                         .unwrap();
                 }
+
                 let open = client
                     .read_committed(TOPIC, partition, 0)
                     .await
@@ -170,9 +178,12 @@ fn consumers_see_committed_transactions_of_every_generation() {
                     partition,
                     number,
                 );
+
                 committing.await.unwrap().unwrap();
+
                 let offset = client.stable_offset(GROUP, TOPIC, partition).await.unwrap();
                 assert_eq!(offset, Err(ErrorCode::UnstableOffsetCommit.code()));
+
                 producer
                     .end(&mut client, is_committed)
                     .await
@@ -183,12 +194,14 @@ fn consumers_see_committed_transactions_of_every_generation() {
                 let mut expected = before.values;
                 expected.extend(values.into_iter().filter(|_| is_committed));
                 assert_eq!(after.values, expected, "{versions:?}");
+
                 let offset = loop {
                     match client.stable_offset(GROUP, TOPIC, partition).await.unwrap() {
                         Ok(offset) => break offset,
                         Err(_) => sleep(Duration::from_millis(10)).await,
                     }
                 };
+
                 assert_eq!(
                     offset,
                     if is_committed { number } else { 0 },
@@ -196,6 +209,7 @@ fn consumers_see_committed_transactions_of_every_generation() {
                 );
             }
         }
+
         node.shutdown().await;
     });
 }
@@ -207,9 +221,11 @@ fn offsets_for_an_unknown_topic_id_are_refused_and_the_transaction_goes_on() {
         let mut client = world.connect();
         let mut groups = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
+
         while client.find_coordinator(GROUP).await.unwrap().is_err() {
             sleep(Duration::from_millis(10)).await;
         }
+
         let mut producer = begin(
             &mut client,
             "id",
@@ -219,6 +235,7 @@ fn offsets_for_an_unknown_topic_id_are_refused_and_the_transaction_goes_on() {
             },
         )
         .await;
+
         for (topic, partition, expected) in [
             ("missing", 0, Err(ErrorCode::UnknownTopicId.code())),
             (TOPIC, 1, Err(ErrorCode::UnknownTopicOrPartition.code())),
@@ -228,6 +245,7 @@ fn offsets_for_an_unknown_topic_id_are_refused_and_the_transaction_goes_on() {
                 producer.commit_offset(&mut client, &mut groups, GROUP, topic, partition, 1);
             assert_eq!(committing.await.unwrap(), expected, "{topic}-{partition}");
         }
+
         producer.end(&mut client, true).await.unwrap().unwrap();
         node.shutdown().await;
     });
@@ -239,6 +257,7 @@ fn new_producer_fences_the_one_before() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 7, &[]).await.unwrap();
+
         for (partition, versions) in (0..).zip(GENERATIONS) {
             let id = format!("id-{partition}");
             let mut first = begin(&mut client, &id, versions).await;
@@ -247,11 +266,13 @@ fn new_producer_fences_the_one_before() {
                 .await
                 .unwrap()
                 .unwrap();
+
             first
                 .produce(&mut client, TOPIC, partition, &["lost".to_owned()])
                 .await
                 .unwrap()
                 .unwrap();
+
             let mut second = begin(&mut client, &id, versions).await;
             assert!(second.epoch > first.epoch);
             assert_eq!(
@@ -268,6 +289,7 @@ fn new_producer_fences_the_one_before() {
                 Err(ErrorCode::InvalidProducerEpoch.code()),
                 "{versions:?}"
             );
+
             let fenced = if versions.end < 2 {
                 ErrorCode::InvalidProducerEpoch
             } else {
@@ -284,6 +306,7 @@ fn new_producer_fences_the_one_before() {
                 .await
                 .unwrap()
                 .unwrap();
+
             second
                 .produce(&mut client, TOPIC, partition, &["kept".to_owned()])
                 .await
@@ -292,6 +315,7 @@ fn new_producer_fences_the_one_before() {
             second.end(&mut client, true).await.unwrap().unwrap();
             assert_eq!(settled(&mut client, partition).await.values, ["kept"]);
         }
+
         node.shutdown().await;
     });
 }
@@ -302,23 +326,27 @@ fn open_transactions_survive_a_restart() {
         simulate(3, |mut world: World| async move {
             let node = world.start().await;
             let mut client = world.connect();
+
             // Every record is on disk before it is acknowledged.
             client
                 .create_topic(TOPIC, 1, &[("flush.messages", "1")])
                 .await
                 .unwrap();
+
             let mut producer = begin(&mut client, "id", Versions::NEWEST).await;
             producer
                 .produce(&mut client, TOPIC, 0, &["before".to_owned()])
                 .await
                 .unwrap()
                 .unwrap();
+
             if loses_power {
                 sleep(Duration::from_secs(90)).await;
                 world.cut_the_power(node).await;
             } else {
                 node.shutdown().await;
             }
+
             let node = world.start().await;
             let mut client = world.connect();
             let again = loop {
@@ -334,6 +362,7 @@ fn open_transactions_survive_a_restart() {
                     done => break done,
                 }
             };
+
             if loses_power {
                 // The transaction took too long.
                 assert_eq!(again, Err(ErrorCode::InvalidProducerEpoch.code()));
@@ -343,6 +372,7 @@ fn open_transactions_survive_a_restart() {
                 producer.end(&mut client, true).await.unwrap().unwrap();
                 assert_eq!(settled(&mut client, 0).await.values, ["before", "after"]);
             }
+
             node.shutdown().await;
         });
     }
@@ -362,7 +392,9 @@ fn fetch_that_has_waited_has_the_current_offsets() {
                 .await
                 .unwrap()
                 .unwrap();
+
             let mut producer = begin(&mut writer, "shop", Versions::NEWEST).await;
+
             let request = FetchRequest {
                 max_wait_ms: 5000,
                 isolation_level: 1,
@@ -382,6 +414,7 @@ fn fetch_that_has_waited_has_the_current_offsets() {
                     .await
                     .unwrap()
                     .unwrap();
+
                 let partitions = vec![DeleteRecordsPartition {
                     partition_index: 2,
                     offset: 1,
@@ -394,10 +427,12 @@ fn fetch_that_has_waited_has_the_current_offsets() {
                     topics,
                     timeout_ms: 1000,
                 };
+
                 let _: DeleteRecordsResponse = writer
                     .call(ApiKey::DeleteRecords, 2, &deletion)
                     .await
                     .unwrap();
+
                 if is_woken {
                     writer
                         .produce(TOPIC, 1, &["plain".to_owned()])
@@ -406,9 +441,11 @@ fn fetch_that_has_waited_has_the_current_offsets() {
                         .unwrap();
                 }
             };
+
             let (response, ()) = tokio::join!(reader.call(ApiKey::Fetch, 12, &request), change);
 
             let response: FetchResponse = response.unwrap();
+
             let offsets = |it: &PartitionData| {
                 (
                     it.log_start_offset,
@@ -416,11 +453,13 @@ fn fetch_that_has_waited_has_the_current_offsets() {
                     it.high_watermark,
                 )
             };
+
             let plain = i64::from(is_woken);
             assert_eq!(
                 Vec::from_iter(partitions(&response).into_iter().map(offsets)),
                 [(0, 0, 1), (0, plain, plain), (1, 1, 1)]
             );
+
             node.shutdown().await;
         });
     }

@@ -69,8 +69,10 @@ impl Client for Azure {
             let mut request = request.map_err(|error| Failure::Other(error.to_string()))?;
             let credential = self.store.credentials().get_credential().await?;
             AzureAuthorizer::new(&credential, &self.account).try_authorize(&mut request)?;
+
             self.transport.send(request).await.map(drop)
         };
+
         stream::iter(paths)
             .map(delete)
             .buffer_unordered(PARALLEL_DELETIONS)
@@ -84,6 +86,7 @@ fn field<'a>(settings: &'a BucketSettings, name: &str) -> Option<&'a str> {
         .text(names::AZURE_CONNECTION)?
         .split(';')
         .filter_map(|field| field.split_once('='));
+
     fields
         .find(|(found, _)| found.trim().eq_ignore_ascii_case(name))
         .map(|(_, value)| value.trim())
@@ -110,6 +113,7 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
         .with_container_name(&settings.name)
         .with_endpoint(url.clone())
         .with_retry(no_retries());
+
     let secrets = [
         value(names::AZURE_KEY, "AccountKey"),
         value(names::AZURE_SAS, "SharedAccessSignature"),
@@ -119,6 +123,7 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
     if secrets == [None, None] && file.is_none() {
         builder = with_identity(builder, settings)?;
     }
+
     let build: Build = Box::new(move |transport, text| {
         let builder = builder.clone().with_http_connector(transport.clone());
         let from_file = text
@@ -141,6 +146,7 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
             [None, None] if text.is_none() => (builder, None),
             _ => return Err(malformed("either azure.account.key or azure.sas.token")),
         };
+
         let store = builder
             .build()
             .map_err(|error| SettingsError(error.to_string()))?;
@@ -152,6 +158,7 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
             transport,
         }))
     });
+
     Ok(Plan {
         endpoint: url,
         file,
@@ -176,12 +183,15 @@ fn with_identity(
         "AUTHORITY_HOST",
     ]
     .map(|name| settings.variable(&format!("AZURE_{name}")));
+
     if let Some(client) = client {
         builder = builder.with_client_id(client);
     }
+
     if let Some(authority) = authority {
         builder = builder.with_authority_host(endpoint("AZURE_AUTHORITY_HOST", authority)?);
     }
+
     match (client.and(tenant), token_file, secret) {
         _ if settings.asks_instance() => Ok(builder),
         (Some(tenant), Some(file), _) => Ok(builder

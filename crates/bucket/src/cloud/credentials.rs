@@ -41,6 +41,7 @@ impl CurrentClient {
             .as_ref()
             .map_or(Ok(None), |file| content(disk.read_to_end(Path::new(file))));
         let client = Mutex::new(build(&plan, &transport, content.clone())?);
+
         Ok(Self {
             plan,
             transport,
@@ -63,6 +64,7 @@ impl CurrentClient {
         if time.elapsed() < READ_INTERVAL {
             return;
         }
+
         let disk = Arc::clone(&self.disk);
         let read = timeout(
             READ_TIME_MAX,
@@ -79,6 +81,7 @@ impl CurrentClient {
                 Err(error) => tracing::warn!("{error}; the earlier credentials stay in use"),
             }
         }
+
         *time = Instant::now();
         *last_content = content;
     }
@@ -130,6 +133,7 @@ pub(super) fn in_file(text: &str, profile: &str, setting: &str) -> Option<String
             }
         }
     }
+
     found.filter(|value| !value.is_empty())
 }
 

@@ -40,6 +40,7 @@ impl Failure {
         let body = String::from_utf8_lossy(response.body());
         let json: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
         let header = |name| response.headers().get(name)?.to_str().ok();
+
         let element = |name| {
             Some(
                 body.split_once(&format!("<{name}>"))?
@@ -49,6 +50,7 @@ impl Failure {
                     .trim(),
             )
         };
+
         let code = element("Code")
             .or(header("x-ms-error-code"))
             .or(json["error"].as_str())
@@ -56,6 +58,7 @@ impl Failure {
         let message = element("Details")
             .or(element("Message"))
             .or(json["error_description"].as_str());
+
         let status = response.status();
         let remedy = match (status.as_u16(), code, header("x-amz-bucket-region")) {
             (300..=400, _, Some(region)) => &format!("the bucket is in the region {region}"),
@@ -67,6 +70,7 @@ impl Failure {
             (300..400 | 404, ..) => "check the endpoint and the region",
             _ => "",
         };
+
         let mut details = String::new();
         for line in [code, message.unwrap_or_default(), remedy]
             .iter()
@@ -80,6 +84,7 @@ impl Failure {
                     .take(TEXT_CHARACTERS_MAX),
             );
         }
+
         Self::Refused {
             server: server.to_owned(),
             status,
@@ -112,6 +117,7 @@ impl Failure {
     /// The error of the operation that `context` names.
     pub(super) fn into_error(self, context: &str) -> BucketError {
         let text = format!("{context}: {self}");
+
         match self.answer() {
             _ if self.pause().is_some() => BucketError::Unavailable(text),
             // The next attempt has a new token.
@@ -127,6 +133,7 @@ impl Failure {
     /// The pause before the first repetition, if that may help.
     pub(super) fn pause(&self) -> Option<Duration> {
         let short = Duration::from_millis(100);
+
         match self.answer() {
             // Google allows one write a second to each object.
             Some((429, _) | (503, "SlowDown" | "ServerBusy")) => Some(Duration::from_secs(1)),
@@ -174,17 +181,20 @@ mod tests {
             error(404, "NoSuchBucket"),
             BucketError::Unsuitable(_)
         ));
+
         let outages = [
             (503, "SlowDown"),
             (500, ""),
             (400, "RequestTimeout"),
             (400, "ExpiredToken"),
         ];
+
         let mishaps = [
             (400, "IncompleteBody"),
             (307, "TemporaryRedirect"),
             (404, ""),
         ];
+
         for (status, code) in outages.into_iter().chain(mishaps) {
             assert!(error(status, code).is_transient(), "{status} {code}");
         }

@@ -49,14 +49,17 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
         let default = default.filter(|_| settings.switch(names::GCS_DEFAULT) != Some(false));
         file = Some(default.ok_or_else(|| missing(&[names::GCS_FILE, names::GCS_JSON]))?);
     }
+
     let builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&settings.name)
         .with_base_url(endpoint)
         .with_retry(no_retries())
         // The answer to a batch does not tell a missing bucket from missing objects.
         .with_disable_bulk_delete(true);
+
     let build: Build = Box::new(move |transport, text| {
         let mut builder = builder.clone().with_http_connector(transport.clone());
+
         if let Some(text) = text.or(json.as_deref()) {
             let fields: serde_json::Value = serde_json::from_str(text).map_err(|_| malformed())?;
             builder = match fields["access_token"].as_str() {
@@ -69,8 +72,10 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
                 token: Mutex::default(),
             }));
         }
+
         Ok(Arc::new(builder.build().map_err(|_| malformed())?))
     });
+
     Ok(Plan {
         endpoint: endpoint.to_owned(),
         file: file.map(str::to_owned),
@@ -103,6 +108,7 @@ impl MachineIdentity {
         {
             return Ok(Arc::clone(token));
         }
+
         let request = Request::get(TOKEN_URL)
             .header("metadata-flavor", "Google")
             .body(HttpRequestBody::empty())?;
@@ -116,6 +122,7 @@ impl MachineIdentity {
         let token = Arc::new(GcpCredential {
             bearer: printable("access token", token)?,
         });
+
         let lifetime = Duration::from_secs(seconds).min(Duration::from_hours(1));
         *kept = Some((Arc::clone(&token), Instant::now() + lifetime / 2));
         Ok(token)

@@ -30,6 +30,7 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
         .text(names::S3_ENDPOINT)
         .or(variable("AWS_ENDPOINT_URL_S3"))
         .or(variable("AWS_ENDPOINT_URL"));
+
     let region = settings
         .text(names::S3_REGION)
         .or(variable("AWS_REGION"))
@@ -42,6 +43,7 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
                 format!("is missing: set it, or rsm.config.{}", names::S3_ENDPOINT),
             )
         })?;
+
     let region = plain_name(names::S3_REGION, region)?;
     let domain = format!(
         "{region}.amazonaws.com{}",
@@ -52,6 +54,7 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
         own_service.unwrap_or(&format!("https://s3.{domain}")),
     )?;
     let host = service.split(['/', ':']).nth(3).unwrap_or_default();
+
     // An address has no subdomains, and Amazon's certificates do not cover a bucket with dots in its name.
     let has_path_style = host.starts_with('[')
         || host.parse::<Ipv4Addr>().is_ok()
@@ -63,6 +66,7 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
     } else {
         service.replacen("://", &format!("://{}.", settings.name), 1)
     };
+
     // The signature covers the host without a default port.
     let url = url
         .strip_suffix(if url.starts_with("https") {
@@ -85,23 +89,28 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
         .with_retry(no_retries())
         // SHA-256 would cost more than all the rest of an upload. The signature covers the CRC.
         .with_unsigned_payload(true);
+
     if settings.sends_checksums() {
         builder = builder.with_checksum_algorithm(Checksum::CRC64NVME);
     }
+
     let (builder, file) = with_credentials(builder, settings)?;
     let profile = variable("AWS_PROFILE").unwrap_or("default").to_owned();
     let build: Build = Box::new(move |transport, text| {
         let mut builder = builder.clone().with_http_connector(transport);
+
         if let Some(text) = text {
             let key = KEY_SETTINGS.map(|name| in_file(text, &profile, name));
             builder = with_key(builder, key.each_ref().map(Option::as_deref))?;
         }
+
         Ok(Arc::new(
             builder
                 .build()
                 .map_err(|error| SettingsError(error.to_string()))?,
         ))
     });
+
     Ok(Plan {
         endpoint: url,
         file: file.map(str::to_owned),
@@ -153,6 +162,7 @@ fn with_credentials(
     } else {
         return Err(missing(&[names::AWS_KEY_ID, names::AWS_FILE]));
     };
+
     let values = variables
         .into_iter()
         .filter_map(|(key, name)| Some((key, settings.variable(name)?)));
@@ -173,6 +183,7 @@ fn with_key(
             "S3 needs both an access key id and a secret access key".to_owned(),
         ));
     };
+
     let builder = builder
         .with_access_key_id(printable("access key id", id)?)
         .with_secret_access_key(secret);

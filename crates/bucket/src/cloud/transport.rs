@@ -81,10 +81,12 @@ impl Transport {
             })
             .map_err(|error| SettingsError(format!("cannot connect to {settings}: {error}")))
         };
+
         let proxies = settings.variable("KAFKA_OPTS").unwrap_or_default();
         let endpoint = endpoint
             .parse()
             .map_err(|error| SettingsError(format!("{endpoint} is no URL: {error}")))?;
+
         // A client serves all hosts of its scheme.
         let any_https = Uri::from_static("https://localhost");
         let any_http = Uri::from_static("http://localhost");
@@ -107,6 +109,7 @@ impl Transport {
                 dohle_http::port(url),
             )
         };
+
         if server(url) == server(&self.endpoint) {
             Ok(&self.store)
         } else if url.scheme_str() == Some("https") {
@@ -129,15 +132,18 @@ impl Transport {
             request.headers_mut().insert(header, value);
             key.map_or(Ok(()), |key| key.sign(&mut request))?;
         }
+
         // hyper leaves out the length of an empty body, which some services insist on.
         if !request.method().is_safe() && request.body().content_length() == 0 {
             request.headers_mut().insert(CONTENT_LENGTH, 0.into());
         }
+
         let started = Instant::now();
         let mut retries = 0;
         loop {
             let result = self.attempt(request.clone()).await;
             retries += 1;
+
             match result.as_ref().err().and_then(Failure::pause) {
                 Some(pause) if retries <= RETRIES_MAX && started.elapsed() < RETRY_TIME_MAX => {
                     sleep(pause * retries).await;
@@ -154,6 +160,7 @@ impl Transport {
             request.uri().host().unwrap_or_default(),
             dohle_http::port(request.uri())
         );
+
         let progress = Arc::new(Notify::new());
         let silence = async { while timeout(SILENCE_MAX, progress.notified()).await.is_ok() {} };
         tokio::select! {
@@ -180,6 +187,7 @@ async fn exchange(
     });
     let (mut head, mut body) = client.send(request).await?.into_parts();
     progress.notify_one();
+
     let mut bytes = Vec::with_capacity(body.size_hint().lower().min(RESERVED_BYTES_MAX) as usize);
     while let Some(frame) = body.frame().await {
         bytes.extend_from_slice(
@@ -188,11 +196,14 @@ async fn exchange(
                 .into_data()
                 .unwrap_or_default(),
         );
+
         if bytes.len() > RESPONSE_BYTES_MAX {
             return Err(dohle_http::HttpError::TooLong(RESPONSE_BYTES_MAX));
         }
+
         progress.notify_one();
     }
+
     // `object_store` needs the length, which a proxy that sends chunks leaves out.
     head.headers.insert(CONTENT_LENGTH, bytes.len().into());
     Ok(Response::from_parts(head, bytes.into()))
@@ -231,12 +242,14 @@ impl Body for Upload {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
         self.progress.notify_one();
+
         while self.current.is_empty() {
             match ready!(Pin::new(&mut self.rest).poll_frame(context)) {
                 Some(Ok(frame)) => self.current = frame.into_data().unwrap_or_default(),
                 end => return Poll::Ready(end),
             }
         }
+
         let size_bytes = self.current.len().min(PIECE_BYTES);
         Poll::Ready(Some(Ok(Frame::data(self.current.split_to(size_bytes)))))
     }

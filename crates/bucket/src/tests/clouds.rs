@@ -71,10 +71,13 @@ async fn writes_have_conditions_and_checksums() {
             standard,
         ),
     ];
+
     for ((server, bucket), (parts, [absent, unchanged])) in all().into_iter().zip(expected) {
         server.answer(200, "");
+
         let version = bucket.put_if("k", DIGITS.into(), None).await.unwrap();
         assert!(server.expect(&parts).contains(absent));
+
         for (status, code) in [
             (412, "PreconditionFailed"),
             (409, "BlobAlreadyExists"),
@@ -85,7 +88,9 @@ async fn writes_have_conditions_and_checksums() {
             assert_eq!(result, Err(BucketError::Conflict("k".to_owned())));
             server.expect(&[unchanged, DIGITS]);
         }
+
         server.answer(200, DIGITS);
+
         let object = bucket.get("k").await.unwrap().unwrap();
         assert_eq!((object.bytes, object.version), (DIGITS.into(), version));
         assert_eq!(server.hosts.lock().len(), 1, "the connection is reused");
@@ -99,6 +104,7 @@ async fn the_key_of_an_azure_account_signs_the_checksum() {
     );
     server.answer(201, "");
     bucket.put("k", DIGITS.into()).await.unwrap();
+
     let request = server.expect(&["host: a.blob.core.windows.net"]);
     let [kind, date, version] =
         ["content-type", "date", "x-ms-version"].map(|it| header(&request, it).unwrap_or(""));
@@ -126,7 +132,9 @@ async fn only_a_missing_object_counts_as_one() {
     {
         (0..2).for_each(|_| server.refuse(404, missing));
         assert!(bucket.get("k").await.unwrap().is_none());
+
         bucket.delete(&strings(&["k"])).await.unwrap();
+
         for (status, code, error) in [
             (
                 404,
@@ -157,11 +165,13 @@ async fn listings_have_all_pages() {
             200,
             &format!("<R>{marker}{object}<NextContinuationToken>next</NextContinuationToken></R>"),
         );
+
         server.answer(
             200,
             "<R><CommonPrefixes><Prefix>f/g/</Prefix></CommonPrefixes></R>",
         );
     }
+
     let first = "<R><Blobs><Blob><Name>f/k</Name><Properties><Content-Length>1</Content-Length><Content-Type/>\
                  <Last-Modified>Thu, 01 Jan 2026 00:00:00 GMT</Last-Modified></Properties></Blob></Blobs>\
                  <NextMarker>next</NextMarker></R>";
@@ -170,6 +180,7 @@ async fn listings_have_all_pages() {
         200,
         "<R><Blobs><BlobPrefix><Name>f/g/</Name></BlobPrefix></Blobs><NextMarker/></R>",
     );
+
     for (server, bucket) in [s3, gcs, azure] {
         assert_eq!(
             bucket.list("f").await,
@@ -178,6 +189,7 @@ async fn listings_have_all_pages() {
                 objects: strings(&["k"])
             })
         );
+
         server.expect(&["GET /", "prefix=f%2F", "delimiter=%2F"]);
         server.expect(&["=next"]);
     }
@@ -190,6 +202,7 @@ async fn s3_deletes_a_thousand_objects_at_once_and_reports_one_that_stays() {
         200,
         "<DeleteResult><Deleted><Key>p/0</Key></Deleted></DeleteResult>",
     );
+
     server.answer(200, "<DeleteResult><Error><Key>p/1000</Key><Code>Denied</Code><Message/></Error></DeleteResult>");
     assert_fails(
         bucket
@@ -221,7 +234,9 @@ async fn retries_are_few_and_short() {
             (33, 7)
         );
     }
+
     let started = Instant::now();
+
     assert_fails(
         s3("storage.s3.endpoint.url=http://store:81")
             .1
@@ -236,6 +251,7 @@ async fn retries_are_few_and_short() {
 async fn a_slow_link_works_while_it_makes_progress() {
     let (server, bucket) = s3("storage.s3.endpoint.url=http://store");
     *server.time_per_byte.lock() = Duration::from_micros(20);
+
     let content = "x".repeat(4 << 20);
     let started = Instant::now();
     server.answer(200, "");
@@ -266,6 +282,7 @@ async fn endpoints_proxies_and_certificates_are_respected() {
         server.expect(&[line]);
         assert_eq!(*server.hosts.lock(), [host]);
     }
+
     assert_fails(
         s3("storage.s3.endpoint.url=https://other").1.get("k").await,
         "certificate",
@@ -286,6 +303,7 @@ async fn the_check_names_what_a_store_does_wrong() {
         (412, ""),
         (200, deleted),
     ];
+
     for (steps, error) in [
         (1, "not return"),
         (2, "not list"),

@@ -14,6 +14,7 @@ const TOKEN: &str = r#"{"access_token":"issued","expires_in":3600,"expires_on":"
 async fn incomplete_credentials_never_lead_to_the_instance_metadata_service() {
     let server = Server::new();
     server.write_file("SECRET");
+
     for (store, more, error) in [
         (S3, "", "no credentials"),
         (
@@ -59,6 +60,7 @@ async fn incomplete_credentials_never_lead_to_the_instance_metadata_service() {
     ] {
         assert_fails(server.open(&format!("{store} {more}")), error);
     }
+
     assert!(server.hosts.lock().is_empty());
 }
 
@@ -75,12 +77,14 @@ async fn the_instance_metadata_service_is_asked_on_request_and_without_a_proxy()
             "{store} storage.instance.metadata.enabled=true KAFKA_OPTS=-Dhttp.proxyHost=proxy"
         );
         let bucket = server.open(&settings).unwrap();
+
         answers
             .iter()
             .chain(&["", ""])
             .for_each(|body| server.answer(200, body));
         bucket.get("k").await.unwrap();
         bucket.get("k").await.unwrap();
+
         answers
             .iter()
             .for_each(|_| assert!(!server.expect(&[host]).contains(" http://")));
@@ -92,6 +96,7 @@ async fn the_instance_metadata_service_is_asked_on_request_and_without_a_proxy()
 async fn a_web_identity_is_exchanged() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(b"SECRET").unwrap();
+
     let role = "<R><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>id</AccessKeyId>\
                 <SecretAccessKey>s</SecretAccessKey><SessionToken>issued</SessionToken>\
                 <Expiration>2200-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleWithWebIdentityResult></R>";
@@ -118,6 +123,7 @@ async fn a_web_identity_is_exchanged() {
             bucket.get("k").await,
             &format!("/k: {host}:443 answers 403"),
         );
+
         server.expect(&[host, "=SECRET"]);
         server.answer(200, answer);
         server.answer(200, "");
@@ -155,6 +161,7 @@ async fn a_rotated_file_is_followed_unless_it_is_broken() {
     ] {
         let server = Server::new();
         server.write_file(&content.replace("KEY", "first"));
+
         let bucket = server
             .open(&format!("{store} {setting}=/keys/file"))
             .unwrap();

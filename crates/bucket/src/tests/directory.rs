@@ -36,6 +36,7 @@ async fn a_directory_keeps_the_contract_and_ends_empty() {
     let settings = format!("storage.root={}/ key.prefix=p/q/", root.path().display());
     let handles = [open(&settings, &environment), open(&settings, &environment)];
     keeps_the_contract(&handles).await;
+
     // Each removes the folder into which the other one writes.
     join_all(
         handles
@@ -50,6 +51,7 @@ async fn a_directory_keeps_the_contract_and_ends_empty() {
             }),
     )
     .await;
+
     assert_eq!(leftovers(&*environment.disk, root.path()), strings(&[]));
 }
 
@@ -83,14 +85,17 @@ async fn a_crash_at_any_step_keeps_what_was_confirmed_or_read_and_is_tidied_up()
         let read = async || bucket.get("f/k").await.unwrap().unwrap().bytes;
         let version = bucket.put_if("f/k", "old".into(), None).await.unwrap();
         disk.fail_after(Some(seed / 10));
+
         let is_confirmed = bucket
             .put_if("f/k", "new".into(), Some(&version))
             .await
             .is_ok();
         let is_created = bucket.put("g/h/k", "other".into()).await.is_ok();
         disk.fail_after(None);
+
         let was_read = seed % 2 == 0 && read().await == "new";
         disk.power_loss();
+
         let content = read().await;
         assert!(
             content == "new" || content == "old" && !is_confirmed && !was_read,
@@ -98,11 +103,13 @@ async fn a_crash_at_any_step_keeps_what_was_confirmed_or_read_and_is_tidied_up()
         );
 
         tokio::time::advance(Duration::from_mins(11)).await;
+
         if bucket.list("g/h").await.unwrap().objects.is_empty() {
             assert!(!is_created, "{seed}");
         } else {
             bucket.delete(&strings(&["g/h/k"])).await.unwrap();
         }
+
         assert_eq!(bucket.list("").await.unwrap().objects, strings(&[]));
         assert_eq!(leftovers(&*disk, Path::new("/b")), ["f"], "{seed}");
     }

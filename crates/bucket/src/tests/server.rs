@@ -66,6 +66,7 @@ impl Server {
             certificates: certified.cert.pem(),
             key: Some(certified.signing_key.serialize_pem()),
         };
+
         let server = Arc::new(Self {
             network: SimulatedNetwork::new(1),
             disk: SimulatedDisk::new(1),
@@ -75,12 +76,14 @@ impl Server {
             hosts: Mutex::default(),
             time_per_byte: Mutex::default(),
         });
+
         for port in [80, 443] {
             let tls = ServerTls::new(&TlsOptions {
                 keys: Some(keys.clone()),
                 ..TlsOptions::default()
             })
             .unwrap();
+
             let mut acceptor = server
                 .network
                 .listen(&port.to_string(), (Ipv4Addr::LOCALHOST, port).into())
@@ -96,6 +99,7 @@ impl Server {
                 }
             });
         }
+
         server
     }
 
@@ -103,14 +107,17 @@ impl Server {
         poll_fn(|context| stream.poll_established(context))
             .await
             .ok()?;
+
         let time_per_byte = *self.time_per_byte.lock();
         loop {
             let mut bytes = BytesMut::new();
             let mut size = None;
             while size != Some(bytes.len()) {
                 bytes.reserve(1 << 16);
+
                 let read = poll_fn(|context| stream.poll_read(context, &mut bytes, 1 << 16)).await;
                 sleep(time_per_byte * read.ok().filter(|count| *count > 0)? as u32).await;
+
                 size = size.or_else(|| {
                     let (head, _) = str::from_utf8(&bytes).unwrap().split_once("\r\n\r\n")?;
                     Some(
@@ -121,12 +128,15 @@ impl Server {
                     )
                 });
             }
+
             self.requests
                 .lock()
                 .push_back(String::from_utf8(bytes.into()).unwrap());
+
             let Some(answer) = self.answers.lock().pop_front() else {
                 return pending().await;
             };
+
             let mut rest = Some(answer.as_bytes()).filter(|answer| !answer.is_empty())?;
             while !rest.is_empty() {
                 let piece = [IoSlice::new(&rest[..rest.len().min(1 << 16)])];

@@ -11,6 +11,7 @@ fn wrong_settings_are_named() {
         "needs rsm.config.storage.s3.bucket.name",
     );
     assert_fails(parse("storage.root=s3://b"), "not a URL");
+
     for (setting, error) in [
         (
             "storage.aws.secret=SECRET",

@@ -63,6 +63,7 @@ async fn each_fault_has_its_effect() {
         bucket.set_faults(faults);
         bucket.set_outage(error == "outage");
         assert_fails(bucket.put_if("k", "x".into(), None).await, error);
+
         advance(LATENESS_MAX).await;
         assert_eq!(
             (bucket.content("k").is_some(), bucket.counts().writes),
@@ -79,6 +80,7 @@ async fn a_seed_repeats_its_run() {
         let started = Instant::now();
         let mut trace = Vec::new();
         bucket.set_faults(Faults::each(10));
+
         for key in 0..50 {
             trace.push((
                 bucket.put(&key.to_string(), "x".into()).await,
@@ -86,8 +88,10 @@ async fn a_seed_repeats_its_run() {
                 bucket.keys(),
             ));
         }
+
         trace
     };
+
     assert_eq!(run(1).await, run(1).await);
     assert_ne!(run(1).await, run(2).await);
 }
@@ -101,19 +105,23 @@ fn late_writes_outlive_their_runtime() {
             .build()
             .unwrap()
     };
+
     let survivor = runtime();
     let bucket = survivor.block_on(async { SimulatedBucket::new(1) });
     bucket.set_faults(Faults {
         late_writes: 100,
         ..Faults::default()
     });
+
     for key in 0..20 {
         assert_fails(
             runtime().block_on(bucket.put(&key.to_string(), "x".into())),
             "closed",
         );
     }
+
     assert!(bucket.keys().len() < 20);
+
     survivor.block_on(advance(LATENESS_MAX));
     assert_eq!(bucket.keys().len(), 20);
 }

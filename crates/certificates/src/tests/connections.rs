@@ -21,10 +21,12 @@ fn options(folder: &Folder, name: &str) -> TlsOptions {
             password: settings.get(&format!("ssl.{kind}.password")).cloned(),
         })
     };
+
     let client_auth = match settings.get("ssl.client.auth").map(String::as_str) {
         Some("required") => ClientAuth::Required,
         _ => ClientAuth::None,
     };
+
     TlsOptions {
         keys: store("keystore"),
         trust: store("truststore"),
@@ -44,10 +46,12 @@ fn pem_options(folder: &Folder, name: &str) -> TlsOptions {
         certificates,
         key: text("ssl.key.location"),
     });
+
     let trust = text("ssl.ca.location").map(|certificates| Store::Pem {
         certificates,
         key: None,
     });
+
     TlsOptions {
         keys,
         trust,
@@ -59,11 +63,14 @@ fn pem_options(folder: &Folder, name: &str) -> TlsOptions {
 async fn exchange(mut stream: Box<dyn ByteStream>) -> io::Result<Option<String>> {
     poll_fn(|context| stream.poll_established(context)).await?;
     poll_fn(|context| stream.poll_write(context, &[IoSlice::new(b"x")], WriteHint::Flush)).await?;
+
     let mut buffer = BytesMut::with_capacity(1);
     poll_fn(|context| stream.poll_read(context, &mut buffer, 1)).await?;
+
     if buffer.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
+
     Ok(stream.peer_certificate_name().map(str::to_owned))
 }
 
@@ -78,6 +85,7 @@ async fn connect(
         .listen("SSL", "127.0.0.1:9092".parse().unwrap())
         .unwrap();
     let client_end = Box::new(network.connect("SSL").unwrap());
+
     let server_end = poll_fn(|context| acceptor.poll_accept(context))
         .await
         .unwrap();
@@ -85,6 +93,7 @@ async fn connect(
         .unwrap()
         .connect(host, client_end)
         .unwrap();
+
     let server = ServerTls::new(server).unwrap().accept(server_end);
     let (client, server) = tokio::join!(exchange(client), exchange(server));
     Ok((client?.unwrap_or_default(), server?.unwrap_or_default()))
@@ -113,6 +122,7 @@ async fn nodes_and_users_recognise_each_other() {
             );
             assert_eq!(rules.apply(&client_name).unwrap(), user);
         }
+
         assert!(
             connect(&client, &node, "broker-2.example.com")
                 .await
@@ -134,6 +144,7 @@ async fn clients_without_a_certificate_recognise_nodes() {
             connect(&client, &node, "10.0.0.1").await.is_err(),
             "the node wants a certificate"
         );
+
         let node = TlsOptions {
             client_auth: ClientAuth::None,
             ..node.clone()

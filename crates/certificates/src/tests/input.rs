@@ -39,17 +39,20 @@ fn names_are_checked() {
     ] {
         refused(&folder, options, words);
     }
+
     folder
         .run(
             0,
             "--node Broker-1.Example.com.,*.example.com,[2001:DB8::1],broker-1.example.com",
         )
         .unwrap();
+
     let hosts = folder.certificate("broker-1.example.com/node.pem").hosts;
     assert_eq!(
         hosts,
         ["broker-1.example.com", "*.example.com", "2001:db8::1"]
     );
+
     refused(&folder, "--user broker-1.example.com", &["cannot be both"]);
 }
 
@@ -64,6 +67,7 @@ fn an_authority_is_never_replaced() {
         FULL,
         &["ca.pem", "does not belong to the key", "another folder"],
     );
+
     folder.write("ca/ca.key", b"-----BEGIN ENCRYPTED PRIVATE KEY-----\n");
     refused(&folder, FULL, &["ca.key", "openssl pkcs8"]);
     folder.remove("ca/ca.key");
@@ -80,6 +84,7 @@ fn an_authority_is_never_replaced() {
 fn a_folder_that_cannot_be_written_is_named() {
     let folder = Folder::new();
     folder.write("file", b"");
+
     for (out, words) in [
         ("file", "A file has the name of the folder"),
         ("file/below", "A file has the name"),

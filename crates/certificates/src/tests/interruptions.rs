@@ -18,12 +18,14 @@ fn the_next_run_completes_what_is_missing() {
         for path in complete.keys().filter(|path| path.ends_with(name)) {
             folder.remove(path.to_str().unwrap());
         }
+
         folder.run(0, FULL).unwrap();
         assert!(
             folder.content().keys().eq(complete.keys()),
             "{}",
             name.display()
         );
+
         let report = folder.run(0, FULL).unwrap();
         assert_eq!(
             report.matches(", kept\n").count(),
@@ -32,8 +34,10 @@ fn the_next_run_completes_what_is_missing() {
             name.display()
         );
     }
+
     // The certificates that the authority has signed before its own was lost are still good.
     folder.remove("ca/ca.pem");
+
     let report = folder.run(0, FULL).unwrap();
     assert!(
         line(&report, "alice").ends_with("kept, other files updated"),
@@ -47,6 +51,7 @@ fn keys_that_do_not_fit_their_certificates_are_replaced() {
     let folder = Folder::filled();
     folder.write("alice/user.key", &folder.read("bob/user.key"));
     folder.write("bob/user.pem", b"-----BEGIN CERTIFICATE-----\n");
+
     let report = folder.run(0, FULL).unwrap();
     for name in ["alice", "bob"] {
         assert!(
@@ -54,6 +59,7 @@ fn keys_that_do_not_fit_their_certificates_are_replaced() {
             "{report}"
         );
     }
+
     assert!(!folder.run(0, FULL).unwrap().contains("renewed"));
 }
 
@@ -63,6 +69,7 @@ fn files_change_together_or_not_at_all() {
     let first = folder.path("first");
     let second = folder.path("second");
     folder.write("first", b"old");
+
     // Left by an interrupted run.
     folder.write(".first.tmp", b"half");
     std::fs::set_permissions(
@@ -71,9 +78,11 @@ fn files_change_together_or_not_at_all() {
     )
     .unwrap();
     std::fs::create_dir(&second).unwrap();
+
     let mut batch = Batch::default();
     batch.add(&first, b"new", FileAccess::Owner).unwrap();
     assert_eq!(mode(&folder.path(".first.tmp")), 0o600);
+
     let error = batch
         .add(&second, b"new", FileAccess::Owner)
         .unwrap_err()

@@ -9,6 +9,7 @@ fn the_same_command_changes_nothing_until_certificates_expire_soon() {
     folder
         .run(0, "--user bob --node broker-2.example.com")
         .unwrap();
+
     let report = folder.run(540, FULL).unwrap();
     assert_eq!(folder.content(), before, "{report}");
     assert!(
@@ -31,7 +32,9 @@ fn the_same_command_changes_nothing_until_certificates_expire_soon() {
             "{report}"
         );
     }
+
     assert!(line(&report, "CA").ends_with(", kept"));
+
     for (path, (bytes, mode)) in folder.content() {
         let is_renewed = path
             .file_name()
@@ -57,9 +60,11 @@ fn all_members_of_the_folder_are_renewed_on_request() {
         "{report}"
     );
     assert_eq!(folder.read("ca/ca.pem"), authority);
+
     let renewed = folder.certificate("alice/user.pem");
     assert_ne!(renewed.public_key, alice.public_key);
     assert_eq!((renewed.life.1 - renewed.life.0) / 86_400, 30);
+
     let hosts = folder.certificate("broker-1.example.com/node.pem").hosts;
     assert_eq!(
         hosts,
@@ -77,6 +82,7 @@ fn a_new_node_becomes_known_to_the_others() {
             "--node broker-3.example.com --node broker-2.example.com,10.0.0.2",
         )
         .unwrap();
+
     assert!(
         line(&report, "broker-3.example.com").ends_with(", new"),
         "{report}"
@@ -89,6 +95,7 @@ fn a_new_node_becomes_known_to_the_others() {
         line(&report, "broker-1.example.com").ends_with("kept, other files updated"),
         "{report}"
     );
+
     let users = &folder.properties("broker-1.example.com/tls.properties")["super.users"];
     assert!(users.contains("User:broker-3.example.com"), "{users}");
 }
@@ -100,9 +107,11 @@ fn certificates_end_with_their_authority() {
     let report = folder.run(3500, "").unwrap();
     assert!(report.contains("replace it in time"), "{report}");
     assert_eq!(folder.certificate("alice/user.pem").life.1, end_s);
+
     // Another renewal would not last longer.
     let report = folder.run(3640, "").unwrap();
     assert!(line(&report, "alice").ends_with(", kept"), "{report}");
+
     let error = folder.run(3651, "").unwrap_err();
     assert!(error.contains("the CA has expired on "), "{error}");
 }

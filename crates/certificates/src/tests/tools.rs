@@ -16,9 +16,11 @@ pub(super) fn output(folder: &Folder, member: &str, command: &str) -> Option<Str
         println!("skipped: {tool} is not installed");
         return None;
     };
+
     let text = String::from_utf8_lossy(&output.stdout).into_owned()
         + &String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command}: {text}");
+
     Some(text)
 }
 
@@ -38,6 +40,7 @@ fn keytool_lists_keys_and_trusted_certificates() {
             "{keys}"
         );
         assert!(keys.contains(&format!("{member}, ")), "{keys}");
+
         let trusted = list("ca").unwrap();
         assert!(
             trusted.contains("contains 1 entry") && trusted.contains("trustedCertEntry"),
@@ -55,13 +58,16 @@ fn openssl_verifies_certificates_and_reads_stores() {
         let Some(text) = run(&format!("{verify} sslclient {store}.pem")) else {
             return;
         };
+
         assert!(text.contains("OK"), "{text}");
+
         if store == "node" {
             run(&format!(
                 "{verify} sslserver -verify_hostname broker-1.example.com node.pem"
             ));
             run(&format!("{verify} sslserver -verify_ip 10.0.0.1 node.pem"));
         }
+
         let text = run(&format!(
             "openssl pkcs12 -in {store}.p12 -passin file:password -nodes -info"
         ))
@@ -74,6 +80,7 @@ fn openssl_verifies_certificates_and_reads_stores() {
         ] {
             assert!(text.contains(word), "{word}: {text}");
         }
+
         run("openssl pkcs12 -in ca.p12 -passin file:password -nokeys");
     }
 }
@@ -82,10 +89,12 @@ fn openssl_verifies_certificates_and_reads_stores() {
 fn an_authority_of_openssl_can_be_used() {
     let folder = Folder::new();
     std::fs::create_dir(folder.path("ca")).unwrap();
+
     let command = "openssl req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.pem -days 99 -subj /O=Example/CN=root";
     if output(&folder, "ca", command).is_none() {
         return;
     }
+
     let key = folder.read("ca/ca.key");
     let certificate = folder.read("ca/ca.pem");
     folder.run(0, "--node broker-1.example.com").unwrap();
@@ -93,12 +102,14 @@ fn an_authority_of_openssl_can_be_used() {
         (folder.read("ca/ca.key"), folder.read("ca/ca.pem")),
         (key, certificate)
     );
+
     let text = output(
         &folder,
         "broker-1.example.com",
         "openssl verify -CAfile ca.pem node.pem",
     )
     .unwrap();
+
     assert!(text.contains("OK"), "{text}");
     assert!(folder.run(0, "").unwrap().matches(", kept\n").count() == 2);
 }

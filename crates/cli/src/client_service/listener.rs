@@ -26,6 +26,7 @@ impl ClientService {
             .listeners
             .iter()
             .filter(|it| it.advertised != AdvertisedAddress::Nowhere);
+
         if let Some(name) = config
             .static_values()
             .get(&property)
@@ -36,6 +37,7 @@ impl ClientService {
             return named
                 .with_context(|| format!("{property}: this broker advertises no listener {name}"));
         }
+
         let rank = |listener: &&Listener| {
             let has_sasl = listener.protocol.has_sasl();
             let is_for_brokers = listener.name == config.inter_broker_listener_name;
@@ -45,6 +47,7 @@ impl ClientService {
                 has_sasl == is_for_brokers,
             )
         };
+
         advertised
             .min_by_key(rank)
             .context("this node is not a broker")
@@ -61,12 +64,14 @@ pub(crate) fn requires_certificate(config: &ServerConfig, listener: &Listener) -
 pub(crate) fn client_of_listener(config: &ServerConfig, listener: &Listener) -> Properties {
     let mut properties = Properties::default();
     properties.set("security.protocol", listener.protocol.name());
+
     for property in TRUST.into_iter().filter(|_| listener.protocol.has_tls()) {
         config
             .text_of_listener(&listener.name, property)
             .iter()
             .for_each(|value| properties.set(property, value));
     }
+
     properties
 }
 

@@ -47,6 +47,7 @@ impl PendingConsole {
             }
             return Ok(None);
         }
+
         let client = CONSOLE
             .broker_listener(config)
             .and_then(|listener| Ok((listener, client_of(config, listener)?)));
@@ -59,12 +60,14 @@ impl PendingConsole {
             }
             Err(error) => return Err(error.context("cannot serve the console")),
         };
+
         let settings = Settings::read(
             &|name| values.get(name).cloned(),
             Arc::new(TcpConnector),
             environment.clone(),
         )?;
         let settings = settings.within(config.memory_budget());
+
         Ok(Some(Self {
             settings,
             listener: listener.clone(),
@@ -86,8 +89,10 @@ impl PendingConsole {
             mut properties,
             identity,
         } = self;
+
         let settings = super::with_registry(settings, registry);
         properties.set("bootstrap.servers", &bootstrap_server(&listener, bound)?);
+
         let file =
             (listener.protocol != SecurityProtocol::Plaintext).then(|| CLIENT_FILE.to_owned());
         Console::start(settings, ClusterAccess::new(properties, identity, file))
@@ -100,16 +105,20 @@ impl PendingConsole {
 /// The properties of a client of this listener, without its address, and who that client is.
 fn client_of(config: &ServerConfig, listener: &Listener) -> anyhow::Result<(Properties, Identity)> {
     let name = &listener.name;
+
     if requires_certificate(config, listener) {
         bail!(
             "the listener {name} requires certificates, and the console never uses that of the node. Set {BROKER_LISTENER} \
              to another listener, or run `dohle console --command-config FILE`"
         );
     }
+
     let properties = client_of_listener(config, listener);
+
     if !listener.protocol.has_sasl() {
         return Ok((properties, Identity::Anonymous));
     }
+
     let enabled = config.list_of_listener(name, "sasl.enabled.mechanisms");
     let mechanisms = enabled
         .iter()
@@ -122,6 +131,7 @@ fn client_of(config: &ServerConfig, listener: &Listener) -> anyhow::Result<(Prop
             "the listener {name} has no mechanism with a password or token, which viewers could enter"
         );
     }
+
     Ok((properties, Identity::Viewer(mechanisms)))
 }
 
@@ -179,6 +189,7 @@ mod tests {
             console.identity,
             Identity::Viewer(vec![SaslMechanism::Plain])
         );
+
         let names: Vec<_> = console.properties.iter().map(|(name, _)| name).collect();
         assert_eq!(
             names,
@@ -198,6 +209,7 @@ mod tests {
                 true,
             )
         };
+
         assert_eq!(
             named("plaintext").unwrap().unwrap().identity,
             Identity::Anonymous
@@ -211,6 +223,7 @@ mod tests {
             "listeners=SSL://localhost:1\ninter.broker.listener.name=SSL\nssl.client.auth=required
             listener.security.protocol.map=CONTROLLER:PLAINTEXT,SSL:SSL";
         assert!(pending(lines, false).unwrap().is_none());
+
         let error = pending(&format!("{lines}\n{LISTENER}=localhost:0"), false)
             .err()
             .unwrap();

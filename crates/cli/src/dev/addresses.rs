@@ -49,6 +49,7 @@ impl Addresses<'_> {
             "data": folder.path.to_string_lossy(),
             "nodes": layout.ids().map(node).collect::<Vec<_>>(),
         });
+
         all.to_string()
     }
 
@@ -62,6 +63,7 @@ impl Addresses<'_> {
             .registry
             .map(|url| format!(", schema registry at {url}"))
             .unwrap_or_default();
+
         format!(
             "ready at {}{console}{registry}",
             self.cluster.layout.bootstrap_servers()
@@ -75,6 +77,7 @@ impl Addresses<'_> {
         } else {
             "kept"
         };
+
         let registry = self
             .registry
             .map(|url| format!("  schema.registry.url  {url}\n"))
@@ -83,6 +86,7 @@ impl Addresses<'_> {
             .console
             .map(|url| format!("  console              {url}\n"))
             .unwrap_or_default();
+
         format!(
             "Dohle is ready. Ctrl-C stops it.\n  bootstrap.servers    {}\n{registry}{console}  \
              data                 {} ({fate})\n  to fail a node       dohle dev kill|freeze|start ID --control {}",

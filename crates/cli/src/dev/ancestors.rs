@@ -31,6 +31,7 @@ impl Ancestors {
     /// A job that ignores SIGHUP, as under `nohup`, is meant to outlast whatever has started it.
     pub(super) fn find(ignores_hangup: bool) -> Self {
         let parent = parent_id();
+
         // In a sandbox, the group may be 0 because its leader is in another namespace, and `getpgrp` of rustix assumes
         // that it never is.
         let own = if ignores_hangup {
@@ -41,6 +42,7 @@ impl Ancestors {
         let further = own.map_or_else(Vec::new, |own| {
             above(parent.cast_signed(), own.group, facts_of)
         });
+
         Self {
             parent: Some(parent).filter(|_| !is_adopted()),
             further,
@@ -59,6 +61,7 @@ impl Ancestors {
         if self.parent != Some(parent_id()) {
             return Some("the process that has started dohle dev".to_owned());
         }
+
         let id = self.further.iter().find(|id| has_ended(**id))?;
         Some(format!(
             "process {id}, which has started dohle dev through others,"
@@ -78,12 +81,15 @@ fn above(parent: i32, own_group: i32, facts_of: impl Fn(i32) -> Option<ProcessFa
         let Some(next) = facts_of(child.parent) else {
             break;
         };
+
         let is_same_job = next.group == child.group;
         if is_same_job || child.is_shell_command {
             found.push(child.parent);
         }
+
         current = is_same_job.then_some(next);
     }
+
     found
 }
 
@@ -107,10 +113,12 @@ fn facts_of(id: i32) -> Option<ProcessFacts> {
             is_shell_command,
         });
     }
+
     let line = ps(id, &["ppid=", "pgid=", "args="])?;
     let mut words = line.split_whitespace();
     let parent = words.next()?.parse().ok()?;
     let group = words.next()?.parse().ok()?;
+
     Some(ProcessFacts {
         parent,
         group,
@@ -136,6 +144,7 @@ fn has_ended(id: i32) -> bool {
         // The first thread is a zombie, too, if only that one has ended.
         return stat.state == 'Z' && stat.num_threads <= 1;
     }
+
     let is_gone = Pid::from_raw(id).is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH));
     is_gone || ps(id, &["stat="]).is_some_and(|state| state.trim_start().starts_with('Z'))
 }

@@ -41,6 +41,7 @@ impl<'a> DevCluster<'a> {
         for id in self.layout.ids() {
             let log_dir = self.folder.of_node(id);
             let properties = self.layout.properties(id, &log_dir)?;
+
             // The nodes do not get the properties of the console, so they could not report a misspelt one.
             let (config, warnings) =
                 layout::resolve(self.layout.overrides.iter().chain(&properties))?;
@@ -49,6 +50,7 @@ impl<'a> DevCluster<'a> {
                 .iter()
                 .filter(|_| id == 1)
                 .for_each(|warning| say(warning));
+
             if LiveDisk.facts(&log_dir.join("meta.properties"))?.is_none() {
                 check_room(&log_dir, &config)?;
                 empty_directories::format_as(
@@ -59,23 +61,27 @@ impl<'a> DevCluster<'a> {
                 )?;
             }
         }
+
         self.layout.ids().try_for_each(|id| self.start(id))
     }
 
     /// Starts a node that is down, or continues a frozen one.
     pub(super) fn start(&self, id: u8) -> anyhow::Result<()> {
         self.check_id(id)?;
+
         let mut processes = self.processes.borrow_mut();
         if let Some(process) = processes.get_mut(&id)
             && process.exit_status().is_none()
         {
             return Ok(process.thaw()?);
         }
+
         let properties = self.layout.properties(id, &self.folder.of_node(id))?;
         processes.insert(
             id,
             NodeProcess::start(id, &properties, self.folder.lease()?, self.is_verbose)?,
         );
+
         Ok(())
     }
 
@@ -151,10 +157,12 @@ impl<'a> DevCluster<'a> {
         let mut processes = self.processes.take();
         // All at once, so that none logs the loss of another one.
         processes.values_mut().for_each(NodeProcess::kill);
+
         let mut logs = BTreeMap::new();
         for (id, process) in processes {
             logs.insert(id, process.end().await);
         }
+
         logs
     }
 }
@@ -174,5 +182,6 @@ fn check_room(log_dir: &Path, config: &ServerConfig) -> anyhow::Result<()> {
         size(space.usable_bytes),
         size(reserve)
     );
+
     Ok(())
 }

@@ -36,6 +36,7 @@ pub(super) async fn run(
             }));
         }
     };
+
     let pid = Pid::from_child(&child);
     let mut signalled_at = None;
     loop {

@@ -48,10 +48,12 @@ async fn answer(mut stream: TcpStream, cluster: &DevCluster<'_>, probe: &Probe<'
     let Ok(Ok(_)) = timeout(LINE_TIME_MAX, reader.read_until(b'\n', &mut line)).await else {
         return;
     };
+
     let answer = match execute(&String::from_utf8_lossy(&line), cluster, probe).await {
         Ok(()) => "ok\n".to_owned(),
         Err(error) => format!("error: {error:#}\n"),
     };
+
     // The client need not wait for it.
     let _ = stream.write_all(answer.as_bytes()).await;
 }
@@ -66,12 +68,14 @@ async fn execute(line: &str, cluster: &DevCluster<'_>, probe: &Probe<'_>) -> any
         Some(("freeze", Ok(id))) => cluster.freeze(id),
         Some(("start", Ok(id))) => {
             cluster.start(id)?;
+
             let late = |_| {
                 anyhow!(
                     "node {id} is not in sync after {} s; --verbose shows its log",
                     START_MAX.as_secs()
                 )
             };
+
             timeout(START_MAX, probe.wait_for_node(id))
                 .await
                 .map_err(late)?
@@ -86,12 +90,15 @@ pub(super) fn send(action: &str, options: &ControlOptions) -> anyhow::Result<Exi
     let mut stream = std::net::TcpStream::connect(address)
         .with_context(|| format!("no dohle dev is running at {address}"))?;
     stream.set_read_timeout(Some(START_MAX + LINE_TIME_MAX))?;
+
     let mut answer = Vec::new();
     let line = format!("{action} {}\n", options.node);
+
     // What has arrived before an error decides.
     let _ = stream
         .write_all(line.as_bytes())
         .and_then(|()| stream.take(4096).read_to_end(&mut answer));
+
     match String::from_utf8_lossy(&answer).trim_end() {
         "ok" => Ok(ExitCode::SUCCESS),
         answer => match answer.strip_prefix("error: ") {
@@ -107,6 +114,7 @@ fn address_from_environment() -> anyhow::Result<SocketAddr> {
             "name the control address that dohle dev has printed, with --control or in {CONTROL_VARIABLE}"
         )
     };
+
     text.parse()
         .with_context(|| format!("{CONTROL_VARIABLE}={text}"))
 }

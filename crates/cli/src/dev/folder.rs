@@ -43,13 +43,16 @@ impl Folder {
             .stdout(Stdio::piped())
             .spawn()
             .context("cannot start a process")?;
+
         let mut path = Vec::new();
         let mut output = io::BufReader::new(process.stdout.take().context("no pipe")?);
         io::BufRead::read_until(&mut output, 0, &mut path)?;
+
         if path.pop() != Some(0) {
             process.wait()?;
             bail!("there is no temporary folder: set TMPDIR, or name a folder with --data");
         }
+
         let path = OsString::from_vec(path).into();
         let cluster_id = LiveRandomness.uuid().to_string();
         Ok(Self {
@@ -70,12 +73,14 @@ impl Folder {
             LiveDisk.facts(&path.join("meta.properties"))?.is_none(),
             "--data: {shown} is the log directory of a server: start it with 'dohle server', or name another folder"
         );
+
         let lock = match LiveDisk.lock(&path.join(LOCK_FILE)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 bail!("--data: another dohle dev uses {shown}")
             }
             lock => lock.with_context(|| format!("--data: cannot write to {shown}"))?,
         };
+
         let file = path.join(CLUSTER_FILE);
         let (cluster_id, found_count) = match LiveDisk.facts(&file)? {
             Some(_) => {
@@ -83,10 +88,12 @@ impl Folder {
             }
             None => write_cluster(path, node_count.unwrap_or(1))?,
         };
+
         ensure!(
             node_count.is_none_or(|count| count == found_count),
             "--data: the cluster in {shown} was made with --nodes {found_count}: keep that, or name another folder"
         );
+
         check_complete(path, found_count)?;
         Ok(Self {
             path: LiveDisk.absolute(path)?,
@@ -130,6 +137,7 @@ fn node_folder(parent: &Path, id: u8) -> PathBuf {
 /// Refuses a cluster that has run, and has lost a node's data. Its partitions might wait for an operator's election.
 fn check_complete(folder: &Path, node_count: u8) -> anyhow::Result<()> {
     let paths: Vec<_> = (1..=node_count).map(|id| node_folder(folder, id)).collect();
+
     let has_partitions = |path: &PathBuf| {
         LiveDisk.list(path).is_ok_and(|entries| {
             entries
@@ -137,6 +145,7 @@ fn check_complete(folder: &Path, node_count: u8) -> anyhow::Result<()> {
                 .any(|it| it.name.starts_with("__consumer_offsets-"))
         })
     };
+
     match paths
         .iter()
         .find(|path| matches!(LiveDisk.facts(&path.join("meta.properties")), Ok(None)))
@@ -160,6 +169,7 @@ fn read_cluster(file: &Path) -> anyhow::Result<(String, u8)> {
         .get("nodes")
         .and_then(|count| count.trim().parse().ok());
     let count = count.filter(|count| (1..=super::options::NODES_MAX).contains(count));
+
     Ok((
         cluster_id.trim().to_owned(),
         count.context("it has no valid number of nodes")?,
@@ -174,6 +184,7 @@ fn write_cluster(folder: &Path, node_count: u8) -> anyhow::Result<(String, u8)> 
             path.display()
         );
     }
+
     let cluster_id = LiveRandomness.uuid().to_string();
     let text = format!("cluster.id={cluster_id}\nnodes={node_count}\n");
     LiveDisk.replace_file(&folder.join(CLUSTER_FILE), text.as_bytes())?;
@@ -185,6 +196,7 @@ fn write_cluster(folder: &Path, node_count: u8) -> anyhow::Result<(String, u8)> 
 pub(super) fn run_janitor() -> anyhow::Result<ExitCode> {
     let parent = std::env::temp_dir();
     let path = std::path::absolute(parent.join(format!("dohle-dev-{}", LiveRandomness.uuid())))?;
+
     // Whoever ends all processes of a test run must not end this one before its work is done.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
@@ -192,12 +204,14 @@ pub(super) fn run_janitor() -> anyhow::Result<ExitCode> {
     let _ignored = runtime.block_on(async { crate::signals::Signals::listen(&LiveDisk) })?;
     let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
     made.with_context(|| format!("cannot make a folder in {}", parent.display()))?;
+
     let mut out = io::stdout();
     // If the parent has ended already, so has stdin.
     let _ = out
         .write_all(&[path.as_os_str().as_encoded_bytes(), &[0]].concat())
         .and_then(|()| out.flush());
     let _ = io::stdin().read_to_end(&mut Vec::new());
+
     match LiveDisk.remove_directory_all(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             bail!("cannot delete {}: {error}", path.display())

@@ -93,6 +93,7 @@ impl Layout {
             .iter()
             .zip(1..)
             .map(|((_, port), id)| format!("{id}@127.0.0.1:{port}"));
+
         let (roles, controller) = match controllers.get(usize::from(id) - 1) {
             Some((_, port)) => (
                 "broker,controller",
@@ -100,6 +101,7 @@ impl Layout {
             ),
             None => ("broker", String::new()),
         };
+
         let replicas = node_count.min(COPIES_MAX);
         let min_isr = if replicas == COPIES_MAX { 2 } else { 1 };
         let mut properties = vec![
@@ -120,6 +122,7 @@ impl Layout {
             "group.streams.initial.rebalance.delay.ms=0".to_owned(),
             "monitoring.listener=".to_owned(),
         ];
+
         for topic in [
             "offsets.topic",
             "transaction.state.log",
@@ -129,6 +132,7 @@ impl Layout {
             properties.push(format!("{topic}.num.partitions={node_count}"));
             properties.push(format!("{topic}.replication.factor={replicas}"));
         }
+
         // The console and the registry run in `dohle dev` itself, so that they survive every node.
         let is_for_nodes = |text: &&String| {
             ![CONSOLE, REGISTRY]
@@ -136,10 +140,12 @@ impl Layout {
                 .any(|service| service.owns(text.trim_start()))
         };
         properties.extend(self.overrides.iter().filter(is_for_nodes).cloned());
+
         properties.extend([
             "console.listener=".to_owned(),
             "registry.listener=".to_owned(),
         ]);
+
         Ok(properties)
     }
 }
@@ -150,6 +156,7 @@ pub(super) fn read_overrides(overrides: &[String]) -> anyhow::Result<Settings> {
     overrides
         .iter()
         .try_for_each(|text| settings.set_override(text))?;
+
     for (name, option) in OWN_PROPERTIES {
         match (settings.get(name), option) {
             (None, _) => {}
@@ -161,6 +168,7 @@ pub(super) fn read_overrides(overrides: &[String]) -> anyhow::Result<Settings> {
             }
         }
     }
+
     let is_of_security =
         |name: &&str| name.starts_with("sasl.enabled.") || name.starts_with("ssl.keystore.");
     let of_security = settings.iter().map(|(name, _)| name).find(is_of_security);
@@ -169,6 +177,7 @@ pub(super) fn read_overrides(overrides: &[String]) -> anyhow::Result<Settings> {
         "--override: {} has no effect, because dohle dev listens on PLAINTEXT only; 'dohle server' has TLS and SASL",
         of_security.unwrap_or_default()
     );
+
     settings.resolve_references(&HostSource(&LiveDisk));
     Ok(settings)
 }
@@ -184,6 +193,7 @@ pub(super) fn check_access(config: &ServerConfig) -> anyhow::Result<()> {
         "--override: all nodes and clients of dohle dev are User:ANONYMOUS, whom this authorizer keeps out: also set \
          allow.everyone.if.no.acl.found=true, or super.users=User:ANONYMOUS"
     );
+
     Ok(())
 }
 
@@ -215,6 +225,7 @@ mod tests {
         let (config, warnings) =
             resolve(&layout.properties(id, Path::new("/data")).unwrap()).unwrap();
         assert_eq!(warnings, [""; 0]);
+
         config
     }
 
@@ -259,6 +270,7 @@ mod tests {
             config(1, 1, &["group.initial.rebalance.delay.ms=7"]).group_initial_rebalance_delay_ms,
             7
         );
+
         for text in [
             "log.dirs=/",
             " listeners = PLAINTEXT://:1",

@@ -48,6 +48,7 @@ impl NodeProcess {
                 command.env_remove(name);
             }
         }
+
         command.args(
             properties
                 .iter()
@@ -57,12 +58,14 @@ impl NodeProcess {
             .stdin(Stdio::piped())
             .stdout(stdout)
             .stderr(Stdio::piped());
+
         let mut process = command
             .spawn()
             .with_context(|| format!("cannot start node {id}"))?;
         let log = Receiver::from_owned_fd(process.stderr.take().context("no pipe")?.into())?;
         let last_lines = Arc::default();
         let log_reader = tokio::spawn(read_log(id, log, Arc::clone(&last_lines), is_verbose));
+
         Ok(Self {
             process,
             is_frozen: false,
@@ -90,12 +93,14 @@ impl NodeProcess {
         if dohle_seams::os::is_portable() && self.thawer.is_none() {
             self.thawer = Some(Thawer::start(self.pid())?);
         }
+
         if self.signal(Signal::STOP)? {
             let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             rustix::io::retry_on_intr(|| {
                 waitid(WaitId::Pid(Pid::from_child(&self.process)), changes)
             })?;
         }
+
         self.is_frozen = true;
         Ok(())
     }
@@ -129,6 +134,7 @@ impl NodeProcess {
     /// Kills the process if it still lives, and returns the last lines of its log.
     pub(super) async fn end(mut self) -> String {
         self.kill();
+
         let _ = (&mut self.log_reader).await;
         self.last_lines
             .lock()
@@ -155,6 +161,7 @@ impl Thawer {
         shell
             .args(["-c", "read _; kill -CONT \"$0\"", &node.to_string()])
             .process_group(0);
+
         shell
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -180,6 +187,7 @@ async fn read_log(
     let mut lines = BufReader::new(log).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         let line = String::from_utf8_lossy(&line).into_owned();
+
         if is_verbose {
             let _ = writeln!(io::stderr(), "node {id} | {line}");
         } else if let Some((_, note)) = line
@@ -190,10 +198,12 @@ async fn read_log(
         } else if let Some(start) = line.find(FULL_DISK_WARNING) {
             say(&format!("node {id}: {}", &line[start..]));
         }
+
         let mut last_lines = last_lines.lock();
         if last_lines.len() == LINES_KEPT {
             last_lines.pop_front();
         }
+
         last_lines.push_back(line);
     }
 }
@@ -202,6 +212,7 @@ async fn read_log(
 pub(super) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<ExitCode> {
     // This also ends a frozen node. If the parent has ended before this call, so has stdin.
     dohle_seams::os::end_with_parent()?;
+
     #[expect(
         clippy::disallowed_methods,
         reason = "this is never part of a simulation"
@@ -213,5 +224,6 @@ pub(super) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
             // An ordinary exit would run RocksDB's destructors beside its threads.
             let _ = kill_process(rustix::process::getpid(), Signal::KILL);
         })?;
+
     crate::server::run(options, started)
 }

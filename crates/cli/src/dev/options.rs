@@ -124,6 +124,7 @@ fn topic(text: &str) -> Result<NewTopic, String> {
             (None, None) => return Err(format!("'{part}' is not a setting of the form KEY=VALUE")),
         }
     }
+
     Ok(topic)
 }
 
@@ -134,6 +135,7 @@ fn count(text: &str, what: &str) -> Result<i16, String> {
         } else {
             ""
         };
+
         format!(
             "'{text}' is not a number of {what} from 1 to {}{advice}",
             i16::MAX

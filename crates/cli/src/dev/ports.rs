@@ -42,22 +42,26 @@ pub(super) fn reserve(first: u16, node_count: u8) -> anyhow::Result<Vec<NodePort
             port => brokers.push(port.with_context(|| format!("cannot use port {number}"))?),
         }
     }
+
     let with_controller = |broker| {
         Ok(NodePorts {
             broker,
             controller: bind(0).context("there is no free port")?,
         })
     };
+
     let mut all = brokers
         .into_iter()
         .map(with_controller)
         .collect::<anyhow::Result<Vec<_>>>()?;
+
     if dohle_seams::os::is_portable() {
         for ports in &mut all {
             ports.broker._reservation = None;
             ports.controller._reservation = None;
         }
     }
+
     Ok(all)
 }
 

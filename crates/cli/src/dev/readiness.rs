@@ -47,6 +47,7 @@ impl<'a> Probe<'a> {
         self.wait_until_all_see(|metadata| metadata.brokers.len() == node_count)
             .await;
         tokio::try_join!(self.create_internal_topics(), self.create(topics))?;
+
         let names = INTERNAL_TOPICS
             .iter()
             .map(|(name, _)| *name)
@@ -58,11 +59,13 @@ impl<'a> Probe<'a> {
                     .iter()
                     .any(|topic| topic.name.as_deref() == Some(name))
             };
+
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             names.clone().all(exists)
                 && partitions
                     .all(|it| it.leader_id >= 0 && it.isr_nodes.len() == it.replica_nodes.len())
         };
+
         self.wait_until_all_see(is_ready).await;
         Ok(())
     }
@@ -76,6 +79,7 @@ impl<'a> Probe<'a> {
             let is_running = |replica: &i32| running.iter().any(|id| i32::from(*id) == *replica);
             let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             let mut own_partitions = partitions.filter(|it| it.replica_nodes.contains(&own));
+
             metadata.brokers.iter().any(|broker| broker.node_id == own)
                 && own_partitions.all(|it| {
                     // A partition may have to wait for the replica with the latest records.
@@ -85,17 +89,20 @@ impl<'a> Probe<'a> {
                         .replica_nodes
                         .iter()
                         .filter(|replica| is_running(replica));
+
                     waits_for_another
                         || (it.leader_id >= 0
                             && running.all(|replica| it.isr_nodes.contains(replica)))
                 })
         };
+
         while self.cluster.running().contains(&id) {
             if !self.cluster.has_quorum() || self.all_see(&is_in_sync).await {
                 return Ok(());
             }
             sleep(PAUSE).await;
         }
+
         bail!("node {id} has stopped before it was in sync")
     }
 
@@ -110,6 +117,7 @@ impl<'a> Probe<'a> {
             let Ok(Ok(metadata)) = timeout(ANSWER_MAX, self.metadata_of(id)).await else {
                 return false;
             };
+
             // Another broker may have taken the port. It must not get our topics.
             if metadata.cluster_id.as_ref() != Some(&self.cluster.folder.cluster_id)
                 || !condition(&metadata)
@@ -117,6 +125,7 @@ impl<'a> Probe<'a> {
                 return false;
             }
         }
+
         true
     }
 
@@ -125,6 +134,7 @@ impl<'a> Probe<'a> {
             .client
             .open_address("127.0.0.1", self.cluster.layout.broker_port(id))
             .await?;
+
         connection
             .call(&MetadataRequest {
                 topics: None,
@@ -152,10 +162,12 @@ impl<'a> Probe<'a> {
                         ClientError::check(it.error_code, it.error_message.as_deref())
                     })
                 });
+
             if let Some(error) = found.err().filter(|error| !error.is_transient()) {
                 bail!("cannot create the topic {name}: {}", error.message());
             }
         }
+
         Ok(())
     }
 
@@ -163,6 +175,7 @@ impl<'a> Probe<'a> {
         if topics.is_empty() {
             return Ok(());
         }
+
         let admin = Admin::new(self.client.clone());
         for (name, result) in admin.create_topics(topics, Execution::Apply).await {
             match result {
@@ -176,6 +189,7 @@ impl<'a> Probe<'a> {
                     .with_context(|| format!("--topic {name}"))?,
             }
         }
+
         Ok(())
     }
 }

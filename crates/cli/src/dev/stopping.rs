@@ -44,6 +44,7 @@ impl StopRequests {
             }),
             () = ancestor_ended(&self.ancestors) => StopRequest::ParentEnded,
         };
+
         self.is_interrupted |= request == StopRequest::Signal(Signal::INT);
         request
     }

@@ -14,14 +14,17 @@ pub(super) fn read(values: &mut Values) -> ProcResult<()> {
     values.set(&PROCESS_CPU, seconds(statistics.utime + statistics.stime));
     values.set(&PROCESS_VIRTUAL_MEMORY, statistics.vsize);
     values.set(&PROCESS_MEMORY, statistics.rss * page_size());
+
     values.set(
         &PROCESS_START,
         boot_time_secs()? + seconds(statistics.starttime).as_secs(),
     );
     values.set(&PROCESS_OPEN_FILES, process.fd_count()?);
+
     if let LimitValue::Value(limit) = process.limits()?.max_open_files.soft_limit {
         values.set(&PROCESS_OPEN_FILES_MAX, limit);
     }
+
     // Containers may forbid this one.
     let transferred = process.io()?;
     values.set(&DISK_READ, transferred.read_bytes);

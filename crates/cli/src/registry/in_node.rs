@@ -37,23 +37,28 @@ impl PendingRegistry {
                 .map(|value| value.trim())
                 .filter(|value| !value.is_empty())
         };
+
         if text(LISTENER).is_none() {
             if !values.contains_key(LISTENER) && values.keys().any(|name| REGISTRY.owns(name)) {
                 tracing::warn!(
                     "the schema registry's properties have no effect without {LISTENER}"
                 );
             }
+
             return Ok(None);
         }
+
         // Brokers and controllers may share their variables.
         if config.listeners.is_empty() {
             tracing::info!("there is no schema registry: this node is not a broker");
             return Ok(None);
         }
+
         let listener = REGISTRY
             .broker_listener(config)
             .context("cannot serve the schema registry")?;
         let mut client = client_of_listener(config, listener);
+
         match text(CLIENT_FILE) {
             Some(path) => client.extend(
                 REGISTRY
@@ -66,6 +71,7 @@ impl PendingRegistry {
                 listener.name
             ),
         }
+
         let has_login = |it: &Listener| it.protocol.has_sasl() || requires_certificate(config, it);
         ensure!(
             listener.protocol.has_sasl()
@@ -75,13 +81,16 @@ impl PendingRegistry {
              {ANONYMOUS_ACCESS} what they may do",
             listener.name
         );
+
         let is_unknown =
             |name: &&String| REGISTRY.owns(name) && properties().find(Scope::Dohle, name).is_none();
         if let Some(name) = config.set_values().keys().find(is_unknown) {
             // It may be a misspelled protection.
             bail!("unknown property {name}");
         }
+
         let settings = Settings::read(&|name| values.get(name).cloned())?;
+
         // The address is only known once the node listens.
         let mut tried = client.clone();
         tried.set_default("bootstrap.servers", "localhost:9092");
@@ -100,6 +109,7 @@ impl PendingRegistry {
             "bootstrap.servers",
             &bootstrap_server(&self.listener, bound)?,
         );
+
         Registry::start(self.settings, self.properties)
             .inspect(|registry| tracing::info!("the schema registry is at {}", registry.url()))
             .inspect_err(|error| tracing::error!("there is no schema registry: {error}"))

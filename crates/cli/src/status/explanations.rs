@@ -27,6 +27,7 @@ const TRANSACTION_STATE: &str = "__transaction_state";
 
 pub(super) async fn rebalances(admin: &Admin, group: Option<&str>) -> Result<Report, ClientError> {
     let mut output = Output::default();
+
     let (recent, leaderless) = match group {
         Some(id) => {
             let rebalances = only(admin.describe_rebalances(&[id.to_owned()]).await)?;
@@ -46,17 +47,21 @@ pub(super) async fn rebalances(admin: &Admin, group: Option<&str>) -> Result<Rep
             )
         }
     };
+
     for (id, rebalances) in &recent.groups {
         add_rebalances(&mut output, id, rebalances);
     }
+
     output.note_findings(recent.findings());
     output.without_coordinator("groups", CONSUMER_OFFSETS, leaderless);
+
     if recent.is_truncated {
         output.paragraph();
         output.line("more groups have rebalanced earlier; name one to see its rebalances");
     } else if recent.groups.is_empty() && recent.failures.is_empty() && leaderless == 0 {
         output.line("no group has rebalanced in the last hour");
     }
+
     let mut json = json::rebalances(&recent.groups);
     json["is_truncated"] = recent.is_truncated.into();
     Ok(output.finish(json, recent.failures))
@@ -65,9 +70,11 @@ pub(super) async fn rebalances(admin: &Admin, group: Option<&str>) -> Result<Rep
 fn add_rebalances(output: &mut Output, group: &str, rebalances: &[Rebalance]) {
     output.paragraph();
     output.line(format_args!("group {group}"));
+
     if rebalances.is_empty() {
         output.line("  no rebalance since its coordinator has loaded it");
     }
+
     let now_ms = LiveClock.now_ms();
     for rebalance in rebalances {
         let age = Duration::from_millis(
@@ -82,12 +89,14 @@ fn add_rebalances(output: &mut Output, group: &str, rebalances: &[Rebalance]) {
             rebalance.epoch,
             rounded_time(age)
         ));
+
         for cause in &rebalance.causes {
             output.line(format_args!("    {cause}"));
             if let Some(advice) = cause.advice() {
                 output.line(format_args!("      {advice}"));
             }
         }
+
         if rebalance.omitted_cause_count > 0 {
             output.line(format_args!(
                 "    and {}",
@@ -99,6 +108,7 @@ fn add_rebalances(output: &mut Output, group: &str, rebalances: &[Rebalance]) {
 
 pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, ClientError> {
     let mut output = Output::default();
+
     let (lags, leaderless) = match group {
         Some(id) => {
             let lag = only(
@@ -106,6 +116,7 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, Cl
                     .describe_group_lag(&[id.to_owned()], LagDetail::Partitions)
                     .await,
             )?;
+
             (
                 GroupLags {
                     groups: [(id.to_owned(), lag)].into(),
@@ -124,6 +135,7 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, Cl
             )
         }
     };
+
     let mut rows = Vec::new();
     for (id, lag) in &lags.groups {
         let mut add = |place: String, it: Lag| {
@@ -136,6 +148,7 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, Cl
                     format!("{sign}{}", rounded_time(age))
                 }
             });
+
             let records = it.records.filter(|records| *records > 0 || !is_partial);
             rows.push([
                 id.clone(),
@@ -144,6 +157,7 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, Cl
                 amount(age, is_partial || it.lacks_an_age),
             ]);
         };
+
         for (name, topic) in &lag.topics {
             match group {
                 Some(_) => topic
@@ -154,7 +168,9 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, Cl
             }
         }
     }
+
     let has_rows = !rows.is_empty();
+
     output.table(
         [
             "GROUP",
@@ -168,8 +184,10 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, Cl
         ],
         rows.into_iter(),
     );
+
     let mut is_complete = leaderless == 0;
     output.findings(lags.findings());
+
     for (id, lag) in &lags.groups {
         if lag.is_lag_omitted {
             output.paragraph();
@@ -177,15 +195,19 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, Cl
                 "{id}: not measured, because the request concerns too many partitions"
             ));
         }
+
         is_complete &= !lag.is_lag_omitted && lag.total().unanswered_partition_count() == 0;
     }
+
     output.without_coordinator("groups", CONSUMER_OFFSETS, leaderless);
+
     if !has_rows && is_complete && lags.failures.is_empty() {
         output.line(group.map_or_else(
             || "no group reads a topic".to_owned(),
             |id| format!("{id} reads no topic"),
         ));
     }
+
     output.complete_if(is_complete);
     Ok(output.finish(json::lags(&lags), lags.failures))
 }
@@ -207,10 +229,12 @@ pub(super) async fn transactions(
         let timeout = rounded_time(timeout);
         output.paragraph();
         output.line(format_args!("transaction {}", transaction.id));
+
         output.line(format_args!(
             "  {} for {open_for}, with a timeout of {timeout}",
             description.state
         ));
+
         match &transaction.client {
             Some(client) => output.line(format_args!("  held open by {client}")),
             None => output.line(format_args!(
@@ -218,6 +242,7 @@ pub(super) async fn transactions(
                 description.producer_id
             )),
         }
+
         for partition in held
             .iter()
             .filter_map(|held| held.get(&transaction.id))
@@ -226,12 +251,14 @@ pub(super) async fn transactions(
             output.line(format_args!("  {}", held_partition(partition)));
         }
     }
+
     let leaderless = if id.is_none() {
         admin.count_leaderless_partitions(TRANSACTION_STATE).await
     } else {
         0
     };
     output.without_coordinator("transactions", TRANSACTION_STATE, leaderless);
+
     // A hanging transaction has no known id, and only all coordinators together can tell that it hangs.
     let has_all = id.is_none() && open.unanswered.is_empty() && leaderless == 0;
     let hanging = if has_all {
@@ -240,6 +267,7 @@ pub(super) async fn transactions(
         None
     };
     let is_any_hanging = hanging.as_ref().is_some_and(|it| !it.found.is_empty());
+
     if open.count > open.transactions.len() {
         output.paragraph();
         output.line(format_args!(
@@ -256,6 +284,7 @@ pub(super) async fn transactions(
             |id| format!("{id} has no open transaction"),
         ));
     }
+
     if id.is_none()
         && admin
             .list_mirrors()
@@ -267,6 +296,7 @@ pub(super) async fn transactions(
             "transactions in mirror topics are not listed: their coordinators are at the source",
         );
     }
+
     if let Err(error) = &held {
         output.paragraph();
         output.line(format_args!(
@@ -274,14 +304,17 @@ pub(super) async fn transactions(
             error.message()
         ));
     }
+
     output.note_findings(open.findings());
     output.complete_if(
         held.as_ref()
             .is_ok_and(|held| !held.values().flatten().any(is_unanswered)),
     );
+
     if let Some(hanging) = &hanging {
         add_hanging(&mut output, hanging, aborts);
     }
+
     let mut json = json::transactions(&open, held.as_ref().ok());
     json["hanging_transactions"] = aborts.json(hanging.as_ref());
     Ok(output.finish(json, open.unanswered))
@@ -298,16 +331,20 @@ async fn search_hanging(admin: &Admin) -> Result<HangingTransactions, ClientErro
                 .map(|it| (name.clone(), it.index)),
         );
     }
+
     Ok(admin.search_hanging_transactions(&led).await)
 }
 
 fn add_hanging(output: &mut Output, hanging: &HangingTransactions, aborts: &AbortCommands) {
     output.findings(Vec::from_iter(hanging.finding()));
     aborts.write(output, &hanging.found, usize::MAX);
+
     let Some(error) = &hanging.failure else {
         return;
     };
+
     output.paragraph();
+
     if error.is_authorization_failure() {
         output.line(format_args!(
             "not visible to this user are {}",
@@ -351,6 +388,7 @@ fn held_partition(held: &HeldPartition) -> String {
             );
         }
     };
+
     let count = held.held_count().map_or_else(
         || "the records".to_owned(),
         |count| counted(count, "record"),
@@ -361,6 +399,7 @@ fn held_partition(held: &HeldPartition) -> String {
         [group] => format!("group {group} waits"),
         groups => format!("groups {} wait", groups.join(", ")),
     };
+
     format!("{topic}-{index}: holds back {count} from offset {first_offset} on; {waiting}")
 }
 
@@ -371,11 +410,13 @@ pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<Repor
         .await?
         .finding_of_quorum();
     let mut output = Output::default();
+
     let rows = found.replicas.iter().map(|replica| {
         let (topic, index) = &replica.partition;
         let leader = replica
             .leader
             .map_or_else(|| "-".to_owned(), |id| id.to_string());
+
         [
             format!("{topic}-{index}"),
             replica.broker.to_string(),
@@ -383,16 +424,20 @@ pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<Repor
             replica.to_string(),
         ]
     });
+
     output.table(["PARTITION", "BROKER", "LEADER", "WHY"], rows);
+
     if found.omitted > 0 {
         output.line(format_args!(
             "and {}",
             counted(found.omitted, "more replica")
         ));
     }
+
     if !found.replicas.is_empty() {
         output.paragraph();
         output.line("what to do");
+
         let advice: BTreeSet<_> = found
             .replicas
             .iter()
@@ -404,12 +449,14 @@ pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<Repor
     } else if found.unanswered.is_empty() && no_controller.is_none() {
         output.line("no replica is out of sync");
     }
+
     if let Some(finding) = &no_controller {
         output.paragraph();
         output.line(format_args!(
             "which replicas are in sync is unknown: {finding}"
         ));
     }
+
     output.complete_if(no_controller.is_none());
     output.note_findings(Vec::from_iter(no_controller));
     Ok(output.finish(json::replicas(&found), found.unanswered))
@@ -420,6 +467,7 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
     let mut output = Output::default();
     let json = json::clients(&described);
     output.note_findings(described.findings());
+
     let ClusterClients {
         clients,
         omitted,
@@ -429,6 +477,7 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
         refusals,
         unanswered,
     } = described;
+
     let or_dash = |text: &str| {
         if text.is_empty() {
             "-".to_owned()
@@ -436,7 +485,9 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
             text.to_owned()
         }
     };
+
     let ago = |age: Duration| format!("{} ago", rounded_time(age));
+
     let rows = clients.iter().map(|client| {
         [
             or_dash(&client.client_id),
@@ -454,6 +505,7 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
                 .join(", "),
         ]
     });
+
     output.table(
         [
             "CLIENT ID",
@@ -467,12 +519,14 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
         ],
         rows,
     );
+
     if omitted > 0 {
         output.line(format_args!(
             "and {} with little traffic",
             counted(omitted, "more client")
         ));
     }
+
     let rows = throttles.iter().map(|throttle| {
         [
             throttle.clients(),
@@ -480,7 +534,9 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
             throttle.to_string(),
         ]
     });
+
     output.table(["THROTTLED", "BROKER", "WHY"], rows);
+
     let rows = denials.iter().map(|it| {
         [
             it.principal.clone(),
@@ -490,7 +546,9 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
             it.to_string(),
         ]
     });
+
     output.table(["DENIED", "ADDRESS", "LAST", "TIMES", "WHY"], rows);
+
     let rows = failed_logins.iter().map(|it| {
         [
             or_dash(&it.client_id),
@@ -501,6 +559,7 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
             it.reason.clone(),
         ]
     });
+
     output.table(
         [
             "FAILED LOGIN",
@@ -512,6 +571,7 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
         ],
         rows,
     );
+
     let rows = refusals.iter().map(|it| {
         let why = format!("{}. {}", it.cause, it.cause.remedy());
         [
@@ -523,6 +583,7 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
             why,
         ]
     });
+
     output.table(
         [
             "REFUSED RECORDS",
@@ -534,6 +595,7 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
         ],
         rows,
     );
+
     if throttles.is_empty()
         && denials.is_empty()
         && failed_logins.is_empty()
@@ -542,6 +604,7 @@ pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
         output.paragraph();
         output.line("no client is throttled, and none was denied or has failed to log in within the last hour");
     }
+
     Ok(output.finish(json, unanswered))
 }
 
@@ -579,6 +642,7 @@ mod tests {
                 true,
             ),
         ];
+
         for (topic, first_offset, ending, is_failure) in cases {
             let held = HeldPartition {
                 partition: (topic.to_owned(), 0),
@@ -587,6 +651,7 @@ mod tests {
                 end_offset: Some(7),
                 waiting_groups: Vec::new(),
             };
+
             let text = held_partition(&held);
             assert!(text.ends_with(ending), "{text}");
             assert_eq!(is_unanswered(&held), is_failure, "{text}");

@@ -48,6 +48,7 @@ impl AbortCommands {
             start_offset,
             ..
         } = transaction;
+
         format!(
             "{} abort {} --partition {index} --start-offset {start_offset}",
             self.tool,
@@ -65,11 +66,14 @@ impl AbortCommands {
         if hanging.is_empty() {
             return;
         }
+
         output.paragraph();
         output.line("commands that abort the hanging transactions");
+
         for transaction in hanging.iter().take(count_max) {
             output.line(format_args!("  {}", self.command(transaction)));
         }
+
         if hanging.len() > count_max {
             let more = counted(hanging.len() - count_max, "more command");
             output.line(format_args!(
@@ -84,6 +88,7 @@ impl AbortCommands {
         else {
             return Value::Null;
         };
+
         let described = hanging.found.iter().map(|it| {
             json!({
                 "topic": it.partition.0,
@@ -94,6 +99,7 @@ impl AbortCommands {
                 "command": self.command(it),
             })
         });
+
         described.collect()
     }
 }
@@ -101,6 +107,7 @@ impl AbortCommands {
 /// An option whose value passes a shell unchanged, and is not taken for another option.
 fn option(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
+
     match value
         .chars()
         .all(|character| character.is_ascii_alphanumeric() || "-_.,:/".contains(character))
@@ -142,12 +149,14 @@ mod tests {
         let mut output = Output::default();
         let found = Vec::from_iter((0..3).map(|index| hanging("orders", index)));
         commands.write(&mut output, &found, 1);
+
         let expected = "
 commands that abort the hanging transactions
   dohle kafka-transactions --bootstrap-server a:9092 abort --topic orders --partition 0 --start-offset 40
 and 2 more commands, which `dohle status transactions` prints
 ";
         assert_eq!(output.into_section(), expected);
+
         let json = commands.json(Some(&HangingTransactions {
             found,
             failure: None,
@@ -162,6 +171,7 @@ and 2 more commands, which `dohle status transactions` prints
             commands.json(Some(&HangingTransactions::default())),
             json!([])
         );
+
         let failure = Some(ClientError::TimedOut("late".to_owned()));
         assert!(
             commands

@@ -49,6 +49,7 @@ pub(super) fn finding(finding: &Finding) -> Value {
         Subject::Group(id) => json!({ "group": id }),
         Subject::Mirror(name) => json!({ "mirror": name }),
     };
+
     json!({
         "code": finding.code().name(),
         "severity": finding.severity().name(),
@@ -73,6 +74,7 @@ pub(super) fn cluster(
         let id = broker.node.id;
         let own = broker.state.as_ref().ok();
         let counts = counts.get(&id).copied().unwrap_or_default();
+
         let directories = own.filter(|own| !own.log_dirs.is_empty()).map(|own| {
             list(&own.log_dirs, |it| {
                 let size_bytes = it.error.is_none().then(|| it.replicas.iter().map(|it| it.size_bytes).sum::<i64>());
@@ -80,6 +82,7 @@ pub(super) fn cluster(
                 json!({ "path": it.path, "has_failed": has_failed, "size_bytes": size_bytes, "free_bytes": it.usable_bytes })
             })
         });
+
         json!({
             "id": id,
             "host": broker.node.host,
@@ -96,17 +99,20 @@ pub(super) fn cluster(
             "log_directories": directories,
         })
     });
+
     let controllers = cluster.quorum.iter().flatten().next().map(|quorum| {
         list(quorum.controllers(), |it| {
             let entries_behind = (!it.is_silent()).then_some(it.entries_behind);
             json!({ "id": it.id, "is_active": it.is_active, "is_silent": it.is_silent(), "entries_behind": entries_behind })
         })
     });
+
     let groups = cluster
         .brokers
         .iter()
         .filter_map(|it| it.state.as_ref().ok())
         .flat_map(|own| own.groups.values());
+
     let share_groups = list(cluster.share_groups.values(), |it| {
         let is_counted = cluster.has_all_deliveries(it);
         let is_measured = it.backlog >= 0 && it.unknown_partition_count == 0;
@@ -119,12 +125,14 @@ pub(super) fn cluster(
             "dead_letters": is_counted.then_some(it.dead_letters),
         })
     });
+
     let mirrors = list(cluster.mirrors.by_name.values(), |it| {
         let (records, time) = it
             .current_lag()
             .map_or((None, None), |lag| (lag.records, lag.time));
         json!({ "name": it.name, "state": it.state_name(), "lag_records": records, "lag_ms": milliseconds(time) })
     });
+
     json!({
         "cluster_id": cluster.id,
         "brokers": brokers,
@@ -151,6 +159,7 @@ pub(super) fn rebalances(groups: &BTreeMap<String, Vec<Rebalance>>) -> Value {
                 "remedy": cause.advice(),
             })
         });
+
         json!({
             "epoch": it.epoch,
             "started_at_ms": it.started_at_ms,
@@ -159,6 +168,7 @@ pub(super) fn rebalances(groups: &BTreeMap<String, Vec<Rebalance>>) -> Value {
             "omitted_cause_count": it.omitted_cause_count,
         })
     };
+
     json!({ "groups": list(groups, |(id, all)| json!({ "group": id, "rebalances": list(all, rebalance) })) })
 }
 
@@ -169,9 +179,11 @@ pub(super) fn lags(lags: &GroupLags) -> Value {
         object["lag_ms"] = milliseconds(lag.age.filter(|_| is_known && !lag.lacks_an_age)).into();
         object
     };
+
     let groups = list(&lags.groups, |(id, group)| {
         let topics = list(&group.topics, |(name, topic)| {
             let mut object = json!({ "topic": name });
+
             if !topic.partitions.is_empty() {
                 object["partitions"] = list(&topic.partitions, |(index, it)| {
                     with_lag(
@@ -180,8 +192,10 @@ pub(super) fn lags(lags: &GroupLags) -> Value {
                     )
                 });
             }
+
             with_lag(object, topic.lag)
         });
+
         let object = json!({
             "group": id,
             "type": group.group_type,
@@ -189,8 +203,10 @@ pub(super) fn lags(lags: &GroupLags) -> Value {
             "is_age_estimated": group.is_age_estimated,
             "topics": (!group.is_lag_omitted).then_some(topics),
         });
+
         with_lag(object, group.total())
     });
+
     json!({ "groups": groups })
 }
 
@@ -208,6 +224,7 @@ pub(super) fn transactions(
             "waiting_groups": it.first_offset.is_ok().then_some(&it.waiting_groups),
         })
     };
+
     let transactions = list(&open.transactions, |it| {
         let client = it.client.as_ref();
         json!({
@@ -220,6 +237,7 @@ pub(super) fn transactions(
             "partitions": held.and_then(|held| held.get(&it.id)).map(|all| list(all, partition)),
         })
     });
+
     json!({ "transactions": transactions, "omitted": open.count.saturating_sub(open.transactions.len()) })
 }
 
@@ -235,6 +253,7 @@ pub(super) fn replicas(found: &OutOfSyncReplicas) -> Value {
             "remedy": it.advice(),
         })
     });
+
     json!({ "replicas": replicas, "omitted": found.omitted })
 }
 
@@ -246,8 +265,10 @@ pub(super) fn tiering(storage: &RemoteStorage, counts: &BTreeMap<&str, usize>) -
         object["remote_bytes"] = amounts.remote_bytes.into();
         object["pending_bytes"] = amounts.pending_bytes.into();
         object["upload_lag_ms"] = milliseconds(amounts.pending_age).into();
+
         object
     };
+
     let buckets = list(&storage.buckets, |(broker, it)| {
         let backup_age_ms = milliseconds(it.backup_age);
         json!({ "broker": broker, "location": it.location, "problem": it.problem, "backup_age_ms": backup_age_ms })
@@ -256,6 +277,7 @@ pub(super) fn tiering(storage: &RemoteStorage, counts: &BTreeMap<&str, usize>) -
         .topics
         .iter()
         .filter_map(|(name, log)| Some((name, log, *counts.get(name.as_str())?)));
+
     let partitions = list(&storage.partitions, |(index, log)| {
         let offsets = json!({
             "partition": index,
@@ -263,8 +285,10 @@ pub(super) fn tiering(storage: &RemoteStorage, counts: &BTreeMap<&str, usize>) -
             "local_start_offset": log.local_start_offset,
             "uploaded_end_offset": log.uploaded_end_offset,
         });
+
         with_amounts(offsets, log, 1)
     });
+
     json!({
         "buckets": buckets,
         "topics": list(topics, |(name, log, count)| with_amounts(json!({ "topic": name }), log, count)),
@@ -285,6 +309,7 @@ pub(super) fn clients(all: &ClusterClients) -> Value {
             "throttled_by": it.throttled_by,
         })
     });
+
     let throttles = list(&all.throttles, |it| {
         json!({
             "broker": it.broker,
@@ -296,6 +321,7 @@ pub(super) fn clients(all: &ClusterClients) -> Value {
             "delay_ms": milliseconds(it.delay),
         })
     });
+
     let event = |mut object: Value, address: &str, count: u64, age: Duration, reason: String| {
         object["address"] = address.into();
         object["count"] = count.into();
@@ -303,6 +329,7 @@ pub(super) fn clients(all: &ClusterClients) -> Value {
         object["reason"] = reason.into();
         object
     };
+
     let denials = list(&all.denials, |it| {
         event(
             json!({ "principal": it.principal }),
@@ -312,6 +339,7 @@ pub(super) fn clients(all: &ClusterClients) -> Value {
             it.to_string(),
         )
     });
+
     let logins = list(&all.failed_logins, |it| {
         let names = json!({ "client_id": it.client_id, "listener": it.listener });
         event(names, &it.address, it.count, it.age, it.reason.clone())
@@ -321,6 +349,7 @@ pub(super) fn clients(all: &ClusterClients) -> Value {
             json!({ "topic": it.topic, "client_id": it.client_id, "principal": it.principal });
         event(names, &it.address, it.count, it.age, it.cause.to_string())
     });
+
     json!({
         "clients": clients,
         "omitted": all.omitted,

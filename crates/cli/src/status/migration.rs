@@ -28,6 +28,7 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
         .brokers
         .values()
         .any(|program| *program == Program::Kafka);
+
     // The registration of a controller of Kafka outlasts its removal from the quorum.
     let has_finalized = reported.iter().any(|it| !it.is_kafka && !it.can_go_back);
     let is_kafka =
@@ -35,6 +36,7 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
     if !has_kafka && !reported.iter().any(|it| it.can_go_back || is_kafka(it)) {
         return None;
     }
+
     // Kafka 3.9 does not list the brokers that are down.
     let replicas = health
         .partitions
@@ -47,18 +49,21 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
         .chain(replicas)
         .copied()
         .collect();
+
     let is_up = |id: i32| {
         health
             .brokers
             .iter()
             .any(|broker| broker.node.id == id && broker.state.is_ok())
     };
+
     let brokers = ids.into_iter().map(|id| Member {
         id,
         program: programs.brokers.get(&id).copied(),
         state: if is_up(id) { State::Up } else { State::Down },
     });
     let voters = voters(health, programs, has_kafka);
+
     let is_hazard = |it: &Finding| {
         matches!(
             it,
@@ -70,12 +75,14 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
                 | Finding::TransactionsUnknown { .. }
         )
     };
+
     let mut hazards: Vec<String> = health
         .findings()
         .into_iter()
         .filter(is_hazard)
         .map(|it| it.to_string())
         .collect();
+
     if health.hidden.contains(&HiddenPart::Controllers) {
         hazards.push(
             "this user cannot see the controllers, which needs Describe on the cluster".to_owned(),
@@ -83,6 +90,7 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
     } else if voters.is_empty() {
         hazards.push("no controller is active".to_owned());
     }
+
     Some(Migration {
         brokers: brokers.collect(),
         voters,
@@ -115,6 +123,7 @@ fn voters(
         .flatten()
         .flat_map(|it| it.controllers())
         .collect();
+
     let report = |id: i32| reported.iter().find(|it| it.controller_id == id);
     let program = |id| {
         report(id).map(|it| {
@@ -125,17 +134,20 @@ fn voters(
             }
         })
     };
+
     // A broker of Kafka runs under Kafka's controllers only.
     let leading = quorum
         .iter()
         .find(|it| it.is_active)
         .and_then(|it| program(it.id));
     let leading = leading.or(has_kafka_broker.then_some(Program::Kafka));
+
     let ids: BTreeSet<i32> = quorum
         .iter()
         .map(|it| it.id)
         .chain(reported.iter().map(|it| it.controller_id))
         .collect();
+
     let member = |id: i32| {
         let seen = quorum.iter().find(|it| it.id == id);
         let follows = seen.is_some_and(|it| !it.is_silent());
@@ -152,12 +164,14 @@ fn voters(
             (_, Some(_)) => State::Behind,
             (_, None) => State::Up,
         };
+
         Member {
             id,
             program: program(id).or(leading.filter(|_| follows)),
             state,
         }
     };
+
     ids.into_iter().map(member).collect()
 }
 
@@ -180,6 +194,7 @@ pub(super) fn section(migration: &Migration, health: &ClusterHealth) -> (String,
         .chain(&migration.voters)
         .map(|member| member.id)
         .collect();
+
     rows.extend(ids.into_iter().map(|id| {
         vec![
             id.to_string(),
@@ -187,7 +202,9 @@ pub(super) fn section(migration: &Migration, health: &ClusterHealth) -> (String,
             cell(migration.voter(id)),
         ]
     }));
+
     let mut text = format!("\nmigration\n{}", table(&rows));
+
     // Only an active controller tells the voters. The registrations include observers, and controllers that were
     // removed.
     let knows_voters = matches!(health.quorum, Some(Ok(_)));
@@ -196,6 +213,7 @@ pub(super) fn section(migration: &Migration, health: &ClusterHealth) -> (String,
             "without an active controller, this may include controllers that are not voters\n",
         );
     }
+
     let forward = migration.forward();
     for (heading, step) in [("next step", &forward), ("way back", &migration.back())] {
         if let Some(step) = step {
@@ -205,6 +223,7 @@ pub(super) fn section(migration: &Migration, health: &ClusterHealth) -> (String,
             ));
         }
     }
+
     if let Some(id) = migration.finalized.first() {
         let condition = if knows_voters {
             ""
@@ -216,6 +235,7 @@ pub(super) fn section(migration: &Migration, health: &ClusterHealth) -> (String,
             "\nway back: closed, because controller {id} was finalized or added later{condition}"
         );
     }
+
     // As elsewhere in the report, a missing permission is no failure.
     let is_hidden = health.hidden.contains(&HiddenPart::Controllers);
     (
@@ -238,11 +258,13 @@ fn cell(member: Option<&Member>) -> String {
     let Some(member) = member else {
         return "-".to_owned();
     };
+
     let program = match member.program {
         Some(Program::Kafka) => "Kafka",
         Some(Program::Dohle) => "Dohle",
         None => "unknown",
     };
+
     match member.state {
         State::Up | State::Active => program.to_owned(),
         State::Waits => format!("{program}, waits"),
@@ -255,6 +277,7 @@ fn described(migration: &Migration, health: &ClusterHealth, step: &Step) -> Stri
     let (title, stopped, commands) = instructions(migration, step);
     let mut text = format!("{title}\n");
     let node = step.node;
+
     match &step.verdict {
         Verdict::Safe => {
             text.push_str("  safe\n");
@@ -269,12 +292,14 @@ fn described(migration: &Migration, health: &ClusterHealth, step: &Step) -> Stri
             .iter()
             .for_each(|it| text.push_str(&format!("  not safe: {}\n", printable(it)))),
     }
+
     if matches!(
         step.action,
         Action::ReplaceBroker | Action::SplitAndReplaceBroker | Action::AdoptNode
     ) {
         let _ = writeln!(text, "  check node {node} first: {CHECK}");
     }
+
     let _ = writeln!(
         text,
         "  stop {stopped} on node {node} with SIGTERM, then run there:"
@@ -282,6 +307,7 @@ fn described(migration: &Migration, health: &ClusterHealth, step: &Step) -> Stri
     commands
         .iter()
         .for_each(|command| text.push_str(&format!("    {command}\n")));
+
     text
 }
 
@@ -295,9 +321,11 @@ fn pauses(migration: &Migration, health: &ClusterHealth, step: &Step) -> Vec<Str
         .filter(serves)
         .filter(|voter| voter.id != step.node)
         .count();
+
     if migration.voter(step.node).is_some() && others * 2 <= migration.voters.len() {
         pauses.push("metadata cannot change until this controller runs again".to_owned());
     }
+
     let stops_broker = migration.stops_broker(step.action, step.node);
     let hosted = health
         .partitions
@@ -308,18 +336,21 @@ fn pauses(migration: &Migration, health: &ClusterHealth, step: &Step) -> Vec<Str
         .iter()
         .filter(|it| it.replicas.len() <= it.min_isr)
         .count();
+
     if !alone.is_empty() {
         pauses.push(format!(
             "offline meanwhile: {} without another replica",
             counted(alone.len(), "partition")
         ));
     }
+
     if needing > 0 {
         pauses.push(format!(
             "too few other replicas for acks=all meanwhile in {}",
             counted(needing, "partition")
         ));
     }
+
     pauses
 }
 
@@ -395,6 +426,7 @@ fn instructions(
             &[MERGE, START_KAFKA],
         ),
     };
+
     (
         title,
         stopped,
@@ -447,6 +479,7 @@ mod tests {
             },
             follower,
         ]);
+
         health
     }
 
@@ -467,6 +500,7 @@ mod tests {
     fn broker_that_kafka_3_9_does_not_list_is_down() {
         let mut health = healthy();
         health.partitions[0].replicas.push(7);
+
         let (text, may_go_on) = section(
             &observe(&health, &programs(Program::Kafka, None)).unwrap(),
             &health,
@@ -481,6 +515,7 @@ mod tests {
     fn partitions_that_go_offline_are_counted() {
         let mut health = healthy();
         health.partitions[0].replicas = vec![2];
+
         let (text, _) = section(
             &observe(&health, &programs(Program::Kafka, None)).unwrap(),
             &health,
@@ -520,6 +555,7 @@ way back: return controller 2 to Kafka
     dohle storage release --config server-controller.properties
     kafka-server-start.sh server-controller.properties
 ";
+
         assert_eq!(section(&migration, &health), (expected.to_owned(), true));
         assert_eq!(waiting(&migration), [2]);
     }
@@ -541,6 +577,7 @@ way back: return controller 2 to Kafka
         ];
         let migration = observe(&health, &programs(Program::Dohle, Some(reported))).unwrap();
         assert_eq!(migration.voters, cluster("1D", "1K 2D 3K-").voters);
+
         let (text, may_go_on) = section(&migration, &health);
         assert!(
             !may_go_on && text.contains("convert controller 3 to Dohle\n  under way"),
@@ -557,6 +594,7 @@ way back: return controller 2 to Kafka
                 controller(7, false, false),
             ]),
         );
+
         let paused = ClusterHealth {
             quorum: Some(Err(ClientError::TimedOut("late".to_owned()))),
             ..healthy()
@@ -597,6 +635,7 @@ way back: return controller 2 to Kafka
         let programs = programs(Program::Dohle, Some(vec![controller(1, true, false)]));
         let back = |health: &ClusterHealth| observe(health, &programs).unwrap().back().unwrap();
         assert_eq!(back(&health).verdict, Verdict::Safe);
+
         health.damage.records.push(DamagedRecords {
             partition: ("orders".to_owned(), 0),
             broker: back(&health).node,
@@ -606,6 +645,7 @@ way back: return controller 2 to Kafka
             absent_brokers: Vec::new(),
             obstacle: None,
         });
+
         assert!(
             matches!(back(&health).verdict, Verdict::NotSafe(reasons) if reasons[0].contains("lacks records"))
         );

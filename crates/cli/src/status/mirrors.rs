@@ -13,10 +13,12 @@ pub(super) fn section(mirrors: &Mirrors) -> String {
         ["MIRROR", "STATE", "TOPICS", "LAG", "BEHIND", "OFFSETS AGE"],
         mirrors.by_name.values().map(row),
     );
+
     if !mirrors.read_only_topics.is_empty() {
         let topics = named("topic", &Vec::from_iter(&mirrors.read_only_topics));
         output.line(format_args!("read-only for a cut-over: {topics}"));
     }
+
     output.into_section()
 }
 
@@ -35,6 +37,7 @@ fn row(mirror: &MirrorDescription) -> [String; 6] {
             .count();
         topics.extend((count > 0).then(|| format!("{count} {}", state.name())));
     }
+
     let lag = mirror.current_lag();
     let absent = || "-".to_owned();
     [
@@ -77,6 +80,7 @@ pub(super) mod tests {
     pub(in crate::status) fn mirroring(change: Change) -> ClusterHealth {
         let name = "main".to_owned();
         let state = MirrorState::Mirroring.code();
+
         let led = |partition_index| DescribedPartition {
             partition_index,
             leader_epoch: 1,
@@ -86,6 +90,7 @@ pub(super) mod tests {
             contact_age_ms: 0,
             ..Default::default()
         };
+
         let mut topic = DescribedTopic {
             name: "orders".to_owned(),
             mirror_name: name.clone(),
@@ -95,6 +100,7 @@ pub(super) mod tests {
             partitions: vec![led(0), led(1)],
             ..Default::default()
         };
+
         let mut mirror = DescribedMirror {
             name,
             state,
@@ -103,12 +109,15 @@ pub(super) mod tests {
             coordinating_ms: 600_000,
             ..Default::default()
         };
+
         change(&mut mirror, &mut topic);
+
         let response = DescribeMirrorsResponse {
             mirrors: vec![mirror],
             topics: vec![topic],
             ..Default::default()
         };
+
         ClusterHealth {
             mirrors: Mirrors::merge([response]),
             ..healthy()
@@ -138,11 +147,13 @@ pub(super) mod tests {
             0,
             "main mirroring 1 unknown unknown 4 s",
         );
+
         check(
             |it, _| (it.is_coordinator, it.offsets_age_ms, it.coordinating_ms) = (false, -1, -1),
             0,
             "2 s unknown note: mirror main has a coordinator that has not answered",
         );
+
         check(
             |_, topic| topic.partitions[0].contact_age_ms = 31_000,
             1,
@@ -157,16 +168,19 @@ pub(super) mod tests {
             1,
             "offsets of at least the last 10 min",
         );
+
         check(
             |it, _| it.offsets_age_ms = 360_000,
             1,
             "offsets of at least the last 6 min",
         );
+
         check(
             |it, _| it.coordinating_ms = 960_000,
             1,
             "and ACLs for at least 16 min",
         );
+
         check(
             |it, _| {
                 it.findings.push(DescribedFinding {
@@ -177,16 +191,19 @@ pub(super) mod tests {
             1,
             "has an error",
         );
+
         check(
             |_, topic| topic.partitions[1].lag_ms = 360_000,
             1,
             "is 6 min behind in topic orders",
         );
+
         check(
             |_, topic| topic.state = MirrorState::Stopping.code(),
             1,
             "has not finished the stop of topic orders",
         );
+
         check(
             |_, it| (it.state, it.uncopied_records) = (MirrorState::Stopped.code(), 3),
             1,
@@ -224,6 +241,7 @@ pub(super) mod tests {
             1,
             "- mirror main cannot use its source: \\u{1b}[2J",
         );
+
         let fail_over: Change = |mirror, topic| {
             lose_source(mirror, topic);
             mirror.state = MirrorState::Stopped.code();
@@ -240,6 +258,7 @@ pub(super) mod tests {
             topic.partitions[0].lag_ms = 600_000;
         };
         check(first_copy, 0, "main catching up 1 6 10 min unknown");
+
         check(
             |_, it| {
                 (it.state, it.partitions[0].contact_age_ms) = (MirrorState::Paused.code(), 600_000)
@@ -247,6 +266,7 @@ pub(super) mod tests {
             0,
             "1 paused unknown",
         );
+
         check(
             |_, it| (it.state, it.changed_at_ms) = (MirrorState::Stopping.code(), 99_000),
             0,

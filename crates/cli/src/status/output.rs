@@ -107,6 +107,7 @@ impl Output {
             self.is_incomplete = true;
             self.paragraph();
         }
+
         for (broker, error) in &unanswered {
             match error {
                 ClientError::Unsupported(_) => self.line(format_args!(
@@ -115,9 +116,11 @@ impl Output {
                 _ => self.line(format_args!("broker {broker} has not answered: {}", error.message())),
             }
         }
+
         json["findings"] = self.findings.iter().map(json::finding).collect();
         json["unanswered"] = unanswered.iter().map(json::unanswered).collect();
         json["is_complete"] = (!self.is_incomplete).into();
+
         let is_success =
             !self.is_incomplete && !self.findings.iter().any(|it| it.code().fails_status());
         Report {
@@ -139,6 +142,7 @@ mod tests {
         let mut output = Output::default();
         output.without_coordinator("transactions", "__transaction_state", 0);
         output.without_coordinator("groups", "__consumer_offsets", 2);
+
         let report = output.finish(json!({}), []);
         assert_eq!(
             report.text,

@@ -32,6 +32,7 @@ impl Overview {
         let health = admin.describe_health().await?;
         let programs = admin.describe_programs(&health).await;
         let migration = migration::observe(&health, &programs);
+
         Ok(Self {
             as_of,
             health,
@@ -45,11 +46,14 @@ impl Overview {
     pub(super) async fn into_report(mut self, admin: &Admin, aborts: &AbortCommands) -> Report {
         admin.examine_hanging_transactions(&mut self.health).await;
         admin.examine_applications(&mut self.health).await;
+
         let mut report = self.shown();
         let mut commands = Output::default();
+
         if let Some(hanging) = &self.health.hanging_transactions {
             aborts.write(&mut commands, &hanging.found, OVERVIEW_COMMANDS_MAX);
         }
+
         report.text.push_str(&commands.into_section());
         report.json["hanging_transactions"] =
             aborts.json(self.health.hanging_transactions.as_ref());
@@ -67,12 +71,14 @@ impl Overview {
             &findings(&self.health, &waiting),
         );
         json["migration"] = serde_json::Value::Null;
+
         if let Some(migration) = &self.migration {
             let (section, may_go_on) = migration::section(migration, &self.health);
             text.push_str(&section);
             is_success &= may_go_on;
             json["migration"] = serde_json::json!({ "obstacle": migration::obstacle(migration), "text": section.trim() });
         }
+
         Report {
             text,
             json,
@@ -129,10 +135,12 @@ pub(super) async fn wait(
                 }
             },
         };
+
         if reason != told {
             tell(&format!("waiting: {reason}"));
             told = reason;
         }
+
         sleep(WAIT_INTERVAL).await;
     }
 }
@@ -173,6 +181,7 @@ mod tests {
             json["brokers"][0]["leaders"] == 1 && json["findings"][0].is_null(),
             "{json:#}"
         );
+
         let quorum = Some(Err(ClientError::TimedOut("late".to_owned())));
         let json = overview(ClusterHealth {
             quorum,
@@ -180,6 +189,7 @@ mod tests {
         })
         .shown()
         .json;
+
         assert!(
             json["brokers"][0]["leaders"].is_null() && json["controllers"].is_null(),
             "{json:#}"
@@ -211,10 +221,12 @@ mod tests {
     fn coordinator_that_does_not_report_is_waited_for_without_a_migration() {
         let mut overview = overview(healthy());
         assert_eq!(overview.obstacle(), None);
+
         overview
             .health
             .silent_on_transactions
             .push((2, ClientError::TimedOut("late".to_owned())));
+
         let reason = overview.obstacle().unwrap();
         assert!(
             reason.starts_with("broker 2 does not report on transactions"),

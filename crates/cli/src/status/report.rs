@@ -29,14 +29,18 @@ pub(super) fn report(
         .into_iter()
         .partition(|it| it.code().fails_status());
     let mut text = table(&brokers(cluster));
+
     if let Some(Ok(quorum)) = &cluster.quorum {
         text.push('\n');
         text.push_str(&table(&controllers_table(&quorum.controllers(), waiting)));
     }
+
     text.push('\n');
     text.push_str(&brokers_by_build(builds));
+
     let _ = write!(text, "{}", counted(cluster.partitions.len(), "partition"));
     let _ = writeln!(text, " in {}", counted(cluster.topics, "topic"));
+
     if let unknown @ 1.. = cluster.unknown_partition_count() {
         let _ = writeln!(
             text,
@@ -44,6 +48,7 @@ pub(super) fn report(
             counted(unknown, "partition")
         );
     }
+
     if let Some(age) = cluster.damage.last_check_age() {
         let _ = writeln!(
             text,
@@ -51,6 +56,7 @@ pub(super) fn report(
             rounded_time(age)
         );
     }
+
     if let repaired @ 1.. = cluster.damage.repaired_segments() {
         let _ = writeln!(
             text,
@@ -58,6 +64,7 @@ pub(super) fn report(
             counted(repaired, "segment")
         );
     }
+
     let mut groups = BTreeMap::<&str, usize>::new();
     for (state, number) in cluster
         .brokers
@@ -67,6 +74,7 @@ pub(super) fn report(
     {
         *groups.entry(state).or_default() += number;
     }
+
     let by_state: Vec<_> = groups
         .iter()
         .map(|(state, number)| format!("{number} {state}"))
@@ -81,10 +89,12 @@ pub(super) fn report(
     } else {
         writeln!(text, "{total}: {}", by_state.join(", "))
     };
+
     text.push_str(&share_groups(cluster));
     text.push_str(&super::tiering::section(cluster));
     text.push_str(&super::mirrors::section(&cluster.mirrors));
     text.push_str(&notes(&others));
+
     if findings.is_empty() {
         text.push_str(if cluster.hidden.is_empty() {
             "\nno problems\n"
@@ -94,6 +104,7 @@ pub(super) fn report(
     } else {
         text.push_str(&problems(cluster, &findings));
     }
+
     if !cluster.hidden.is_empty() {
         text.push_str("\nnot visible to this user\n");
         cluster
@@ -102,6 +113,7 @@ pub(super) fn report(
             .for_each(|hidden| text.push_str(&format!("- {hidden}\n")));
         text.push_str("- topics and groups, if there are any without the permission Describe\n");
     }
+
     (text, findings.is_empty())
 }
 
@@ -118,6 +130,7 @@ fn notes(findings: &[Finding]) -> String {
     findings
         .iter()
         .for_each(|finding| by_code.entry(finding.code()).or_default().push(finding));
+
     let mut text = String::new();
     for findings in by_code.values() {
         let shown = &findings[..findings.len().min(NOTES_MAX)];
@@ -127,6 +140,7 @@ fn notes(findings: &[Finding]) -> String {
             }
             let _ = writeln!(text, "  {}", same_remedy[0].remedy());
         }
+
         if findings.len() > NOTES_MAX {
             let _ = writeln!(
                 text,
@@ -135,6 +149,7 @@ fn notes(findings: &[Finding]) -> String {
             );
         }
     }
+
     if text.is_empty() {
         text
     } else {
@@ -148,10 +163,12 @@ fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
             .map(str::to_owned)
             .to_vec(),
     ];
+
     let counts = cluster.replica_counts();
     let liveness = cluster.liveness();
     for broker in &cluster.brokers {
         let counts = counts.get(&broker.node.id).copied().unwrap_or_default();
+
         let (state, data) = match &broker.state {
             Ok(own) => (
                 "up",
@@ -166,6 +183,7 @@ fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
             }
             Err(_) => ("unknown", String::new()),
         };
+
         let row = [
             broker.node.id.to_string(),
             format!("{}:{}", broker.node.host, broker.node.port),
@@ -179,8 +197,10 @@ fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
             counts.replicas.to_string(),
             data,
         ];
+
         rows.push(row.to_vec());
     }
+
     rows
 }
 
@@ -189,6 +209,7 @@ fn brokers_by_build(builds: &BTreeMap<i32, String>) -> String {
     for (id, build) in builds {
         brokers.entry(build).or_default().push(id.to_string());
     }
+
     let mut text = String::new();
     for (build, ids) in brokers {
         let noun = if ids.len() == 1 { "broker" } else { "brokers" };
@@ -199,11 +220,13 @@ fn brokers_by_build(builds: &BTreeMap<i32, String>) -> String {
             ids.join(", ")
         );
     }
+
     text
 }
 
 fn directory(directory: &LogDirDescription) -> String {
     let path = &directory.path;
+
     let used = size(
         directory
             .replicas
@@ -211,6 +234,7 @@ fn directory(directory: &LogDirDescription) -> String {
             .map(|replica| replica.size_bytes)
             .sum::<i64>(),
     );
+
     match (&directory.error, directory.usable_bytes) {
         (Some(_), _) => format!("{path} has failed"),
         (None, Some(free_bytes)) => format!("{used} in {path}, {} free", size(free_bytes)),
@@ -224,6 +248,7 @@ fn controllers_table(controllers: &[ControllerState], waiting: &[i32]) -> Vec<Ve
             .map(str::to_owned)
             .to_vec(),
     ];
+
     for controller in controllers {
         let (state, behind) = match controller.entries_behind {
             _ if controller.is_active => ("active", String::new()),
@@ -232,14 +257,17 @@ fn controllers_table(controllers: &[ControllerState], waiting: &[i32]) -> Vec<Ve
             1 => ("follows", "1 entry".to_owned()),
             entries => ("follows", format!("{entries} entries")),
         };
+
         rows.push(vec![controller.id.to_string(), state.to_owned(), behind]);
     }
+
     rows
 }
 
 /// Shows the share groups that need attention most.
 fn share_groups(cluster: &ClusterHealth) -> String {
     let mut groups: Vec<_> = cluster.share_groups.values().collect();
+
     // Without a backlog from any broker, a group either does not exist, or its coordinator has not answered.
     let has_all = cluster.silent_on_share_groups.is_empty() && cluster.has_all_groups();
     let is_partial = |group: &ShareGroupHealth| {
@@ -252,6 +280,7 @@ fn share_groups(cluster: &ClusterHealth) -> String {
             !is_partial(group),
         )
     });
+
     let headings = [
         "SHARE GROUP",
         "BACKLOG",
@@ -260,13 +289,16 @@ fn share_groups(cluster: &ClusterHealth) -> String {
         "REDELIVERED",
         "DEAD LETTERS",
     ];
+
     let mut rows = vec![headings.map(str::to_owned).to_vec()];
     let mut notes = String::new();
+
     for group in groups.iter().take(SHARE_GROUPS_MAX) {
         let given_up = match group.dead_letters_given_up {
             0 => String::new(),
             number => format!(", {number} given up"),
         };
+
         let (backlog, oldest) = match (group.backlog, is_partial(group)) {
             (..0, false) => ("-".to_owned(), "-".to_owned()),
             (0, false) => ("0".to_owned(), "-".to_owned()),
@@ -279,6 +311,7 @@ fn share_groups(cluster: &ClusterHealth) -> String {
                 )
             }
         };
+
         let count = |count: i64| amount(Some(count), !cluster.has_all_deliveries(group));
         rows.push(vec![
             group.group_id.clone(),
@@ -289,6 +322,7 @@ fn share_groups(cluster: &ClusterHealth) -> String {
             count(group.dead_letters) + &given_up,
         ]);
     }
+
     if groups.len() > SHARE_GROUPS_MAX {
         let _ = writeln!(
             notes,
@@ -296,6 +330,7 @@ fn share_groups(cluster: &ClusterHealth) -> String {
             counted(groups.len() - SHARE_GROUPS_MAX, "more share group")
         );
     }
+
     if let partial @ 1.. = groups.iter().filter(|group| is_partial(group)).count() {
         let groups = counted(partial, "share group");
         let _ = writeln!(
@@ -303,11 +338,13 @@ fn share_groups(cluster: &ClusterHealth) -> String {
             "the backlog of {groups} is unknown in some partitions; `dohle status lag` says why"
         );
     }
+
     let text = if groups.is_empty() {
         notes
     } else {
         table(&rows) + &notes
     };
+
     if text.is_empty() {
         text
     } else {
@@ -322,11 +359,14 @@ fn problems(cluster: &ClusterHealth, findings: &[Finding]) -> String {
         for cause in &problem.causes {
             let _ = writeln!(text, "- {}", coded(cause));
         }
+
         let _ = writeln!(text, "  {}", problem.causes[0].remedy());
+
         for consequence in &problem.consequences {
             let _ = writeln!(text, "  as a result, {}", coded(consequence));
         }
     }
+
     if findings.iter().any(|it| {
         matches!(
             it,
@@ -335,6 +375,7 @@ fn problems(cluster: &ClusterHealth, findings: &[Finding]) -> String {
     }) {
         text.push_str("\n`dohle status replicas` says why replicas are out of sync\n");
     }
+
     text
 }
 
@@ -377,6 +418,7 @@ pub(super) mod tests {
             rack: None,
             is_fenced: false,
         };
+
         BrokerHealth {
             node,
             state: Ok(state),
@@ -398,6 +440,7 @@ pub(super) mod tests {
             size_bytes: 1_234_567,
             ..Default::default()
         }];
+
         LogDirDescription {
             path: path.to_owned(),
             total_bytes,
@@ -416,6 +459,7 @@ pub(super) mod tests {
             ..Default::default()
         };
         let property = "transaction.state.log.replication.factor";
+
         ClusterHealth {
             id: "c".to_owned(),
             examined_at_ms: NOW_MS,
@@ -470,6 +514,7 @@ Dohle 0.1.0 (commit bbbbbbbb) on broker 2
 
 no problems
 ";
+
         let builds = [(1, "a"), (2, "b"), (3, "a")]
             .map(|(id, digit)| (id, format!("0.1.0 (commit {})", digit.repeat(8))));
         assert_eq!(
@@ -482,6 +527,7 @@ no problems
     fn every_problem_is_named_once() {
         let mut cluster = healthy();
         cluster.brokers[1].state = Err(BrokerDown::Fenced);
+
         let error = Some(ClientError::refused(
             ErrorCode::KafkaStorageError.code(),
             None,
@@ -495,6 +541,7 @@ no problems
             log_dirs: vec![failed, log_dir("/disk3", 0)],
             ..Default::default()
         });
+
         let quorum = cluster.quorum.as_mut().unwrap().as_mut().unwrap();
         quorum
             .voters
@@ -504,8 +551,10 @@ no problems
             partition(1, None, &[2]),
             partition(2, Some(1), &[1, 3]),
         ];
+
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(!is_healthy);
+
         let problems: Vec<_> = text
             .lines()
             .filter_map(|line| {
@@ -513,6 +562,7 @@ no problems
                     .or(line.strip_prefix("  as a result"))
             })
             .collect();
+
         assert_eq!(
             problems,
             [
@@ -532,6 +582,7 @@ no problems
     fn only_brokers_that_are_not_registered_are_too_few() {
         let mut cluster = healthy();
         cluster.brokers.pop();
+
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(
             !is_healthy && text.contains("is 3, and the cluster has 2 brokers [too-few-brokers]"),
@@ -543,6 +594,7 @@ no problems
     fn cordon_that_leaves_too_few_brokers_is_a_problem_that_waiting_does_not_cure() {
         let mut cluster = healthy();
         cluster.brokers[0].state.as_mut().unwrap().log_dirs[0].is_cordoned = true;
+
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(
             !is_healthy && text.contains("is 3, and a cordon keeps replicas off broker 1 ["),
@@ -558,6 +610,7 @@ no problems
             cluster.brokers[..combined]
                 .iter_mut()
                 .for_each(|it| it.state.as_mut().unwrap().is_combined = true);
+
             let quorum = cluster.quorum.as_mut().unwrap().as_mut().unwrap();
             quorum.voters[0].replica_directory_id = dohle_model::Uuid([1; 16]);
             quorum.observers = vec![
@@ -565,8 +618,10 @@ no problems
                 voter(3, NOW_MS),
                 voter(9, NOW_MS - 60_000),
             ];
+
             report(&cluster, &BTreeMap::new(), &[])
         };
+
         let (text, is_healthy) = shown(3);
         assert!(
             is_healthy && text.contains("it has 1 voter, and lacks the vote of controllers 2, 3 ["),
@@ -590,6 +645,7 @@ no problems
         let mut cluster = healthy();
         cluster.brokers[1].state = silence();
         cluster.brokers[2].state = silence();
+
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         let problems: Vec<_> = text.lines().filter(|line| line.starts_with("- ")).collect();
         assert_eq!(
@@ -611,6 +667,7 @@ no problems
             ..healthy()
         };
         cluster.brokers[1].state = silence();
+
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(
             !is_healthy && text.contains("in-sync replicas of 1 partition are unknown"),
@@ -646,6 +703,7 @@ no problems
                 },
             )
         };
+
         let cluster = ClusterHealth {
             share_groups: (10..=30).map(group).collect(),
             ..healthy()
@@ -665,10 +723,12 @@ no problems
         brokers
             .iter_mut()
             .for_each(|it| it.node.rack = Some(if it.node.id <= 3 { "a" } else { "b" }.to_owned()));
+
         let placed = |(ids, index): (&&[i32], i32)| PartitionHealth {
             replicas: ids.to_vec(),
             ..partition(index, Some(ids[0]), ids)
         };
+
         ClusterHealth {
             brokers,
             partitions: assignment.iter().zip(0..).map(placed).collect(),
@@ -688,6 +748,7 @@ no problems
                 && text.contains("one rack would stop 1 partition: orders-1 [racks-badly-used]\n  `dohle rebalance`"),
             "{text}"
         );
+
         let (text, is_healthy) = report(
             &two_sites(&[&[1, 2, 4, 5], &[1, 2, 4]]),
             &BTreeMap::new(),
@@ -710,6 +771,7 @@ no problems
             min_isr: 1,
             ..partition(0, Some(1), &[1])
         };
+
         let mut cluster = ClusterHealth {
             partitions: vec![alone("__consumer_offsets"), alone("orders")],
             ..healthy()
@@ -722,6 +784,7 @@ no problems
                 ),
             "{text}"
         );
+
         cluster.brokers.truncate(1);
         assert!(
             !report(&cluster, &BTreeMap::new(), &[])
@@ -737,6 +800,7 @@ no problems
                 .iter()
                 .map(|(name, syncs)| ((*name).to_owned(), *syncs))
                 .collect();
+
             report(
                 &ClusterHealth {
                     syncs_each_record,
@@ -746,16 +810,19 @@ no problems
                 &[],
             )
         };
+
         let (text, is_healthy) = shown(&[
             ("orders", true),
             ("__consumer_offsets", true),
             ("__transaction_state", false),
         ]);
+
         let note = "note: flush.messages=1 applies to topic orders, but not to __transaction_state [internal-topic-uns";
         assert!(
             is_healthy && text.contains(note) && text.contains("log.flush.interval.messages=1"),
             "{text}"
         );
+
         for topics in [
             &[("orders", true), ("logs", false)][..],
             &[("orders", true), ("__share_group_state", true)],
@@ -795,6 +862,7 @@ no problems
             }],
             ..group("workers", 5)
         };
+
         let groups = [group("new", -1), group("mail", 900), blocked];
         let share_groups = groups.map(|group| (group.group_id.clone(), group)).into();
         let (text, is_healthy) = report(
@@ -806,6 +874,7 @@ no problems
             &BTreeMap::new(),
             &[],
         );
+
         let expected = "
 SHARE GROUP  BACKLOG  OLDEST   IN FLIGHT  REDELIVERED  DEAD LETTERS
 workers      5        61 s     >=1        >=3          >=4, 2 given up
@@ -820,6 +889,7 @@ note: broker 3 does not report on share groups [share-groups-unknown]
 
 no problems
 ";
+
         assert!(is_healthy && text.ends_with(expected), "{text}");
     }
 
@@ -837,6 +907,7 @@ no problems
             ..healthy()
         };
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
+
         let expected =
             "is wrong: the topic dlq.x does not exist [dead-letter-topic-wrong]\n  Correct this";
         assert!(is_healthy && text.contains(expected), "{text}");
@@ -847,8 +918,10 @@ no problems
         let mut cluster = healthy();
         cluster.quorum = None;
         cluster.hidden = BTreeSet::from([HiddenPart::LogDirs, HiddenPart::Controllers]);
+
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(is_healthy && !text.contains("CONTROLLER"), "{text}");
+
         let expected = "
 no visible problems
 
@@ -857,6 +930,7 @@ not visible to this user
 - controllers: needs Describe on the cluster
 - topics and groups, if there are any without the permission Describe
 ";
+
         assert!(text.ends_with(expected), "{text}");
     }
 
@@ -868,6 +942,7 @@ not visible to this user
             entries_behind,
             silence: Some(Duration::from_millis(1900)),
         };
+
         let rows = controllers_table(&[behind(1), behind(2)], &[]);
         assert_eq!(rows[1][1..], ["follows", "1 entry"]);
         assert_eq!(rows[2][1..], ["follows", "2 entries"]);

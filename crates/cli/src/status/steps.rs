@@ -90,6 +90,7 @@ impl Migration {
             };
             return Some(self.step(action, node));
         }
+
         let is_split =
             |voter: &Member| self.broker(voter.id).is_some() && !self.combined.contains(&voter.id);
         let can_return = |voter: &Member| !self.finalized.contains(&voter.id);
@@ -98,6 +99,7 @@ impl Migration {
             (Action::Merge, &is_split),
             (Action::Finalize, &can_return),
         ];
+
         // An operator who has begun to finalize has chosen not to merge.
         let mut choices = choices
             .into_iter()
@@ -111,14 +113,17 @@ impl Migration {
         if !self.finalized.is_empty() {
             return None;
         }
+
         // A broker in the process of a controller would lose its metadata when Kafka's voters regain the majority.
         if let Some(node) = self.first(&self.voters, &|voter| self.combined.contains(&voter.id)) {
             return Some(self.step(Action::Split, node));
         }
+
         let is_dohle = |member: &Member| member.program == Some(Program::Dohle);
         if let Some(node) = self.first(&self.voters, &is_dohle) {
             return Some(self.step(Action::ReleaseController, node));
         }
+
         let node = self.first(&self.brokers, &is_dohle)?;
         Some(self.step(
             if self.voter(node).is_some() {
@@ -152,6 +157,7 @@ impl Migration {
                 it.id,
             )
         };
+
         members
             .iter()
             .filter(|member| is_due(member))
@@ -170,6 +176,7 @@ impl Migration {
         let stops_broker = self.stops_broker(action, node);
         let stopped = [self.broker(node).filter(|_| stops_broker), self.voter(node)];
         let stopped: Vec<&Member> = stopped.into_iter().flatten().collect();
+
         // The two processes of a split node stop and start one after the other. Its controller counts only if the
         // quorum needs it.
         let is_quorum_whole = self
@@ -186,6 +193,7 @@ impl Migration {
                 verdict: Verdict::UnderWay,
             };
         }
+
         let down = self
             .brokers
             .iter()
@@ -203,10 +211,13 @@ impl Migration {
             )),
             State::Up | State::Active | State::Waits => None,
         }));
+
         if !self.voters.is_empty() && self.voters.iter().all(|voter| voter.state != State::Active) {
             reasons.push("no controller is active".to_owned());
         }
+
         reasons.extend(self.hazards.iter().cloned());
+
         // Kafka would lead with such a replica, and its consumers would pass over the missing records without an error.
         if matches!(action, Action::ReturnBroker | Action::MergeAndReturnBroker)
             && self.damaged.contains(&node)
@@ -215,6 +226,7 @@ impl Migration {
                 "broker {node} lacks records, which Kafka would hide: copy these replicas anew, or accept the loss"
             ));
         }
+
         Step {
             action,
             node,
@@ -245,16 +257,19 @@ pub(super) mod tests {
                 ('w', State::Waits),
                 ('b', State::Behind),
             ];
+
             let state = states
                 .into_iter()
                 .find(|it| word.contains(it.0))
                 .map_or(State::Up, |it| it.1);
+
             Member {
                 id: id(word),
                 program: program.map(|it| it.1),
                 state,
             }
         };
+
         let marked = |mark: char| {
             voters
                 .split(' ')
@@ -262,6 +277,7 @@ pub(super) mod tests {
                 .map(id)
                 .collect()
         };
+
         let brokers = brokers.split(' ').map(member).collect();
         let members = voters.split(' ').map(member).collect();
         Migration {

@@ -29,6 +29,7 @@ pub(super) fn section(cluster: &ClusterHealth) -> String {
         .iter()
         .for_each(|location| output.line(format_args!("tiered storage in {location}")));
     storage.note().inspect(|note| output.line(note));
+
     let mut counts = BTreeMap::<&str, usize>::new();
     for partition in cluster
         .partitions
@@ -37,6 +38,7 @@ pub(super) fn section(cluster: &ClusterHealth) -> String {
     {
         *counts.entry(&partition.topic).or_default() += 1;
     }
+
     add_topics(&mut output, storage, &counts, TOPICS_MAX);
     output.into_section()
 }
@@ -46,6 +48,7 @@ pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<Report
     let storage = admin.describe_remote_storage(topic).await?;
     let mut output = Output::default();
     add_buckets(&mut output, &storage);
+
     let descriptions = match topic {
         Some(name) => [(
             name.to_owned(),
@@ -54,14 +57,17 @@ pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<Report
         .into(),
         None => admin.list_topics().await?,
     };
+
     let counts: BTreeMap<_, _> = descriptions
         .iter()
         .map(|(name, it)| (name.as_str(), it.partitions.len()))
         .collect();
     let is_known = add_topics(&mut output, &storage, &counts, usize::MAX);
+
     if let Some(name) = topic.filter(|_| !storage.topics.is_empty()) {
         add_partitions(&mut output, &storage, name, counts[name]);
     }
+
     // Only the brokers of a topic report on it.
     let unreported = descriptions
         .iter()
@@ -82,6 +88,7 @@ pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<Report
             |name| format!("{name} is not tiered"),
         ));
     }
+
     output.findings(storage.findings());
     output.complete_if(is_known && offline == 0);
     Ok(output.finish(json::tiering(&storage, &counts), storage.unanswered))
@@ -110,6 +117,7 @@ fn add_buckets(output: &mut Output, storage: &RemoteStorage) {
             },
         ]
     });
+
     output.table(
         ["BROKER", "BUCKET", "STATE", "LAG LIMIT", "BACKUP AGE"],
         rows,
@@ -138,6 +146,7 @@ fn add_topics(
             it.remote_bytes.map(Reverse),
         )
     });
+
     let rows = topics.iter().take(rows_max).map(|(name, log, amounts)| {
         let [local, remote, pending, lag] = cells(log, *amounts);
         [(*name).clone(), local, remote, pending, lag]
@@ -152,13 +161,16 @@ fn add_topics(
         ],
         rows,
     );
+
     if topics.len() > rows_max {
         let more = counted(topics.len() - rows_max, "more tiered topic");
         output.line(format_args!("and {more}; `dohle status tiering` shows all"));
     }
+
     let is_known = topics
         .iter()
         .all(|(.., amounts)| amounts.remote_bytes.is_some());
+
     if storage.is_truncated {
         output.line(
             "some values are missing, because they did not fit into the response of a broker",
@@ -166,6 +178,7 @@ fn add_topics(
     } else if !is_known {
         output.line("a value is unknown while a leader is missing, or has not read the bucket yet");
     }
+
     is_known && !storage.is_truncated
 }
 
@@ -179,6 +192,7 @@ fn add_partitions(output: &mut Output, storage: &RemoteStorage, topic: &str, cou
             log.uploaded_end_offset,
         ]
         .map(|offset| amount(offset, false));
+
         [
             format!("{topic}-{index}"),
             start,
@@ -190,6 +204,7 @@ fn add_partitions(output: &mut Output, storage: &RemoteStorage, topic: &str, cou
             lag,
         ]
     });
+
     let headings = [
         "PARTITION",
         "START",
@@ -200,7 +215,9 @@ fn add_partitions(output: &mut Output, storage: &RemoteStorage, topic: &str, cou
         "NOT UPLOADED",
         "UPLOAD LAG",
     ];
+
     output.table(headings, rows);
+
     for (index, log) in &storage.partitions {
         for (broker, problem) in &log.problems {
             output.line(format_args!(
@@ -219,6 +236,7 @@ fn cells(log: &TieredLog, amounts: TieredAmounts) -> [String; 4] {
         } else {
             ""
         };
+
     [
         bytes(amounts.local_bytes),
         bytes(amounts.remote_bytes),
@@ -281,6 +299,7 @@ mod tests {
             is_healthy && text.contains("orders        20 MB  53 GB   1.2 MB        5 s\n"),
             "{text}"
         );
+
         let unread = RemoteEntry {
             unknown_partitions: 1,
             ..led()
@@ -321,6 +340,7 @@ mod tests {
             ..with(it)
         }));
         let problems: Vec<_> = text.lines().filter(|line| line.starts_with("- ")).collect();
+
         assert_eq!(
             problems,
             ["- brokers 1, 2 cannot use the bucket: refused [bucket-unusable]"]

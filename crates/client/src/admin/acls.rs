@@ -127,6 +127,7 @@ pub fn supported_operations(resource: ResourceType) -> &'static [Operation] {
         All, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
         DescribeConfigs, DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
     };
+
     match resource {
         ResourceType::Topic => &[
             All,
@@ -186,6 +187,7 @@ impl fmt::Display for AccessControlEntry {
         let permission = self
             .permission
             .map_or_else(|| "UNKNOWN".to_owned(), |it| it.to_string());
+
         let Self {
             principal, host, ..
         } = self;
@@ -220,17 +222,20 @@ impl Admin {
             operation: ANY,
             permission_type: ANY,
         };
+
         let found = self
             .cluster
             .operation("describeAcls")
             .call(Route::Any, &request)
             .await?;
         ClientError::check(found.error_code, found.error_message.as_deref())?;
+
         let mut acls = Acls::new();
         for resource in found.resources {
             let Some(resource_type) = ResourceType::from_code(resource.resource_type) else {
                 continue;
             };
+
             let known = PatternType::KNOWN
                 .into_iter()
                 .find(|known| *known as i8 == resource.pattern_type);
@@ -240,6 +245,7 @@ impl Admin {
                 name: resource.resource_name,
                 pattern_type,
             };
+
             if filters.len() <= 1 || filters.iter().any(|filter| filter.selects(&pattern)) {
                 acls.entry(pattern)
                     .or_default()
@@ -251,6 +257,7 @@ impl Admin {
                     }));
             }
         }
+
         Ok(acls)
     }
 
@@ -266,15 +273,18 @@ impl Admin {
             .call(Route::Any, &request)
             .await?;
         ClientError::check(described.error_code, described.error_message.as_deref())?;
+
         if described.cluster_authorized_operations & (1 << Operation::Describe.code()) == 0 {
             return Ok(true);
         }
+
         let name = "kafka-cluster".to_owned();
         let filter = ResourcePattern {
             resource_type: ResourceType::Cluster,
             name,
             pattern_type: PatternType::Literal,
         };
+
         match self.describe_acls(&[filter]).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(false),
             described => described.map(|_| true),
@@ -302,6 +312,7 @@ impl Admin {
                 permission_type,
             }
         });
+
         let request = CreateAclsRequest {
             creations: creations.collect(),
         };
@@ -317,6 +328,7 @@ impl Admin {
                     .map(|it| ClientError::check(it.error_code, it.error_message.as_deref()));
                 pairs.iter().cloned().zip(results).collect()
             });
+
         results_for(pairs, created)
     }
 
@@ -327,6 +339,7 @@ impl Admin {
                 entry.as_ref().map_or((ANY, ANY), AccessControlEntry::codes);
             let (principal_filter, host_filter) =
                 entry.map(|entry| (entry.principal, entry.host)).unzip();
+
             DeleteAclsFilter {
                 resource_type_filter: pattern.resource_type.code(),
                 resource_name_filter: Some(pattern.name),
@@ -337,6 +350,7 @@ impl Admin {
                 permission_type,
             }
         });
+
         let request = DeleteAclsRequest {
             filters: sent.collect(),
         };
@@ -348,14 +362,18 @@ impl Admin {
             .map(|deleted| {
                 let results = deleted.filter_results.iter().map(|result| {
                     ClientError::check(result.error_code, result.error_message.as_deref())?;
+
                     let mut acls = result.matching_acls.iter();
                     acls.try_for_each(|it| {
                         ClientError::check(it.error_code, it.error_message.as_deref())
                     })?;
+
                     Ok(result.matching_acls.len())
                 });
+
                 filters.iter().cloned().zip(results).collect()
             });
+
         results_for(filters.to_vec(), deleted)
     }
 }
@@ -382,12 +400,14 @@ mod tests {
             pattern.to_string(),
             "ResourcePattern(resourceType=TRANSACTIONAL_ID, name=a, patternType=PREFIXED)"
         );
+
         let entry = AccessControlEntry {
             principal: "User:a".to_owned(),
             host: "*".to_owned(),
             operation: Some(Operation::DescribeConfigs),
             permission: Some(Permission::Allow),
         };
+
         assert_eq!(
             entry.to_string(),
             "(principal=User:a, host=*, operation=DESCRIBE_CONFIGS, permissionType=ALLOW)"
@@ -397,6 +417,7 @@ mod tests {
     #[test]
     fn filters_select_as_brokers_do() {
         use PatternType::{Any, Literal, Match, Prefixed};
+
         let group = ResourcePattern {
             resource_type: ResourceType::Group,
             ..topic("ab", Literal)
@@ -408,6 +429,7 @@ mod tests {
             topic("*", Literal),
             group,
         ];
+
         for (filter, expected) in [
             (Literal, &[0][..]),
             (Prefixed, &[1]),

@@ -146,6 +146,7 @@ impl fmt::Display for ApplicationFinding {
                     .map(|it| it.open_for)
                     .max()
                     .unwrap_or_default();
+
                 write!(
                     f,
                     "open for up to {}: {}",
@@ -159,6 +160,7 @@ impl fmt::Display for ApplicationFinding {
                 } else {
                     ""
                 };
+
                 write!(
                     f,
                     "a quota delays the clients with {}{more}",
@@ -175,6 +177,7 @@ impl fmt::Display for ApplicationFinding {
                     "the ACLs have recently denied {}",
                     counted(count, "operation")
                 )?;
+
                 denials.first().map_or(Ok(()), |it| {
                     write!(
                         f,
@@ -191,6 +194,7 @@ impl fmt::Display for ApplicationFinding {
                     .map(|it| it.count)
                     .fold(0, u64::saturating_add);
                 write!(f, "{} recently", counted(count, "failed login"))?;
+
                 logins.first().map_or(Ok(()), |it| {
                     let reason = it.reason.trim_end_matches('.');
                     write!(
@@ -218,6 +222,7 @@ impl fmt::Display for ApplicationFinding {
                 } else {
                     client_id
                 };
+
                 let batches = counted(count, "batch");
                 let age = rounded_time(*age);
                 write!(
@@ -240,6 +245,7 @@ impl GroupLags {
             .groups
             .iter()
             .map(|(id, group)| (id, group.total().findings()));
+
         of_groups
             .flat_map(|(id, findings)| findings.into_iter().map(|finding| finding.about(id)))
             .collect()
@@ -258,6 +264,7 @@ impl RecentRebalances {
                     .flat_map(|it| &it.causes)
                     .filter(|cause| cause.advice().is_some())
             };
+
             for cause in [true, false]
                 .into_iter()
                 .filter_map(|is_slow| causes().find(|it| it.is_slow_poll() == is_slow))
@@ -269,6 +276,7 @@ impl RecentRebalances {
                     cause,
                 }));
             }
+
             let has_told = causes().any(RebalanceCause::is_slow_poll);
             if let Some((member, count)) = rejoining_member(rebalances).filter(|_| !has_told) {
                 findings.push(Finding::Application(ApplicationFinding::Rejoining {
@@ -278,6 +286,7 @@ impl RecentRebalances {
                 }));
             }
         }
+
         findings
     }
 }
@@ -293,7 +302,9 @@ fn rejoining_member(rebalances: &[Rebalance]) -> Option<(RebalanceMember, usize)
         let Some(member) = &cause.member else {
             continue;
         };
+
         let client = (&member.client_id, &member.host);
+
         if cause.reason == Some(RebalanceReason::Left) && cause.client_reason.is_none() {
             gone.insert(client, &member.id);
         } else if cause.reason == Some(RebalanceReason::Joined)
@@ -307,11 +318,13 @@ fn rejoining_member(rebalances: &[Rebalance]) -> Option<(RebalanceMember, usize)
             );
         }
     }
+
     let is_classic =
         |member: &RebalanceMember| member.id.starts_with(&format!("{}-", member.client_id));
     let suspects = returns
         .into_values()
         .filter(|(it, count, has_kept_id)| *has_kept_id || (*count > 1 && is_classic(it)));
+
     suspects
         .map(|(member, count, _)| (member.clone(), count))
         .max_by_key(|(_, count)| *count)
@@ -326,6 +339,7 @@ impl OpenTransactions {
             .iter()
             .filter(|it| it.description.state == "Ongoing" && it.open_for >= OPEN_MAX);
         let long: Vec<_> = long.cloned().collect();
+
         Vec::from_iter((!long.is_empty()).then_some(Finding::Application(
             ApplicationFinding::TransactionsOpen(long),
         )))
@@ -342,23 +356,27 @@ impl ClusterClients {
             .map(super::Throttle::clients)
             .collect();
         throttled.dedup();
+
         let summaries = [
             (!throttled.is_empty()).then_some(ApplicationFinding::Throttled(throttled)),
             (!self.denials.is_empty()).then(|| ApplicationFinding::Denied(self.denials.clone())),
             (!self.failed_logins.is_empty())
                 .then(|| ApplicationFinding::LoginsFailed(self.failed_logins.clone())),
         ];
+
         let mut refusals = BTreeMap::new();
         for it in &self.refusals {
             let (_, count) = refusals.entry((&it.topic, it.cause)).or_insert((it, 0_u64));
             *count = count.saturating_add(it.count);
         }
+
         let refusals = refusals
             .into_values()
             .map(|(latest, count)| ApplicationFinding::Refused {
                 latest: latest.clone(),
                 count,
             });
+
         refusals
             .chain(summaries.into_iter().flatten())
             .map(Finding::Application)
@@ -378,7 +396,9 @@ impl Admin {
             if health.quorum.is_none() {
                 return Ok(ClusterClients::default());
             }
+
             let mut clients = admin.describe_clients_up_to(0).await?;
+
             // This client has just caused such denials itself.
             let is_own = |api: &str| match api {
                 "DescribeConfigs" => !health.hidden.is_empty(),
@@ -387,9 +407,11 @@ impl Admin {
                 }
                 _ => false,
             };
+
             clients.denials.retain(|denial| !is_own(&denial.api));
             Ok(clients)
         };
+
         let (lags, rebalances, transactions, clients) = join4(
             admin.list_group_lag(None, LagDetail::Topics),
             admin.list_recent_rebalances(REBALANCES_WITHIN),
@@ -397,6 +419,7 @@ impl Admin {
             clients,
         )
         .await;
+
         let answers = [
             (
                 "lags",
@@ -415,6 +438,7 @@ impl Admin {
                 clients.map(|it| (it.findings(), it.unanswered)),
             ),
         ];
+
         let findings = &mut health.applications;
         for (subject, answer) in answers {
             let (found, errors) = match answer {
@@ -424,10 +448,13 @@ impl Admin {
                 ),
                 Err(error) => (Vec::new(), vec![error]),
             };
+
             findings.extend(found);
+
             let is_expected = |it: &ClientError| {
                 it.is_authorization_failure() || matches!(it, ClientError::Unsupported(_))
             };
+
             // Other findings name the nodes that are missing.
             if let Some(error) = errors
                 .iter()
@@ -458,6 +485,7 @@ mod tests {
                 client_id,
                 host,
             });
+
             let cause = RebalanceCause {
                 reason: Some(*reason),
                 member,
@@ -465,6 +493,7 @@ mod tests {
                 timeout: None,
                 topics: Vec::new(),
             };
+
             Rebalance {
                 started_at_ms: 0,
                 duration: None,
@@ -473,11 +502,13 @@ mod tests {
                 omitted_cause_count: 0,
             }
         };
+
         let groups = [(
             "g".to_owned(),
             history.iter().rev().map(rebalance).collect(),
         )]
         .into();
+
         RecentRebalances {
             groups,
             ..RecentRebalances::default()
@@ -491,6 +522,7 @@ mod tests {
     #[test]
     fn member_that_keeps_coming_back_is_named_and_one_restart_is_not() {
         use RebalanceReason::{Joined, Left};
+
         assert_eq!(
             found(&[(Joined, "a"), (Left, "a"), (Joined, "b"), (Left, "b")]),
             [""; 0]
@@ -505,6 +537,7 @@ mod tests {
             ["g: member billing on 10.0.0.7 has left and come back 2 times in the last hour"]
         );
         assert_eq!(found(&[(Left, "a"), (Joined, "a")]).len(), 1);
+
         // Only the ids of classic members begin with the client id. These are short-lived workers.
         assert_eq!(
             found(&[(Left, "a"), (Joined, "b"), (Left, "b"), (Joined, "c")]),

@@ -174,6 +174,7 @@ impl Throttle {
                 "" => Some(format!("no {kind}")),
                 name => Some(format!("{kind} {name}")),
             });
+
         parts.collect::<Vec<_>>().join(", ")
     }
 }
@@ -186,10 +187,12 @@ impl fmt::Display for Throttle {
         } else {
             "requests are delayed by"
         };
+
         match self.limit {
             Some(limit) => write!(f, "the quota {key}={limit} is used up")?,
             None => write!(f, "the quota {key} is used up")?,
         }
+
         write!(f, "; {delayed} {} on average", rounded_time(self.delay))
     }
 }
@@ -201,6 +204,7 @@ impl Denial {
         let operation = self
             .operation
             .map_or_else(|| "UNKNOWN".to_owned(), |it| it.to_string());
+
         match self.resource_type {
             Some(ResourceType::Cluster) if self.operation == Some(Operation::IdempotentWrite) => {
                 format!("WRITE on some topic, or {operation} on the cluster")
@@ -248,6 +252,7 @@ impl Admin {
         let (responses, unanswered) = self
             .ask_all_brokers("describeClients", &request, |it| it.error_code)
             .await?;
+
         Ok(ClusterClients {
             unanswered,
             ..merge(responses)
@@ -259,6 +264,7 @@ impl Admin {
 fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
     let mut merged = ClusterClients::default();
     let mut clients = BTreeMap::new();
+
     let mut denials = BTreeMap::new();
     let mut failed_logins = BTreeMap::new();
     let mut refusals = BTreeMap::new();
@@ -270,20 +276,26 @@ fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
                 .into_iter()
                 .map(|entry| throttle(broker, entry)),
         );
+
         for entry in response.clients {
             add_client(&mut clients, broker, entry);
         }
+
         for entry in response.denials {
             add_denial(&mut denials, entry);
         }
+
         for entry in response.failed_logins {
             add_failed_login(&mut failed_logins, entry);
         }
+
         for entry in response.refusals {
             add_refusal(&mut refusals, entry);
         }
     }
+
     merged.clients.extend(clients.into_values());
+
     merged.clients.sort_by_key(|it| {
         (
             it.throttled_by.is_empty(),
@@ -291,6 +303,7 @@ fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
             Reverse(it.received_bytes.saturating_add(it.sent_bytes)),
         )
     });
+
     merged
         .throttles
         .sort_by_key(|throttle| Reverse(throttle.delay));
@@ -300,6 +313,7 @@ fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
     merged.failed_logins.sort_by_key(|login| login.age);
     merged.refusals.extend(refusals.into_values());
     merged.refusals.sort_by_key(|refusal| refusal.age);
+
     merged
 }
 
@@ -318,6 +332,7 @@ fn add_client(
         software,
         entry.listener,
     ];
+
     let client = clients.entry(key).or_insert_with_key(|key| {
         let [principal, address, client_id, software, listener] = key.clone();
         let idle_for = Duration::MAX;
@@ -331,6 +346,7 @@ fn add_client(
             ..Default::default()
         }
     });
+
     client.brokers.insert(broker);
     add(&mut client.connections, entry.connections.into());
     add(&mut client.received_bytes, entry.received_bytes);
@@ -338,6 +354,7 @@ fn add_client(
     client.connected_for = client
         .connected_for
         .max(time_in(entry.connected_ms).unwrap_or_default());
+
     client.idle_for = client
         .idle_for
         .min(time_in(entry.idle_ms).unwrap_or_default());
@@ -354,6 +371,7 @@ fn add_denial(denials: &mut BTreeMap<DenialKey, Denial>, entry: DenialEntry) {
         entry.api,
         entry.resource_name,
     ];
+
     let denial = denials.entry((
         names,
         [entry.operation, entry.resource_type],
@@ -366,6 +384,7 @@ fn add_denial(denials: &mut BTreeMap<DenialKey, Denial>, entry: DenialEntry) {
         let resource_type = ResourceType::from_code(resource_type);
         let count = 0;
         let age = Duration::MAX;
+
         Denial {
             principal,
             address,
@@ -378,6 +397,7 @@ fn add_denial(denials: &mut BTreeMap<DenialKey, Denial>, entry: DenialEntry) {
             age,
         }
     });
+
     add(&mut denial.count, entry.count);
     denial.age = denial.age.min(time_in(entry.age_ms).unwrap_or_default());
 }
@@ -396,6 +416,7 @@ fn add_failed_login(logins: &mut BTreeMap<[String; 4], FailedLogin>, entry: Fail
                 age: Duration::MAX,
             }
         });
+
     add(&mut login.count, entry.count);
     login.age = login.age.min(time_in(entry.age_ms).unwrap_or_default());
 }
@@ -407,6 +428,7 @@ fn add_refusal(refusals: &mut BTreeMap<([String; 4], RefusalCause), Refusal>, en
         entry.address,
         entry.client_id,
     ];
+
     let refusal = refusals
         .entry((names, RefusalCause::from_code(entry.cause)))
         .or_insert_with_key(|key| {
@@ -421,6 +443,7 @@ fn add_refusal(refusals: &mut BTreeMap<([String; 4], RefusalCause), Refusal>, en
                 age: Duration::MAX,
             }
         });
+
     add(&mut refusal.count, entry.count);
     refusal.age = refusal.age.min(time_in(entry.age_ms).unwrap_or_default());
 }
@@ -439,6 +462,7 @@ fn throttle(broker: i32, entry: ThrottleEntry) -> Throttle {
         rate,
         delay_ms,
     } = entry;
+
     let limit = Some(limit).filter(|limit| *limit > 0.0);
     let delay = time_in(delay_ms).unwrap_or_default();
     Throttle {
@@ -473,6 +497,7 @@ mod tests {
                 ..Default::default()
             },
         )]);
+
         assert_eq!(
             merged.denials[0].action(),
             "WRITE on some topic, or IDEMPOTENT_WRITE on the cluster"
@@ -488,10 +513,12 @@ mod tests {
             idle_ms,
             ..Default::default()
         };
+
         let throttled = ClientEntry {
             throttled_by: vec!["request_percentage".to_owned()],
             ..client("slowed", 1, 0)
         };
+
         let response = |clients, age_ms| {
             let operation = Operation::Write.code();
             let resource_type = ResourceType::Topic.code();
@@ -505,12 +532,14 @@ mod tests {
                 age_ms,
                 ..Default::default()
             };
+
             DescribeClientsResponse {
                 clients,
                 denials: vec![denial],
                 ..Default::default()
             }
         };
+
         let merged = merge(vec![
             (
                 1,
@@ -518,6 +547,7 @@ mod tests {
             ),
             (2, response(vec![client("both", 20, 7000), throttled], 3000)),
         ]);
+
         let clients = merged.clients.iter().map(|it| {
             (
                 &*it.client_id,
@@ -526,10 +556,12 @@ mod tests {
                 it.idle_for.as_secs(),
             )
         });
+
         assert_eq!(
             clients.collect::<Vec<_>>(),
             [("slowed", 1, 1, 0), ("both", 2, 40, 5), ("one", 1, 30, 0)]
         );
+
         let denials: Vec<_> = merged
             .denials
             .iter()

@@ -40,6 +40,7 @@ impl Admin {
         cluster
             .require::<DescribeClusterRequest>(Route::Any, FENCED_FROM, "fenced brokers")
             .await?;
+
         self.describe_cluster_with(DescribeClusterRequest {
             include_fenced_brokers: true,
             ..cluster.describe_request()
@@ -56,6 +57,7 @@ impl Admin {
             .operation("listNodes")
             .call(Route::Any, &request)
             .await?;
+
         Ok(ClusterDescription {
             nodes: self.cluster.described_nodes(&described)?,
             id: described.cluster_id,
@@ -98,6 +100,7 @@ impl Admin {
                 }),
             )
         });
+
         Ok(join_all(calls).await)
     }
 
@@ -120,6 +123,7 @@ impl Admin {
                 &UnregisterControllerRequest { controller_id: id },
             )
             .await?;
+
         ClientError::check(response.error_code, response.error_message.as_deref())
     }
 }

@@ -197,6 +197,7 @@ impl Admin {
                 resource_name: resource.name.clone(),
                 configuration_keys: options.names.clone(),
             });
+
             let include_synonyms = options.include_synonyms;
             DescribeConfigsRequest {
                 resources: resources.collect(),
@@ -204,6 +205,7 @@ impl Admin {
                 include_documentation: false,
             }
         };
+
         let read = |described: DescribeConfigsResponse| {
             let results = described.results.into_iter().map(|it| {
                 let checked = ClientError::check(it.error_code, it.error_message.as_deref());
@@ -212,8 +214,10 @@ impl Admin {
                     checked.map(|()| it.configs.into_iter().map(entry).collect()),
                 )
             });
+
             results.collect()
         };
+
         let is_group = |resource: &ConfigResource| resource.kind == ConfigResourceType::Group;
         let (groups, others): (Vec<_>, Vec<_>) = resources.iter().cloned().partition(is_group);
         let cluster = self.cluster.operation("describeConfigs");
@@ -221,6 +225,7 @@ impl Admin {
         for part in std::iter::once(&others[..]).chain(groups.chunks(DESCRIBED_GROUPS_MAX)) {
             results.extend(ask_for_resources(&cluster, part.to_vec(), request, read).await);
         }
+
         results
     }
 
@@ -241,6 +246,7 @@ impl Admin {
                             config_operation: if value.is_some() { SET } else { DELETE },
                             value,
                         });
+
                 let resource_type = resource.kind as i8;
                 let resource_name = resource.name.clone();
                 AlterConfigsResource {
@@ -249,12 +255,14 @@ impl Admin {
                     configs: configs.collect(),
                 }
             });
+
             let validate_only = execution == Execution::ValidateOnly;
             IncrementalAlterConfigsRequest {
                 resources: resources.collect(),
                 validate_only,
             }
         };
+
         let cluster = self.cluster.operation("incrementalAlterConfigs");
         ask_for_resources(
             &cluster,
@@ -267,6 +275,7 @@ impl Admin {
                         ClientError::check(it.error_code, it.error_message.as_deref()),
                     )
                 });
+
                 results.collect()
             },
         )
@@ -280,12 +289,14 @@ impl Admin {
         kind: ConfigResourceType,
     ) -> Result<Vec<String>, ClientError> {
         let cluster = self.cluster.operation("listConfigResources");
+
         // Version 0 ignores the type, and lists subscriptions to metrics.
         if kind != ConfigResourceType::ClientMetrics {
             cluster
                 .require::<ListConfigResourcesRequest>(Route::Any, 1, "a list of this type")
                 .await?;
         }
+
         let request = ListConfigResourcesRequest {
             resource_types: vec![kind as i8],
         };
@@ -294,6 +305,7 @@ impl Admin {
                 ClientError::check(it.error_code, None)
             })
             .await?;
+
         Ok(listed
             .config_resources
             .into_iter()
@@ -316,6 +328,7 @@ async fn ask_for_resources<Q: Request, T>(
             .or_default()
             .push(resource);
     }
+
     let request = &request;
     let calls = by_route.into_iter().map(|(route, resources)| async move {
         let answered = cluster
@@ -329,10 +342,13 @@ async fn ask_for_resources<Q: Request, T>(
                         results.remove(&(it.kind as i8, it.name.clone()))?,
                     ))
                 };
+
                 map_of(resources.iter().filter_map(take))
             });
+
         results_for(resources, answered)
     });
+
     map_of(join_all(calls).await.into_iter().flatten())
 }
 
@@ -342,6 +358,7 @@ fn entry(described: DescribeConfigsResourceResult) -> ConfigEntry {
         value: it.value,
         source: ConfigSource::from_code(it.source),
     });
+
     ConfigEntry {
         name: described.name,
         value: described.value,

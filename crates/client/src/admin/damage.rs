@@ -97,10 +97,13 @@ impl fmt::Display for DamagedRecords {
         } else {
             write!(f, "offsets {} to {last}", self.offsets.start)?;
         }
+
         write!(f, " of {topic}-{index} on broker {}", self.broker)?;
+
         if self.is_reused {
             return f.write_str(" (lost from the end of the log, which has gone on from there)");
         }
+
         if !self.absent_brokers.is_empty() {
             let ids: Vec<_> = self.absent_brokers.iter().map(i32::to_string).collect();
             return write!(
@@ -109,6 +112,7 @@ impl fmt::Display for DamagedRecords {
                 ids.join(", ")
             );
         }
+
         self.obstacle
             .as_ref()
             .map_or(Ok(()), |obstacle| write!(f, " ({obstacle})"))
@@ -122,6 +126,7 @@ pub(super) fn some_of(records: &[DamagedRecords]) -> String {
         .take(NAMED_MAX)
         .map(ToString::to_string)
         .collect();
+
     let more = if records.len() > NAMED_MAX {
         ", ..."
     } else {
@@ -140,6 +145,7 @@ impl ClusterDamage {
             clock_lead: time_in(response.clock_lead_ms),
             clock_lag: time_in(response.clock_lag_ms),
         };
+
         self.brokers.insert(broker, checks);
         self.offline.extend(
             response
@@ -147,6 +153,7 @@ impl ClusterDamage {
                 .into_iter()
                 .map(|it| ((it.topic_name, it.partition_index), broker)),
         );
+
         self.stray_topics.extend(response.stray_topic_names);
         self.omitted += usize::try_from(response.omitted_entries).unwrap_or(0);
         self.records.extend(
@@ -155,6 +162,7 @@ impl ClusterDamage {
                 .into_iter()
                 .map(|entry| DamagedRecords::new(broker, entry)),
         );
+
         self.records
             .sort_by(|a, b| (&a.partition, a.offsets.start).cmp(&(&b.partition, b.offsets.start)));
     }
@@ -186,12 +194,14 @@ impl ClusterDamage {
             .iter()
             .cloned()
             .partition(DamagedRecords::is_lost_everywhere);
+
         let mut findings = Vec::new();
         findings.extend((!lost.is_empty()).then_some(Finding::RecordsLost(lost)));
         findings.extend((!damaged.is_empty()).then_some(Finding::ReplicasDamaged(damaged)));
         findings.extend(
             (!self.offline.is_empty()).then(|| Finding::ReplicasOffline(self.offline.clone())),
         );
+
         for (broker, checks) in &self.brokers {
             findings.extend(checks.clock_lead.map(|lead| Finding::ClockAhead {
                 broker: *broker,
@@ -201,6 +211,7 @@ impl ClusterDamage {
                 broker: *broker,
                 lag,
             }));
+
             if let size_bytes @ 1.. = checks.set_aside_bytes {
                 findings.push(Finding::RecordsSetAside {
                     broker: *broker,
@@ -208,6 +219,7 @@ impl ClusterDamage {
                 });
             }
         }
+
         let strays = Vec::from_iter(self.stray_topics.iter().cloned());
         findings.extend((!strays.is_empty()).then_some(Finding::StrayTopics(strays)));
         findings
@@ -226,10 +238,12 @@ impl Admin {
         let (responses, unanswered) = self
             .ask_all_brokers("describeDamage", &request, |it| it.error_code)
             .await?;
+
         let mut damage = ClusterDamage::default();
         responses
             .into_iter()
             .for_each(|(broker, response)| damage.add(broker, response));
+
         Ok((damage, unanswered))
     }
 
@@ -265,6 +279,7 @@ impl Admin {
         let (responses, _) = self
             .ask_all_brokers("checkReplicas", &request, |it| it.error_code)
             .await?;
+
         Ok(responses
             .into_iter()
             .map(|(broker, response)| (broker, response.partition_indexes))
@@ -285,6 +300,7 @@ impl Admin {
             end_offset: records.offsets.end,
             ignores_absent,
         };
+
         let cluster = self.cluster.without_retries().operation("acceptLoss");
         let response = cluster.call(Route::Node(records.broker), &request).await?;
         ClientError::check(response.error_code, response.error_message.as_deref())

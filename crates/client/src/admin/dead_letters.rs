@@ -82,6 +82,7 @@ impl Admin {
         let entry = entries
             .into_iter()
             .find(|entry| entry.name == TOPIC_SETTING);
+
         Ok(entry
             .and_then(|entry| entry.value)
             .filter(|name| !name.is_empty()))
@@ -110,6 +111,7 @@ impl Admin {
             journal: Journal::default(),
             journal_log: None,
         };
+
         listed.read_letters().await?;
         letter::remove_duplicates(&mut listed.letters);
         listed.journal_log = TopicLog::open(
@@ -118,6 +120,7 @@ impl Admin {
             limits.unpacked_bytes_max,
         )
         .await?;
+
         listed.read_journal().await?;
         listed.identify_later_letters().await?;
         Ok(listed)
@@ -147,9 +150,11 @@ impl DeadLetters {
                 .binary_search_by(|it| it.record.cmp(name))
                 .is_ok()
         };
+
         if let Some(unknown) = names.iter().find(|name| !has_letter(name)) {
             return Err(unknown.clone());
         }
+
         let names = std::collections::BTreeSet::from_iter(names);
         Ok(self
             .letters
@@ -176,9 +181,11 @@ impl DeadLetters {
                 return Ok(LetterContent::Uncertain(record));
             }
         }
+
         if letter.checksum.is_none() {
             return Ok(LetterContent::Gone);
         }
+
         let copy = self.log.record_at(letter.place.0, letter.place.1).await?;
         let copy = copy.filter(|copy| letter::checksum(copy).is_some());
         Ok(copy.map_or(LetterContent::Gone, |copy| {
@@ -202,6 +209,7 @@ impl DeadLetters {
                 letter.checksum = letter::checksum(&record);
             }
         }
+
         self.letters = letters;
         Ok(())
     }
@@ -222,8 +230,10 @@ impl DeadLetters {
                 self.limits.unpacked_bytes_max,
             )
             .await?;
+
             self.source = Some((record.topic.clone(), log));
         }
+
         let log = self.source.as_mut().and_then(|(_, log)| log.as_mut());
         Ok(log.filter(|log| log.partitions().contains(&record.partition)))
     }
@@ -245,6 +255,7 @@ impl DeadLetters {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -253,6 +264,7 @@ impl DeadLetters {
         let Some(log) = &mut self.journal_log else {
             return Ok(());
         };
+
         let mut rest = self.journal.end_offset()..log.offsets(0).await?.end;
         while let Some(records) = log.next_records(0, &mut rest).await? {
             for Record {
@@ -276,12 +288,15 @@ impl DeadLetters {
                         Some(&text),
                     ));
                 };
+
                 self.journal.reach(offset, Some(timestamp));
+
                 if key.is_some_and(|key| key == self.group) {
                     self.journal.apply(entry, timestamp);
                 }
             }
         }
+
         self.journal.reach(rest.end, None);
         Ok(())
     }

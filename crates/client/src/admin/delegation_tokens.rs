@@ -64,11 +64,13 @@ impl Admin {
         new: NewDelegationToken,
     ) -> Result<DelegationToken, ClientError> {
         let cluster = self.cluster.operation("createDelegationToken");
+
         if new.owner.is_some() {
             cluster
                 .require::<CreateDelegationTokenRequest>(Route::Any, OWNER_VERSION, "another owner")
                 .await?;
         }
+
         let renewers = new.renewers.iter().map(|renewer| CreatableRenewers {
             principal_type: renewer.kind().to_owned(),
             principal_name: renewer.name().to_owned(),
@@ -79,8 +81,10 @@ impl Admin {
             renewers: renewers.collect(),
             max_lifetime_ms: new.max_lifetime_ms,
         };
+
         let created = cluster.call(Route::Any, &request).await?;
         ClientError::check(created.error_code, None)?;
+
         let owner = Principal::new(&created.principal_type, &created.principal_name);
         Ok(DelegationToken {
             id: created.token_id,
@@ -154,12 +158,14 @@ impl Admin {
             .call(Route::Any, &request)
             .await?;
         ClientError::check(described.error_code, None)?;
+
         let tokens = described.tokens.into_iter().map(|token| {
             let owner = Principal::new(&token.principal_type, &token.principal_name);
             let renewers = token
                 .renewers
                 .iter()
                 .map(|it| Principal::new(&it.principal_type, &it.principal_name));
+
             DelegationToken {
                 requester: requester(
                     &token.token_requester_principal_type,
@@ -175,6 +181,7 @@ impl Admin {
                 max_timestamp: token.max_timestamp,
             }
         });
+
         Ok(tokens.collect())
     }
 }

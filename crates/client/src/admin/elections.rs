@@ -37,11 +37,13 @@ impl Admin {
                 .map(|partitions| by_topic(partitions).map(topic).collect()),
             timeout_ms: cluster.remaining_ms(),
         };
+
         let elected = cluster
             .ask(Route::Any, &request, |it| {
                 ClientError::check(it.error_code, None)
             })
             .await?;
+
         let mut results = Results::new();
         for topic in elected.replica_election_results {
             for it in topic.partition_result {
@@ -49,6 +51,7 @@ impl Admin {
                 results.insert((topic.topic.clone(), it.partition_id), result);
             }
         }
+
         Ok(match partitions {
             Some(partitions) => results_for(partitions.clone(), Ok(results)),
             None => results,

@@ -61,6 +61,7 @@ impl Admin {
                 .as_ref()
                 .is_none_or(|ids| ids.contains(&group.group_id))
         });
+
         let topics: Option<BTreeSet<&String>> = request
             .topic_names
             .as_ref()
@@ -70,6 +71,7 @@ impl Admin {
                 topics.as_ref().is_none_or(|it| it.contains(topic))
             })
             .await;
+
         if topics.is_some() {
             groups.retain(|_, it| !it.as_ref().is_ok_and(|it| it.partitions.is_empty()));
         }
@@ -92,9 +94,11 @@ impl Admin {
             for (partition, progress) in partitions {
                 let [start, end] =
                     [&starts, &ends].map(|listed| listed.get(partition)?.as_ref().ok().copied());
+
                 // Without an offset that has been read, the end would look like that of an uncommitted partition.
                 progress.end_offset =
                     end.filter(|_| progress.offset.is_some() || uncommitted.contains(partition));
+
                 let records = progress.end_offset.and_then(|end| match progress.offset {
                     None => (start == Some(end)).then_some(0),
                     Some(offset) if offset > end => None,
@@ -108,14 +112,17 @@ impl Admin {
                         )
                     }
                 });
+
                 progress.lag =
                     Lag::in_partition(progress.offset, (start, progress.end_offset), records, None);
+
                 if let (Some(offset), Some(end), Some(1..)) = (progress.offset, end, records) {
                     let known = oldest.entry(partition.clone()).or_insert((offset, end));
                     known.0 = known.0.min(offset);
                 }
             }
         }
+
         let now_ms = self.cluster.now_ms();
         let dates = date_offsets(&self.cluster.operation("listOffsets"), oldest, now_ms).await?;
 
@@ -137,6 +144,7 @@ impl Admin {
                         }
                         _ => None,
                     };
+
                 group
                     .topics
                     .entry(partition.0)
@@ -144,18 +152,22 @@ impl Admin {
                     .partitions
                     .insert(partition.1, progress);
             }
+
             for topic in group.topics.values_mut() {
                 topic.lag = topic
                     .partitions
                     .values()
                     .map(|partition| partition.lag)
                     .sum();
+
                 if !request.include_partitions {
                     topic.partitions.clear();
                 }
             }
+
             group
         };
+
         let mut results: Results<_, _> = groups
             .into_iter()
             .map(|(id, group)| (id, group.map(complete)))
@@ -167,8 +179,10 @@ impl Admin {
                     None,
                 ))
             };
+
             results.entry(id.clone()).or_insert_with(missing);
         }
+
         Ok(results)
     }
 
@@ -180,6 +194,7 @@ impl Admin {
     ) -> Results<String, GroupOffsets> {
         let is_share = |group: &GroupListing| group.group_type.eq_ignore_ascii_case("share");
         let is_streams = |group: &GroupListing| group.group_type.eq_ignore_ascii_case("streams");
+
         let ids = |test: &dyn Fn(&GroupListing) -> bool| -> Vec<String> {
             listed
                 .iter()
@@ -187,6 +202,7 @@ impl Admin {
                 .map(|group| group.group_id.clone())
                 .collect()
         };
+
         let sharing = ids(&is_share);
         let committing = ids(&|group| !is_share(group));
         let active_sharing = ids(&|group| is_share(group) && group.group_state != "Empty");
@@ -201,27 +217,32 @@ impl Admin {
             self.describe_streams_groups(&active_streams),
         )
         .await;
+
         let mut described = BTreeMap::<String, Option<Vec<MemberDescription>>>::new();
         described.extend(
             consumers
                 .into_iter()
                 .map(|(id, group)| (id, group.ok().map(|it| it.members))),
         );
+
         described.extend(
             sharers
                 .into_iter()
                 .map(|(id, group)| (id, group.ok().map(|it| it.members))),
         );
+
         described.extend(
             streams
                 .into_iter()
                 .map(|(id, group)| (id, group.ok().map(|it| it.consumers()))),
         );
+
         let mut results = Results::new();
         for listing in listed {
             let id = &listing.group_id;
             let members: Option<&[MemberDescription]> =
                 described.get(id).map_or(Some(&[]), Option::as_deref);
+
             let partitions: Result<BTreeMap<_, _>, _> =
                 match (committed.remove(id), started.remove(id)) {
                     (Some(offsets), _) => offsets.map(|offsets| {
@@ -237,10 +258,12 @@ impl Admin {
                             }
                             Err(_) => Some((name, progress(None, None))),
                         });
+
                         known.collect()
                     }),
                     (None, None) => continue,
                 };
+
             // The assignments of other protocols have another format, and may look like partitions by chance.
             let reads_topics = matches!(
                 listing.protocol_type.as_str(),
@@ -251,6 +274,7 @@ impl Admin {
                 .flatten()
                 .filter(|_| reads_topics)
                 .flat_map(|member| &member.assignment);
+
             // Before Kafka 3.8, all groups are classic ones.
             let group_type = if listing.group_type.is_empty() {
                 "classic"
@@ -265,6 +289,7 @@ impl Admin {
                 is_age_estimated: true,
                 ..GroupLag::default()
             };
+
             let offsets = partitions.map(|mut partitions| {
                 let uncommitted: BTreeSet<_> = assigned
                     .filter(|it| !partitions.contains_key(*it))
@@ -275,6 +300,7 @@ impl Admin {
                         .iter()
                         .map(|partition| (partition.clone(), progress(None, None))),
                 );
+
                 partitions.retain(|(topic, _), _| is_wanted(topic));
                 GroupOffsets {
                     group,
@@ -282,8 +308,10 @@ impl Admin {
                     uncommitted,
                 }
             });
+
             results.insert(listing.group_id, offsets);
         }
+
         results
     }
 }
@@ -308,15 +336,18 @@ async fn date_offsets(
 ) -> Result<BTreeMap<PartitionName, Vec<DatedOffset>>, ClientError> {
     let mut by_lag: Vec<_> = oldest.iter().collect();
     by_lag.sort_by_key(|(_, (offset, end))| Reverse(end - offset));
+
     let mut open: BTreeSet<PartitionName> = by_lag
         .into_iter()
         .take(ESTIMATED_PARTITIONS_MAX)
         .map(|(partition, _)| partition.clone())
         .collect();
     let mut dates = BTreeMap::<PartitionName, Vec<DatedOffset>>::new();
+
     if open.is_empty() {
         return Ok(dates);
     }
+
     let has_newest = cluster
         .wait_for_version::<ListOffsetsRequest>(Route::Any)
         .await?
@@ -337,6 +368,7 @@ async fn date_offsets(
                     if offset <= oldest[&partition].0 {
                         open.remove(&partition);
                     }
+
                     let from_ms = if time_ms < 0 { timestamp_ms } else { time_ms };
                     dates.entry(partition).or_default().push(DatedOffset {
                         offset,
@@ -351,10 +383,12 @@ async fn date_offsets(
                 }
             }
         }
+
         if open.is_empty() {
             break;
         }
     }
+
     Ok(dates)
 }
 
@@ -368,6 +402,7 @@ fn records_found(response: ListOffsetsResponse) -> Results<PartitionName, (i64, 
             found.insert((topic.name.clone(), it.partition_index), record);
         }
     }
+
     found
 }
 

@@ -54,6 +54,7 @@ impl Admin {
                 opened => break opened?,
             }
         };
+
         let known = connection.versions();
         let features = known.supported_features.iter().map(|feature| {
             let finalized = known
@@ -61,6 +62,7 @@ impl Admin {
                 .iter()
                 .find(|it| it.name == feature.name);
             let finalized = finalized.map_or(0, |it| it.max_version_level);
+
             (
                 feature.name.clone(),
                 FeatureLevels {
@@ -70,6 +72,7 @@ impl Admin {
                 },
             )
         });
+
         let epoch = Some(known.finalized_features_epoch).filter(|epoch| *epoch >= 0);
         Ok(FeatureMetadata {
             features: features.collect(),
@@ -86,6 +89,7 @@ impl Admin {
         execution: Execution,
     ) -> Results<String, ()> {
         let cluster = self.cluster.operation("updateFeatures");
+
         let updates = levels
             .iter()
             .cloned()
@@ -95,6 +99,7 @@ impl Admin {
                 allow_downgrade: kind != UpgradeType::Upgrade,
                 upgrade_type: kind as i8,
             });
+
         let request = UpdateFeaturesRequest {
             timeout_ms: cluster.remaining_ms(),
             feature_updates: updates.collect(),
@@ -106,12 +111,14 @@ impl Admin {
                     .require::<UpdateFeaturesRequest>(Route::Any, 1, "a validation")
                     .await?;
             }
+
             cluster
                 .ask(Route::Any, &request, |it| {
                     ClientError::check(it.error_code, it.error_message.as_deref())
                 })
                 .await
         };
+
         let updated = updating.await;
         let result = |name: &String| {
             // Only before version 2 has each feature a result of its own.
@@ -121,8 +128,10 @@ impl Admin {
                 .results
                 .iter()
                 .filter(|it| it.feature == *name);
+
             own.try_for_each(|it| ClientError::check(it.error_code, it.error_message.as_deref()))
         };
+
         levels
             .iter()
             .map(|(name, _)| (name.clone(), result(name)))

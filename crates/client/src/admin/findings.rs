@@ -446,6 +446,7 @@ impl fmt::Display for Finding {
                 } else {
                     ("brokers", "do")
                 };
+
                 let ids: Vec<_> = brokers.iter().map(i32::to_string).collect();
                 write!(
                     f,
@@ -570,17 +571,20 @@ impl fmt::Display for Finding {
                         } else {
                             "abort"
                         };
+
                         format!(
                             "{id} in its {end} at coordinator {}",
                             description.coordinator
                         )
                     },
                 );
+
                 let more = if transactions.len() > NAMED_MAX {
                     ", ..."
                 } else {
                     ""
                 };
+
                 write!(
                     f,
                     "{}: {}{more}",
@@ -620,6 +624,7 @@ impl fmt::Display for Finding {
                 } else {
                     ""
                 };
+
                 write!(
                     f,
                     "{}: {}{more}",
@@ -656,6 +661,7 @@ impl fmt::Display for Finding {
                             )
                         }
                     });
+
                 let more = if records.len() > NAMED_MAX {
                     ", ..."
                 } else {
@@ -719,6 +725,7 @@ impl fmt::Display for AffectedPartitions {
         } else {
             ""
         };
+
         write!(
             f,
             "{}: {}{more}",

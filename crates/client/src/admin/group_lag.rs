@@ -88,6 +88,7 @@ impl Lag {
             (uncommitted > 0).then_some(LagFinding::Uncommitted(uncommitted)),
             (unanswered > 0).then_some(LagFinding::Unanswered(unanswered)),
         ];
+
         findings.into_iter().flatten().collect()
     }
 }
@@ -108,6 +109,7 @@ impl std::iter::Sum for Lag {
                 + lag.beyond_end_partition_count,
             deleted_unread: sum.deleted_unread.saturating_add(lag.deleted_unread),
         });
+
         // The partitions without lag say nothing about the age in the others.
         let is_current = sum.records == Some(0) && sum.unknown_partition_count == 0;
         Self {
@@ -315,6 +317,7 @@ impl Admin {
             };
             (node.id, answer)
         });
+
         let mut lags = GroupLags::default();
         for (broker, answer) in join_all(answers).await {
             match answer {
@@ -331,6 +334,7 @@ impl Admin {
                 Err(error) => drop(lags.failures.insert(broker, error)),
             }
         }
+
         Ok(lags)
     }
 }
@@ -353,6 +357,7 @@ fn check(response: &DescribeGroupLagResponse) -> Result<(), ClientError> {
 
 fn results(response: DescribeGroupLagResponse) -> Result<Results<String, GroupLag>, ClientError> {
     check(&response)?;
+
     let result = |it: GroupLagResult| {
         let group = GroupLag {
             group_type: it.group_type,
@@ -364,11 +369,13 @@ fn results(response: DescribeGroupLagResponse) -> Result<Results<String, GroupLa
             is_age_estimated: false,
             is_lag_omitted: it.is_lag_omitted,
         };
+
         (
             it.group_id,
             ClientError::check(it.error_code, None).map(|()| group),
         )
     };
+
     Ok(response.groups.into_iter().map(result).collect())
 }
 
@@ -382,6 +389,7 @@ fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
             known(it.lag),
             time_in(it.age_ms),
         );
+
         (
             it.partition_index,
             PartitionProgress {
@@ -392,6 +400,7 @@ fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
             },
         )
     });
+
     let count = |count: i32| usize::try_from(count).unwrap_or(0);
     let sum = Lag {
         records: known(topic.lag),
@@ -402,6 +411,7 @@ fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
         beyond_end_partition_count: count(topic.beyond_end_partition_count),
         deleted_unread: topic.deleted_unread,
     };
+
     // As in any sum, an age of zero stands only for a group without lag.
     (
         topic.topic_name,
@@ -438,6 +448,7 @@ mod tests {
         ]
         .into_iter()
         .sum();
+
         assert_eq!(
             sum,
             Lag {

@@ -79,6 +79,7 @@ impl Admin {
         let committed = self
             .list_consumer_group_offsets(&Vec::from_iter(groups.keys().cloned()))
             .await;
+
         let partitions_of = |id: &str, offsets: &CommittedOffsets| -> BTreeSet<PartitionName> {
             let assigned = groups[id]
                 .members
@@ -86,6 +87,7 @@ impl Admin {
                 .flat_map(|member| &member.assignment);
             offsets.keys().chain(assigned).cloned().collect()
         };
+
         let known = committed
             .iter()
             .filter_map(|(id, offsets)| Some(partitions_of(id, offsets.as_ref().ok()?)));
@@ -99,11 +101,13 @@ impl Admin {
                 committed: offsets.get(it).copied(),
                 end_offset: ends[it].clone(),
             };
+
             partitions_of(id, &offsets)
                 .iter()
                 .map(|partition| (partition.clone(), lag(partition)))
                 .collect()
         };
+
         committed
             .into_iter()
             .map(|(id, offsets)| (id.clone(), offsets.map(|offsets| lags(&id, offsets))))
@@ -133,10 +137,12 @@ impl Admin {
                     // Each further group would wait for the same dead broker. Those without a result are retried.
                     let is_lost = matches!(result, Err(ClientError::Disconnected(_)));
                     results.insert(id, result);
+
                     if is_lost {
                         break;
                     }
                 }
+
                 Ok(results)
             },
         )
@@ -159,11 +165,13 @@ impl Admin {
                 partitions: partitions.collect(),
             }
         });
+
         let request = OffsetDeleteRequest {
             group_id: group.to_owned(),
             topics: topics.collect(),
         };
         let check = |it: &OffsetDeleteResponse| ClientError::check(it.error_code, None);
+
         let cluster = self.cluster.operation("deleteConsumerGroupOffsets");
         let (_, deleted) = cluster
             .ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check)
@@ -177,6 +185,7 @@ impl Admin {
                 );
             }
         }
+
         Ok(results_for(partitions.clone(), Ok(results)))
     }
 }
@@ -195,18 +204,21 @@ async fn fetch(
             member_epoch: -1,
             topics: None,
         });
+
         let request = OffsetFetchRequest {
             group_id: ids[0].clone(),
             topics: None,
             groups: groups.collect(),
             require_stable: false,
         };
+
         let OffsetFetchResponse {
             groups,
             topics,
             error_code,
             ..
         } = cluster.call_once(route, NAMES_UNTIL, &request).await?;
+
         if !has_batches {
             let offsets = topics.iter().flat_map(|topic| {
                 topic.partitions.iter().filter_map(|it| {
@@ -218,11 +230,13 @@ async fn fetch(
                     )
                 })
             });
+
             results.insert(
                 request.group_id,
                 ClientError::check(error_code, None).map(|()| offsets.collect()),
             );
         }
+
         for group in groups {
             let offsets = group.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().filter_map(|it| {
@@ -234,12 +248,14 @@ async fn fetch(
                     )
                 })
             });
+
             results.insert(
                 group.group_id,
                 ClientError::check(group.error_code, None).map(|()| offsets.collect()),
             );
         }
     }
+
     Ok(results)
 }
 
@@ -276,12 +292,14 @@ async fn commit(
                 committed_leader_epoch: -1,
                 committed_metadata: Some(String::new()),
             });
+
         OffsetCommitRequestTopic {
             partitions: partitions.collect(),
             name,
             ..Default::default()
         }
     });
+
     let request = OffsetCommitRequest {
         group_id: group.to_owned(),
         generation_id_or_member_epoch: -1,
@@ -289,6 +307,7 @@ async fn commit(
         topics: topics.collect(),
         ..Default::default()
     };
+
     let committed = cluster.call_once(route, NAMES_UNTIL, &request).await?;
     let mut partitions = committed.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))

@@ -84,6 +84,7 @@ impl Admin {
                 .map(|node| self.list_groups_of(node.id, states, types)),
         )
         .await?;
+
         // While a group moves to another coordinator, both may list it.
         let by_id: BTreeMap<_, _> = listed
             .into_iter()
@@ -102,6 +103,7 @@ impl Admin {
     ) -> Result<Vec<GroupListing>, ClientError> {
         let cluster = self.cluster.operation("listGroups");
         let route = Route::Node(broker);
+
         // A broker without the filter ignores it, and has classic groups only.
         if !types.is_empty()
             && !types
@@ -112,10 +114,12 @@ impl Admin {
                 .require::<ListGroupsRequest>(route, TYPES_FROM, "a filter by type")
                 .await?;
         }
+
         let request = ListGroupsRequest {
             states_filter: states.to_vec(),
             types_filter: types.to_vec(),
         };
+
         Ok(cluster
             .ask(route, &request, |it| {
                 ClientError::check(it.error_code, None)
@@ -167,6 +171,7 @@ impl Admin {
                         &DeleteGroupsRequest { groups_names },
                     )
                     .await?;
+
                 Ok(deleted
                     .results
                     .into_iter()
@@ -195,16 +200,19 @@ impl Admin {
             members: members.collect(),
             ..Default::default()
         };
+
         let check = |left: &LeaveGroupResponse| {
             let codes = left
                 .members
                 .iter()
                 .map(|member| member.error_code)
                 .chain([left.error_code]);
+
             codes
                 .filter(|code| *code != ErrorCode::UnknownMemberId.code())
                 .try_for_each(|code| ClientError::check(code, None))
         };
+
         let cluster = self.cluster.operation("leaveGroup");
         cluster
             .ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check)
@@ -230,6 +238,7 @@ async fn describe(
         Err(ClientError::Unsupported(_)) => Vec::new(),
         described => described?.groups,
     };
+
     // The group has the classic protocol, or the broker knows no other.
     let signs_of_classic =
         [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion].map(ErrorCode::code);
@@ -238,6 +247,7 @@ async fn describe(
         .filter(|group| !signs_of_classic.contains(&group.error_code))
     {
         let checked = ClientError::check(group.error_code, group.error_message.as_deref());
+
         let description = ConsumerGroupDescription {
             coordinator: coordinator.clone(),
             state: group.group_state,
@@ -246,22 +256,27 @@ async fn describe(
             assignment_epoch: Some(group.assignment_epoch),
             members: group.members.into_iter().map(consumer_member).collect(),
         };
+
         results.insert(group.group_id, checked.map(|()| description));
     }
+
     let groups: Vec<String> = request
         .group_ids
         .into_iter()
         .filter(|id| !results.contains_key(id))
         .collect();
+
     if groups.is_empty() {
         return Ok(results);
     }
+
     let request = DescribeGroupsRequest {
         groups,
         ..Default::default()
     };
     for group in cluster.call_once(route, i16::MAX, &request).await?.groups {
         let checked = ClientError::check(group.error_code, group.error_message.as_deref());
+
         let description = ConsumerGroupDescription {
             coordinator: coordinator.clone(),
             state: group.group_state,
@@ -270,8 +285,10 @@ async fn describe(
             assignment_epoch: None,
             members: group.members.into_iter().map(classic_member).collect(),
         };
+
         results.insert(group.group_id, checked.map(|()| description));
     }
+
     Ok(results)
 }
 
@@ -287,6 +304,7 @@ fn consumer_member(member: consumer_group_describe_response::Member) -> MemberDe
             })
             .collect()
     };
+
     MemberDescription {
         id: member.member_id,
         instance_id: member.instance_id.filter(|id| !id.is_empty()),
@@ -321,6 +339,7 @@ fn classic_assignment(assignment: &Bytes) -> BTreeSet<PartitionName> {
     let topics = decoded
         .map(|assignment| assignment.assigned_partitions)
         .unwrap_or_default();
+
     topics
         .into_iter()
         .flat_map(|topic| {

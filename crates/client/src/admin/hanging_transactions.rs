@@ -40,6 +40,7 @@ impl fmt::Display for PartitionTransaction {
             producer_id,
             ..
         } = self;
+
         write!(
             f,
             "producer {producer_id} in {topic}-{index} from offset {start_offset}"
@@ -84,6 +85,7 @@ impl Admin {
         if health.liveness().is_in_doubt() {
             return;
         }
+
         let led = health
             .partitions
             .iter()
@@ -103,6 +105,7 @@ impl Admin {
                 health.applications.push(Finding::Application(unknown));
             }
         }
+
         health.hanging_transactions = Some(hanging);
     }
 
@@ -145,12 +148,15 @@ impl Search {
         if held.is_empty() {
             return Ok(Vec::new());
         }
+
         let mirrors = self.admin.list_mirrors().await?;
         held.retain(|(topic, _)| !mirrors.is_copy(topic));
+
         let open = self.open_transactions(&held).await;
         if open.is_empty() {
             return Ok(Vec::new());
         }
+
         let coordinators = self.admin.loaded_transaction_coordinators().await?;
         let latest = self
             .admin
@@ -160,7 +166,9 @@ impl Search {
         if suspects.is_empty() {
             return Ok(Vec::new());
         }
+
         self.admin.check_transaction_lists(&coordinators).await?;
+
         // In a busy cluster, most suspects have simply ended since the first look.
         let still_open = self
             .open_transactions(&suspects.iter().map(|it| it.partition.clone()).collect())
@@ -181,6 +189,7 @@ impl Search {
             .filter(|(_, end)| **end > 0)
             .map(|(partition, _)| partition.clone())
             .collect();
+
         let request = |led: &[PartitionName]| ListOffsetsRequest {
             isolation_level: IsolationLevel::ReadCommitted as i8,
             ..offsets::request(led, LATEST, cluster.remaining_ms())
@@ -211,6 +220,7 @@ impl Search {
                 producer_epoch: it.producer_epoch,
             }));
         }
+
         open
     }
 
@@ -224,6 +234,7 @@ impl Search {
                 Err(error) => drop(self.skipped.get_or_insert(error)),
             }
         }
+
         values
     }
 }
@@ -240,6 +251,7 @@ fn uncoordinated(
             .flatten()
             .any(|known| it.may_be_ended_by(known.as_ref()))
     });
+
     open
 }
 
@@ -327,12 +339,14 @@ mod tests {
                 ..open()
             })
             .collect();
+
         let finding = HangingTransactions {
             found,
             failure: None,
         }
         .finding()
         .unwrap();
+
         let text = finding.to_string();
         assert!(
             text.starts_with("6 hanging transactions: producer 7 in orders-0 from offset 0, "),

@@ -239,6 +239,7 @@ impl Admin {
         let mut hidden =
             BTreeSet::from_iter(liveness.quorum.is_none().then_some(HiddenPart::Controllers));
         let racks = racks(liveness.brokers.iter().map(|(node, _)| node));
+
         let examined = liveness
             .brokers
             .iter()
@@ -247,13 +248,16 @@ impl Admin {
                 if let Some(down) = down {
                     return (node, Err(down));
                 }
+
                 let mut answers = BrokerAnswers::default();
                 answers.state.failure = admin
                     .examine_broker(node.id, detail, &mut answers)
                     .await
                     .err();
+
                 (node, Ok(answers))
             });
+
         let (examined, topics) = join(
             join_all(examined),
             admin.examine_partitions(detail, &racks, &mut hidden),
@@ -265,9 +269,11 @@ impl Admin {
             syncs_each_record,
         } = topics?;
         let exists = |topic: &str| partitions.iter().any(|partition| partition.topic == topic);
+
         let has_share_groups = examined
             .iter()
             .any(|(_, answers)| answers.as_ref().is_ok_and(|it| it.has_share_groups));
+
         // Settings of small clusters that predate share groups are no problem until somebody uses one.
         let is_settled =
             |topic: &str| exists(topic) || (topic == SHARE_GROUP_STATE && !has_share_groups);
@@ -278,6 +284,7 @@ impl Admin {
         let mut brokers = Vec::new();
         let mut requirements = BTreeSet::new();
         let mut waiting = Vec::new();
+
         let mut remote_storage = RemoteStorage::default();
         let mut mirrors = Vec::new();
         let mut damage = ClusterDamage::default();
@@ -286,10 +293,13 @@ impl Admin {
                 hidden.extend(answers.hidden);
                 remote_storage.add(node.id, answers.remote_storage);
                 mirrors.extend(answers.mirrors);
+
                 if let Some(response) = answers.damage {
                     damage.add(node.id, response);
                 }
+
                 waiting.extend(answers.waiting_streams_groups);
+
                 requirements.extend(pending.iter().filter_map(|(property, consequence, _)| {
                     Some(BrokerRequirement {
                         consequence,
@@ -297,10 +307,13 @@ impl Admin {
                         brokers: number(&answers.configs, property)?,
                     })
                 }));
+
                 answers.state
             });
+
             brokers.push(BrokerHealth { node, state });
         }
+
         let mut health = ClusterHealth {
             id: liveness.id.clone(),
             examined_at_ms: self.cluster.now_ms(),
@@ -322,15 +335,19 @@ impl Admin {
             applications: Vec::new(),
             hidden,
         };
+
         admin
             .examine_share_groups(&mut health, has_share_groups, detail)
             .await;
+
         if detail == Detail::Full && !waiting.is_empty() {
             admin.examine_streams_groups(&waiting, &mut health).await;
         }
+
         if detail == Detail::Full {
             admin.examine_transactions(&mut health).await;
         }
+
         Ok(health)
     }
 
@@ -356,6 +373,7 @@ impl Admin {
             .iter()
             .map(|partition| partition.topic.as_str())
             .collect();
+
         for (id, group) in self.describe_streams_groups(ids).await {
             let cause = group
                 .ok()
@@ -378,6 +396,7 @@ impl Admin {
             blocking_records_max: BLOCKING_RECORDS_MAX,
             omits_backlog: detail == Detail::Brief,
         };
+
         let up = health
             .brokers
             .iter()
@@ -393,6 +412,7 @@ impl Admin {
                     .await,
             )
         });
+
         let answers = join_all(answers).await;
         for (id, answer) in answers
             .into_iter()
@@ -427,15 +447,18 @@ impl Admin {
         };
         answers.state.log_dirs =
             visible(log_dirs, HiddenPart::LogDirs, &mut answers.hidden)?.unwrap_or_default();
+
         let (remote_storage, mirrors, damage) = join3(
             self.remote_storage_of(id),
             self.mirrors_of(id),
             self.damage_of(id),
         )
         .await;
+
         answers.damage = visible(damage, HiddenPart::LogDirs, &mut answers.hidden)?.flatten();
         answers.remote_storage = remote_storage?;
         answers.mirrors = visible(mirrors, HiddenPart::Mirrors, &mut answers.hidden)?;
+
         // Without a permission, this lists fewer groups.
         for group in self.list_groups_of(id, &[], &[]).await? {
             answers.has_share_groups |= group.group_type.eq_ignore_ascii_case("share");
@@ -444,6 +467,7 @@ impl Admin {
             }
             *answers.state.groups.entry(group.group_state).or_default() += 1;
         }
+
         let names = REQUIREMENTS
             .into_iter()
             .map(|(property, ..)| property)
@@ -457,10 +481,12 @@ impl Admin {
             self.describe_configs(&[ConfigResourceType::Broker.named(id)], &options)
                 .await,
         );
+
         answers.configs =
             visible(configs, HiddenPart::BrokerConfigs, &mut answers.hidden)?.unwrap_or_default();
         answers.state.is_combined =
             value(&answers.configs, ROLES).is_some_and(|roles| roles.contains("controller"));
+
         Ok(())
     }
 
@@ -471,6 +497,7 @@ impl Admin {
         hidden: &mut BTreeSet<HiddenPart>,
     ) -> Result<Topics, ClientError> {
         let topics = self.list_topics().await?;
+
         let needs_min_isr = |topic: &TopicDescription| {
             let mut partitions = topic.partitions.iter();
             detail == Detail::Full
@@ -480,16 +507,19 @@ impl Admin {
                         || racks.spread(replicas.clone()) > racks.best_spread(replicas)
                 })
         };
+
         let resources = topics.iter().filter(|(_, topic)| needs_min_isr(topic));
         let resources: Vec<_> = resources
             .map(|(name, _)| ConfigResourceType::Topic.named(name))
             .collect();
         let names = Some([MIN_ISR, FLUSH_MESSAGES].map(str::to_owned).to_vec());
+
         let options = DescribeConfigsOptions {
             names,
             include_synonyms: false,
         };
         let mut configs = self.describe_configs(&resources, &options).await;
+
         let mut examined = Topics {
             count: topics.len(),
             ..Topics::default()
@@ -504,6 +534,7 @@ impl Admin {
                 configs => configs?,
             };
             let configs = configs.unwrap_or_default();
+
             // A brief look has the settings of only some topics, so its note would come and go.
             if let Some(count) = value(&configs, FLUSH_MESSAGES).filter(|_| detail == Detail::Full)
             {
@@ -511,6 +542,7 @@ impl Admin {
                     .syncs_each_record
                     .insert(name.clone(), count == "1");
             }
+
             let min_isr = number(&configs, MIN_ISR).unwrap_or(1);
             examined
                 .partitions
@@ -528,6 +560,7 @@ impl Admin {
                         }),
                 );
         }
+
         Ok(examined)
     }
 }
@@ -544,6 +577,7 @@ fn add_part(sum: &mut ShareGroupHealth, part: ShareGroupHealth) {
     sum.dead_letters += part.dead_letters;
     sum.dead_letters_given_up += part.dead_letters_given_up;
     sum.blocking_records.extend(part.blocking_records);
+
     if sum.dead_letter_topic_problem.is_empty() {
         sum.dead_letter_topic_problem = part.dead_letter_topic_problem;
     }

@@ -27,6 +27,7 @@ impl Admin {
         let (responses, _) = self
             .ask_all_brokers("describeLagHistory", &request, |it| it.error_code)
             .await?;
+
         let mut history = LagHistory::new();
         for group in responses
             .into_iter()
@@ -41,8 +42,10 @@ impl Admin {
                 };
                 Some((time_in(sample.age_ms)?, lag))
             }));
+
             samples.sort_by_key(|(age, _)| Reverse(*age));
         }
+
         Ok(history)
     }
 }

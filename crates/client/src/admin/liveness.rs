@@ -98,6 +98,7 @@ impl Liveness {
             let Some(reason) = down.as_ref().map(ToString::to_string) else {
                 continue;
             };
+
             if self.condition(node.id) == BrokerCondition::Down {
                 findings.push(Finding::BrokerDown {
                     broker: node.id,
@@ -108,10 +109,12 @@ impl Liveness {
                 first_reason.get_or_insert(reason);
             }
         }
+
         findings.extend(first_reason.map(|reason| Finding::BrokersUnreachable {
             brokers: unreachable,
             reason,
         }));
+
         findings
     }
 
@@ -124,6 +127,7 @@ impl Liveness {
             .as_ref()
             .err()
             .map(ClientError::message);
+
         self.lacks_controller()
             .then_some(Finding::NoActiveController { error })
     }
@@ -174,18 +178,22 @@ impl Admin {
                 )
             }
         };
+
         on_answer();
         described.nodes.sort_by_key(|node| node.id);
+
         let asked = described.nodes.into_iter().map(|node| async move {
             if node.is_fenced {
                 return (node, Some(BrokerDown::Fenced));
             }
+
             let cluster = cluster.operation_within("listNodes", time);
             let answer = cluster
                 .call(Route::Node(node.id), &cluster.describe_request())
                 .await;
             (node, answer.err().map(BrokerDown::Failed))
         });
+
         let admin = Self::new(cluster.clone());
         // The broker waits for a controller, and is not to blame if there is none.
         let (brokers, quorum) = join(
@@ -206,11 +214,13 @@ impl Admin {
                 rounded_time(time)
             )))),
         };
+
         let liveness = Liveness {
             id: described.id,
             brokers,
             quorum,
         };
+
         if liveness.is_in_doubt() {
             cluster.prefer(
                 liveness
@@ -220,6 +230,7 @@ impl Admin {
                     .map(|(node, _)| node),
             );
         }
+
         Ok(liveness)
     }
 
@@ -230,6 +241,7 @@ impl Admin {
         if !liveness.is_in_doubt() {
             return self.clone();
         }
+
         // If all seem silent, the client itself has more likely been held up.
         let has_answer = liveness.brokers.iter().any(|(_, down)| down.is_none());
         let skipped: BTreeSet<i32> = liveness.silent().filter(|_| has_answer).collect();
@@ -250,11 +262,13 @@ async fn describe_at_any(
     if known.len() < 2 {
         return describe_at_bootstrap(cluster, patience).await;
     }
+
     let routes = known.into_iter().map(Route::Node).chain([Route::Any]);
     let attempts = routes.map(|route| async move {
         if route != Route::Any {
             sleep(patience / 4).await;
         }
+
         let described = describe(cluster, route, patience * PATIENCE_FACTOR_MAX).await?;
         cluster.prefer(
             described
@@ -263,8 +277,10 @@ async fn describe_at_any(
                 .iter()
                 .filter(|node| route == Route::Node(node.id)),
         );
+
         Ok(described)
     });
+
     select_ok(attempts.map(Box::pin))
         .await
         .map(|(described, _)| described)
@@ -281,6 +297,7 @@ async fn describe_at_bootstrap(
         cluster.prefer_quickest_bootstrap_address().await?;
         ask().await
     };
+
     tokio::select! {
         biased;
         described = ask() => described,
@@ -299,10 +316,12 @@ async fn describe(
         ..cluster.describe_request()
     };
     let begun = Instant::now();
+
     let response = cluster
         .operation_within("listNodes", time)
         .call(route, &request)
         .await?;
+
     Ok((
         ClusterDescription {
             nodes: cluster.described_nodes(&response)?,

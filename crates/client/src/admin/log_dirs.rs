@@ -149,6 +149,7 @@ impl Admin {
             .call(Route::Node(broker), request)
             .await?;
         ClientError::check(described.error_code, None)?;
+
         // Before version 3, a denial has no code.
         if described.results.is_empty() {
             return Err(ClientError::refused(
@@ -156,6 +157,7 @@ impl Admin {
                 None,
             ));
         }
+
         Ok(described.results.into_iter().map(description).collect())
     }
 
@@ -174,6 +176,7 @@ impl Admin {
                     } else {
                         &mut locations.current
                     };
+
                     let location = ReplicaLocation {
                         path: directory.path.clone(),
                         size_bytes: it.size_bytes,
@@ -182,6 +185,7 @@ impl Admin {
                 }
             }
         }
+
         Ok(locations)
     }
 
@@ -199,21 +203,26 @@ impl Admin {
                 .or_default()
                 .insert(replica.clone(), path.clone());
         }
+
         let began = Instant::now();
         let calls = by_broker.into_iter().map(|(broker, mut moves)| async move {
             let mut results = Results::new();
             loop {
                 let answered = self.request_moves(broker, &moves).await;
                 results.extend(results_for(moves.keys().cloned(), answered));
+
                 let is_missing =
                     |error: &ClientError| error.code() == Some(ErrorCode::ReplicaNotAvailable);
                 moves.retain(|replica, _| results[replica].as_ref().is_err_and(is_missing));
+
                 if moves.is_empty() || began.elapsed() >= patience {
                     return results;
                 }
+
                 sleep(REPLICA_BACKOFF).await;
             }
         });
+
         join_all(calls).await.into_iter().flatten().collect()
     }
 
@@ -226,6 +235,7 @@ impl Admin {
         for ((_, partition), path) in moves {
             by_path.entry(path).or_default().push(partition);
         }
+
         let dirs = by_path
             .into_iter()
             .map(|(path, partitions)| AlterReplicaLogDir {
@@ -234,6 +244,7 @@ impl Admin {
                     .map(|(name, partitions)| AlterReplicaLogDirTopic { name, partitions })
                     .collect(),
             });
+
         let request = AlterReplicaLogDirsRequest {
             dirs: dirs.collect(),
         };
@@ -250,6 +261,7 @@ impl Admin {
                 results.insert(replica, ClientError::check(it.error_code, None));
             }
         }
+
         Ok(results)
     }
 }
@@ -272,6 +284,7 @@ fn description(described: DescribeLogDirsResult) -> LogDirDescription {
             is_future: it.is_future_key,
         })
     });
+
     LogDirDescription {
         reserve_bytes: reserve_bytes_of(&described),
         replicas: replicas.collect(),

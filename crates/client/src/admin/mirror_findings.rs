@@ -102,9 +102,11 @@ impl MirrorFinding {
                 partitions
                     .iter()
                     .for_each(|(name, reason)| by_reason.entry(reason).or_default().push(name));
+
                 let lines = by_reason
                     .iter()
                     .map(|(reason, names)| format!("{}: {reason}", named("partition", names)));
+
                 if by_reason.len() > 1 {
                     lines.collect()
                 } else {
@@ -118,6 +120,7 @@ impl MirrorFinding {
                         counted(*count, "record")
                     )
                 };
+
                 topics.iter().map(line).collect()
             }
             _ => Vec::new(),
@@ -162,6 +165,7 @@ impl MirrorFinding {
     /// Whether it ends with another finding.
     pub(super) fn results_from(&self, cause: &Self) -> bool {
         use MirrorTrouble::{Behind, Incomplete, MetadataOld, OffsetsOld, SourceUnusable, Stalled};
+
         self.mirror == cause.mirror
             && matches!(
                 (&cause.trouble, &self.trouble),
@@ -230,6 +234,7 @@ impl fmt::Display for MirrorFinding {
                     .iter()
                     .map(|(_, count)| *count)
                     .fold(0, i64::saturating_add);
+
                 format!(
                     "has stopped {}, but the source has up to {}",
                     named("topic", &names),
@@ -237,6 +242,7 @@ impl fmt::Display for MirrorFinding {
                 )
             }
         };
+
         write!(f, "mirror {} {}", self.mirror, text.trim_end_matches('.'))
     }
 }
@@ -279,6 +285,7 @@ impl MirrorDescription {
     #[must_use]
     pub fn findings(&self, now_ms: i64) -> Vec<Finding> {
         let mut troubles = self.failed();
+
         if self.is_active() {
             let source = self
                 .source_problem
@@ -297,11 +304,13 @@ impl MirrorDescription {
                 .flatten(),
             );
         }
+
         let hanging = self.topics_with(|topic| {
             let is_late = now_ms.saturating_sub(topic.changed_at_ms) > STOP_MAX_MS;
             (topic.state == Some(MirrorState::Stopping) && is_late).then_some(())
         });
         troubles.extend((!hanging.0.is_empty()).then_some(MirrorTrouble::StopHangs(hanging.0)));
+
         let (names, counts) =
             self.topics_with(|topic| topic.uncopied_records.filter(|count| *count > 0));
         troubles.extend(
@@ -309,20 +318,24 @@ impl MirrorDescription {
                 .then(|| MirrorTrouble::Uncopied(names.into_iter().zip(counts).collect())),
         );
         troubles.extend(self.notes());
+
         let finding = |trouble| {
             Finding::Mirror(MirrorFinding {
                 mirror: self.name.clone(),
                 trouble,
             })
         };
+
         troubles.into_iter().map(finding).collect()
     }
 
     fn notes(&self) -> Vec<MirrorTrouble> {
         let mut notes = Vec::new();
+
         if !self.has_coordinator_answered {
             notes.push(MirrorTrouble::CoordinatorSilent);
         }
+
         let following = self
             .partitions()
             .filter(|(topic, ..)| self.topics[*topic].follows_source());
@@ -333,6 +346,7 @@ impl MirrorDescription {
         if !silent.is_empty() {
             notes.push(MirrorTrouble::LeadersSilent(silent));
         }
+
         if let count @ 1.. = self
             .remarks
             .iter()
@@ -341,6 +355,7 @@ impl MirrorDescription {
         {
             notes.push(MirrorTrouble::Warnings(count));
         }
+
         notes
     }
 
@@ -352,6 +367,7 @@ impl MirrorDescription {
                 .or_insert((failure, Vec::new()));
             partitions.push((format!("{topic}-{index}"), failure.message.clone()));
         }
+
         let troubles = by_cause
             .into_values()
             .map(|(first, partitions)| MirrorTrouble::Failed {
@@ -359,6 +375,7 @@ impl MirrorDescription {
                 cause: first.cause_name(),
                 remedy: first.remedy(),
             });
+
         troubles.collect()
     }
 
@@ -379,9 +396,11 @@ impl MirrorDescription {
                 .values()
                 .filter(|it| it.failure.is_none())
                 .filter_map(|it| it.lag_time);
+
             lags.max()
                 .filter(|lag| is_mirroring(topic) && topic.has_caught_up && *lag > LAG_MAX)
         });
+
         Some(MirrorTrouble::Behind(names, lags.into_iter().max()?))
     }
 
@@ -407,6 +426,7 @@ impl MirrorDescription {
                 .iter()
                 .filter(|it| it.severity == MirrorSeverity::Error)
         };
+
         Some(MirrorTrouble::Incomplete(
             errors().count(),
             errors().next()?.message.clone(),
@@ -481,6 +501,7 @@ impl Admin {
             names: None,
             include_partitions: false,
         };
+
         Ok(Mirrors::merge([self
             .ask_about_mirrors(Route::Any, &request)
             .await?]))

@@ -128,6 +128,7 @@ impl Admin {
         let (responses, unanswered) = self
             .ask_all_brokers("describeMirrors", &request, |it| it.error_code)
             .await?;
+
         Ok(Mirrors {
             unanswered,
             ..Mirrors::merge(responses.into_iter().map(|(_, response)| response))
@@ -173,8 +174,10 @@ impl Admin {
             // Less than the client waits, so that the broker can still tell what the source has not answered.
             timeout_ms: cluster.remaining_ms() / 5 * 4,
         };
+
         let response = cluster.call(Route::Any, &request).await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
+
         Ok(MirrorCheck {
             source_cluster_id: response.source_cluster_id,
             source_version: response.source_version,
@@ -244,6 +247,7 @@ impl Admin {
             ..AlteredTopic::default()
         };
         let topics = topics.map(|topics| topics.clone().into_iter().map(topic).collect());
+
         self.alter_mirror(&AlterMirrorRequest {
             topics,
             ..request(name, operation)
@@ -262,6 +266,7 @@ impl Admin {
             replica_id: DEBUGGING_REPLICA_ID,
             ..offsets::request(led, offsets::LATEST, timeout_ms)
         };
+
         require_all(
             &ask_leaders(&cluster, partitions, request, offsets::outcomes).await?,
             partitions,
@@ -283,6 +288,7 @@ impl Admin {
             topic.partitions.get_or_insert_default().push(*index);
             topic.recovery_offsets.push(*offset);
         }
+
         let topics = Some(topics.into_values().collect());
         self.alter_mirror(&AlterMirrorRequest {
             topics,
@@ -314,6 +320,7 @@ impl Admin {
             source_base_epoch: topic.source_base_epoch,
             stopped_at_ms: topic.stopped_at_ms,
         });
+
         let creation = creation(name, MirrorOperation::Reverse, source_cluster_id, settings);
         self.alter_mirror(&AlterMirrorRequest {
             topics: Some(topics.collect()),
@@ -338,6 +345,7 @@ impl Admin {
             copied_groups,
             is_dry_run,
         } = options;
+
         let cluster = self.cluster.without_retries().operation("cutOverMirror");
         let missing = || ClientError::refused(ErrorCode::CoordinatorNotAvailable.code(), None);
         let timeout_ms = i32::try_from(timeout.as_millis())
@@ -351,6 +359,7 @@ impl Admin {
             kept_groups: kept_groups.to_owned(),
             copied_groups: copied_groups.to_owned(),
         };
+
         let mut connection = cluster
             .open(Route::Node(mirror.coordinator.ok_or_else(missing)?))
             .await?;
@@ -358,12 +367,14 @@ impl Admin {
             .call_within(timeout + RESPONSE_TIME, &request)
             .await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
+
         if response.obstacles.is_empty() {
             return Ok(CutOver::Stopping(
                 response.stopping_topics,
                 response.warnings,
             ));
         }
+
         Ok(if response.needs_choice {
             CutOver::Undecided(response.obstacles)
         } else {
@@ -381,6 +392,7 @@ impl Admin {
             .call(Route::Any, request)
             .await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
+
         let topics = response.topics.into_iter();
         Ok(topics
             .map(|it| {
@@ -414,6 +426,7 @@ fn creation(
             name,
             value: Some(value),
         });
+
     AlterMirrorRequest {
         source_cluster_id: source_id.to_owned(),
         configs: configs.collect(),

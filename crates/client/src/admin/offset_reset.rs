@@ -91,6 +91,7 @@ impl Admin {
                     (_, ResetScope::Partitions(partitions)) => partitions.clone(),
                 }
             };
+
         let known = committed
             .iter()
             .filter_map(|(group, it)| Some(partitions_of(group, it.as_ref().ok()?)));
@@ -101,6 +102,7 @@ impl Admin {
                 self.list_offsets(partitions, spec).await,
             )
         };
+
         // In this order, a record that is found lies before the end.
         let starts = list(OffsetSpec::Earliest).await;
         let found = match target {
@@ -109,6 +111,7 @@ impl Admin {
             }
             _ => None,
         };
+
         let ends = list(OffsetSpec::Latest).await;
         let plan =
             |group: &str, committed: CommittedOffsets| -> Result<OffsetResetPlan, ClientError> {
@@ -137,11 +140,13 @@ impl Admin {
                         }
                         ResetTarget::Listed(all) => Some(all[group][&partition]),
                     };
+
                     let offset = match target {
                         // As in Kafka, an offset that stays is not corrected.
                         ResetTarget::Current => wanted.unwrap_or(end),
                         _ => wanted.unwrap_or(end).clamp(start, end.max(start)),
                     };
+
                     (
                         partition,
                         OffsetReset {
@@ -153,8 +158,10 @@ impl Admin {
                         },
                     )
                 });
+
                 Ok(resets.collect())
             };
+
         committed
             .into_iter()
             .map(|(group, it)| (group.clone(), it.and_then(|it| plan(&group, it))))
@@ -178,11 +185,13 @@ impl Admin {
                         .collect(),
                 )
             });
+
         let offsets = offsets.collect();
         let mut results = self.alter_consumer_group_offsets(&offsets).await;
         for group in plans.keys() {
             results.entry(group.clone()).or_insert(Ok(()));
         }
+
         results
     }
 }

@@ -86,6 +86,7 @@ impl Admin {
             (OffsetSpec::Timestamp(timestamp), None) => timestamp,
             (_, None) => unreachable!("all other kinds have a name"),
         };
+
         list_offsets(&cluster, partitions, timestamp).await
     }
 
@@ -112,16 +113,19 @@ impl Admin {
                     partition_index: index,
                     offset: offsets[&(name.clone(), index)],
                 };
+
                 DeleteRecordsTopic {
                     partitions: indexes.into_iter().map(partition).collect(),
                     name,
                 }
             });
+
             DeleteRecordsRequest {
                 topics: topics.collect(),
                 timeout_ms,
             }
         };
+
         let read = |deleted: DeleteRecordsResponse| {
             let mut results = Results::new();
             for topic in deleted.topics {
@@ -130,8 +134,10 @@ impl Admin {
                     results.insert((topic.name.clone(), it.partition_index), start);
                 }
             }
+
             results
         };
+
         ask_leaders(&cluster, &offsets.keys().cloned().collect(), request, read).await
     }
 }
@@ -158,6 +164,7 @@ pub(super) fn require_all(
             return Err(ClientError::refused(code.code(), Some(&text)));
         }
     }
+
     partitions
         .iter()
         .map(|partition| Ok((partition.clone(), listed[partition].clone()?)))

@@ -121,6 +121,7 @@ impl Admin {
         let calls = brokers.into_iter().map(|broker| async move {
             (broker, self.open_transactions_of(broker, request).await)
         });
+
         let mut open = OpenTransactions::default();
         for (broker, answer) in join_all(calls).await {
             match answer {
@@ -132,6 +133,7 @@ impl Admin {
                 Err(error) => open.unanswered.push((broker, error)),
             }
         }
+
         open.transactions
             .sort_by_key(|transaction| Reverse(transaction.open_for));
         open.transactions.truncate(count_max);
@@ -159,6 +161,7 @@ impl Admin {
                     .transactions
                     .into_iter()
                     .map(|it| open_transaction(broker, it));
+
                 Ok((
                     transactions.collect(),
                     usize::try_from(response.open_count).unwrap_or(0),
@@ -171,6 +174,7 @@ impl Admin {
                         .as_ref()
                         .is_none_or(|only| only == id)
                 };
+
                 let transactions = self
                     .list_and_describe(broker, &OPEN_STATES, is_wanted)
                     .await?;
@@ -204,6 +208,7 @@ impl Admin {
             .into_iter()
             .map(|it| it.transactional_id);
         let ids: Vec<String> = ids.filter(|id| is_wanted(id)).collect();
+
         let described = self.describe_transactions(&ids).await;
         let now_ms = LiveClock.now_ms();
         let mut open = Vec::new();
@@ -226,6 +231,7 @@ impl Admin {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(open)
     }
 
@@ -245,6 +251,7 @@ impl Admin {
                 .map(|(topic, _)| topic.clone())
                 .collect::<BTreeSet<_>>(),
         );
+
         let readers = async {
             match topics.is_empty() {
                 true => Ok(GroupLags::default()),
@@ -254,12 +261,14 @@ impl Admin {
                 }
             }
         };
+
         let (producers, ends, readers) = join3(
             self.describe_producers(&partitions, None),
             self.list_offsets(&partitions, OffsetSpec::Latest),
             readers,
         )
         .await;
+
         let ends = results_for(partitions.clone(), ends);
         let GroupLags {
             groups,
@@ -268,6 +277,7 @@ impl Admin {
         if let Some((_, error)) = failures.pop_first() {
             return Err(error);
         }
+
         let held = |producer_id: i64, partition: &PartitionName| {
             let first_offset = producers[partition]
                 .as_ref()
@@ -282,6 +292,7 @@ impl Admin {
                 first_offset: first_offset.map_err(ClientError::clone),
             }
         };
+
         let of_transaction = |OpenTransaction {
                                   id, description, ..
                               }: &OpenTransaction| {
@@ -294,6 +305,7 @@ impl Admin {
                     .collect(),
             )
         };
+
         Ok(transactions.iter().map(of_transaction).collect())
     }
 }
@@ -305,6 +317,7 @@ fn open_transaction(coordinator: i32, reported: ReportedTransaction) -> OpenTran
         .flat_map(|it| it.partitions.iter().map(|index| (it.name.clone(), *index)));
     let client_id = reported.client_id.unwrap_or_default();
     let client = reported.principal.zip(reported.client_address);
+
     OpenTransaction {
         id: reported.transactional_id,
         description: TransactionDescription {
@@ -344,9 +357,11 @@ fn waiting_groups(
             .get(topic)
             .and_then(|it| it.partitions.get(index))
             .and_then(|it| it.offset);
+
         group.member_count != Some(0)
             && offset.is_some_and(|offset| (first_offset - 1..=first_offset).contains(&offset))
     };
+
     groups
         .iter()
         .filter(|(_, group)| waits(group))
@@ -371,6 +386,7 @@ mod tests {
                 ..Default::default()
             };
             let topics = [("orders".to_owned(), topic)].into();
+
             (
                 id.to_owned(),
                 GroupLag {
@@ -380,6 +396,7 @@ mod tests {
                 },
             )
         };
+
         let groups = [
             ("at-the-record", 1, 0, 40),
             ("before-the-marker", 1, 0, 39),
@@ -388,6 +405,7 @@ mod tests {
             ("elsewhere", 1, 1, 40),
             ("stopped", 0, 0, 40),
         ];
+
         let waiting = waiting_groups(&groups.map(group).into(), &("orders".to_owned(), 0), 40);
         assert_eq!(waiting, ["at-the-record", "before-the-marker"]);
     }

@@ -81,6 +81,7 @@ impl OutOfSyncReplica {
             OutOfSyncCause::CatchingUp => "it is catching up".to_owned(),
             OutOfSyncCause::Joining => "it has caught up, and waits for the controller".to_owned(),
         };
+
         match &self.detail {
             Some(detail) => format!("{reason} ({detail})"),
             None => reason,
@@ -126,9 +127,11 @@ impl OutOfSyncReplica {
 impl fmt::Display for OutOfSyncReplica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.reason())?;
+
         if let Some(records) = self.records_behind {
             write!(f, "; it is {} behind", counted(records, "record"))?;
         }
+
         match self.since_caught_up {
             Some(time) if self.cause != OutOfSyncCause::Joining => {
                 write!(f, "; it was last caught up {} ago", rounded_time(time))
@@ -154,6 +157,7 @@ impl Admin {
             .iter()
             .map(|(_, it)| usize::try_from(it.omitted_replicas).unwrap_or(0))
             .sum();
+
         Ok(OutOfSyncReplicas {
             replicas: merge(responses),
             omitted,
@@ -169,11 +173,13 @@ fn merge(responses: Vec<(i32, DescribeOutOfSyncReplicasResponse)>) -> Vec<OutOfS
         .flat_map(|(id, it)| it.replicas.into_iter().map(move |entry| (id, entry)));
     let (own, of_leaders): (Vec<_>, Vec<_>) =
         entries.partition(|(id, entry)| *id == entry.broker_id);
+
     let mut replicas = BTreeMap::new();
     for (_, entry) in of_leaders {
         let replica = replica(entry);
         replicas.insert((replica.partition.clone(), replica.broker), replica);
     }
+
     for (_, entry) in own {
         let own = replica(entry);
         let known = replicas
@@ -185,11 +191,13 @@ fn merge(responses: Vec<(i32, DescribeOutOfSyncReplicasResponse)>) -> Vec<OutOfS
             OutOfSyncCause::DiskBusy => known.cause == OutOfSyncCause::NotFetching,
             _ => true,
         };
+
         if explains_more {
             known.cause = own.cause;
             known.detail = own.detail;
         }
     }
+
     replicas.into_values().collect()
 }
 
@@ -220,6 +228,7 @@ mod tests {
                 detail: detail.map(str::to_owned),
                 ..Default::default()
             };
+
             let response = |entry| DescribeOutOfSyncReplicasResponse {
                 replicas: vec![entry],
                 ..Default::default()
@@ -233,12 +242,14 @@ mod tests {
                 (1, response(entry(own, detail))),
                 (2, response(of_leader)),
             ]);
+
             merged
                 .iter()
                 .map(ToString::to_string)
                 .collect::<Vec<_>>()
                 .join("\n")
         };
+
         assert_eq!(
             explained(
                 OutOfSyncCause::NotFetching,

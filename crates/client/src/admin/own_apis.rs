@@ -26,6 +26,7 @@ impl Admin {
     ) -> Result<(Vec<(i32, Q::Response)>, UnansweredBrokers), ClientError> {
         let brokers = self.list_node_ids().await?;
         let cluster = &self.cluster.without_retries().operation(operation);
+
         let calls = brokers
             .into_iter()
             .map(|id| async move { (id, cluster.call(Route::Node(id), request).await) });
@@ -40,6 +41,7 @@ impl Admin {
                 Err(error) => unanswered.push((id, error)),
             }
         }
+
         match unanswered.first() {
             Some((_, error)) if responses.is_empty() => Err(error.clone()),
             _ => Ok((responses, unanswered)),

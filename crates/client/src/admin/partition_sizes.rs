@@ -59,6 +59,7 @@ impl Admin {
             topics: partitions.map(|it| topics(it).collect()),
             ..Default::default()
         };
+
         let brokers = self.list_node_ids().await?;
         let cluster = &self.cluster.without_retries().operation("describeLogDirs");
         let calls = brokers.into_iter().map(|id| async move {
@@ -71,6 +72,7 @@ impl Admin {
                     .await,
             )
         });
+
         let mut sizes = PartitionSizes::default();
         for (broker, response) in join_all(calls).await {
             let directories = match response {
@@ -81,6 +83,7 @@ impl Admin {
                     continue;
                 }
             };
+
             for topic in directories
                 .into_iter()
                 .flat_map(|directory| directory.topics)
@@ -97,6 +100,7 @@ impl Admin {
                 }
             }
         }
+
         Ok(sizes)
     }
 }

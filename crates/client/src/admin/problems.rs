@@ -35,11 +35,13 @@ impl Problem {
             use FindingCode::{
                 BrokerDown, BrokerUnreachable, BucketNotSet, DiskAlmostFull, LogDirectoryFailed,
             };
+
             matches!(
                 cause.code(),
                 BrokerDown | BrokerUnreachable | LogDirectoryFailed | DiskAlmostFull | BucketNotSet
             )
         };
+
         let brokers =
             self.causes
                 .iter()
@@ -49,6 +51,7 @@ impl Problem {
                     Subject::LogDirectory { broker, .. } => vec![broker],
                     _ => Vec::new(),
                 });
+
         brokers.collect()
     }
 
@@ -81,9 +84,11 @@ fn group(findings: Vec<Finding>, explains: impl Fn(&Problem, &Finding) -> bool) 
                 Finding::BrokerDown { .. } | Finding::NoActiveController { .. }
             )
         };
+
         let is_cause = |problem: &Problem| {
             results_from(&finding, &problem.causes[0]) || explains(problem, &finding)
         };
+
         if let Some(same) = problems
             .iter_mut()
             .find(|it| is_down(&finding) && is_down(&it.causes[0]))
@@ -101,6 +106,7 @@ fn group(findings: Vec<Finding>, explains: impl Fn(&Problem, &Finding) -> bool) 
             });
         }
     }
+
     problems
 }
 
@@ -119,6 +125,7 @@ impl ClusterHealth {
                 .iter()
                 .all(|id| it.isr.contains(id) || brokers.contains(id))
         };
+
         match finding {
             _ if brokers.is_empty() => false,
             Finding::ControllerSilent(voter) => {

@@ -27,6 +27,7 @@ impl Admin {
         broker: Option<i32>,
     ) -> Results<PartitionName, Vec<ProducerState>> {
         let cluster = self.cluster.operation("describeProducers");
+
         let request = |asked: &[PartitionName]| DescribeProducersRequest {
             topics: by_topic(asked)
                 .map(|(name, partition_indexes)| TopicRequest {
@@ -35,6 +36,7 @@ impl Admin {
                 })
                 .collect(),
         };
+
         let read = |described: DescribeProducersResponse| {
             let mut results = Results::new();
             for topic in described.topics {
@@ -46,8 +48,10 @@ impl Admin {
                     );
                 }
             }
+
             results
         };
+
         let described = match broker.filter(|_| !partitions.is_empty()) {
             Some(id) => cluster
                 .call(
@@ -58,6 +62,7 @@ impl Admin {
                 .map(read),
             None => ask_leaders(&cluster, partitions, request, read).await,
         };
+
         results_for(partitions.clone(), described)
     }
 
@@ -76,6 +81,7 @@ impl Admin {
                 .filter(|it| it.current_txn_start_offset >= 0 && it.last_timestamp < before_ms);
             open.extend(old.map(|producer| (partition.clone(), producer)));
         }
+
         let producer_ids = open
             .iter()
             .map(|(_, producer)| producer.producer_id)
@@ -89,6 +95,7 @@ impl Admin {
                 .flatten();
             !known.any(|it| it.partitions.contains(partition))
         });
+
         Ok(open)
     }
 
@@ -110,15 +117,18 @@ impl Admin {
             coordinator_epoch: producer.coordinator_epoch.max(0),
             ..Default::default()
         };
+
         let request = |_: &[PartitionName]| WriteTxnMarkersRequest {
             markers: vec![marker.clone()],
         };
+
         let read = |written: WriteTxnMarkersResponse| {
             let results = written
                 .markers
                 .iter()
                 .flat_map(|marker| &marker.topics)
                 .flat_map(|topic| &topic.partitions);
+
             results
                 .map(|result| {
                     (
@@ -128,6 +138,7 @@ impl Admin {
                 })
                 .collect()
         };
+
         let cluster = self.cluster.operation("abortTransaction");
         only(
             ask_leaders(

@@ -52,9 +52,11 @@ impl Admin {
     /// cannot find out.
     pub async fn describe_programs(&self, health: &ClusterHealth) -> ClusterPrograms {
         let mut programs = ClusterPrograms::default();
+
         if self.cluster.endpoint() == Endpoint::Controller {
             return programs;
         }
+
         let cluster = &self.cluster.without_retries().operation("describePrograms");
         let up = health
             .brokers
@@ -63,22 +65,26 @@ impl Admin {
             .map(|broker| broker.node.id);
         let opened =
             join_all(up.map(|id| async move { (id, cluster.open(Route::Node(id)).await) })).await;
+
         let mut able = Vec::new();
         for (id, connection) in opened {
             let Ok(connection) = connection else { continue };
             programs
                 .brokers
                 .extend(program_of_broker(connection.versions()).map(|program| (id, program)));
+
             if connection.version_of::<DescribeProgramsRequest>().is_ok() {
                 able.push((id, connection));
             }
         }
+
         let quorum = health.quorum.iter().flatten();
         let voter_ids = quorum
             .flat_map(|quorum| &quorum.voters)
             .map(|voter| voter.replica_id)
             .collect();
         let request = &DescribeProgramsRequest { voter_ids };
+
         // One broker describes the controllers.
         while programs.controllers.is_none() && !able.is_empty() {
             let (id, mut connection) = able.remove(0);
@@ -88,9 +94,11 @@ impl Admin {
             if ClientError::check(response.error_code, None).is_err() {
                 return programs;
             }
+
             for id in &response.dohle_broker_ids {
                 programs.brokers.entry(*id).or_insert(Program::Dohle);
             }
+
             // The earliest brokers of Dohle registered no mark, but they never ran under Kafka's controllers.
             if response
                 .controllers
@@ -104,9 +112,11 @@ impl Admin {
                         .or_insert(Program::Kafka);
                 }
             }
+
             programs.add_process(id, &response);
             programs.controllers = Some(response.controllers);
         }
+
         // No controller has this id, so none is asked again.
         let request = &DescribeProgramsRequest {
             voter_ids: vec![-1],
@@ -119,6 +129,7 @@ impl Admin {
                 programs.add_process(id, &response);
             }
         }
+
         programs
     }
 }
@@ -131,10 +142,12 @@ fn program_of_broker(versions: &ApiVersionsResponse) -> Option<Program> {
             .iter()
             .any(|api| api.api_key == key.code())
     };
+
     let is_kraft = versions
         .finalized_features
         .iter()
         .any(|feature| feature.name == "metadata.version");
+
     // The releases of Dohle that do not advertise their own APIs have no delegation tokens either.
     let is_kafka = !has(ApiKey::DescribeLag) && has(ApiKey::CreateDelegationToken);
     is_kraft.then_some(if is_kafka {
@@ -168,6 +181,7 @@ mod tests {
                 ..Default::default()
             })
         };
+
         let tokens = ApiKey::CreateDelegationToken;
         assert_eq!(program(&[tokens], "metadata.version"), Some(Program::Kafka));
         assert_eq!(

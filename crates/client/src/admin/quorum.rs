@@ -58,6 +58,7 @@ impl Admin {
             partitions
                 .try_for_each(|it| ClientError::check(it.error_code, it.error_message.as_deref()))
         };
+
         let cluster = self.cluster.operation("describeMetadataQuorum");
         let described = cluster
             .ask(Route::Any, &DescribeQuorumRequest { topics }, check)
@@ -68,6 +69,7 @@ impl Admin {
             .flat_map(|topic| topic.partitions)
             .next()
             .unwrap_or_default();
+
         let endpoints = described.nodes.into_iter().map(|node| {
             let listeners = node.listeners.into_iter();
             (
@@ -81,6 +83,7 @@ impl Admin {
                     .collect(),
             )
         });
+
         Ok(QuorumInfo {
             leader_id: state.leader_id,
             leader_epoch: state.leader_epoch,
@@ -107,6 +110,7 @@ impl Admin {
             listeners: endpoints.to_vec(),
             ..Default::default()
         };
+
         let added = cluster
             .ask(Route::Any, &request, |it| {
                 check_unless_timed_out(it.error_code, it.error_message.as_deref())

@@ -63,12 +63,14 @@ impl Admin {
                 QuotaMatch::Default => (1, None),
                 QuotaMatch::Any => (2, None),
             };
+
             ComponentData {
                 entity_type: kind.name().to_owned(),
                 match_type,
                 r#match: name,
             }
         });
+
         let request = DescribeClientQuotasRequest {
             components: components.collect(),
             strict: !filter.is_empty(),
@@ -79,11 +81,13 @@ impl Admin {
             .call(Route::Any, &request)
             .await?;
         ClientError::check(described.error_code, described.error_message.as_deref())?;
+
         let entries = described.entries.into_iter().flatten().map(|entry| {
             let parts = entry
                 .entity
                 .into_iter()
                 .map(|part| (part.entity_type, part.entity_name));
+
             (
                 entity(parts),
                 entry
@@ -93,6 +97,7 @@ impl Admin {
                     .collect(),
             )
         });
+
         Ok(entries.collect())
     }
 
@@ -112,11 +117,13 @@ impl Admin {
                 value: value.unwrap_or(0.0),
                 remove: value.is_none(),
             };
+
             EntryData {
                 entity: entity.into_iter().map(part).collect(),
                 ops: values.into_iter().map(op).collect(),
             }
         });
+
         let validate_only = execution == Execution::ValidateOnly;
         let request = AlterClientQuotasRequest {
             entries: entries.collect(),
@@ -133,13 +140,16 @@ impl Admin {
                         .entity
                         .into_iter()
                         .map(|part| (part.entity_type, part.entity_name));
+
                     (
                         entity(parts),
                         ClientError::check(entry.error_code, entry.error_message.as_deref()),
                     )
                 });
+
                 results.collect()
             });
+
         results_for(changes.keys().cloned(), altered)
     }
 }
@@ -150,6 +160,7 @@ fn entity(parts: impl Iterator<Item = (String, Option<String>)>) -> QuotaEntity 
             .into_iter()
             .find(|kind| kind.name() == name)
     };
+
     parts
         .filter_map(|(kind, name)| Some((known(&kind)?, name)))
         .collect()

@@ -42,6 +42,7 @@ impl Admin {
             partition_indexes,
         };
         let topics = partitions.map(|partitions| by_topic(partitions).map(topic).collect());
+
         let request = ListPartitionReassignmentsRequest {
             timeout_ms: cluster.remaining_ms(),
             topics,
@@ -51,6 +52,7 @@ impl Admin {
                 ClientError::check(it.error_code, it.error_message.as_deref())
             })
             .await?;
+
         let mut running = Reassignments::new();
         for topic in listed.topics {
             running.extend(
@@ -60,6 +62,7 @@ impl Admin {
                     .map(|it| ((topic.name.clone(), it.partition_index), it)),
             );
         }
+
         Ok(running)
     }
 
@@ -95,6 +98,7 @@ impl Admin {
         change: ReplicationFactorChange,
     ) -> Result<Results<PartitionName, ()>, ClientError> {
         let cluster = self.cluster.operation("alterPartitionReassignments");
+
         if change == ReplicationFactorChange::Disallowed {
             cluster
                 .require::<AlterPartitionReassignmentsRequest>(
@@ -104,16 +108,19 @@ impl Admin {
                 )
                 .await?;
         }
+
         let topics = by_topic(partitions).map(|(name, indexes)| {
             let partition = |index| ReassignablePartition {
                 partition_index: index,
                 replicas: targets.get(&(name.clone(), index)).cloned(),
             };
+
             ReassignableTopic {
                 partitions: indexes.into_iter().map(partition).collect(),
                 name,
             }
         });
+
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: cluster.remaining_ms(),
             allow_replication_factor_change: change == ReplicationFactorChange::Allowed,
@@ -124,6 +131,7 @@ impl Admin {
                 ClientError::check(it.error_code, it.error_message.as_deref())
             })
             .await?;
+
         let mut results = Results::new();
         for topic in altered.responses {
             for it in topic.partitions {
@@ -131,6 +139,7 @@ impl Admin {
                 results.insert((topic.name.clone(), it.partition_index), result);
             }
         }
+
         Ok(results_for(partitions.clone(), Ok(results)))
     }
 }

@@ -92,6 +92,7 @@ impl Admin {
                     .call_once(Route::Node(node), i16::MAX, &request)
                     .await?;
                 check(&response)?;
+
                 let results = response.groups.into_iter().map(|group| {
                     (
                         group.group_id,
@@ -99,6 +100,7 @@ impl Admin {
                             .map(|()| rebalances(group.rebalances)),
                     )
                 });
+
                 Ok(results.collect())
             },
         )
@@ -117,6 +119,7 @@ impl Admin {
             group_ids: None,
             max_age_ms,
         };
+
         let nodes = cluster.nodes().await?;
         let answers = nodes.into_iter().map(|node| async move {
             (
@@ -124,6 +127,7 @@ impl Admin {
                 cluster.ask(Route::Node(node.id), request, check).await,
             )
         });
+
         let mut recent = RecentRebalances::default();
         for (broker, answer) in join_all(answers).await {
             match answer {
@@ -139,6 +143,7 @@ impl Admin {
                 Err(error) => drop(recent.failures.insert(broker, error)),
             }
         }
+
         Ok(recent)
     }
 }
@@ -155,6 +160,7 @@ fn rebalances(described: Vec<DescribedRebalance>) -> Vec<Rebalance> {
         causes: it.causes.into_iter().map(cause).collect(),
         omitted_cause_count: usize::try_from(it.omitted_cause_count).unwrap_or(0),
     };
+
     described.into_iter().map(rebalance).collect()
 }
 
@@ -169,6 +175,7 @@ fn cause(described: DescribedCause) -> RebalanceCause {
         timeout_ms,
         topic_names,
     } = described;
+
     // Coordinators write an address as Java does, after a slash.
     let host = client_host.trim_start_matches('/').to_owned();
     RebalanceCause {
@@ -231,9 +238,11 @@ impl fmt::Display for RebalanceMember {
             &self.client_id
         };
         f.write_str(name)?;
+
         if !self.host.is_empty() {
             write!(f, " on {}", self.host)?;
         }
+
         self.instance_id
             .iter()
             .try_for_each(|instance_id| write!(f, " (instance {instance_id})"))
@@ -243,6 +252,7 @@ impl fmt::Display for RebalanceMember {
 impl fmt::Display for RebalanceCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use RebalanceReason as Reason;
+
         let member = self.member.as_ref().map_or_else(
             || "A member".to_owned(),
             |member| format!("Member {member}"),
@@ -251,6 +261,7 @@ impl fmt::Display for RebalanceCause {
             .timeout
             .map(|timeout| format!(" of {} s", timeout.as_secs_f64()))
             .unwrap_or_default();
+
         let topics = match self.topics.as_slice() {
             [] => "A subscribed topic".to_owned(),
             [topic] => format!("Topic {topic}"),
@@ -260,6 +271,7 @@ impl fmt::Display for RebalanceCause {
         let Some(reason) = self.reason else {
             return f.write_str("This release does not know the cause.");
         };
+
         match reason {
             Reason::Joined => write!(f, "{member} joined."),
             Reason::Left => write!(f, "{member} left."),
@@ -325,6 +337,7 @@ impl fmt::Display for RebalanceCause {
                 "The group's number of standby replicas or its rack-aware tags changed.",
             ),
         }?;
+
         self.client_reason
             .iter()
             .try_for_each(|reason| write!(f, " The client's reason: \"{reason}\""))
@@ -368,6 +381,7 @@ mod tests {
                 ..of_member(RebalanceReason::Left)
             })
         };
+
         assert_eq!(left("the consumer is being closed").advice(), None);
         assert!(
             left("consumer poll timeout has expired.")

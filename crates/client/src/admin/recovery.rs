@@ -53,6 +53,7 @@ impl Admin {
                     .await
             })
         });
+
         // The configuration has at least one address.
         let (response, _) = select_ok(asking).await.ok()?;
         Some(QuorumOutage {
@@ -75,6 +76,7 @@ impl Admin {
                 ClientError::check(response.error_code, response.error_message.as_deref())
                     .map(|()| (id, response.partitions))
             });
+
         let mut topics = BTreeMap::<_, BTreeMap<i32, BTreeMap<i32, i64>>>::new();
         for (broker, strays) in try_join_all(asking).await? {
             for stray in strays {
@@ -87,6 +89,7 @@ impl Admin {
                     .insert(broker, stray.size_bytes);
             }
         }
+
         Ok(topics
             .into_iter()
             .map(|((name, id), partitions)| StrayTopic {
@@ -109,6 +112,7 @@ impl Admin {
             .keys()
             .next_back()
             .map_or(-1, |last| PARTITIONS_MAX.min(*last));
+
         let brokers = |index| {
             stray
                 .partitions
@@ -118,6 +122,7 @@ impl Admin {
                 .copied()
                 .collect()
         };
+
         let configs = configs.iter().map(|(name, value)| RestoredConfig {
             name: name.clone(),
             value: value.clone(),
@@ -132,6 +137,7 @@ impl Admin {
                 .collect(),
             configs: configs.collect(),
         };
+
         let response = self
             .cluster
             .operation("restoreTopic")

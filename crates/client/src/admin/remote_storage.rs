@@ -117,6 +117,7 @@ impl TieredLog {
         self.remote_bytes = self.remote_bytes.saturating_add(entry.remote_bytes);
         self.pending_bytes = self.pending_bytes.saturating_add(entry.pending_bytes);
         self.pending_age = self.pending_age.max(time_in(entry.pending_age_ms));
+
         if let Some(problem) = &entry.problem {
             self.problems
                 .entry(broker)
@@ -131,14 +132,17 @@ impl RemoteStorage {
         self.is_truncated |= response.omitted_entries > 0;
         self.without_backup
             .extend(std::mem::take(&mut response.topics_without_backup));
+
         for entry in &mut response.entries {
             if !response.has_bucket {
                 entry.problem = Some("the replica is offline, because no bucket is set".to_owned());
             }
+
             self.topics
                 .entry(entry.topic_name.clone())
                 .or_default()
                 .add(broker, entry);
+
             if entry.partition_index >= 0 {
                 let log = self.partitions.entry(entry.partition_index).or_default();
                 let known = |offset: i64| (offset >= 0).then_some(offset);
@@ -151,6 +155,7 @@ impl RemoteStorage {
                     .max(known(entry.uploaded_end_offset));
             }
         }
+
         if response.has_bucket {
             let bucket = BucketState {
                 location: response.bucket,
@@ -162,6 +167,7 @@ impl RemoteStorage {
                 mismatch: response.mismatch,
                 copy_max_age: time_in(response.copy_max_age_ms),
             };
+
             self.buckets.insert(broker, bucket);
         } else if response.entries.is_empty() {
             self.unconfigured.push(broker);
@@ -176,6 +182,7 @@ impl RemoteStorage {
         if self.buckets.values().any(|bucket| bucket.is_read_only) {
             return Some("this cluster is the rehearsal of a restore: it reads the bucket, and uploads nothing".into());
         }
+
         let names = Vec::from_iter(self.without_backup.iter().cloned());
         (!names.is_empty()).then(|| {
             format!(
@@ -189,12 +196,15 @@ impl RemoteStorage {
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
+
         if !self.without_bucket.is_empty() {
             findings.push(TieringFinding::NoBucket(self.without_bucket.clone()));
         }
+
         if !self.unconfigured.is_empty() && !self.buckets.is_empty() {
             findings.push(TieringFinding::BucketPartlySet(self.unconfigured.clone()));
         }
+
         let unusable = self
             .buckets
             .iter()
@@ -203,6 +213,7 @@ impl RemoteStorage {
             together(unusable)
                 .map(|(brokers, reason)| TieringFinding::BucketUnusable(brokers, reason)),
         );
+
         let working = self
             .buckets
             .iter()
@@ -217,9 +228,11 @@ impl RemoteStorage {
                     .1,
             ))
         });
+
         findings.extend(
             together(failing).map(|(topics, reason)| TieringFinding::TopicsFailing(topics, reason)),
         );
+
         let overdue = self
             .topics
             .iter()
@@ -234,6 +247,7 @@ impl RemoteStorage {
                 count,
             ));
         }
+
         // A broker that cannot use the bucket writes nothing for the others to find.
         let mismatched = working
             .clone()
@@ -243,6 +257,7 @@ impl RemoteStorage {
             together(mismatched)
                 .map(|(brokers, reason)| TieringFinding::BucketsDiffer(brokers, reason)),
         );
+
         let undeleted = working
             .clone()
             .filter_map(|(id, it)| Some((*id, it.deletion_problem.as_ref()?)));
@@ -250,11 +265,13 @@ impl RemoteStorage {
             together(undeleted)
                 .map(|(brokers, reason)| TieringFinding::DeletionFails(brokers, reason)),
         );
+
         let behind = working.filter_map(|(id, it)| Some((*id, it.backup_problem.as_ref()?)));
         findings.extend(
             together(behind)
                 .map(|(brokers, reason)| TieringFinding::BackupsBehind(brokers, reason)),
         );
+
         findings.into_iter().map(Finding::Tiering).collect()
     }
 }
@@ -420,6 +437,7 @@ impl Admin {
         responses
             .into_iter()
             .for_each(|(broker, response)| storage.add(broker, response));
+
         Ok(storage)
     }
 
@@ -435,6 +453,7 @@ impl Admin {
                 },
             )
             .await?;
+
         ClientError::check(response.error_code, response.error_message.as_deref())?;
         Ok(response.problem)
     }
@@ -444,10 +463,12 @@ impl Admin {
         let request = ClaimBucketRequest {
             validate_only: true,
         };
+
         // `ask_all_brokers` would drop the messages of the errors.
         let (responses, unanswered) = self
             .ask_all_brokers("claimBucket", &request, |_| ErrorCode::None.code())
             .await?;
+
         // That is the answer of a broker without a bucket.
         for (_, response) in responses
             .iter()
@@ -455,6 +476,7 @@ impl Admin {
         {
             ClientError::check(response.error_code, response.error_message.as_deref())?;
         }
+
         unanswered
             .into_iter()
             .next()

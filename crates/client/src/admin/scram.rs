@@ -35,11 +35,13 @@ impl Admin {
                 .map(|name| UserName { name: name.clone() })
                 .collect(),
         );
+
         let cluster = self.cluster.operation("describeUserScramCredentials");
         let described = cluster
             .call(Route::Any, &DescribeUserScramCredentialsRequest { users })
             .await?;
         ClientError::check(described.error_code, described.error_message.as_deref())?;
+
         let results = described.results.into_iter().map(|user| {
             let infos = user
                 .credential_infos
@@ -48,12 +50,14 @@ impl Admin {
                     mechanism: ScramHash::from_code(info.mechanism),
                     iterations: info.iterations,
                 });
+
             (
                 user.user,
                 ClientError::check(user.error_code, user.error_message.as_deref())
                     .map(|()| infos.collect()),
             )
         });
+
         Ok(results.collect())
     }
 
@@ -69,12 +73,14 @@ impl Admin {
             .map(|it| &it.name)
             .chain(deletions.iter().map(|(user, _)| user));
         let users: Vec<String> = users.cloned().collect();
+
         let deletions = deletions
             .iter()
             .map(|(user, hash)| ScramCredentialDeletion {
                 name: user.clone(),
                 mechanism: hash.code(),
             });
+
         let request = AlterUserScramCredentialsRequest {
             upsertions,
             deletions: deletions.collect(),
@@ -95,6 +101,7 @@ impl Admin {
                     })
                     .collect()
             });
+
         results_for(users, altered)
     }
 }

@@ -57,9 +57,11 @@ impl Admin {
             sum.redeliveries += part.redeliveries;
             sum.dead_letters += part.dead_letters;
             sum.dead_letters_given_up += part.dead_letters_given_up;
+
             if !part.dead_letter_topic_problem.is_empty() {
                 sum.dead_letter_topic_problem = Some(part.dead_letter_topic_problem);
             }
+
             let blocking = part.blocking_records.into_iter();
             sum.blocking_records.extend(blocking.map(|it| {
                 (
@@ -69,6 +71,7 @@ impl Admin {
                 )
             }));
         }
+
         Ok(sum)
     }
 }

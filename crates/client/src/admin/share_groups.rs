@@ -95,6 +95,7 @@ impl Admin {
                 let results = groups.into_iter().map(|group| {
                     let checked =
                         ClientError::check(group.error_code, group.error_message.as_deref());
+
                     let description = ShareGroupDescription {
                         coordinator: coordinator.clone(),
                         state: group.group_state,
@@ -102,8 +103,10 @@ impl Admin {
                         assignment_epoch: group.assignment_epoch,
                         members: group.members.into_iter().map(member).collect(),
                     };
+
                     (group.group_id, checked.map(|()| description))
                 });
+
                 Ok(results.collect())
             },
         )
@@ -133,6 +136,7 @@ impl Admin {
                             group_id,
                             topics: None,
                         });
+
                 let request = DescribeShareGroupOffsetsRequest {
                     groups: groups.collect(),
                 };
@@ -150,8 +154,10 @@ impl Admin {
                         }
                         _ => Ok(offsets(group.topics)),
                     };
+
                     (group.group_id, offsets)
                 });
+
                 Ok(results.collect())
             },
         )
@@ -173,11 +179,13 @@ impl Admin {
                         partition_index: index,
                         start_offset: offsets[&(topic_name.clone(), index)],
                     });
+
             AlterShareGroupOffsetsRequestTopic {
                 partitions: partitions.collect(),
                 topic_name,
             }
         });
+
         let request = AlterShareGroupOffsetsRequest {
             group_id: group.to_owned(),
             topics: topics.collect(),
@@ -185,6 +193,7 @@ impl Admin {
         let check = |it: &AlterShareGroupOffsetsResponse| {
             ClientError::check(it.error_code, it.error_message.as_deref())
         };
+
         let cluster = self.cluster.operation("alterShareGroupOffsets");
         let (_, altered) = cluster
             .ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check)
@@ -196,6 +205,7 @@ impl Admin {
                 results.insert((topic.topic_name.clone(), it.partition_index), checked);
             }
         }
+
         Ok(results_for(offsets.keys().cloned(), Ok(results)))
     }
 
@@ -214,6 +224,7 @@ impl Admin {
             group_id: group.to_owned(),
             topics: named.collect(),
         };
+
         let check = |it: &DeleteShareGroupOffsetsResponse| {
             ClientError::check(it.error_code, it.error_message.as_deref())
         };
@@ -227,6 +238,7 @@ impl Admin {
                 ClientError::check(topic.error_code, topic.error_message.as_deref()),
             )
         });
+
         Ok(results_for(topics.iter().cloned(), Ok(results.collect())))
     }
 
@@ -247,10 +259,12 @@ impl Admin {
             }
             _ => BTreeMap::new(),
         };
+
         let scope = match scope {
             ResetScope::Committed => ResetScope::Partitions(current.keys().cloned().collect()),
             ResetScope::Partitions(_) => scope.clone(),
         };
+
         let committed = current.into_iter().filter_map(|(partition, info)| {
             info.map(|info| {
                 (
@@ -262,6 +276,7 @@ impl Admin {
                 )
             })
         });
+
         let committed = Results::from([(group.to_owned(), Ok(committed.collect()))]);
         only(self.plan_offset_reset_from(committed, &scope, target).await)
     }
@@ -275,6 +290,7 @@ fn member(member: Member) -> MemberDescription {
             .into_iter()
             .map(move |it| (topic.topic_name.clone(), it))
     });
+
     MemberDescription {
         id: member.member_id,
         host: member.client_host,
@@ -294,6 +310,7 @@ fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> ShareGroupOff
                 leader_epoch: (it.leader_epoch >= 0).then_some(it.leader_epoch),
                 lag: (it.lag >= 0).then_some(it.lag),
             });
+
             let checked = ClientError::check(it.error_code, it.error_message.as_deref());
             offsets.insert(
                 (topic.topic_name.clone(), it.partition_index),
@@ -301,5 +318,6 @@ fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> ShareGroupOff
             );
         }
     }
+
     offsets
 }

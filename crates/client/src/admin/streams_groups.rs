@@ -176,6 +176,7 @@ impl StreamsGroupDescription {
                 partitions.extend(indexes.iter().map(|index| (topic.clone(), *index)));
             }
         }
+
         partitions
     }
 
@@ -192,6 +193,7 @@ impl StreamsGroupDescription {
             assignment: self.partitions_of(&member.assignment.active),
             target_assignment: self.partitions_of(&member.target_assignment.active),
         });
+
         consumers.collect()
     }
 
@@ -207,6 +209,7 @@ impl StreamsGroupDescription {
                 .collect();
             (!missing.is_empty()).then_some(missing)
         };
+
         (self.state == "NotReady").then(|| {
             missing(self.input_topics())
                 .map(NotReadyCause::MissingSourceTopics)
@@ -246,6 +249,7 @@ impl fmt::Display for NotReadyCause {
                 return f.write_str("the numbers of partitions do not fit the topology");
             }
         };
+
         match topics.as_slice() {
             [topic] => write!(f, "the {kind} topic {topic} does not exist"),
             topics => write!(f, "the {kind} topics {} do not exist", topics.join(", ")),
@@ -293,6 +297,7 @@ impl Admin {
             |node, group_ids| async move {
                 let route = Route::Node(node);
                 let coordinator = cluster.node(node).await?;
+
                 // Unlike `require`, this does not wait for a broker that has died and is no longer the coordinator.
                 if include_topology_description
                     && cluster
@@ -308,6 +313,7 @@ impl Admin {
                         version: DESCRIPTIONS_FROM,
                     });
                 }
+
                 let request = StreamsGroupDescribeRequest {
                     group_ids,
                     include_topology_description,
@@ -322,6 +328,7 @@ impl Admin {
                         checked.map(|()| read(group, &coordinator)),
                     )
                 });
+
                 Ok(results.collect())
             },
         )
@@ -344,6 +351,7 @@ impl Admin {
                 offsets.retain(|(topic, _), _| input.contains(topic));
             }
         }
+
         self.plan_offset_reset_from(committed, &ResetScope::Committed, target)
             .await
     }
@@ -361,6 +369,7 @@ impl Admin {
             }
             ClientError::check(left.error_code, left.error_message.as_deref())
         };
+
         let cluster = self.cluster.operation("leaveGroup");
         for member in members {
             // LeaveGroup reaches only the members of classic groups and consumer groups.
@@ -371,10 +380,12 @@ impl Admin {
                 member_epoch: LEAVE_EPOCH,
                 ..Default::default()
             };
+
             cluster
                 .ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check)
                 .await?;
         }
+
         Ok(())
     }
 }
@@ -385,6 +396,7 @@ fn description(group: DescribedGroup, coordinator: &Node) -> StreamsGroupDescrip
         .topology
         .and_then(|topology| topology.subtopologies)
         .unwrap_or_default();
+
     StreamsGroupDescription {
         coordinator: coordinator.clone(),
         state: group.group_state,
@@ -412,6 +424,7 @@ fn subtopology(it: described::Subtopology) -> (String, Subtopology) {
             .map(|topic| topic.name)
             .collect(),
     };
+
     (it.subtopology_id, subtopology)
 }
 
@@ -439,6 +452,7 @@ fn assignment(assignment: described::Assignment) -> StreamsAssignment {
             .map(|it| (it.subtopology_id, it.partitions.into_iter().collect()))
             .collect()
     };
+
     StreamsAssignment {
         active: task_ids(assignment.active_tasks),
         standby: task_ids(assignment.standby_tasks),
@@ -473,16 +487,19 @@ mod tests {
             changelog_topics: names(["users"]),
             ..Subtopology::default()
         };
+
         let counting = Subtopology {
             repartition_source_topics: names(["app-repartition"]),
             changelog_topics: names(["app-changelog"]),
             ..Subtopology::default()
         };
+
         let coordinator = Node::new(1, "host".to_owned(), 9092, None);
         let described = DescribedGroup {
             group_state: state.to_owned(),
             ..DescribedGroup::default()
         };
+
         let subtopologies = [("0".to_owned(), reading), ("1".to_owned(), counting)].into();
         StreamsGroupDescription {
             subtopologies,

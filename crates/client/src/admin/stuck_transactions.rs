@@ -28,10 +28,12 @@ impl Admin {
         let begun = Instant::now();
         while !ending.is_empty() && begun.elapsed() < ENDING_MAX {
             sleep(WATCH_INTERVAL).await;
+
             let is_watched = |id: &str| ending.iter().any(|it| it.id == id);
             let mut still = self
                 .list_and_describe(broker, &ENDING_STATES, is_watched)
                 .await?;
+
             // A busy producer may be ending its next transaction.
             still.retain(|now| {
                 ending
@@ -40,6 +42,7 @@ impl Admin {
             });
             ending = still;
         }
+
         Ok(ending)
     }
 }

@@ -55,6 +55,7 @@ impl Brokers {
             requests: watch::Sender::default(),
             holds: watch::Sender::default(),
         });
+
         for (id, listener) in (1..).zip(listeners) {
             let brokers = brokers.clone();
             tokio::spawn(async move {
@@ -63,6 +64,7 @@ impl Brokers {
                 }
             });
         }
+
         let mut properties = Properties::default();
         properties.set("bootstrap.servers", &format!("{HOST}:{}", ports[0]));
         properties.set("retry.backoff.ms", "0");
@@ -76,9 +78,11 @@ impl Brokers {
         loop {
             let mut frame = vec![0; stream.read_u32().await? as usize];
             stream.read_exact(&mut frame).await?;
+
             let (key, response) = self.answer(id, &frame.into());
             self.requests
                 .send_modify(|requests| requests.push((id, key)));
+
             if (id, key) == (1, ApiKey::DescribeLogDirs) {
                 self.holds
                     .subscribe()
@@ -86,6 +90,7 @@ impl Brokers {
                     .await
                     .unwrap();
             }
+
             stream
                 .write_all(
                     &[
@@ -106,6 +111,7 @@ impl Brokers {
         let version = header.api_version;
         let writer = &mut response;
         encode_response_header(writer, key, version, header.correlation_id);
+
         match key {
             ApiKey::ApiVersions => {
                 let max = |api_key| {
@@ -115,6 +121,7 @@ impl Brokers {
                         4
                     }
                 };
+
                 let api_keys = (0..50).map(|api_key| ApiVersion {
                     api_key,
                     min_version: 0,
@@ -133,6 +140,7 @@ impl Brokers {
                     port: self.port(node_id),
                     rack: None,
                 };
+
                 MetadataResponse {
                     brokers: [1, 2].map(broker).into(),
                     ..Default::default()
@@ -153,12 +161,14 @@ impl Brokers {
                         ("active", _) => ErrorCode::NonEmptyGroup,
                         _ => ErrorCode::None,
                     };
+
                     DeletableGroupResult {
                         group_id,
                         error_code: error.code(),
                         error_message: None,
                     }
                 });
+
                 DeleteGroupsResponse {
                     results: results.collect(),
                     ..Default::default()
@@ -195,6 +205,7 @@ impl Brokers {
             ApiKey::ListGroups => ListGroupsResponse::default().encode(writer, version),
             other => panic!("no test sends {other:?}"),
         }
+
         (key, response.into_bytes())
     }
 
@@ -208,11 +219,13 @@ impl Brokers {
             } else {
                 1
             };
+
             let error = if key == "denied" {
                 ErrorCode::GroupAuthorizationFailed
             } else {
                 ErrorCode::None
             };
+
             let host = HOST.to_owned();
             let port = self.port(node_id);
             Coordinator {
@@ -224,6 +237,7 @@ impl Brokers {
                 error_message: None,
             }
         };
+
         let Coordinator {
             node_id,
             host,
@@ -231,6 +245,7 @@ impl Brokers {
             error_code,
             ..
         } = find(request.key);
+
         let coordinators = request.coordinator_keys.into_iter().map(find).collect();
         FindCoordinatorResponse {
             node_id,
@@ -276,6 +291,7 @@ async fn held_response_delays_no_other_broker_and_no_other_call() {
     // Leaves an idle connection to each broker.
     admin.list_groups(&[], &[]).await.unwrap();
     brokers.holds.send_replace(true);
+
     let slow = tokio::spawn({
         let admin = admin.clone();
         async move { admin.describe_log_dirs(&[1, 2].into()).await }
@@ -291,6 +307,7 @@ async fn held_response_delays_no_other_broker_and_no_other_call() {
     assert!(!slow.is_finished());
 
     brokers.holds.send_replace(false);
+
     let described = all(slow.await.unwrap()).unwrap();
     assert_eq!(
         [&described[&1][0].path, &described[&2][0].path],
@@ -302,11 +319,13 @@ async fn held_response_delays_no_other_broker_and_no_other_call() {
 async fn cancelled_call_leaves_no_connection_that_waits() {
     let (brokers, admin) = Brokers::start(4).await;
     brokers.holds.send_replace(true);
+
     let first = BTreeSet::from([1]);
     tokio::select! {
         _ = admin.describe_log_dirs(&first) => panic!("the response is held"),
         () = brokers.wait_for(1, ApiKey::DescribeLogDirs) => {}
     }
+
     timeout(PATIENCE, admin.list_groups_of(1, &[], &[]))
         .await
         .unwrap()
@@ -320,6 +339,7 @@ async fn admin_with_frozen_server(next: &str, lines: &str) -> (TcpListener, Admi
         "bootstrap.servers={},{next}\nrequest.timeout.ms=600000\n{lines}",
         frozen.local_addr().unwrap()
     );
+
     (
         frozen,
         Admin::new(
@@ -337,6 +357,7 @@ async fn admin_with_frozen_server(next: &str, lines: &str) -> (TcpListener, Admi
 async fn api_timeout_ends_a_connection_attempt_and_a_request_that_are_under_way() {
     let (brokers, _) = Brokers::start(4).await;
     brokers.holds.send_replace(true);
+
     for next in [String::new(), format!("{HOST}:{}", brokers.port(1))] {
         let (_frozen, admin) = admin_with_frozen_server(&next, "default.api.timeout.ms=100").await;
         let described = timeout(PATIENCE, admin.describe_log_dirs(&[1].into()))
@@ -347,6 +368,7 @@ async fn api_timeout_ends_a_connection_attempt_and_a_request_that_are_under_way(
             "{described:?}"
         );
     }
+
     brokers.wait_for(1, ApiKey::DescribeLogDirs).await;
 }
 
@@ -356,6 +378,7 @@ async fn frozen_bootstrap_server_leaves_time_for_the_next_one() {
     let next = format!("{HOST}:{}", brokers.port(1));
     let (_frozen, admin) = admin_with_frozen_server(&next, "default.api.timeout.ms=3000").await;
     let began = tokio::time::Instant::now();
+
     assert_eq!(
         timeout(PATIENCE, admin.list_node_ids())
             .await
@@ -372,6 +395,7 @@ async fn calls_in_turn_share_their_connections() {
     for _ in 0..3 {
         admin.clone().list_groups(&[], &[]).await.unwrap();
     }
+
     // Broker 1 is the bootstrap server, too.
     assert_eq!(
         [1, 2].map(|id| brokers.count(id, ApiKey::ApiVersions)),
@@ -390,6 +414,7 @@ async fn each_coordinator_gets_one_request_and_each_group_its_own_result() {
             .into_values()
             .map(|result| result.map_err(|error| error.code().unwrap()))
             .collect();
+
         let active = Err(ErrorCode::NonEmptyGroup);
         let denied = Err(ErrorCode::GroupAuthorizationFailed);
         assert_eq!(errors, [Ok(()), Ok(()), active, Ok(()), denied]);
@@ -429,6 +454,7 @@ fn calls_can_move_between_threads(
     producer: &ProducerState,
 ) {
     fn is_send(_: impl Send) {}
+
     let partitions = &BTreeSet::new();
     let brokers = &BTreeSet::new();
     let execution = Execution::Apply;
@@ -445,6 +471,7 @@ fn calls_can_move_between_threads(
         drop(admin.list_consumer_groups(&[], &[]).await);
         drop(admin.describe_consumer_groups(&[]).await);
         drop(admin.delete_consumer_groups(&[]).await);
+
         drop(admin.remove_members_from_consumer_group("", &[], "").await);
         drop(admin.describe_consumer_group_lag(&BTreeMap::new()).await);
         drop(admin.delete_consumer_group_offsets("", partitions).await);
@@ -457,6 +484,7 @@ fn calls_can_move_between_threads(
         drop(admin.delete_records(&Offsets::new()).await);
         drop(admin.describe_acls(&[]).await);
         drop(admin.create_acls(&Acls::new()).await);
+
         drop(admin.delete_acls(&[]).await);
         drop(admin.describe_user_scram_credentials(&[]).await);
         drop(admin.alter_user_scram_credentials(Vec::new(), &[]).await);
@@ -474,6 +502,7 @@ fn calls_can_move_between_threads(
                 )
                 .await,
         );
+
         drop(admin.clear_broker_throttles(brokers).await);
         drop(admin.describe_replica_log_dirs(brokers).await);
         drop(
@@ -486,6 +515,7 @@ fn calls_can_move_between_threads(
         drop(admin.describe_producers(partitions, None).await);
         drop(admin.find_hanging_transactions(BTreeMap::new(), 0).await);
         drop(admin.search_hanging_transactions(&BTreeSet::new()).await);
+
         drop(admin.abort_transaction(partition, producer).await);
         drop(admin.describe_features(None).await);
         drop(

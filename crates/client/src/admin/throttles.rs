@@ -36,6 +36,7 @@ impl Admin {
     ) -> Result<(), ClientError> {
         let transfers = transfers(running, current, targets);
         self.alter_throttles(throttled_replicas(&transfers)).await?;
+
         let involved = transfers.into_values().flatten().flatten().collect();
         // A broker that is down sends nothing, and cannot confirm a setting.
         let brokers = &self.list_node_ids().await? & &involved;
@@ -105,6 +106,7 @@ fn transfers(running: &Reassignments, current: &Replicas, targets: &Replicas) ->
         let adding = set(&it.adding_replicas);
         transfers.insert(partition.clone(), [&set(&it.replicas) - &adding, adding]);
     }
+
     for (partition, brokers) in targets {
         let holders = current
             .get(partition)
@@ -115,6 +117,7 @@ fn transfers(running: &Reassignments, current: &Replicas, targets: &Replicas) ->
             .or_insert_with(|| [set(holders), set(&[])]);
         *receivers = &set(brokers) - senders;
     }
+
     transfers
 }
 
@@ -126,6 +129,7 @@ fn throttled_replicas(transfers: &Transfers) -> BTreeMap<ConfigResource, ConfigC
             entries.extend(brokers.iter().map(|broker| format!("{index}:{broker}")));
         }
     }
+
     let changes = topics.into_iter().map(|(topic, sides)| {
         let values = sides.map(|entries| Some(Vec::from_iter(entries).join(",")));
         (
@@ -137,6 +141,7 @@ fn throttled_replicas(transfers: &Transfers) -> BTreeMap<ConfigResource, ConfigC
                 .collect(),
         )
     });
+
     changes.collect()
 }
 
@@ -152,6 +157,7 @@ fn same_changes(
         .iter()
         .map(|name| ((*name).to_owned(), value.clone()))
         .collect();
+
     map_of(
         names
             .into_iter()

@@ -90,6 +90,7 @@ impl PartitionInfo {
                 .iter()
                 .any(|id| it.adding_replicas.contains(id) || it.removing_replicas.contains(id))
         };
+
         let before =
             |it: &PartitionReassignment| it.replicas.len().saturating_sub(it.adding_replicas.len());
         reassignment
@@ -142,6 +143,7 @@ impl Admin {
                     .map(|(name, code, it)| (name, ClientError::check(code, None).map(|()| it)))
                     .collect()
             });
+
         results_for(names.to_vec(), described)
     }
 
@@ -156,6 +158,7 @@ impl Admin {
         if names.is_empty() {
             return Results::new();
         }
+
         match self.read_pages(names, page_size).await {
             // Before Kafka 3.8.
             Err(ClientError::Unsupported(_)) => self.describe_topics(names).await,
@@ -179,6 +182,7 @@ impl Admin {
             response_partition_limit: page_size,
             cursor: None,
         };
+
         while names.is_empty() || !request.topics.is_empty() {
             let page = cluster.call(Route::Any, &request).await?;
             for topic in page.topics {
@@ -190,9 +194,11 @@ impl Admin {
                 let result = topics
                     .entry(topic.name.unwrap_or_default())
                     .or_insert(Ok(empty));
+
                 if let Err(error) = ClientError::check(topic.error_code, None) {
                     *result = Err(error);
                 }
+
                 let Ok(description) = result else { continue };
                 description
                     .partitions
@@ -206,10 +212,12 @@ impl Admin {
                             it.last_known_elr.unwrap_or_default(),
                         )),
                     }));
+
                 description
                     .partitions
                     .sort_by_key(|partition| partition.index);
             }
+
             let Some(next) = page.next_cursor else { break };
             request.topics.retain(|topic| topic.name >= next.topic_name);
             request.cursor = Some(Cursor {
@@ -217,6 +225,7 @@ impl Admin {
                 partition_index: next.partition_index,
             });
         }
+
         Ok(topics)
     }
 
@@ -234,6 +243,7 @@ impl Admin {
                 ),
             }
         }
+
         Ok(replicas)
     }
 
@@ -260,6 +270,7 @@ impl Admin {
                 })
                 .collect()
         });
+
         results_for(topics.iter().map(|topic| topic.name.clone()), created)
     }
 
@@ -281,6 +292,7 @@ impl Admin {
                     .assignment
                     .map(|partitions| partitions.into_iter().map(assignment).collect()),
             });
+
         let request = CreatePartitionsRequest {
             topics: grown.collect(),
             timeout_ms: cluster.remaining_ms(),
@@ -297,6 +309,7 @@ impl Admin {
                 })
                 .collect()
         });
+
         results_for(topics.keys().cloned(), created)
     }
 
@@ -314,6 +327,7 @@ impl Admin {
             topic_names: names.to_vec(),
             timeout_ms: cluster.remaining_ms(),
         };
+
         let deleted = cluster.call(Route::Any, &request).await.map(|deleted| {
             let results = deleted.responses.into_iter();
             results
@@ -325,6 +339,7 @@ impl Admin {
                 })
                 .collect()
         });
+
         results_for(names.to_vec(), deleted)
     }
 }
@@ -341,13 +356,16 @@ fn descriptions(
             isr: it.isr_nodes,
             eligible: None,
         });
+
         let mut partitions: Vec<_> = partitions.collect();
         partitions.sort_by_key(|partition| partition.index);
+
         let description = TopicDescription {
             id: topic.topic_id,
             is_internal: topic.is_internal,
             partitions,
         };
+
         (
             topic.name.unwrap_or_default(),
             topic.error_code,
@@ -358,6 +376,7 @@ fn descriptions(
 
 fn creatable(topic: NewTopic) -> CreatableTopic {
     let assignments = (0..).zip(topic.assignment);
+
     let configs = topic
         .configs
         .into_iter()
@@ -365,6 +384,7 @@ fn creatable(topic: NewTopic) -> CreatableTopic {
             name,
             value: Some(value),
         });
+
     CreatableTopic {
         name: topic.name,
         num_partitions: topic.partitions.unwrap_or(-1),
@@ -400,6 +420,7 @@ mod tests {
     async fn topics_that_are_too_many_for_one_response_are_listed_in_pages() {
         let mut broker = ScriptedBroker::start().await;
         let admin = Admin::new(Cluster::new(&broker.properties(""), "test", |_| {}).unwrap());
+
         let answering = async {
             let all = loop {
                 match broker.next(ApiKey::Metadata).await {
@@ -409,6 +430,7 @@ mod tests {
                     other => broker.answer(other),
                 }
             };
+
             let huge = MetadataResponsePartition {
                 replica_nodes: vec![1; ARRAY_ELEMENTS_MAX],
                 ..Default::default()
@@ -421,6 +443,7 @@ mod tests {
                 topics,
                 ..Default::default()
             });
+
             for partition_index in 0..2 {
                 let exchange = broker.next(ApiKey::DescribeTopicPartitions).await;
                 let request: DescribeTopicPartitionsRequest = exchange.request();
@@ -428,6 +451,7 @@ mod tests {
                     (request.topics.len(), request.cursor.is_some()),
                     (0, partition_index > 0)
                 );
+
                 let partitions = vec![DescribeTopicPartitionsResponsePartition {
                     partition_index,
                     ..Default::default()
@@ -438,6 +462,7 @@ mod tests {
                     partitions,
                     ..Default::default()
                 }];
+
                 let next = page::Cursor {
                     topic_name: "orders".to_owned(),
                     partition_index: 1,
@@ -450,6 +475,7 @@ mod tests {
                 });
             }
         };
+
         let (listed, ()) = tokio::join!(admin.list_topics(), answering);
         assert_eq!(listed.unwrap()["orders"].partitions.len(), 2);
     }

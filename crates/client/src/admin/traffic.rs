@@ -74,12 +74,14 @@ impl Admin {
             .map(|(id, it)| (*id, rates_by_step(&it.history)))
             .collect();
         let mut total = vec![Rates::default(); by_broker.values().map(Vec::len).max().unwrap_or(0)];
+
         for rates in by_broker.values() {
             total
                 .iter_mut()
                 .zip(rates)
                 .for_each(|(sum, rates)| *sum += *rates);
         }
+
         Ok(TrafficHistory {
             total,
             by_broker,
@@ -99,6 +101,7 @@ impl Admin {
         let (responses, unanswered) = self
             .ask_all_brokers("describeTraffic", &request, |it| it.error_code)
             .await?;
+
         let mut topics = BTreeMap::<String, Rates>::new();
         for topic in responses
             .into_iter()
@@ -111,6 +114,7 @@ impl Admin {
             };
             *topics.entry(topic.topic_name).or_default() += rates;
         }
+
         Ok(TopicRates { topics, unanswered })
     }
 }
@@ -141,8 +145,10 @@ fn rates_by_step(samples: &[TrafficSample]) -> Vec<Rates> {
                 };
             }
         }
+
         sum
     });
+
     rates.collect()
 }
 
@@ -158,11 +164,13 @@ mod tests {
                 bytes_in,
                 ..Default::default()
             };
+
             rates_by_step(&samples.iter().map(sample).collect::<Vec<_>>())
                 .iter()
                 .map(|it| it.bytes_in)
                 .collect()
         };
+
         assert_eq!(
             bytes_in(&[(0, 1500), (5000, 1000), (15_000, 0), (25_000, 0)]),
             [100.0, 50.0, 0.0]

@@ -39,7 +39,9 @@ impl Admin {
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Ok(Coordinators::default());
         }
+
         ClientError::check_topic(topic.error_code, TRANSACTION_STATE)?;
+
         let leaders = topic
             .partitions
             .iter()
@@ -52,6 +54,7 @@ impl Admin {
             }
             ids_by_leader.entry(*leader).or_default().push(id);
         }
+
         let probes = ids_by_leader
             .into_iter()
             .map(|(leader, ids)| self.probe(Route::Node(leader), ids));
@@ -77,10 +80,12 @@ impl Admin {
                 Some(text),
             ));
         }
+
         let acls = match self.describe_acls(&[]).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(()),
             acls => acls?,
         };
+
         // A broker checks the permission first, so it need not be the coordinator.
         let errors = self
             .probe(Route::Any, id_for_each_pattern(acls.keys()))
@@ -103,6 +108,7 @@ impl Admin {
             .operation("describeTransactions")
             .call(route, &request)
             .await?;
+
         Ok(described
             .transaction_states
             .iter()
@@ -125,6 +131,7 @@ fn id_for_each_partition(count: usize) -> Vec<String> {
         ids.entry(hash as usize % count).or_insert(id);
         number += 1;
     }
+
     ids.into_values().collect()
 }
 
@@ -136,6 +143,7 @@ fn id_for_each_pattern<'a>(patterns: impl Iterator<Item = &'a ResourcePattern>) 
             PatternType::Prefixed => format!("{}{PROBE}", it.name),
             _ => it.name.clone(),
         });
+
     ids.chain([PROBE.to_owned()]).collect()
 }
 
@@ -152,6 +160,7 @@ mod tests {
                 });
                 hash.unsigned_abs() as usize % count
             });
+
             assert!(partitions.eq(0..count), "{count} partitions");
         }
     }
@@ -176,6 +185,7 @@ mod tests {
             name: name.into(),
             pattern_type,
         });
+
         assert_eq!(
             id_for_each_pattern(patterns.iter()),
             ["billing", "team-dohle-status-probe", "dohle-status-probe"]

@@ -102,11 +102,13 @@ impl Admin {
                         timeout_ms: it.transaction_timeout_ms,
                         start_time_ms: Some(it.transaction_start_time_ms).filter(|time| *time >= 0),
                     };
+
                     (
                         it.transactional_id,
                         ClientError::check(it.error_code, None).map(|()| description),
                     )
                 });
+
                 Ok(results.collect())
             },
         )
@@ -121,6 +123,7 @@ impl Admin {
             transaction_timeout_ms: cluster.remaining_ms(),
             ..Default::default()
         };
+
         let check = |it: &InitProducerIdResponse| ClientError::check(it.error_code, None);
         cluster
             .ask_coordinator(
@@ -140,10 +143,12 @@ impl Admin {
         producer_ids: BTreeSet<i64>,
     ) -> Result<BTreeMap<i64, Vec<Option<TransactionDescription>>>, ClientError> {
         let mut latest = BTreeMap::<_, Vec<_>>::new();
+
         // An empty filter would list all.
         if producer_ids.is_empty() {
             return Ok(latest);
         }
+
         let filter = TransactionFilter {
             producer_ids: producer_ids.into_iter().collect(),
             ..Default::default()
@@ -162,6 +167,7 @@ impl Admin {
                 .or_default()
                 .push(description);
         }
+
         Ok(latest)
     }
 }
@@ -178,6 +184,7 @@ async fn list(
         duration_filter: filter.duration_min_ms.unwrap_or(-1),
         transactional_id_pattern: filter.id_pattern.clone(),
     };
+
     if request.transactional_id_pattern.is_some() {
         cluster
             .require::<ListTransactionsRequest>(route, 2, "a filter by id")
@@ -187,6 +194,7 @@ async fn list(
             .require::<ListTransactionsRequest>(route, 1, "a filter by duration")
             .await?;
     }
+
     let listed = cluster
         .ask(route, &request, |it| {
             ClientError::check(it.error_code, None)
@@ -201,5 +209,6 @@ async fn list(
             producer_id: it.producer_id,
             state: it.transaction_state,
         });
+
     Ok(listings.collect())
 }

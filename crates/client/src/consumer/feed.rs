@@ -61,6 +61,7 @@ impl Feed {
     /// All partitions, each with the place after the records that the sink has taken.
     pub(super) fn assignment(&self) -> BTreeMap<PartitionName, Start> {
         let mut starts = self.fetcher.assignment();
+
         if let Some(ConsumerRecord {
             partition,
             offset,
@@ -76,6 +77,7 @@ impl Feed {
                 }),
             );
         }
+
         starts
     }
 
@@ -88,6 +90,7 @@ impl Feed {
                 None
             }
         };
+
         self.assignment().into_iter().filter_map(located).collect()
     }
 
@@ -97,6 +100,7 @@ impl Feed {
             self.busy_since.is_none(),
             "a partition is given up only when it is known how much of it the sink has taken"
         );
+
         if starts != self.assignment() {
             self.fetched = Vec::new();
             self.taken = 0;
@@ -129,6 +133,7 @@ impl Feed {
         if has_records && !self.is_paused {
             self.busy_since.get_or_insert_with(Instant::now);
         }
+
         if self.busy_since.is_some() {
             self.finish(sink).await;
             return if sink.is_done() {
@@ -137,6 +142,7 @@ impl Feed {
                 Ok(())
             };
         }
+
         tokio::select! {
             biased;
             records = self.fetcher.next(), if !self.is_paused => {

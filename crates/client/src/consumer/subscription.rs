@@ -58,6 +58,7 @@ impl TopicLookup {
             if !topics.is_empty() {
                 return Ok(topics);
             }
+
             missing.into_iter().for_each(|text| cluster.warn_once(text));
             sleep(ASK_AGAIN).await;
         }
@@ -76,12 +77,14 @@ impl TopicLookup {
             }),
             Subscription::Matching(_) => None,
         };
+
         let request = MetadataRequest {
             // Like the Java client: brokers create the topic if they are configured to.
             allow_auto_topic_creation: named.is_some() && self.creates_topics,
             topics: named.map(|topic| vec![topic]),
             ..Default::default()
         };
+
         let mut topics = Topics::new();
         let mut missing = None;
         let found = match operation.call(Route::Any, &request).await {
@@ -95,6 +98,7 @@ impl TopicLookup {
             {
                 continue;
             }
+
             match ClientError::check_topic(topic.error_code, &name) {
                 Ok(()) => drop(topics.insert(name, topic.partitions.len())),
                 Err(error) if error.is_transient() => {
@@ -103,6 +107,7 @@ impl TopicLookup {
                 Err(error) => return Err(error),
             }
         }
+
         Ok((topics, missing))
     }
 }
@@ -115,11 +120,13 @@ pub(super) async fn have_changed(
     if topics.is_empty() {
         return Ok(false);
     }
+
     let names: Vec<String> = topics.keys().cloned().collect();
     let found = match operation.metadata(Some(&names)).await {
         Err(error) if error.is_temporary() => Vec::new(),
         other => other?.topics,
     };
+
     Ok(found
         .iter()
         .filter(|topic| !topic.partitions.is_empty())

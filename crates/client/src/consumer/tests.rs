@@ -63,6 +63,7 @@ impl Coordinator {
         let orders = Subscription::Topic("orders".to_owned());
         let consumer =
             Consumer::new(&properties, "test", orders, Some("billing"), None, |_| {}).unwrap();
+
         (
             Self {
                 broker,
@@ -81,12 +82,15 @@ impl Coordinator {
             loop {
                 let exchange = self.broker.receive().await;
                 self.log.push(exchange.key);
+
                 if exchange.key == key {
                     return exchange;
                 }
+
                 self.answer(exchange);
             }
         };
+
         timeout(PATIENCE, serving)
             .await
             .unwrap_or_else(|_| panic!("no {key:?} arrives"))
@@ -139,6 +143,7 @@ impl Coordinator {
             .errors
             .get(&exchange.key)
             .map_or(0, |error| error.code());
+
         match exchange.key {
             // It waits for records, of which there are none.
             ApiKey::Fetch => {}
@@ -195,6 +200,7 @@ impl Coordinator {
                     partition_index: 0,
                     error_code,
                 }];
+
                 let topics = vec![OffsetCommitResponseTopic {
                     partitions,
                     ..Default::default()
@@ -231,6 +237,7 @@ impl Coordinator {
             ..Default::default()
         }
         .encode(&mut other, 0);
+
         let members =
             [(OWN_ID, protocol.metadata), ("other", other.into_bytes())].map(|(id, metadata)| {
                 JoinGroupResponseMember {
@@ -239,6 +246,7 @@ impl Coordinator {
                     metadata,
                 }
             });
+
         JoinGroupResponse {
             generation_id: self.epoch,
             protocol_name: Some(protocol.name),
@@ -275,6 +283,7 @@ async fn heartbeats_go_on_while_the_committed_offsets_are_unstable() {
         coordinator
             .errors
             .insert(ApiKey::OffsetFetch, ErrorCode::UnstableOffsetCommit);
+
         while_reading(&mut consumer, async {
             coordinator.serve_times(1, ApiKey::OffsetFetch).await;
             coordinator.serve_times(3, heartbeat).await;
@@ -282,6 +291,7 @@ async fn heartbeats_go_on_while_the_committed_offsets_are_unstable() {
             coordinator.serve_times(1, ApiKey::Fetch).await;
         })
         .await;
+
         assert_eq!(coordinator.count(ApiKey::FindCoordinator), 1);
     }
 }
@@ -292,6 +302,7 @@ async fn member_that_waits_for_its_offsets_takes_part_in_a_rebalance() {
     coordinator
         .errors
         .insert(ApiKey::OffsetFetch, ErrorCode::UnstableOffsetCommit);
+
     while_reading(&mut consumer, async {
         coordinator.serve_times(1, ApiKey::OffsetFetch).await;
         coordinator
@@ -317,10 +328,12 @@ async fn heartbeats_go_on_while_the_commit_before_a_rebalance_is_retried() {
             .insert(ApiKey::OffsetCommit, ErrorCode::CoordinatorNotAvailable);
         coordinator.serve_times(1, ApiKey::OffsetCommit).await;
         coordinator.serve_times(3, ApiKey::Heartbeat).await;
+
         // The commit may take `max.poll.interval.ms`.
         pass(Duration::from_secs(100)).await;
         coordinator.serve_times(3, ApiKey::OffsetCommit).await;
         assert_eq!(coordinator.count(ApiKey::JoinGroup), 1);
+
         coordinator.errors.clear();
         coordinator.serve_times(1, ApiKey::JoinGroup).await;
     })
@@ -364,7 +377,9 @@ async fn leader_assigns_new_topics_and_partitions_that_only_other_members_read()
     let (mut coordinator, mut consumer) = Coordinator::with_consumer(&lines).await;
     while_reading(&mut consumer, async {
         assert_eq!(coordinator.share_of_other().await, 0);
+
         coordinator.serve_until_reading(ApiKey::Heartbeat).await;
+
         for count in [1, 3] {
             coordinator.broker.topics.insert("payments", Ok(count));
             pass(Duration::from_secs(30)).await;
@@ -373,6 +388,7 @@ async fn leader_assigns_new_topics_and_partitions_that_only_other_members_read()
                 usize::try_from(count).unwrap()
             );
         }
+
         // A lookup that finds nothing new starts no rebalance.
         coordinator.serve_times(2, ApiKey::Heartbeat).await;
         pass(Duration::from_secs(30)).await;
@@ -390,6 +406,7 @@ async fn leader_that_may_not_see_a_topic_of_its_group_fails() {
         .broker
         .topics
         .insert("payments", Err(ErrorCode::TopicAuthorizationFailed));
+
     let error = error_of(coordinator, consumer).await;
     assert!(
         error.ends_with("Not authorized to access topics: [payments]"),
@@ -406,6 +423,7 @@ async fn broker_whose_metadata_lags_costs_a_member_no_partition() {
             .await;
         coordinator.broker.topics.clear();
         coordinator.target = vec![0, 1];
+
         let mut owned = vec![0];
         while owned == [0] {
             let topics = coordinator
@@ -418,6 +436,7 @@ async fn broker_whose_metadata_lags_costs_a_member_no_partition() {
                 .flat_map(|topic| topic.partitions)
                 .collect();
         }
+
         assert_eq!(owned, [0, 1]);
     })
     .await;
@@ -432,6 +451,7 @@ async fn last_commit_is_repeated_with_the_current_epoch() {
     )
     .await;
     coordinator.epoch = 2;
+
     let script = async {
         for epoch in [1, 2] {
             assert_eq!(
@@ -442,6 +462,7 @@ async fn last_commit_is_repeated_with_the_current_epoch() {
                 epoch
             );
         }
+
         assert_eq!(
             coordinator
                 .serve::<ConsumerGroupHeartbeatRequest>()
@@ -450,6 +471,7 @@ async fn last_commit_is_repeated_with_the_current_epoch() {
             -1
         );
     };
+
     tokio::join!(consumer.close(PATIENCE), script);
 }
 
@@ -460,6 +482,7 @@ async fn cluster_without_the_consumer_protocol_is_named_with_the_remedy() {
         ApiKey::ConsumerGroupHeartbeat,
         ErrorCode::UnsupportedVersion,
     );
+
     let error = error_of(coordinator, consumer).await;
     assert!(
         error.contains("UnsupportedVersionException") && error.contains("group.protocol=classic"),
@@ -477,6 +500,7 @@ async fn next_fetch_waits_for_the_throttle_time() {
             throttle_time_ms: 200,
             ..Default::default()
         });
+
         assert!(
             coordinator.next(ApiKey::Fetch).await.received
                 >= throttled + Duration::from_millis(200)
@@ -491,10 +515,12 @@ async fn member_reads_again_after_an_outage_of_hours() {
         let (mut coordinator, mut consumer) = Coordinator::with_consumer(lines).await;
         while_reading(&mut consumer, async {
             coordinator.serve_until_reading(heartbeat).await;
+
             // The broker answers nothing meanwhile.
             for _ in 0..5 {
                 pass(Duration::from_secs(3600)).await;
             }
+
             coordinator.serve_times(1, ApiKey::Fetch).await;
         })
         .await;

@@ -55,9 +55,11 @@ impl<'a> AbortedTransactions<'a> {
         {
             self.aborting.insert(transaction.producer_id);
         }
+
         if header.is_control() {
             self.aborting.remove(&header.producer_id);
         }
+
         header.is_transactional() && self.aborting.contains(&header.producer_id)
     }
 }
@@ -86,6 +88,7 @@ impl Unpacked {
             next: position,
             error,
         };
+
         if unpacked.error.is_none()
             && let Err(cause) = unpacked.take(partition, data, checks_crcs)
         {
@@ -99,6 +102,7 @@ impl Unpacked {
                 Some(&text),
             ));
         }
+
         unpacked
     }
 
@@ -112,17 +116,21 @@ impl Unpacked {
         let mut rest = data.records.clone().unwrap_or_default();
         let first_offset = self.next.offset;
         let size_bytes = rest.len();
+
         // A response may end within a batch. The next one begins with it.
         while let Some(header) = BatchHeader::decode_complete(&rest)? {
             // The checksum covers neither the length nor the base offset.
             if self.next.offset > first_offset && header.base_offset < self.next.offset {
                 return Err(CorruptBatch::BaseOffset(header.base_offset));
             }
+
             let batch = rest.split_to(header.size_bytes());
             if checks_crcs && !crc_is_right(&batch) {
                 return Err(CorruptBatch::Crc(header.crc));
             }
+
             let leader_epoch = known_epoch(header.partition_leader_epoch);
+
             if !aborted.includes(&header) && !header.is_control() {
                 for record in records(&batch)? {
                     if record.offset >= self.next.offset {
@@ -139,6 +147,7 @@ impl Unpacked {
                     }
                 }
             }
+
             if header.last_offset() >= self.next.offset {
                 self.next = Position {
                     offset: header.last_offset() + 1,
@@ -146,10 +155,12 @@ impl Unpacked {
                 };
             }
         }
+
         // Brokers send the first batch in full or not at all (KIP-74), so every later response would be the same.
         if size_bytes > 0 && self.next.offset == first_offset {
             return Err(CorruptBatch::NoWholeBatch { size_bytes });
         }
+
         Ok(())
     }
 }
@@ -168,6 +179,7 @@ mod tests {
         values
             .iter()
             .for_each(|value| builder.record(7, None, Some(value.as_bytes()), &[]));
+
         let mut bytes = builder.build().to_vec();
         bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
         bytes
@@ -181,7 +193,9 @@ mod tests {
             batch(1, 3, &["d"]),
         ]
         .concat();
+
         bytes.extend(&batch(2, 4, &["e"])[..65]);
+
         let data = PartitionData {
             records: Some(bytes.into()),
             aborted_transactions: Some(vec![AbortedTransaction {
@@ -190,6 +204,7 @@ mod tests {
             }]),
             ..Default::default()
         };
+
         let Unpacked { records, next, .. } =
             Unpacked::of(&("t".to_owned(), 0), &data, 1.into(), true);
         let values: Vec<_> = records
@@ -209,10 +224,12 @@ mod tests {
                 records: Some(bytes.concat().into()),
                 ..Default::default()
             };
+
             Unpacked::of(&("t".to_owned(), 0), &data, offset.into(), true)
                 .error
                 .map(|error| error.message())
         };
+
         let mut too_long = batch(1, 1, &["b"]);
         too_long[9] = 1;
         assert_eq!(
@@ -238,6 +255,7 @@ mod tests {
         let mut damaged = batch(1, 1, &["pay 200"]);
         let digit = damaged.len() - 4;
         damaged[digit] = b'9';
+
         let bytes = [batch(1, 0, &["a"]), damaged, batch(1, 2, &["c"])].concat();
         let data = PartitionData {
             records: Some(bytes.into()),

@@ -81,6 +81,7 @@ impl Settings {
                 return Err(PropertyError::value("isolation.level", other, reason));
             }
         };
+
         Ok(Self {
             reset: Reset::parse(properties.get("auto.offset.reset").unwrap_or("latest"))?,
             max_wait_ms: properties.number_from("fetch.max.wait.ms", 0, 500)?,
@@ -110,6 +111,7 @@ mod tests {
             Reset::parse("by_duration:PT1H"),
             Ok(Reset::ByDuration(3_600_000))
         );
+
         for wrong in ["by_duration", "by_duration:1h", "by_duration:PT-1H", "PT1H"] {
             assert!(Reset::parse(wrong).is_err(), "{wrong}");
         }

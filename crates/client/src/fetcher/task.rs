@@ -82,6 +82,7 @@ impl FetchTask {
             .iter()
             .map(|(partition, target)| (partition.clone(), target.topic_id))
             .collect();
+
         let mut state = TaskState {
             id,
             targets,
@@ -89,11 +90,13 @@ impl FetchTask {
             events,
             last_served: None,
         };
+
         let handle = tokio::spawn(async move {
             if let Err(error) = async { state.run(opening.await?).await }.await {
                 state.report(Event::Ended(error)).await;
             }
         });
+
         Self {
             id,
             partitions,
@@ -128,20 +131,24 @@ impl TaskState {
     /// Reads until it has dropped all partitions.
     async fn run(&mut self, mut connection: Connection) -> Result<(), ClientError> {
         self.locate(&mut connection).await?;
+
         let names: BTreeMap<Uuid, String> = self
             .targets
             .iter()
             .map(|((name, _), target)| (target.topic_id, name.clone()))
             .collect();
+
         let mut empty_responses = 0;
         while !self.targets.is_empty() {
             let request = request(&self.targets, self.last_served.as_ref(), &self.settings);
             let response = connection.call(&request).await?;
             ClientError::check(response.error_code, None)?;
+
             let mut answered = response
                 .responses
                 .iter()
                 .flat_map(|topic| &topic.partitions);
+
             // A broker withholds records from a client that it throttles.
             let is_empty = response.throttle_time_ms == 0
                 && answered.all(|data| {
@@ -149,6 +156,7 @@ impl TaskState {
                         .as_ref()
                         .is_none_or(|records| records.is_empty())
                 });
+
             let mut lagging = None;
             for topic in response.responses {
                 // A version has either names or ids.
@@ -165,26 +173,32 @@ impl TaskState {
                     else {
                         continue;
                     };
+
                     let end = if self.settings.is_committed_only {
                         data.last_stable_offset
                     } else {
                         data.high_watermark
                     };
+
                     if is_empty && end > position.offset {
                         lagging = Some(Event::Stalled(partition.clone(), position.offset));
                     }
+
                     self.take(partition, position, &data).await;
                 }
             }
+
             empty_responses = if lagging.is_some() {
                 empty_responses + 1
             } else {
                 0
             };
+
             if let Some(stalled) = lagging.filter(|_| empty_responses == EMPTY_RESPONSES_MAX) {
                 self.report(stalled).await;
             }
         }
+
         Ok(())
     }
 
@@ -198,11 +212,13 @@ impl TaskState {
                 Start::Since(timestamp_ms) => timestamp_ms.max(0),
                 Start::At(_) => continue,
             };
+
             by_timestamp
                 .entry(timestamp)
                 .or_default()
                 .push(partition.clone());
         }
+
         for (timestamp, partitions) in by_timestamp {
             // A partition without a record that is recent enough is read from its end. That is asked first, so that no
             // record can arrive unseen between the two answers.
@@ -211,6 +227,7 @@ impl TaskState {
             } else {
                 Outcomes::new()
             };
+
             let mut listed = self.list(connection, &partitions, timestamp).await?;
             for partition in partitions {
                 let found = listed
@@ -228,6 +245,7 @@ impl TaskState {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -254,16 +272,20 @@ impl TaskState {
                 .drop_partition(partition, PartitionEvent::Diverged(end))
                 .await;
         }
+
         let Unpacked {
             records,
             next,
             error,
         } = Unpacked::of(&partition, data, position, self.settings.checks_crcs);
+
         if next != position {
             self.last_served = Some(partition.clone());
             self.advance(partition.clone(), records, next).await;
         }
+
         let replica = BrokerId(data.preferred_read_replica);
+
         if let Some(error) = error {
             self.drop_partition(partition, PartitionEvent::Failed(error))
                 .await;
@@ -310,6 +332,7 @@ fn request(
         let Start::At(position) = target.start else {
             continue;
         };
+
         // The broker compares this epoch with its log, as it does for a follower, and answers with a diverging epoch if
         // it lacks the records. An epoch from the future, such as one that was committed in another cluster,
         // cannot be compared.
@@ -325,6 +348,7 @@ fn request(
             partition_max_bytes: settings.partition_bytes,
             ..Default::default()
         };
+
         match topics.last_mut().filter(|last| last.topic == *name) {
             Some(last) => last.partitions.push(partition),
             None => topics.push(FetchTopic {
@@ -334,6 +358,7 @@ fn request(
             }),
         }
     }
+
     FetchRequest {
         replica_id: -1,
         max_wait_ms: settings.max_wait_ms,
@@ -364,10 +389,12 @@ mod tests {
             topic_id: Uuid::ZERO,
             leader_epoch: Some(LeaderEpoch(5)),
         };
+
         let targets = (0..)
             .map(|index| ("t".to_owned(), index))
             .zip(epochs.iter().map(target))
             .collect();
+
         request(
             &targets,
             last_served,

@@ -119,6 +119,7 @@ impl TopicReader {
             is_stale: false,
             fetch_bytes_max: usize::MAX,
         };
+
         reader.refresh().await?;
         Ok(reader)
     }
@@ -145,7 +146,9 @@ impl TopicReader {
                 Some(&format!("The topic {} does not exist.", self.topic)),
             ));
         }
+
         ClientError::check_topic(topic.error_code, &self.topic)?;
+
         if !self.topic_id.is_zero() && topic.topic_id != self.topic_id {
             let text = format!("The topic {} was deleted and created again.", self.topic);
             return Err(ClientError::refused(
@@ -153,6 +156,7 @@ impl TopicReader {
                 Some(&text),
             ));
         }
+
         self.leaders = topic
             .partitions
             .iter()
@@ -161,6 +165,7 @@ impl TopicReader {
         self.topic_id = topic.topic_id;
         self.is_internal = topic.is_internal;
         self.is_stale = false;
+
         Ok(())
     }
 
@@ -221,9 +226,11 @@ impl TopicReader {
             .map(|it| it.partition)
             .filter(|index| is_empty(*index))
             .collect();
+
         if empty.is_empty() {
             return empty;
         }
+
         let local_starts = self
             .list_offsets(&empty, EARLIEST_LOCAL, IsolationLevel::ReadUncommitted)
             .await;
@@ -235,6 +242,7 @@ impl TopicReader {
                     Some(Err(error)) => error.is_temporary(),
                     None => false,
                 });
+
         remote.map(|position| position.partition).collect()
     }
 
@@ -269,6 +277,7 @@ impl TopicReader {
             .iter()
             .map(|index| (self.topic.clone(), *index))
             .collect();
+
         let timeout_ms = cluster.remaining_ms();
         let request = |led: &[PartitionName]| ListOffsetsRequest {
             isolation_level: level as i8,
@@ -281,6 +290,7 @@ impl TopicReader {
                 .map(|((_, index), offset)| (index, offset))
                 .collect()
         });
+
         results_for(partitions.iter().copied(), listed)
     }
 
@@ -298,6 +308,7 @@ impl TopicReader {
         if self.is_stale {
             self.refresh().await?;
         }
+
         let mut results = Results::new();
         let mut requests = BTreeMap::<_, Vec<FetchPosition>>::new();
         for position in positions {
@@ -309,16 +320,19 @@ impl TopicReader {
                 Err(error) => drop(results.insert(position.partition, Err(error))),
             }
         }
+
         let size_bytes_max =
             (self.fetch_bytes_max / requests.len().max(1)).clamp(1, RESPONSE_BYTES_MAX);
         let mut calls = Vec::new();
         for (&(leader, level), led) in &requests {
             calls.push(self.fetch_from(leader, level, led, size_bytes_max, wait));
         }
+
         results.extend(join_all(calls).await.into_iter().flatten());
         self.is_stale = results
             .values()
             .any(|result| result.as_ref().is_err_and(ClientError::is_transient));
+
         Ok(results)
     }
 
@@ -343,6 +357,7 @@ impl TopicReader {
                 ..Default::default()
             })
             .collect();
+
         let request = FetchRequest {
             replica_id: -1,
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
@@ -364,24 +379,28 @@ impl TopicReader {
             }],
             ..Default::default()
         };
+
         let cluster = self.cluster.operation_within("fetch", self.patience + wait);
         let response = cluster
             .call_once(Route::Node(leader), i16::MAX, &request)
             .await;
         let fetched = response.and_then(|response| {
             ClientError::check(response.error_code, None)?;
+
             let answered = || {
                 response
                     .responses
                     .iter()
                     .flat_map(|topic| &topic.partitions)
             };
+
             let has_records = answered().any(|data| {
                 data.records
                     .as_ref()
                     .is_some_and(|records| !records.is_empty())
             });
             let is_limited = has_records || response.throttle_time_ms > 0;
+
             // A throttled response has no partitions at all.
             let held_back = positions
                 .iter()
@@ -396,12 +415,15 @@ impl TopicReader {
                         }),
                     )
                 });
+
             let mut results: Results<i32, FetchedPartition> = held_back.collect();
             results.extend(
                 answered().map(|data| (data.partition_index, self.unpack(data, level, is_limited))),
             );
+
             Ok(results)
         });
+
         results_for(positions.iter().map(|position| position.partition), fetched)
     }
 
@@ -412,6 +434,7 @@ impl TopicReader {
         is_limited: bool,
     ) -> Result<FetchedPartition, ClientError> {
         ClientError::check_topic(data.error_code, &self.topic)?;
+
         let mut aborted = AbortedTransactions::of(data);
         let mut batches = Vec::new();
         let mut rest = data.records.clone().unwrap_or_default();
@@ -428,22 +451,26 @@ impl TopicReader {
                 // The next response begins with this batch.
                 Ok(None) | Err(_) => break,
             };
+
             let outcome = match (aborted.includes(&header), level) {
                 _ if header.is_control() || !header.is_transactional() => None,
                 (_, IsolationLevel::ReadUncommitted) => Some(TransactionOutcome::Unknown),
                 (true, _) => Some(TransactionOutcome::Aborted),
                 (false, _) => Some(TransactionOutcome::Committed),
             };
+
             batches.push(FetchedBatch {
                 header,
                 bytes: rest.split_to(header.size_bytes()),
                 outcome,
             });
         }
+
         let end_offset = match level {
             IsolationLevel::ReadUncommitted => data.high_watermark,
             IsolationLevel::ReadCommitted => data.last_stable_offset,
         };
+
         Ok(FetchedPartition {
             batches,
             end_offset,
@@ -479,6 +506,7 @@ mod tests {
             .producer(7, 0, 0)
             .transactional();
         builder.record(0, None, None, &[]);
+
         let batch = builder.build();
         let marker = TransactionMarker {
             is_commit: false,
@@ -502,6 +530,7 @@ mod tests {
             }]),
             ..Default::default()
         };
+
         let reading = async {
             let isolation_level = IsolationLevel::ReadCommitted;
             let position = FetchPosition {
@@ -510,6 +539,7 @@ mod tests {
                 size_bytes_max: 1000,
                 isolation_level,
             };
+
             let mut reader = TopicReader::open(&cluster, "orders", PATIENCE)
                 .await
                 .unwrap();
@@ -521,6 +551,7 @@ mod tests {
                 .unwrap()
                 .unwrap()
         };
+
         let serving = async {
             let metadata = broker.next(ApiKey::Metadata).await;
             assert!(
@@ -528,7 +559,9 @@ mod tests {
                     .request::<MetadataRequest>()
                     .allow_auto_topic_creation
             );
+
             broker.answer(metadata);
+
             let responses = vec![FetchableTopicResponse {
                 partitions: vec![data],
                 ..Default::default()
@@ -538,6 +571,7 @@ mod tests {
                 ..Default::default()
             });
         };
+
         let (fetched, ()) = tokio::join!(reading, serving);
         let outcomes: Vec<_> = fetched.batches.iter().map(|batch| batch.outcome).collect();
         assert_eq!(
@@ -563,11 +597,13 @@ mod tests {
                     size_bytes_max: 1000,
                     isolation_level,
                 };
+
                 let nothing = FetchedPartition {
                     batches: Vec::new(),
                     end_offset: 20,
                     is_limited: false,
                 };
+
                 let reader = TopicReader::open(&cluster, "orders", PATIENCE)
                     .await
                     .unwrap();
@@ -575,12 +611,14 @@ mod tests {
                     .downloading(&[position], &[(0, Ok(nothing))].into())
                     .await
             };
+
             let serving = async {
                 let listing = broker.next(ApiKey::ListOffsets).await;
                 assert_eq!(
                     listing.request::<ListOffsetsRequest>().topics[0].partitions[0].timestamp,
                     EARLIEST_LOCAL
                 );
+
                 let partitions = vec![ListOffsetsPartitionResponse {
                     offset: 10,
                     ..Default::default()
@@ -594,6 +632,7 @@ mod tests {
                     ..Default::default()
                 });
             };
+
             assert_eq!(tokio::join!(reading, serving).0, expected);
         }
     }
@@ -610,6 +649,7 @@ mod tests {
                 size_bytes_max: 1000,
                 isolation_level,
             };
+
             let mut reader = TopicReader::open(&cluster, "orders", PATIENCE)
                 .await
                 .unwrap();
@@ -621,6 +661,7 @@ mod tests {
                 .unwrap()
                 .unwrap()
         };
+
         let serving = async {
             let metadata = broker.next(ApiKey::Metadata).await;
             broker.answer(metadata);
@@ -629,6 +670,7 @@ mod tests {
                 ..Default::default()
             });
         };
+
         let (fetched, ()) = tokio::join!(reading, serving);
         assert!(fetched.batches.is_empty() && fetched.is_limited);
     }

@@ -34,6 +34,7 @@ impl Assignor {
             .unwrap_or_default()
             .split(',')
             .map(str::trim);
+
         let mut assignors = Vec::new();
         for class in classes.filter(|class| !class.is_empty()) {
             match class.strip_prefix("org.apache.kafka.clients.consumer.") {
@@ -46,6 +47,7 @@ impl Assignor {
                 )),
             }
         }
+
         if assignors.is_empty() {
             vec![Self::Range, Self::CooperativeSticky]
         } else {
@@ -77,7 +79,9 @@ impl Assignor {
             let Some(first) = members.first() else {
                 continue;
             };
+
             let mut of_topic = (0..).take(*count).map(|index| (topic.clone(), index));
+
             match self {
                 // The first members get one more if the partitions do not divide evenly.
                 Self::Range => {
@@ -100,17 +104,21 @@ impl Assignor {
                 Self::Sticky | Self::CooperativeSticky => partitions.extend(of_topic),
             }
         }
+
         if partitions.is_empty() {
             return shares;
         }
+
         let owners = owners(subscribers);
         balance(subscribers, &owners, &partitions, &mut shares);
+
         if self == Self::CooperativeSticky {
             // A partition that moves has no reader until its owner has given it up and joins again.
             for (member, share) in shares.iter_mut().enumerate() {
                 share.retain(|it| owners.get(it).is_none_or(|owner| *owner == member));
             }
         }
+
         shares
     }
 }
@@ -124,6 +132,7 @@ fn readers_of(subscribers: &[Subscriber], topic: &str) -> impl Iterator<Item = u
 fn owners(subscribers: &[Subscriber]) -> BTreeMap<&PartitionName, usize> {
     let mut members: Vec<usize> = (0..subscribers.len()).collect();
     members.sort_by_key(|member| subscribers[*member].generation);
+
     let mut owners = BTreeMap::new();
     for member in members {
         owners.extend(
@@ -133,6 +142,7 @@ fn owners(subscribers: &[Subscriber]) -> BTreeMap<&PartitionName, usize> {
                 .map(|partition| (partition, member)),
         );
     }
+
     owners
 }
 
@@ -157,15 +167,18 @@ fn balance(
             None => free.push(partition),
         }
     }
+
     for partition in free {
         if let Some(member) = emptiest(shares, &partition.0) {
             shares[member].insert(partition.clone());
         }
     }
+
     // Each move makes the shares more even, so this ends.
     loop {
         let mut fullest: Vec<usize> = (0..shares.len()).collect();
         fullest.sort_by_key(|member| std::cmp::Reverse(shares[*member].len()));
+
         let next = fullest.into_iter().find_map(|from| {
             shares[from].iter().find_map(|partition| {
                 let to = emptiest(shares, &partition.0)
@@ -173,9 +186,11 @@ fn balance(
                 Some((from, to, partition.clone()))
             })
         });
+
         let Some((from, to, partition)) = next else {
             return;
         };
+
         shares[from].remove(&partition);
         shares[to].insert(partition);
     }
@@ -193,11 +208,13 @@ mod tests {
             topics: topics.chars().map(String::from).collect(),
             owned: owned.iter().map(|index| ("a".to_owned(), *index)).collect(),
         };
+
         let counts = BTreeMap::from([("a".to_owned(), 4), ("b".to_owned(), 1)]);
         let shares = assignor.divide(
             &members.iter().zip(0..).map(subscriber).collect::<Vec<_>>(),
             &counts,
         );
+
         shares
             .iter()
             .map(|share| {

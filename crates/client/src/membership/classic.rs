@@ -49,17 +49,20 @@ impl Membership {
             protocols: self.assignors.iter().map(protocol).collect(),
             reason: None,
         };
+
         let joined = self.call_in_rebalance(&request).await?;
         if joined.error_code == ErrorCode::MemberIdRequired.code() {
             self.member_id = joined.member_id;
             return Err(ClientError::refused(joined.error_code, None));
         }
+
         ClientError::check(joined.error_code, None)?;
         self.member_id = joined.member_id;
         self.generation = joined.generation_id;
         self.is_expelled = false;
         self.last_heartbeat = Instant::now();
         self.group_topics.clear();
+
         let chosen = self
             .assignors
             .iter()
@@ -85,6 +88,7 @@ impl Membership {
                 assignments
             },
         };
+
         let synced = self.call_in_rebalance(&request).await?;
         ClientError::check(synced.error_code, None)?;
         embedded::assigned(&synced.assignment)
@@ -110,6 +114,7 @@ impl Membership {
             member_id: self.member_id.clone(),
             group_instance_id: self.instance.clone(),
         };
+
         ClientError::check(self.call(i16::MAX, &request).await?.error_code, None)
     }
 
@@ -117,6 +122,7 @@ impl Membership {
         if self.member_id.is_empty() || self.instance.is_some() {
             return Ok(());
         }
+
         let member = MemberIdentity {
             member_id: self.member_id.clone(),
             ..Default::default()
@@ -144,6 +150,7 @@ impl Membership {
                 &it.member_id,
             )
         });
+
         let subscribers = members
             .iter()
             .map(|member| embedded::subscriber(assignor, &member.metadata));
@@ -153,8 +160,10 @@ impl Membership {
             .flat_map(|subscriber| &subscriber.topics)
             .collect();
         let topics: Vec<String> = topics.into_iter().cloned().collect();
+
         // The wait for the other members may have used up the time of the join.
         self.cluster.begin("metadata");
+
         let operation = self.cluster.clone();
         for topic in self
             .with_heartbeats(operation.metadata(Some(&topics)))
@@ -168,6 +177,7 @@ impl Membership {
                 _ => drop(self.group_topics.insert(name, topic.partitions.len())),
             }
         }
+
         let assignment =
             |(member, partitions): (&JoinGroupResponseMember, BTreeSet<PartitionName>)| {
                 SyncGroupRequestAssignment {
@@ -175,6 +185,7 @@ impl Membership {
                     assignment: embedded::assignment(&partitions),
                 }
             };
+
         Ok(members
             .into_iter()
             .zip(assignor.divide(&subscribers, &self.group_topics))

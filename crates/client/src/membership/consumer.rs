@@ -69,25 +69,33 @@ impl Membership {
             self.member_id = LiveRandomness.uuid().to_string();
             self.generation = 0;
         }
+
         self.assignment().topics = topics.to_vec();
+
         loop {
             self.report_assignment().await?;
+
             // The member has a session now, even if it was expelled before.
             self.is_expelled = false;
             self.find_names(topics).await?;
+
             if self.is_expelled {
                 continue;
             }
+
             let Assignment {
                 owned,
                 target,
                 names,
                 ..
             } = self.assignment();
+
             names.retain(|id, _| target.contains_key(id));
+
             // A topic that the metadata lacks stays unconfirmed, so the next heartbeat leads here again.
             let mut readable = target.clone();
             readable.retain(|id, _| names.contains_key(id));
+
             if readable == *owned {
                 let names = &*names;
                 let named = readable.iter().flat_map(|(id, indexes)| {
@@ -95,6 +103,7 @@ impl Membership {
                 });
                 return Ok(named.collect());
             }
+
             *owned = readable;
         }
     }
@@ -105,6 +114,7 @@ impl Membership {
         if target.keys().all(|id| names.contains_key(id)) {
             return Ok(());
         }
+
         let operation = self.cluster.clone();
         let known = self
             .with_heartbeats(operation.metadata(Some(topics)))
@@ -115,6 +125,7 @@ impl Membership {
                 .into_iter()
                 .filter_map(|topic| Some((topic.topic_id, topic.name?))),
         );
+
         Ok(())
     }
 
@@ -132,6 +143,7 @@ impl Membership {
                 topic_id: *id,
                 partitions: indexes.iter().copied().collect(),
             });
+
         let request = ConsumerGroupHeartbeatRequest {
             rack_id,
             rebalance_timeout_ms,
@@ -140,6 +152,7 @@ impl Membership {
             topic_partitions: Some(owned.collect()),
             ..identity
         };
+
         let answer = self.call(i16::MAX, &request).await.and_then(|answer| {
             ClientError::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer)
         });
@@ -148,6 +161,7 @@ impl Membership {
         self.last_heartbeat = Instant::now();
         self.heartbeat_interval =
             Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
+
         let assignment = self.assignment();
         if let Some(assigned) = answer.assignment {
             let topics = assigned.topic_partitions.into_iter();
@@ -155,6 +169,7 @@ impl Membership {
                 .map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()))
                 .collect();
         }
+
         Ok(assignment.target != assignment.owned)
     }
 
@@ -162,6 +177,7 @@ impl Membership {
         if self.member_id.is_empty() {
             return Ok(());
         }
+
         let request = self.bare_heartbeat(if self.instance.is_some() {
             LEAVE_FOR_NOW
         } else {
@@ -169,6 +185,7 @@ impl Membership {
         });
         self.generation = 0;
         self.assignment().lose();
+
         self.call(i16::MAX, &request).await.map(drop)
     }
 
@@ -192,5 +209,6 @@ fn with_remedy(error: ClientError) -> ClientError {
             "The cluster does not support the CONSUMER group protocol. Set group.protocol=classic.";
         return ClientError::Unsupported(text.to_owned());
     }
+
     error
 }

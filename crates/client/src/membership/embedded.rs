@@ -33,10 +33,12 @@ pub(super) fn subscription(
     last: &Ownership<'_>,
 ) -> Bytes {
     let mut user_data = Writer::new();
+
     if assignor == Assignor::Sticky {
         // The list has the form of that in an assignment.
         let former = assignment_of(last.partitions).assigned_partitions;
         user_data.int32(i32::try_from(former.len()).unwrap_or(i32::MAX));
+
         for topic in former {
             user_data.string(&topic.topic, false);
             user_data.int32(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
@@ -46,11 +48,14 @@ pub(super) fn subscription(
                 .for_each(|index| user_data.int32(index));
         }
     }
+
     user_data.int32(last.generation);
+
     let claimed =
         by_topic(last.partitions.iter().filter(|_| last.is_claimed)).map(|(topic, partitions)| {
             consumer_protocol_subscription::TopicPartition { topic, partitions }
         });
+
     encode(&ConsumerProtocolSubscription {
         topics: topics.to_vec(),
         user_data: matches!(assignor, Assignor::Sticky | Assignor::CooperativeSticky)
@@ -75,11 +80,13 @@ pub(super) fn subscriber(assignor: Assignor, bytes: &Bytes) -> Result<Subscriber
                     .into_iter()
                     .map(|it| (it.topic, it.partitions)),
             );
+
             // Before version 2, Java has the generation in its user data.
             let written = <[u8; 4]>::try_from(&user_data[..]).map_or(-1, i32::from_be_bytes);
             (owned, subscription.generation_id.max(written))
         }
     };
+
     Ok(Subscriber {
         topics: subscription.topics.into_iter().collect(),
         owned,
@@ -97,6 +104,7 @@ fn former_assignment(user_data: &Bytes) -> Result<(BTreeSet<PartitionName>, i32)
             partitions.insert((topic.clone(), reader.int32()?));
         }
     }
+
     Ok((partitions, reader.int32().unwrap_or(-1)))
 }
 
@@ -120,6 +128,7 @@ pub(super) fn assigned(bytes: &Bytes) -> Result<BTreeSet<PartitionName>, ClientE
     if bytes.is_empty() {
         return Ok(BTreeSet::new());
     }
+
     let assignment: ConsumerProtocolAssignment = decode(bytes)?;
     Ok(names(
         assignment
@@ -181,6 +190,7 @@ mod tests {
             b"\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x02\0\0\0\x07"[..]
         );
         assert!(decoded.owned_partitions.is_empty());
+
         let Subscriber {
             owned, generation, ..
         } = subscriber(Assignor::Sticky, &bytes).unwrap();
@@ -197,6 +207,7 @@ mod tests {
             .unwrap()
             .owned
         };
+
         assert_eq!((owned(true), owned(false)), (partitions(), BTreeSet::new()));
     }
 

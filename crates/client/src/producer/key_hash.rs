@@ -9,6 +9,7 @@ pub(super) fn partition_of(key: &[u8], partition_count: i32) -> i32 {
 fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
+
     let mix = |word: u32| {
         let word = word.wrapping_mul(M);
         (word ^ (word >> 24)).wrapping_mul(M)
@@ -18,6 +19,7 @@ fn murmur2(data: &[u8]) -> u32 {
     for word in &mut words {
         hash = hash.wrapping_mul(M) ^ mix(u32::from_le_bytes([word[0], word[1], word[2], word[3]]));
     }
+
     let rest = words.remainder();
     if !rest.is_empty() {
         let tail = rest
@@ -26,6 +28,7 @@ fn murmur2(data: &[u8]) -> u32 {
             .fold(0, |tail, byte| (tail << 8) | u32::from(*byte));
         hash = (hash ^ tail).wrapping_mul(M);
     }
+
     hash = (hash ^ (hash >> 13)).wrapping_mul(M);
     hash ^ (hash >> 15)
 }

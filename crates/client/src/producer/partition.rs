@@ -68,6 +68,7 @@ impl Partition {
         let overflows = open.is_some_and(|last| last.size_bytes + size_bytes > batch_bytes);
         if overflows || open.is_none() {
             self.batches_created += 1;
+
             self.queue.push_back(Batch {
                 partition: index,
                 records: Vec::new(),
@@ -79,6 +80,7 @@ impl Partition {
                 failures: 0,
             });
         }
+
         let batch = self.queue.back_mut().expect("there is one now");
         batch.size_bytes += size_bytes;
         batch.records.push(record);
@@ -108,6 +110,7 @@ impl Partition {
         if in_flight > 0 && (goes_alone || receiver != leader) {
             return None;
         }
+
         let is_closed = first.was_sent || self.queue.len() > 1 || first.size_bytes >= batch_bytes;
         Some((
             if is_closed {
@@ -144,6 +147,7 @@ impl Partition {
             batch.sequence = Some(*next);
             next.1 = sequence_after(next.1, batch.records.len());
         }
+
         batch.was_sent = true;
         self.in_flight = (self.in_flight.0 + 1, leader);
         Some(batch)
@@ -157,6 +161,7 @@ impl Partition {
         settings: &Settings,
     ) -> Option<(usize, Delivery)> {
         self.in_flight.0 -= 1;
+
         // A duplicate was written by an earlier attempt.
         let Some(error) = result
             .err()
@@ -167,9 +172,11 @@ impl Partition {
             self.last_success = Some(Instant::now());
             return Some(batch.end(Ok(())));
         };
+
         let place = self
             .queue
             .partition_point(|other| other.number < batch.number);
+
         match error.code() {
             Some(ErrorCode::MessageTooLarge) if batch.records.len() > 1 => {
                 self.queue.insert(place, batch.split_off_half());
@@ -190,13 +197,16 @@ impl Partition {
             _ if error.is_transient() => {
                 self.leader = None;
                 self.last_error = Some(error.clone());
+
                 if batch.failures >= settings.retries {
                     return Some(batch.end(Err(error)));
                 }
+
                 batch.failures += 1;
             }
             _ => return Some(batch.end(Err(error))),
         }
+
         self.queue.insert(place, batch);
         None
     }
@@ -220,6 +230,7 @@ impl Partition {
             .last_error
             .as_ref()
             .map_or_else(String::new, |error| format!(". {}", error.message()));
+
         let count = batch.records.len();
         let index = batch.partition;
         let age = batch.created.elapsed().as_millis();
@@ -255,6 +266,7 @@ impl Batch {
         let records = self.records.split_off(self.records.len() / 2);
         let size_bytes = records.iter().map(ProducerRecord::size_bytes).sum();
         self.size_bytes -= size_bytes;
+
         let sequence = self
             .sequence
             .map(|(producer, first)| (producer, sequence_after(first, self.records.len())));
@@ -295,9 +307,11 @@ mod tests {
                 2 * size_bytes,
             );
         }
+
         let first = send(&mut partition).unwrap();
         assert!(send(&mut partition).is_none(), "the first batch goes alone");
         assert_eq!(answer(&mut partition, first, ErrorCode::None), Some(true));
+
         partition
     }
 
@@ -314,6 +328,7 @@ mod tests {
         };
         let ended = partition.complete(batch, ClientError::check(code.code(), None), &settings);
         partition.leader = LEADER;
+
         ended.map(|(_, delivery)| delivery.outcome.is_ok())
     }
 
@@ -325,6 +340,7 @@ mod tests {
             answer(partition, batch, ErrorCode::None);
             Some((epoch.0, sequence))
         };
+
         std::iter::from_fn(next).collect()
     }
 
@@ -378,6 +394,7 @@ mod tests {
             None
         );
         assert!(partition.has_gap());
+
         partition.begin_epoch((ProducerId(7), ProducerEpoch(1)));
         assert_eq!(drain(&mut partition), [(1, 0), (1, 2)]);
     }

@@ -50,9 +50,11 @@ impl Producer {
         self.expire();
         while self.send_ready(linger).await {}
         self.begin_lookup();
+
         if self.delivered.is_empty() && (until.is_some() || !self.is_idle()) {
             self.wait(linger, until).await;
         }
+
         while self.receive().now_or_never().is_some() {}
         std::mem::take(&mut self.delivered)
     }
@@ -71,6 +73,7 @@ impl Producer {
                 partition.expiry(self.settings.delivery_timeout),
             ]
         });
+
         match times.chain([until, self.lookup_due()]).flatten().min() {
             // A timer would round up to a millisecond. This lets the runtime look at the sockets.
             Some(until) if until <= Instant::now() => tokio::task::yield_now().await,
@@ -91,6 +94,7 @@ impl Producer {
                 expired.extend(partition.expire(&self.topic));
             }
         }
+
         self.deliver(expired);
     }
 
@@ -111,6 +115,7 @@ impl Producer {
                 && (index.0 < self.partition_count || partition.next_bytes().is_some())
         };
         let now = Instant::now();
+
         if self.retry_due.is_none()
             && self.lookup.is_none()
             && self.buffered_bytes > 0
@@ -122,6 +127,7 @@ impl Producer {
             }
             self.retry_due = Some(now + self.backoff.next_pause());
         }
+
         if self.lookup_due().is_some_and(|due| due <= now) {
             let cluster = self.cluster.single_attempt("metadata");
             self.lookup = Some(Box::pin(fetch_metadata(cluster, self.topic.clone())));
@@ -156,6 +162,7 @@ impl Producer {
             self.due(partition, linger)
                 .is_some_and(|(due, _)| due <= now)
         };
+
         // The end of a throttle time is the same for all batches, and would hide their ages.
         let due = self
             .partitions
@@ -165,16 +172,20 @@ impl Producer {
             .filter_map(|(index, it)| Some((it.due(linger, self.settings.batch_bytes)?, *index)));
         let mut due: Vec<_> = due.collect();
         due.sort_unstable();
+
         let mut requests: BTreeMap<BrokerId, (usize, Vec<Batch>)> = BTreeMap::new();
         for ((_, leader), index) in due {
             if !requests.contains_key(&leader) && !self.is_connected_to(leader, now) {
                 continue;
             }
+
             if self.partition(index).has_gap() {
                 self.begin_epoch(index).await;
             }
+
             let (size_bytes, batches) = requests.entry(leader).or_default();
             let producer = self.producer;
+
             let request_bytes = self.settings.request_bytes;
             let partition = self.partition(index);
             if *size_bytes == 0
@@ -183,13 +194,16 @@ impl Producer {
                 let Some(batch) = partition.take(producer) else {
                     continue;
                 };
+
                 if partition.next_bytes().is_none() {
                     self.pass_on(index);
                 }
+
                 *size_bytes += batch.size_bytes;
                 batches.push(batch);
             }
         }
+
         let mut has_sent = false;
         for (leader, (_, batches)) in requests
             .into_iter()
@@ -198,6 +212,7 @@ impl Producer {
             self.send(leader, batches).await;
             has_sent = true;
         }
+
         has_sent
     }
 
@@ -223,11 +238,13 @@ impl Producer {
                 ..
             }) if self.settings.acks == 0 && connection.has_ended() => {
                 let text = format!("{} has closed the connection", connection.address());
+
                 if now - *last_used <= self.settings.idle_max {
                     self.cluster.warn_once(format!(
                         "{text}. With acks=0, the last records for it may be lost"
                     ));
                 }
+
                 self.channels.remove(&leader);
                 self.note_failure(&ClientError::Disconnected(text), |partition| {
                     partition.leader == Some(leader)
@@ -236,10 +253,12 @@ impl Producer {
             }
             _ => {}
         }
+
         let cluster = self.cluster.single_attempt("produce");
         let opening = async move { cluster.open(Route::Node(leader.0)).await };
         self.channels
             .insert(leader, Channel::Connecting(Box::pin(opening)));
+
         false
     }
 
@@ -266,6 +285,7 @@ impl Producer {
         if let Err(error) = self.add_to_transaction(&batches).await {
             return self.complete(batches, &Err(error));
         }
+
         let partition_data = batches.iter().map(|batch| self.encode(batch)).collect();
         let request = ProduceRequest {
             transactional_id: self.transactional_id.clone(),
@@ -278,12 +298,14 @@ impl Producer {
                 partition_data,
             }],
         };
+
         let version = if self.transactional_id.is_some() {
             transaction::PRODUCE_VERSION_MAX
         } else {
             i16::MAX
         };
         let patience = self.patience_for(&batches);
+
         let Some(Channel::Open {
             connection,
             in_flight,
@@ -292,7 +314,9 @@ impl Producer {
         else {
             unreachable!("batches are taken only for an open connection")
         };
+
         *last_used = Instant::now();
+
         // The success of an earlier request extends the time of these batches, and its timeout ends this request, too.
         let patience = if in_flight.is_empty() {
             patience
@@ -322,6 +346,7 @@ impl Producer {
             .settings
             .delivery_timeout
             .saturating_sub(ages.max().map_or(Duration::ZERO, |it| it.elapsed()));
+
         remaining
             .max(REQUEST_TIME_MIN)
             .min(self.settings.request_timeout)
@@ -329,12 +354,15 @@ impl Producer {
 
     fn encode(&self, batch: &Batch) -> PartitionProduceData {
         let mut builder = BatchBuilder::new(self.settings.compression);
+
         if let Some(((id, epoch), sequence)) = batch.sequence {
             builder = builder.producer(id.0, epoch.0, sequence);
         }
+
         if self.transactional_id.is_some() {
             builder = builder.transactional();
         }
+
         for record in &batch.records {
             let headers: Vec<_> = record
                 .headers
@@ -348,6 +376,7 @@ impl Producer {
                 &headers,
             );
         }
+
         let records = builder.build_with_level(self.settings.compression_level);
         PartitionProduceData {
             index: batch.partition.0,
@@ -380,6 +409,7 @@ impl Producer {
                     )
                 }
             });
+
         let lookup = self
             .lookup
             .as_mut()
@@ -388,6 +418,7 @@ impl Producer {
         if events.is_empty() {
             return std::future::pending().await;
         }
+
         let event = select_all(events).await.0;
         match event {
             Event::Metadata(metadata) => {
@@ -408,14 +439,17 @@ impl Producer {
             Event::Connected(leader, Err(error)) => {
                 self.channels.remove(&leader);
                 self.cluster.avoid_node(leader.0);
+
                 if error.is_temporary() {
                     self.cluster.warn_once(error.message());
                 }
+
                 self.note_failure(&error, |partition| partition.leader == Some(leader));
             }
             Event::Response(leader, Ok(response)) => self.take_response(leader, response),
             Event::Response(leader, Err(error)) => self.disconnect(leader, &error),
         }
+
         self.begin_lookup();
     }
 
@@ -426,10 +460,12 @@ impl Producer {
         let Some((_, batches)) = in_flight.pop_front() else {
             return;
         };
+
         // The leader reads the requests behind this one only after the throttle time.
         in_flight
             .iter_mut()
             .for_each(|(pending, _)| pending.extend(throttle_time(response.throttle_time_ms)));
+
         let partitions = response
             .responses
             .into_iter()
@@ -442,6 +478,7 @@ impl Producer {
                 )
             })
             .collect();
+
         for batch in batches {
             let result = results
                 .remove(&batch.partition.0)
@@ -455,6 +492,7 @@ impl Producer {
         if !error.is_temporary() {
             return self.fail_partitions(error, |_, partition| is_affected(partition));
         }
+
         for partition in self
             .partitions
             .values_mut()
@@ -483,6 +521,7 @@ impl Producer {
     /// Closes a connection. All its requests have failed.
     fn disconnect(&mut self, leader: BrokerId, error: &ClientError) {
         self.cluster.avoid_node(leader.0);
+
         if let Some(Channel::Open { in_flight, .. }) = self.channels.remove(&leader) {
             self.complete(
                 in_flight.into_iter().flat_map(|(_, batches)| batches),
@@ -504,6 +543,7 @@ impl Producer {
                 result.clone(),
                 &self.settings,
             );
+
             if let (None, Err(error)) = (&ended, result)
                 && error.is_transient()
             {
@@ -512,6 +552,7 @@ impl Producer {
                     self.topic
                 ));
             }
+
             self.deliver(ended);
         }
     }

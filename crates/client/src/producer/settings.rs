@@ -72,6 +72,7 @@ impl Settings {
                 ));
             }
         };
+
         let compression = match properties.get("compression.type").unwrap_or("none") {
             "none" => Compression::None,
             "gzip" => Compression::Gzip,
@@ -86,15 +87,19 @@ impl Settings {
                 ));
             }
         };
+
         let partitioner = match properties.text("partitioner.class") {
             Some(ROUND_ROBIN) => Partitioner::RoundRobin,
             _ if properties.flag("partitioner.ignore.keys", false)? => Partitioner::Sticky,
             _ => Partitioner::ByKey,
         };
+
         if partitioner != Partitioner::RoundRobin {
             properties.refuse_classes(&["partitioner.class"])?;
         }
+
         properties.refuse_classes(&["interceptor.classes"])?;
+
         let retries = properties.number("retries", u32::MAX)?;
         let is_idempotent = is_idempotent(properties, acks, retries)?;
         let mut in_flight_max = properties.number_from(IN_FLIGHT, 1, 5)?.unsigned_abs() as usize;
@@ -104,16 +109,19 @@ impl Settings {
                 "{IN_FLIGHT} is lowered to {in_flight_max}, because the producer is idempotent"
             ));
         }
+
         let linger = properties.milliseconds("linger.ms", 5)?;
         let request_timeout = properties.milliseconds("request.timeout.ms", 30_000)?;
         let delivery_timeout = match properties.get("delivery.timeout.ms") {
             Some(_) => properties.milliseconds("delivery.timeout.ms", 0)?,
             None => DELIVERY_TIMEOUT.max(linger + request_timeout),
         };
+
         let request_bytes: usize = properties.number("max.request.size", 1 << 20)?;
         let batch_bytes_max = request_bytes
             .saturating_sub(BatchHeader::SIZE_BYTES)
             .clamp(1, BATCH_BYTES_MAX);
+
         Ok(Self {
             acks,
             partitioner,
@@ -158,6 +166,7 @@ impl Settings {
         } else {
             return Ok(());
         };
+
         let text = format!(
             "The message is {size_bytes} bytes when serialized which is larger than {limit} configuration."
         );
@@ -172,6 +181,7 @@ impl Settings {
 /// unnoticed.
 fn is_idempotent(properties: &Properties, acks: i16, retries: u32) -> Result<bool, PropertyError> {
     let is_wanted = properties.flag("enable.idempotence", true)?;
+
     let obstacle = match (acks, retries) {
         (_, 0) => Some("Must set retries to non-zero when using the idempotent producer."),
         (0.., _) => Some(
@@ -179,17 +189,20 @@ fn is_idempotent(properties: &Properties, acks: i16, retries: u32) -> Result<boo
         ),
         _ => None,
     };
+
     if let Some(obstacle) =
         obstacle.filter(|_| is_wanted && properties.get("enable.idempotence").is_some())
     {
         return Err(PropertyError::Conflict(obstacle));
     }
+
     let is_idempotent = is_wanted && obstacle.is_none();
     if !is_idempotent && properties.get("transactional.id").is_some() {
         return Err(PropertyError::Conflict(
             "Cannot set a transactional.id without also enabling idempotence.",
         ));
     }
+
     Ok(is_idempotent)
 }
 
@@ -218,10 +231,12 @@ fn compression_level(
             );
             return Err(PropertyError::value(name, &level.to_string(), &reason));
         }
+
         if codec == compression && level != default {
             chosen = Some(level);
         }
     }
+
     Ok(chosen)
 }
 
@@ -238,6 +253,7 @@ mod tests {
     fn idempotence_gives_way_unless_it_was_asked_for() {
         for obstacle in ["acks=1", "retries=0"] {
             assert!(!settings(obstacle).unwrap().is_idempotent);
+
             for wish in ["enable.idempotence=true", "transactional.id=t"] {
                 assert!(
                     matches!(

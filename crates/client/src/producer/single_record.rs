@@ -59,6 +59,7 @@ pub async fn produce_record(
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_deref()))
         .collect();
+
     let mut builder = BatchBuilder::new(Compression::None);
     builder.record(
         record.timestamp_ms,
@@ -66,6 +67,7 @@ pub async fn produce_record(
         record.value.as_deref(),
         &headers,
     );
+
     produce_batch(cluster, &described, index, builder.build(), patience).await
 }
 
@@ -79,8 +81,10 @@ pub(crate) async fn produce_batch(
 ) -> Result<RecordMetadata, ProduceError> {
     let route = Route::Node(described.leader(index)?);
     let cluster = cluster.operation_within("produce", patience);
+
     // This connects, so that a leader that cannot be reached leaves no doubt about the record.
     cluster.version_of::<ProduceRequest>(route).await?;
+
     let name = described.topic().to_owned();
     let topic_id = described.topic_id();
     let partition_data = vec![PartitionProduceData {
@@ -97,6 +101,7 @@ pub(crate) async fn produce_batch(
             partition_data,
         }],
     };
+
     let response = cluster
         .call_once(route, i16::MAX, &request)
         .await
@@ -111,6 +116,7 @@ pub(crate) async fn produce_batch(
         .record_errors
         .iter()
         .find_map(|it| it.batch_index_error_message.as_deref());
+
     match ClientError::check(
         answer.error_code,
         of_record.or(answer.error_message.as_deref()),
@@ -126,13 +132,16 @@ pub(crate) async fn produce_batch(
 
 fn choose_partition(topic: &TopicReader, key: Option<&[u8]>) -> Option<i32> {
     let mut partitions = topic.partitions();
+
     if let Some(key) = key {
         let count = i32::try_from(partitions.len())
             .ok()
             .filter(|count| *count > 0)?;
         return Some(partition_of(key, count));
     }
+
     partitions.retain(|index| topic.leader(*index).is_ok());
+
     let chosen = LiveRandomness.below(partitions.len().max(1) as u64);
     partitions.get(usize::try_from(chosen).ok()?).copied()
 }
@@ -166,11 +175,13 @@ mod tests {
     async fn produce(code: ErrorCode) -> Result<RecordMetadata, ProduceError> {
         let mut broker = ScriptedBroker::start().await;
         broker.topics.insert("orders", Ok(10));
+
         let cluster = Cluster::new(&broker.properties(""), "test", |_| {}).unwrap();
         let record = ProducerRecord {
             key: Some("abc".into()),
             ..Default::default()
         };
+
         let serving = async {
             let answer = PartitionProduceResponse {
                 error_code: code.code(),
@@ -186,6 +197,7 @@ mod tests {
                 ..Default::default()
             });
         };
+
         tokio::join!(
             produce_record(&cluster, "orders", None, &record, PATIENCE),
             serving

@@ -21,9 +21,11 @@ async fn produce(count: usize, lines: &str, script: impl AsyncFnOnce(ScriptedBro
     let mut producer = Producer::new(&properties, "test", "orders", |_| {}).unwrap();
     let producing = async {
         producer.connect().await.unwrap();
+
         for _ in 0..count {
             producer.add(ProducerRecord::default());
         }
+
         while !producer.is_idle() {
             producer
                 .advance(None)
@@ -32,6 +34,7 @@ async fn produce(count: usize, lines: &str, script: impl AsyncFnOnce(ScriptedBro
                 .for_each(|delivery| report.send(delivery.outcome).unwrap());
         }
     };
+
     tokio::join!(producing, script(broker, outcomes));
 }
 
@@ -79,8 +82,10 @@ async fn throttle_time_delays_the_next_request_and_ends_none_that_is_under_way()
         pass(Duration::from_millis(59_900)).await;
         accept(second, 0);
         outcomes.recv().await.unwrap().unwrap();
+
         let third = broker.next(ApiKey::Produce).await;
         assert!(third.received >= throttled + Duration::from_secs(60));
+
         accept(third, 0);
         outcomes.recv().await.unwrap().unwrap();
     })

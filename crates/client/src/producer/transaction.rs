@@ -26,6 +26,7 @@ impl Producer {
         let (Some(id), Some((producer_id, epoch))) = (&self.transactional_id, self.producer) else {
             return Ok(());
         };
+
         let indexes = batches.iter().map(|batch| batch.partition);
         let new: Vec<PartitionIndex> = indexes
             .filter(|index| !self.partitions[index].is_in_transaction)
@@ -33,6 +34,7 @@ impl Producer {
         if new.is_empty() {
             return Ok(());
         }
+
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: id.clone(),
             v3_and_below_producer_id: producer_id.0,
@@ -43,6 +45,7 @@ impl Producer {
             }],
             ..Default::default()
         };
+
         let check = |added: &AddPartitionsToTxnResponse| {
             let mut results = added
                 .results_by_topic_v3_and_below
@@ -50,8 +53,10 @@ impl Producer {
                 .flat_map(|topic| &topic.results_by_partition);
             results.try_for_each(|result| ClientError::check(result.partition_error_code, None))
         };
+
         self.cluster
             .begin_within("addPartitionsToTxn", self.settings.delivery_timeout);
+
         self.cluster
             .ask_coordinator(
                 (CoordinatorKind::Transaction, id),
@@ -60,9 +65,11 @@ impl Producer {
                 check,
             )
             .await?;
+
         for index in new {
             self.partition(index).is_in_transaction = true;
         }
+
         Ok(())
     }
 
@@ -76,6 +83,7 @@ impl Producer {
     /// If records have no outcome yet: see [`flush`](Self::flush).
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         assert!(self.is_idle(), "the producer was flushed");
+
         let is_open = self
             .partitions
             .values()
@@ -85,15 +93,18 @@ impl Producer {
         else {
             return Ok(());
         };
+
         let request = EndTxnRequest {
             transactional_id: id.clone(),
             producer_id: producer_id.0,
             producer_epoch: producer_epoch.0,
             committed: true,
         };
+
         let check = |ended: &EndTxnResponse| ClientError::check(ended.error_code, None);
         self.cluster
             .begin_within("commitTransaction", self.settings.max_block);
+
         self.cluster
             .ask_coordinator(
                 (CoordinatorKind::Transaction, id),
@@ -102,6 +113,7 @@ impl Producer {
                 check,
             )
             .await?;
+
         self.partitions
             .values_mut()
             .for_each(|partition| partition.is_in_transaction = false);

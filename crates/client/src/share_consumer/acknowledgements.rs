@@ -35,6 +35,7 @@ impl Acknowledgements {
     ) {
         let ranges = self.0.entry(partition).or_default();
         let code = kind.map_or(GAP, |kind| kind as i8);
+
         match ranges.last_mut() {
             Some((last, last_code)) if *last_code == code && last.end() + 1 == *offsets.start() => {
                 *last = *last.start()..=*offsets.end();
@@ -91,9 +92,11 @@ mod tests {
         let partition = (Uuid::ZERO, 0);
         all.add(partition, 2..=3, None);
         assert_eq!(all.records(partition), None);
+
         for offset in [0, 1, 4] {
             all.add(partition, offset..=offset, Some(AcknowledgeType::Accept));
         }
+
         all.add(partition, 5..=5, Some(AcknowledgeType::Reject));
         assert_eq!(
             Vec::from_iter(all.batches(partition)),

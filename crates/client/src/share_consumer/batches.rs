@@ -40,6 +40,7 @@ impl Remaining {
             .filter(|range| range.first_offset <= last)
         {
             taken.push(range.first_offset..=range.last_offset.min(last));
+
             if range.last_offset > last {
                 range.first_offset = last + 1;
             } else {
@@ -55,11 +56,13 @@ impl Remaining {
             .front_mut()
             .filter(|range| range.first_offset == offset)?;
         let delivery_count = range.delivery_count;
+
         if range.last_offset > offset {
             range.first_offset += 1;
         } else {
             self.0.pop_front();
         }
+
         Some(delivery_count)
     }
 }
@@ -68,6 +71,7 @@ impl Unpacked {
     pub(super) fn of(partition: &PartitionName, data: PartitionData, checks_crcs: bool) -> Self {
         let mut acquired = data.acquired_records;
         acquired.sort_by_key(|range| range.first_offset);
+
         let mut unpacked = Self::default();
         let mut remaining = Remaining(acquired.into());
         if let Err(cause) = unpacked.take(
@@ -81,6 +85,7 @@ impl Unpacked {
                 .first()
                 .map(|offsets| *offsets.start())
                 .or(remaining.first());
+
             let (topic, index) = partition;
             let offset = offset.unwrap_or_default();
             let rejected = unpacked.damaged.last().map_or_else(String::new, |last| {
@@ -94,6 +99,7 @@ impl Unpacked {
                 Some(&text),
             ));
         }
+
         unpacked
     }
 
@@ -113,16 +119,21 @@ impl Unpacked {
             if is_intact && (header.is_control() || header.last_offset() < first) {
                 continue;
             }
+
             remaining.take_through(header.base_offset.saturating_sub(1), &mut self.gaps);
+
             if !is_intact {
                 remaining.take_through(header.last_offset(), &mut self.damaged);
                 return Err(CorruptBatch::Crc(header.crc));
             }
+
             for record in records(&batch)? {
                 remaining.take_through(record.offset.saturating_sub(1), &mut self.gaps);
+
                 let Some(delivery_count) = remaining.take(record.offset) else {
                     continue;
                 };
+
                 let record = ConsumerRecord {
                     partition: partition.clone(),
                     offset: record.offset,
@@ -133,9 +144,11 @@ impl Unpacked {
                     value: record.value,
                     headers: record.headers,
                 };
+
                 self.records.push((record, delivery_count));
             }
         }
+
         remaining.take_through(i64::MAX, &mut self.gaps);
         Ok(())
     }
@@ -173,6 +186,7 @@ mod tests {
             ..Default::default()
         };
         let unpacked = Unpacked::of(&("t".to_owned(), 0), data, checks_crcs);
+
         (
             unpacked
                 .records
@@ -200,6 +214,7 @@ mod tests {
         let mut damaged = batch(1, 3);
         let digit = damaged.len() - 4;
         damaged[digit] = b'9';
+
         let batches = [batch(0, 1), damaged, batch(4, 1)];
         let (records, unpacked) = unpack(&batches, &[(0, 0, 1), (2, 4, 1)], true);
         assert_eq!(
@@ -220,6 +235,7 @@ mod tests {
     fn acquired_records_of_a_cut_batch_are_an_error_and_no_gap() {
         let batches = [batch(0, 1), batch(1, 1)[..65].to_vec()];
         assert!(unpack(&batches, &[(0, 0, 1)], true).1.error.is_none());
+
         let (records, unpacked) = unpack(&batches, &[(0, 1, 1)], true);
         assert_eq!(
             (records.len(), unpacked.gaps.len(), unpacked.damaged.len()),

@@ -50,6 +50,7 @@ impl Leaders {
                 by_broker.entry(*leader).or_default().insert(*partition);
             }
         }
+
         by_broker
     }
 
@@ -80,14 +81,18 @@ impl Leaders {
             } else {
                 backoff
             };
+
             if let Some(last) = self.last_lookup {
                 sleep_until(last + pause).await;
             }
+
             self.look_up();
         }
+
         let Some(metadata) = self.lookup.join_next().await else {
             return Ok(());
         };
+
         let backoff_max = self.settings.backoff_max;
         let is_repeated = self
             .last_lookup
@@ -96,7 +101,9 @@ impl Leaders {
         if !is_repeated {
             self.backoff.reset();
         }
+
         self.backoff.next_pause();
+
         match joined(metadata).and_then(|metadata| self.update(metadata)) {
             Err(error) if !error.is_temporary() => return Err(error),
             Err(error @ ClientError::Refused { .. }) => {
@@ -114,6 +121,7 @@ impl Leaders {
                         .next()
                         .is_none_or(|(topic_id, _)| topic_id == id)
                 };
+
                 if let Some((_, index)) = assignment
                     .iter()
                     .find(|it| is_current(&it.0) && !self.leaders.contains_key(it))
@@ -125,6 +133,7 @@ impl Leaders {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -138,6 +147,7 @@ impl Leaders {
             allow_auto_topic_creation: self.settings.creates_topics,
             ..Default::default()
         };
+
         let cluster = self.cluster.single_attempt("metadata");
         self.lookup
             .spawn(async move { cluster.call(Route::Any, &request).await });
@@ -147,8 +157,10 @@ impl Leaders {
         ClientError::check(metadata.error_code, None)?;
         self.cluster.remember_brokers(&metadata);
         self.leaders.clear();
+
         for topic in metadata.topics {
             ClientError::check_topic(topic.error_code, &self.settings.topic)?;
+
             let led = topic
                 .partitions
                 .iter()
@@ -157,6 +169,7 @@ impl Leaders {
                 led.map(|it| ((topic.topic_id, it.partition_index), BrokerId(it.leader_id))),
             );
         }
+
         Ok(())
     }
 

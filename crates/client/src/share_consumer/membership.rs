@@ -52,6 +52,7 @@ impl Membership {
             assignments,
             while_unassigned: Backoff::new(FIRST_PAUSE, Duration::MAX),
         };
+
         let mut task = JoinSet::new();
         task.spawn(member.run(activities));
         Self {
@@ -76,6 +77,7 @@ impl Membership {
             !has_ended,
             "the task of a member ends with an error, or when the consumer closes"
         );
+
         Ok(assignment)
     }
 
@@ -113,6 +115,7 @@ impl Member {
                 Activity::BusySince(since) => Some(since + self.settings.max_poll_interval),
                 Activity::Closing => break,
             };
+
             let now = Instant::now();
             let has_expired = poll_due.is_some_and(|poll_due| poll_due <= now);
             if has_expired && self.epoch.is_some() {
@@ -138,6 +141,7 @@ impl Member {
                 }
             }
         }
+
         self.leave().await;
     }
 
@@ -165,12 +169,14 @@ impl Member {
             _ if error.is_temporary() => self.coordinator = None,
             _ => return Err(error),
         }
+
         Ok(self.backoff.next_pause())
     }
 
     fn accept(&mut self, response: ShareGroupHeartbeatResponse) -> Duration {
         self.epoch = Some(response.member_epoch);
         self.backoff.reset();
+
         if let Some(assigned) = response.assignment {
             let topics = assigned.topic_partitions.iter();
             self.assign(
@@ -179,10 +185,13 @@ impl Member {
                     .collect(),
             );
         }
+
         let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+
         if !self.assignment.is_empty() {
             return interval;
         }
+
         self.while_unassigned.next_pause().min(interval)
     }
 
@@ -214,6 +223,7 @@ impl Member {
                 let _ = self.call(&request).await;
             }
         }
+
         if self.assignments.borrow().is_ok() {
             self.lose_partitions();
         }
@@ -246,14 +256,17 @@ impl Member {
                 self.cluster.open(route).await?
             }
         };
+
         // The group may admit the member even if its response is lost.
         self.epoch.get_or_insert(JOIN);
+
         let response = connection
             .call(request)
             .await
             .inspect_err(|_| self.cluster.avoid(connection.address()))?;
         self.coordinator = Some(connection);
         ClientError::check(response.error_code, response.error_message.as_deref())?;
+
         Ok(response)
     }
 }

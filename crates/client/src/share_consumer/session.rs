@@ -85,6 +85,7 @@ impl ShareSession {
             .copied()
             .chain(acknowledgements.partitions())
             .collect();
+
         let partition = |partition: TopicIdPartition| {
             let batches =
                 acknowledgements
@@ -96,12 +97,14 @@ impl ShareSession {
                             acknowledge_types: vec![code],
                         }
                     });
+
             FetchPartition {
                 partition_index: partition.1,
                 acknowledgement_batches: batches.collect(),
                 ..Default::default()
             }
         };
+
         let topics = by_topic_id(named, partition).map(|(topic_id, partitions)| FetchTopic {
             topic_id,
             partitions,
@@ -116,9 +119,11 @@ impl ShareSession {
                 partitions,
             })
             .collect();
+
         let share_session_epoch = self.take_epoch();
         let max_records = limits.max_records.try_into().unwrap_or(i32::MAX);
         self.partitions = partitions;
+
         Request::Fetch(ShareFetchRequest {
             group_id: Some(self.settings.group.clone()),
             member_id: Some(self.settings.member_id.clone()),
@@ -182,11 +187,13 @@ impl ShareSession {
                             acknowledge_types: vec![code],
                         }
                     });
+
             AcknowledgePartition {
                 partition_index: partition.1,
                 acknowledgement_batches: batches.collect(),
             }
         };
+
         let topics = by_topic_id(acknowledgements.partitions(), partition);
         Request::Acknowledge(ShareAcknowledgeRequest {
             group_id: Some(self.settings.group.clone()),
@@ -205,6 +212,7 @@ impl ShareSession {
     async fn call_fetch(&mut self, request: &ShareFetchRequest) -> Result<Response, ClientError> {
         let answer = self.connection.call(request).await?;
         ClientError::check(answer.error_code, answer.error_message.as_deref())?;
+
         let mut response = Response::default();
         for topic in answer.responses {
             for data in topic.partitions {
@@ -217,6 +225,7 @@ impl ShareSession {
                 response.fetched.push((partition, data));
             }
         }
+
         Ok(response)
     }
 
@@ -226,6 +235,7 @@ impl ShareSession {
     ) -> Result<Response, ClientError> {
         let answer = self.connection.call(request).await?;
         ClientError::check(answer.error_code, answer.error_message.as_deref())?;
+
         let mut response = Response::default();
         for topic in answer.responses {
             for data in topic.partitions {
@@ -235,6 +245,7 @@ impl ShareSession {
                     .insert((topic.topic_id, data.partition_index), checked);
             }
         }
+
         Ok(response)
     }
 }
@@ -251,5 +262,6 @@ fn by_topic_id<T>(
             .or_default()
             .push(entry(partition));
     }
+
     topics.into_iter()
 }

@@ -64,6 +64,7 @@ impl Settings {
         if !refused.is_empty() {
             return Err(PropertyError::NotInShareGroup(refused.join(", ")));
         }
+
         if group.trim().is_empty() {
             return Err(PropertyError::value(
                 "group.id",
@@ -71,7 +72,9 @@ impl Settings {
                 "A share consumer needs the name of its group",
             ));
         }
+
         is_second_choice(properties, ACKNOWLEDGEMENT_MODE, ["implicit", "explicit"])?;
+
         Ok(Self {
             group: group.to_owned(),
             topic: topic.to_owned(),
@@ -120,12 +123,14 @@ fn is_second_choice(
 pub(super) fn of_cluster(properties: &Properties) -> Properties {
     let mut properties = properties.clone();
     properties.set(ACQUIRE_MODE, "");
+
     if properties
         .get(ACKNOWLEDGEMENT_MODE)
         .is_some_and(|mode| mode.eq_ignore_ascii_case("explicit"))
     {
         properties.set(ACKNOWLEDGEMENT_MODE, "");
     }
+
     properties
 }
 
@@ -135,6 +140,7 @@ pub(super) fn warning(properties: &Properties) -> Option<String> {
         .into_iter()
         .filter(|name| properties.text(name).is_some())
         .collect();
+
     (!ignored.is_empty()).then(|| {
         format!(
             "These properties have no effect in a share consumer: {}",
@@ -161,6 +167,7 @@ mod tests {
         let topic = Subscription::Topic("t".to_owned());
         ASKED.take();
         Consumer::new(&properties, "test", topic, Some("g"), None, |_| {}).unwrap();
+
         let of_consumer = ASKED.take();
         Settings::of(&properties, "g", "t").unwrap();
         Cluster::of_kind(ClientKind::Consumer, &properties, "test", |_| {}).unwrap();
@@ -178,6 +185,7 @@ mod tests {
             "g",
             "t",
         );
+
         let expected = "auto.offset.reset, isolation.level cannot be set when using a share group.";
         assert_eq!(refused.unwrap_err().message(), expected);
         assert!(

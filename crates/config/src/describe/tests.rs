@@ -9,6 +9,7 @@ fn server(extra: &str) -> ServerConfig {
          listeners=PLAINTEXT://127.0.0.1:19092,CONTROLLER://127.0.0.1:19192\ncontroller.listener.names=CONTROLLER\n\
          log.dirs=/data\n{extra}"
     );
+
     ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
         .unwrap()
         .0
@@ -29,6 +30,7 @@ fn show(described: &[DescribedConfig], name: &str) -> String {
             )
         })
         .collect();
+
     format!(
         "{} {} {}{}{}{layers}",
         entry.value.as_deref().unwrap_or("null"),
@@ -48,6 +50,7 @@ fn numbers_and_switches_of_dohle_are_described_and_its_texts_are_hidden() {
         show(&described, "memory.limit.bytes"),
         "268435456 4 LONG ro 4:memory.limit.bytes=268435456"
     );
+
     let url = show(&described, "console.schema.registry.url");
     assert!(
         url.contains("sensitive") && !url.contains("secret"),
@@ -85,6 +88,7 @@ fn topic_descriptions() {
     ] {
         assert_eq!(show(&described, name), expected, "{name}");
     }
+
     assert_eq!(described.len(), 37, "all except the internal one");
 }
 
@@ -147,6 +151,7 @@ fn broker_descriptions() {
     ] {
         assert_eq!(show(&described, name), expected, "{name}");
     }
+
     assert!(
         described
             .iter()
@@ -186,6 +191,7 @@ fn dynamic_settings_are_listed_by_precedence() {
         ("max.connections", "200"),
         ("listener.name.plaintext.max.connections", "50"),
     ];
+
     let own = [
         ("log.retention.ms", "2000"),
         ("zzz", "5"),
@@ -196,6 +202,7 @@ fn dynamic_settings_are_listed_by_precedence() {
         ("listener.name.plaintext.sasl.enabled.mechanisms", "PLAIN"),
         ("sasl.enabled.mechanisms", "PLAIN"),
     ];
+
     let server = with_layers(
         "log.retention.hours=24\nmessage.max.bytes=1500000\n",
         &default,
@@ -247,8 +254,10 @@ fn dynamic_settings_are_listed_by_precedence() {
     ] {
         assert_eq!(show(&described, name), expected, "{name}");
     }
+
     let described = describe_broker_default(&server, None, true, false);
     assert_eq!(described.len(), 5);
+
     for (name, expected) in [
         ("max.connections", "200 3 INT 3:max.connections=200"),
         (
@@ -258,6 +267,7 @@ fn dynamic_settings_are_listed_by_precedence() {
     ] {
         assert_eq!(show(&described, name), expected, "{name}");
     }
+
     let described = describe_topic(&server, &BTreeMap::new(), None, true, false);
     for (name, expected) in [
         (
@@ -284,6 +294,7 @@ fn new_topic_descriptions() {
     );
     let described = describe_new_topic(&server, &map(&[("segment.bytes", "3000000")]));
     assert_eq!(described.len(), 37);
+
     for (name, expected) in [
         ("retention.ms", "86400000 4 LONG"),
         ("max.message.bytes", "1500000 4 INT"),
@@ -304,6 +315,7 @@ fn group_and_client_metrics_descriptions() {
     let server = with_layers("", &[("group.share.assignment.interval.ms", "7")], &[]);
     let described = describe_group(&server, &overrides, None, true, false);
     assert_eq!(described.len(), 21, "all except the internal ones");
+
     for (name, expected) in [
         (
             "consumer.session.timeout.ms",
@@ -328,6 +340,7 @@ fn group_and_client_metrics_descriptions() {
     ] {
         assert_eq!(show(&described, name), expected, "{name}");
     }
+
     let described = describe_client_metrics(&map(&[("metrics", "a,a")]), None, true, false);
     for (name, expected) in [
         ("metrics", "a 7 LIST 7:metrics=a"),

@@ -13,6 +13,7 @@ fn yaml(text: &str) -> Result<Vec<(String, String)>, String> {
             .map(|(_, error)| format!("{error}\n"))
             .collect());
     }
+
     Ok(settings
         .iter()
         .map(|(name, setting)| (name.to_owned(), setting.value.clone()))
@@ -96,6 +97,7 @@ fn with_settings(text: &str, change: impl Fn(&str) -> String) -> Vec<u8> {
             line.to_owned()
         }
     });
+
     lines
         .map(|line| line + "\n")
         .collect::<String>()
@@ -107,11 +109,13 @@ fn samples_describe_the_same_node_however_they_are_saved() {
     let expected = node("server.properties", PROPERTIES.as_bytes()).unwrap();
     assert_eq!(expected.1, Vec::<String>::new());
     assert_eq!(node("server.yaml", YAML.as_bytes()).as_ref(), Ok(&expected));
+
     let mut variants: Vec<(&str, &str, Vec<u8>)> = Vec::new();
     for (file, text) in [("server.properties", PROPERTIES), ("server.yaml", YAML)] {
         let marked = format!("\u{feff}{text}");
         let mut latin_1 = format!("# Caf_\n{text}").into_bytes();
         latin_1[5] = 0xe9;
+
         variants.extend([
             (
                 file,
@@ -162,9 +166,11 @@ fn samples_describe_the_same_node_however_they_are_saved() {
             (file, "empty lines", text.replace('\n', "\n\n").into_bytes()),
         ]);
     }
+
     for name in ["server.YAML", "SERVER.YML", "server.Yml"] {
         variants.push((name, "letter case of the name", YAML.as_bytes().to_vec()));
     }
+
     let properties = |what, change: fn(&str) -> String| {
         ("server.properties", what, with_settings(PROPERTIES, change))
     };
@@ -192,6 +198,7 @@ fn samples_describe_the_same_node_however_they_are_saved() {
             line.replace(',', ",\\\n  ")
         }),
     ]);
+
     let quoted = |quote: char| {
         with_settings(YAML, |line| match line.split_once(": ") {
             Some((name, value)) if !value.starts_with('[') => {
@@ -200,6 +207,7 @@ fn samples_describe_the_same_node_however_they_are_saved() {
             _ => line.to_owned(),
         })
     };
+
     variants.push(("server.yaml", "double quotes", quoted('"')));
     variants.push(("server.yaml", "single quotes", quoted('\'')));
     variants.push((
@@ -207,6 +215,7 @@ fn samples_describe_the_same_node_however_they_are_saved() {
         "a document start",
         format!("---\n{YAML}").into_bytes(),
     ));
+
     for (file, what, bytes) in variants {
         assert_eq!(
             node(file, &bytes).as_ref(),
@@ -226,6 +235,7 @@ fn what_cannot_mean_the_same_node_is_explained() {
                 text.replace(from, to)
             })
     };
+
     let yaml = |from: &str, to: &str| {
         assert!(YAML.contains(from), "{from}");
         YAML.replace(from, to)
@@ -318,6 +328,7 @@ fn what_cannot_mean_the_same_node_is_explained() {
         };
         assert!(said.contains(words), "{words}: {said}");
     }
+
     let (_, warnings) = node(
         "server.properties",
         text(&[("node.id=1", "node.id=1\nssl.key.password=a\\bc")]).as_bytes(),
@@ -329,17 +340,20 @@ fn what_cannot_mean_the_same_node_is_explained() {
             .any(|warning| warning.contains("\"[hidden]\"")),
         "{warnings:?}"
     );
+
     let mut latin_1 = yaml("./data", "/gr_e").into_bytes();
     let position = latin_1
         .windows(5)
         .position(|window| window == b"/gr_e")
         .unwrap();
     latin_1[position + 3] = 0xfc;
+
     assert!(
         node("server.yaml", &latin_1)
             .unwrap_err()
             .contains("log.dirs contains characters that are not UTF-8")
     );
+
     let latin_1 = text(&[("./data", "/gr_e")])
         .replace('_', "\u{fc}")
         .chars()

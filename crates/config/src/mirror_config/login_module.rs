@@ -43,6 +43,7 @@ impl ModuleText {
         FLAGS
             .iter()
             .find(|known| flag.eq_ignore_ascii_case(known))?;
+
         let mut options = BTreeMap::new();
         while !rest.is_empty() {
             let (name, after) = rest.split_once('=')?;
@@ -51,8 +52,10 @@ impl ModuleText {
             if !is_made_of(name, "._-") || options.insert(name.to_owned(), value).is_some() {
                 return None;
             }
+
             rest = after.trim_start();
         }
+
         Some(Self { kind, options })
     }
 
@@ -79,6 +82,7 @@ fn value(text: &str) -> Option<(String, &str)> {
         return (!value.is_empty() && !value.contains([';', '=', '"', '\'']))
             .then(|| (value.to_owned(), rest));
     };
+
     let mut value = String::new();
     loop {
         match letters.next()? {

@@ -30,6 +30,7 @@ impl NamePatterns {
                 .filter(|pattern| !is_made_of(pattern, "._-"))
                 .cloned(),
         )?;
+
         let anchored = compile(written.iter().map(|pattern| format!("^(?:{pattern})$")))?;
         Ok(Self { written, anchored })
     }
@@ -63,6 +64,7 @@ fn compile(patterns: impl Iterator<Item = String>) -> Result<RegexSet, String> {
         .dot_matches_new_line(true)
         .size_limit(COMPILED_BYTES_MAX)
         .build();
+
     compiled.map_err(|error| {
         // The library points at the mistake in a line of its own.
         let text = error.to_string();
@@ -71,6 +73,7 @@ fn compile(patterns: impl Iterator<Item = String>) -> Result<RegexSet, String> {
             .map(str::trim)
             .filter(|line| !line.trim_matches(['^', ' ']).is_empty())
             .collect();
+
         format!(
             "it takes regular expressions such as orders,logs-.* ({})",
             lines.join(" ")
@@ -92,8 +95,10 @@ fn split(list: &str) -> Vec<String> {
             _ if closing == Some(letter) => closing = None,
             _ => {}
         }
+
         false
     });
+
     parts
         .map(str::trim)
         .filter(|part| !part.is_empty())

@@ -77,6 +77,7 @@ impl ServerConfig {
             .static_values()
             .get(ALLOWLIST)
             .map(|it| entries(it).filter_map(Allowance::parse).collect());
+
         MirrorSecrets {
             allowed: allowed.unwrap_or_default(),
             providers: self.providers().clone().with_usual_names(),
@@ -130,6 +131,7 @@ impl MirrorSecrets {
             source,
             resolved: ResolvedSecurity::default(),
         };
+
         for (name, value) in &security.settings {
             let value = if name == JAAS {
                 resolver.module(value)
@@ -140,9 +142,11 @@ impl MirrorSecrets {
                 .resolved
                 .hidden
                 .sort_by_key(|text| Reverse(text.len()));
+
             let value = value.map_err(|reason| invalid(name, resolver.resolved.redact(&reason)))?;
             resolver.resolved.properties.insert(name.clone(), value);
         }
+
         Ok(resolver.resolved)
     }
 }
@@ -158,6 +162,7 @@ impl Resolver<'_> {
     fn module(&mut self, written: &str) -> Result<String, String> {
         let mut module = ModuleText::parse(&self.text(written)?)?;
         check_kerberos(&module)?;
+
         for (name, value) in &mut module.options {
             let content = Content::of_option(name);
             if is_reference(written) && content != Some(Content::Plain) {
@@ -165,6 +170,7 @@ impl Resolver<'_> {
             }
             *value = self.value(content, value)?;
         }
+
         Ok(module.to_text())
     }
 
@@ -174,7 +180,9 @@ impl Resolver<'_> {
         if !matches!(content, Content::File | Content::Url) || value.is_empty() {
             return Ok(value);
         }
+
         let service = Allowance::Service(value.split('?').next().unwrap_or_default().to_owned());
+
         match content.path_in(&value) {
             Some(path) => {
                 self.check_path(path, written)?;
@@ -183,6 +191,7 @@ impl Resolver<'_> {
             None if content == Content::Url && self.secrets.allowed.contains(&service) => {}
             None => return Err(forbidden(written)),
         }
+
         Ok(value)
     }
 
@@ -191,6 +200,7 @@ impl Resolver<'_> {
         if !is_reference(written) {
             return Ok(written.to_owned());
         }
+
         let text = self
             .secrets
             .providers
@@ -206,6 +216,7 @@ impl Resolver<'_> {
                 }
                 Place::Variable(name) => Err(forbidden(&format!("env:{name}"))),
             })?;
+
         self.resolved.hidden.push(text.trim().to_owned());
         Ok(text.trim().to_owned())
     }
@@ -219,9 +230,11 @@ impl Resolver<'_> {
                 None
             }
         });
+
         if !is_direct(path) || !roots.clone().any(|root| path.starts_with(root)) {
             return Err(forbidden(shown));
         }
+
         let real = self
             .source
             .real_path(path)

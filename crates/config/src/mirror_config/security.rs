@@ -109,6 +109,7 @@ impl Content {
     fn check(self, value: &str) -> Result<(), &'static str> {
         const SECRET: &str = "a secret must be a reference such as ${file:/etc/dohle/mirrors/source.properties:password}, \
                               to a place in mirror.secrets.allowlist of the brokers";
+
         match self {
             _ if value.is_empty() => Ok(()),
             Self::Identity | Self::Secret | Self::Url if is_reference(value) => Ok(()),
@@ -139,6 +140,7 @@ impl Content {
                 .filter(|it| !it.contains('%'))?,
             _ => value,
         };
+
         Some(Path::new(path)).filter(|it| is_direct(it) && path == path.trim())
     }
 }
@@ -164,6 +166,7 @@ impl MirrorSecurity {
         settings
             .iter()
             .try_for_each(|(name, value)| check_setting(name, value))?;
+
         let protocol = settings
             .get(PROTOCOL)
             .unwrap_or(&"PLAINTEXT")
@@ -180,6 +183,7 @@ impl MirrorSecurity {
                 ));
             }
         }
+
         let has_tls = protocol.ends_with("SSL");
         let has_login = protocol.starts_with("SASL");
         let is_unused = |name: &str| {
@@ -194,16 +198,19 @@ impl MirrorSecurity {
                 format!("it has no effect with {PROTOCOL}={protocol}"),
             ));
         }
+
         if has_login && mechanism != "OAUTHBEARER" && !settings.contains_key(JAAS) {
             return Err(invalid(
                 JAAS,
                 "it must be set, because a mirror never uses the account of a broker",
             ));
         }
+
         let settings = settings
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
+
         Ok(Self {
             has_tls,
             has_login,
@@ -220,12 +227,14 @@ fn check_setting(name: &str, value: &str) -> Result<(), MirrorConfigError> {
             check_module(value).map_err(|reason| invalid(name, reason))
         };
     }
+
     if name.starts_with("config.providers") {
         return Err(invalid(
             "config.providers",
             "remove it, because a mirror uses the providers of the brokers",
         ));
     }
+
     let Some(content) = Content::of_setting(name) else {
         // A line of a key becomes a name if the line before it lacks its backslash.
         let is_name =
@@ -237,9 +246,11 @@ fn check_setting(name: &str, value: &str) -> Result<(), MirrorConfigError> {
         };
         return Err(MirrorConfigError::Unknown(shown.to_owned()));
     };
+
     content
         .check(value)
         .map_err(|reason| invalid(name, reason))?;
+
     // Brokers have these properties of clients, too, with the same types and bounds.
     match properties()
         .find(Scope::Broker, name)
@@ -259,6 +270,7 @@ fn check_module(text: &str) -> Result<(), String> {
         let checked = Content::of_option(name).map_or(Ok(()), |content| content.check(value));
         checked.map_err(|reason| format!("option {name}: {reason}"))?;
     }
+
     match module
         .options
         .keys()
@@ -279,5 +291,6 @@ pub(super) fn check_kerberos(module: &ModuleText) -> Result<(), String> {
             ));
         }
     }
+
     Ok(())
 }

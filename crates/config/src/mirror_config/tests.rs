@@ -13,6 +13,7 @@ fn parse(lines: &[&str]) -> Result<MirrorConfig, String> {
         .iter()
         .chain(lines)
         .map(|line| line.split_once('=').unwrap());
+
     MirrorConfig::parse(
         &pairs
             .map(|(name, value)| (name.into(), value.into()))
@@ -30,6 +31,7 @@ impl ReferenceSource for Machine {
             self.real_path(path)?.starts_with("/real/mirrors"),
             "{path:?} is read"
         );
+
         let modules = format!(
             "plain=PlainLoginModule required username=me password={SECRET};\n\
              keytab=Krb5LoginModule required useKeyTab=true keyTab=\"/broker/keytab\";\n\
@@ -59,10 +61,12 @@ fn resolve(broker: &[&str], line: &str) -> Result<ResolvedSecurity, String> {
         .iter()
         .for_each(|text| settings.set_override(text).unwrap());
     settings.resolve_references(&Machine);
+
     let secrets = ServerConfig::resolve(&settings)
         .map_err(|it| it.to_string())?
         .0
         .mirror_secrets();
+
     secrets
         .resolve(&parse(&[OAUTH[0], OAUTH[1], line])?.security, &Machine)
         .map_err(|it| it.to_string())
@@ -75,9 +79,11 @@ fn patterns_match_whole_names_and_never_internal_topics() {
         "topics.exclude=.*-debug",
     ])
     .unwrap();
+
     for name in ["orders", "aa", "logs-web", "__own"] {
         assert!(config.includes_topic(name), "{name}");
     }
+
     for name in [
         "orders2",
         "aaa",
@@ -88,10 +94,12 @@ fn patterns_match_whole_names_and_never_internal_topics() {
     ] {
         assert!(!config.includes_topic(name), "{name}");
     }
+
     assert_eq!(
         config.topics_include.unmatched(["a", "__b"].into_iter()),
         ["orders", "logs-.*"]
     );
+
     let defaults = parse(&[]).unwrap();
     assert_eq!(
         ["_schemas", "__own"].map(|name| defaults.includes_topic(name)),
@@ -136,6 +144,7 @@ fn invalid_settings_are_refused_by_name() {
             "{line}: {error}"
         );
     }
+
     assert!(
         parse(&[&format!("client.id={}", "a".repeat(40_000))])
             .unwrap_err()
@@ -190,6 +199,7 @@ fn only_allowed_places_are_used() {
         resolve(&[ALLOWED], line).expect(line);
         assert!(resolve(&[], line).expect_err(line).contains(ALLOWLIST));
     }
+
     for line in [
         "ssl.key.password=${file:/mirrors/../broker/a:password}",
         "ssl.key.password=${file:/mirrors2/a:password}",
@@ -213,6 +223,7 @@ fn only_allowed_places_are_used() {
         let error = resolve(&[ALLOWED], line).expect_err(line);
         assert!(!error.contains(SECRET), "{error}");
     }
+
     assert!(
         resolve(&["mirror.secrets.allowlist=/a,b"], "client.id=a")
             .unwrap_err()
@@ -230,6 +241,7 @@ fn limits_of_a_provider_apply_as_well() {
         class,
         "config.providers.file.param.allowed.paths=/broker",
     ];
+
     assert!(
         resolve(&broker, "ssl.key.password=${file:/mirrors/a:password}")
             .unwrap_err()
@@ -251,6 +263,7 @@ fn resolved_values_stay_values_and_are_hidden() {
         module,
         r#"PlainLoginModule required password="a\" keyTab=\"/b";"#
     );
+
     for line in [
         "ssl.key.password=${env:SOURCE}",
         "sasl.jaas.config=${file:/mirrors/a:plain}",

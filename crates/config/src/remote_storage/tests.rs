@@ -53,6 +53,7 @@ fn broker_settings_have_defaults_and_follow_dynamic_changes() {
         delete_delay: Duration::from_hours(24),
         election_wait: None,
     };
+
     let dynamic = map(
         "remote.log.manager.copy.max.bytes.per.second=7 follower.fetch.last.tiered.offset.enable=true",
     );
@@ -70,11 +71,13 @@ fn broker_settings_have_defaults_and_follow_dynamic_changes() {
 #[test]
 fn broker_settings_are_checked() {
     const CLASS: &str = "remote.log.storage.manager.class.name";
+
     let resolve = |text: &str| {
         ServerConfig::resolve(&settings(text))
             .map(|it| it.1)
             .map_err(|it| it.to_string())
     };
+
     for (text, words) in [
         (&*format!("{CLASS}=a.B"), "Java classes"),
         ("log.local.retention.ms=-1", "must not be -1"),
@@ -87,6 +90,7 @@ fn broker_settings_are_checked() {
             "{text}"
         );
     }
+
     assert_eq!(
         resolve(&format!(
             "{SYSTEM} {CLASS}=io.aiven.kafka.tieredstorage.RemoteStorageManager"
@@ -105,6 +109,7 @@ fn broker_settings_are_checked() {
             "without effect (the bucket holds the metadata of remote segments): rlmm.config.b"
         ]
     );
+
     for (text, words) in [
         (
             "rsm.config.a=1",
@@ -125,6 +130,7 @@ fn broker_settings_are_checked() {
 #[test]
 fn bucket_settings_come_from_all_sources_and_stay_hidden() {
     struct Secrets;
+
     impl ReferenceSource for Secrets {
         fn file(&self, _: &Path) -> std::io::Result<Vec<u8>> {
             Ok(b"key=sesame1".to_vec())
@@ -134,6 +140,7 @@ fn bucket_settings_come_from_all_sources_and_stay_hidden() {
             None
         }
     }
+
     let provider = "config.providers=f config.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider";
     for (prefix, variables) in [
         ("rsm.config.", "KAFKA_RSM_CONFIG_S3_B=sesame2"),
@@ -147,11 +154,13 @@ fn bucket_settings_come_from_all_sources_and_stay_hidden() {
         ));
         settings.set_environment(map(variables));
         settings.resolve_references(&Secrets);
+
         let (config, warnings) = ServerConfig::resolve(&settings).unwrap();
         assert_eq!(
             (config.remote_storage_settings(), warnings),
             (map("a=sesame1 s3.b=sesame2"), vec![])
         );
+
         let described = describe_broker(&config, None, true, true);
         assert!(!format!("{settings:?} {config:?} {described:?}").contains("sesame"));
     }
@@ -162,6 +171,7 @@ fn local_retention_follows_total_retention() {
     let limits =
         |config: TopicConfig| (config.local_retention_ms(), config.local_retention_bytes());
     assert_eq!(limits(topic("retention.ms=5 retention.bytes=-7")), (5, -1));
+
     let defaults = server("log.local.retention.ms=3 log.local.retention.bytes=4").topic_defaults;
     assert_eq!(
         limits(TopicConfig::resolve(
@@ -209,6 +219,7 @@ fn default_of_the_broker_never_compacts_a_tiered_topic() {
         TopicConfig::resolve(defaults, &tiered).cleanup_policy,
         TopicConfig::default().cleanup_policy
     );
+
     let described = describe_topic(
         &server,
         &tiered,
@@ -216,11 +227,13 @@ fn default_of_the_broker_never_compacts_a_tiered_topic() {
         false,
         false,
     );
+
     assert_eq!(described[0].value.as_deref(), Some("delete"));
     assert_eq!(
         validate_tiering(defaults, &tiered, &map(&format!("{TIERED} retention.ms=5"))),
         Ok(())
     );
+
     for before in [map(""), map(&format!("{TIERED} cleanup.policy=delete"))] {
         assert!(validate_tiering(defaults, &before, &tiered).is_err());
     }
@@ -235,6 +248,7 @@ fn rules_for_tiered_topics_are_kafkas() {
             &map(&format!("{before} {text}")),
         )
     };
+
     for (text, words) in [
         (
             "cleanup.policy=delete,compact",
@@ -271,6 +285,7 @@ fn rules_for_tiered_topics_are_kafkas() {
         );
         assert_eq!(check("", text), Ok(()), "{text}");
     }
+
     for text in [
         "cleanup.policy=",
         "retention.ms=5 local.retention.ms=5 remote.copy.lag.ms=5 remote.log.copy.disable=true",

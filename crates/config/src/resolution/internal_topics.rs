@@ -56,6 +56,7 @@ impl Resolution<'_> {
             self.require(partitions, count <= count_max, || {
                 format!("{partitions}={count}: {name} can be created with at most {count_max} partitions")
             });
+
             let bytes = self.number(segment_bytes);
             if let Err(SettingError::InvalidValue { reason, .. }) =
                 validate_topic_config("segment.bytes", Some(&bytes.to_string()))
@@ -65,6 +66,7 @@ impl Resolution<'_> {
                 });
             }
         }
+
         let batch_max = self.number("message.max.bytes");
         if self.warns_of_file && batch_max < GROUP_BATCH_BYTES {
             self.warnings.push(format!(

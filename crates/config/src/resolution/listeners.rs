@@ -27,6 +27,7 @@ impl Resolution<'_> {
                 return None;
             }
         };
+
         let endpoints = match parse_endpoints(self.values.list("listeners"), &protocols, true) {
             Ok(endpoints) => endpoints,
             Err(error) => {
@@ -34,6 +35,7 @@ impl Resolution<'_> {
                 return None;
             }
         };
+
         let advertised = match self.values.get("advertised.listeners") {
             Value::List(entries) => match parse_endpoints(entries, &protocols, false) {
                 Ok(advertised) => Some(advertised),
@@ -47,23 +49,27 @@ impl Resolution<'_> {
             },
             _ => None,
         };
+
         let controller_names: Vec<String> = self
             .values
             .list("controller.listener.names")
             .iter()
             .map(|name| name.to_ascii_uppercase())
             .collect();
+
         self.check_listeners_of_roles(&controller_names, &endpoints);
         self.check_advertised(
             advertised.as_deref().unwrap_or(&endpoints),
             &endpoints,
             &controller_names,
         );
+
         let inter_broker = self.inter_broker(
             &protocols,
             advertised.as_deref().unwrap_or(&endpoints),
             &controller_names,
         );
+
         let mut brokers = Vec::new();
         let mut controllers = Vec::new();
         for endpoint in endpoints {
@@ -78,6 +84,7 @@ impl Resolution<'_> {
                 None if advertised.is_none() || is_controllers => advertise(&endpoint),
                 None => AdvertisedAddress::Nowhere,
             };
+
             let protocol = protocols[&endpoint.name];
             let Endpoint { name, host, port } = endpoint;
             let host = host.filter(|host| host != "0.0.0.0");
@@ -88,12 +95,14 @@ impl Resolution<'_> {
                 port,
                 advertised,
             };
+
             if is_controllers {
                 controllers.push(listener)
             } else {
                 brokers.push(listener)
             }
         }
+
         Some(Listeners {
             brokers,
             controllers,
@@ -109,6 +118,7 @@ impl Resolution<'_> {
             .string("listener.security.protocol.map")
             .unwrap_or_default();
         let mut protocols = parse_protocols(map)?;
+
         if !self.is_set("listener.security.protocol.map") {
             let is_secure = |name: &str| {
                 name != "PLAINTEXT" && protocols.contains_key(&name.to_ascii_uppercase())
@@ -119,6 +129,7 @@ impl Resolution<'_> {
                 .list("listeners")
                 .iter()
                 .filter_map(|entry| entry.split(':').next());
+
             if !names
                 .iter()
                 .map(String::as_str)
@@ -130,6 +141,7 @@ impl Resolution<'_> {
                 }
             }
         }
+
         Ok(protocols)
     }
 
@@ -145,12 +157,14 @@ impl Resolution<'_> {
         } else {
             "listeners"
         };
+
         let has_broker = self.roles().broker;
         self.require(name, !has_broker || advertised.iter().any(|endpoint| is_broker(&endpoint)), || {
             "There must be at least one broker advertised listener. Perhaps all listeners appear in \
              controller.listener.names?"
                 .to_owned()
         });
+
         let listener_names: Vec<&str> = endpoints
             .iter()
             .map(|endpoint| endpoint.name.as_str())
@@ -164,12 +178,14 @@ impl Resolution<'_> {
                     listener_names.join(",")
                 )
             });
+
             self.require(name, endpoint.host.as_deref() != Some("0.0.0.0"), || {
                 let advice = if name == "listeners" {
                     " Set advertised.listeners, or leave the host in listeners empty."
                 } else {
                     ""
                 };
+
                 format!(
                     "advertised.listeners cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address.{advice}"
                 )
@@ -192,10 +208,12 @@ impl Resolution<'_> {
             .map(|endpoint| endpoint.name.as_str())
             .filter(|name| !controller_names.iter().any(|controller| controller == name))
             .collect();
+
         if let Some(chosen) = &chosen {
             self.require("inter.broker.listener.name", !self.is_set("security.inter.broker.protocol"), || {
                 "Only one of inter.broker.listener.name and security.inter.broker.protocol should be set.".to_owned()
             });
+
             if !protocols.contains_key(chosen) {
                 let message = format!(
                     "Listener with name {chosen} defined in inter.broker.listener.name not found in \
@@ -205,12 +223,14 @@ impl Resolution<'_> {
                 return chosen.clone();
             }
         }
+
         let name = chosen.unwrap_or_else(|| {
             self.values
                 .string("security.inter.broker.protocol")
                 .unwrap_or("PLAINTEXT")
                 .to_owned()
         });
+
         let has_broker = self.roles().broker;
         self.require("inter.broker.listener.name", !has_broker || options.contains(&name.as_str()), || {
             format!(
@@ -219,6 +239,7 @@ impl Resolution<'_> {
                 options.join(",")
             )
         });
+
         name
     }
 }

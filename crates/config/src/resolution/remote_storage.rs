@@ -35,10 +35,12 @@ impl<'a> Resolution<'a> {
         if !self.warns_of_file {
             return;
         }
+
         let is_enabled = self
             .settings
             .get(SYSTEM_ENABLE)
             .is_some_and(|it| it.value.eq_ignore_ascii_case("true"));
+
         if !self.has_prefix(name, BUCKET_PREFIX) {
             self.not_served
                 .entry("the bucket holds the metadata of remote segments")
@@ -65,6 +67,7 @@ impl<'a> Resolution<'a> {
             age_ms.is_none_or(|ms| ms == -1 || ms >= COPY_MAX_AGE_MIN_MS),
             || format!("{COPY_MAX_AGE} must be at least {COPY_MAX_AGE_MIN_MS}, or -1 for no limit"),
         );
+
         if let Some(Err(error)) = self
             .settings
             .get(BACKUP_TOPICS)
@@ -74,10 +77,12 @@ impl<'a> Resolution<'a> {
                 format!("{BACKUP_TOPICS} is invalid: {error}")
             });
         }
+
         let defaults = TopicConfig::of_broker(&self.values);
         if !defaults.remote_log_storage_system_enable {
             return;
         }
+
         let class = self.values.get(CLASS).text().unwrap_or_default();
         self.require(CLASS, class.is_empty() || CLASSES.contains(&class.as_str()), || {
             format!(
@@ -85,6 +90,7 @@ impl<'a> Resolution<'a> {
                  with the rsm.config.* settings"
             )
         });
+
         // Dynamic settings are checked when they change.
         if self.warns_of_file {
             for limits in [defaults.size_limits(), defaults.time_limits()] {

@@ -22,6 +22,7 @@ impl Resolution<'_> {
                 .iter()
                 .any(|entry| entry == role)
         };
+
         Roles {
             broker: has("broker"),
             controller: has("controller"),
@@ -36,6 +37,7 @@ impl Resolution<'_> {
                 .get(name)
                 .map_or("", |setting| setting.value.trim())
         };
+
         let mut ids = Vec::new();
         let mut addresses = Vec::new();
         for entry in founders::entries(text(FOUNDERS)) {
@@ -53,6 +55,7 @@ impl Resolution<'_> {
                 ),
             }
         }
+
         if ids.is_empty() {
             if self.warns_of_file && !text(CLUSTER_ID).is_empty() {
                 self.warnings
@@ -60,6 +63,7 @@ impl Resolution<'_> {
             }
             return;
         }
+
         self.require(FOUNDERS, !text(CLUSTER_ID).is_empty(), || {
             format!("{FOUNDERS} needs {CLUSTER_ID}: make one with `dohle storage random-uuid`, and set it on all nodes")
         });
@@ -68,17 +72,20 @@ impl Resolution<'_> {
             self.values.list("controller.quorum.voters").is_empty(),
             || format!("{FOUNDERS} founds a dynamic quorum: remove controller.quorum.voters"),
         );
+
         let node_id = self.number("node.id");
         let is_controller = self.roles().controller;
         self.require(FOUNDERS, is_controller || !ids.contains(&node_id), || {
             format!("{FOUNDERS} lists this node.id ({node_id}), but process.roles lacks the controller role")
         });
+
         if self.warns_of_file && ids.len() == 1 && ids.contains(&node_id) && !self.roles().broker {
             self.warnings.push(format!(
                 "this controller is the only one in {FOUNDERS}: if it loses its disk, it founds a new cluster, whose brokers set \
                  their partitions aside. List three"
             ));
         }
+
         if self
             .values
             .list("controller.quorum.bootstrap.servers")
@@ -89,6 +96,7 @@ impl Resolution<'_> {
                 Value::List(addresses),
             );
         }
+
         // A controller with a new disk would otherwise never get its vote back.
         if !self.is_set("controller.quorum.auto.join.enable") {
             self.values.set(
@@ -106,6 +114,7 @@ impl Resolution<'_> {
             .values
             .list("controller.quorum.bootstrap.servers")
             .to_vec();
+
         let mut ids = Vec::new();
         for voter in &voters {
             match parse_voter(voter) {
@@ -113,6 +122,7 @@ impl Resolution<'_> {
                 Err(error) => self.error("controller.quorum.voters", error.to_string()),
             }
         }
+
         if ids.len() == voters.len()
             && !ids.is_empty()
             && self.are_good(&["node.id", "broker.id", "process.roles"])
@@ -124,6 +134,7 @@ impl Resolution<'_> {
                      voters controller.quorum.voters={listed}"
                 )
             });
+
             self.require("controller.quorum.voters", roles.controller || !ids.contains(&node_id), || {
                 format!(
                     "If process.roles contains just the 'broker' role, the node id {node_id} must not be included in the set \
@@ -131,11 +142,13 @@ impl Resolution<'_> {
                 )
             });
         }
+
         for server in &servers {
             self.require("controller.quorum.bootstrap.servers", host_and_port(server).is_some(), || {
                 format!("controller.quorum.bootstrap.servers: Invalid url in bootstrap.servers: {server}")
             });
         }
+
         self.require("process.roles", !self.settings.has_file() || !voters.is_empty() || !servers.is_empty(), || {
             "If using process.roles, either controller.quorum.bootstrap.servers must contain the set of bootstrap controllers \
              or controller.quorum.voters must contain a parseable set of controllers."
@@ -149,11 +162,13 @@ impl Resolution<'_> {
         if !self.settings.has_file() {
             return;
         }
+
         let roles = self.roles();
         let named = names
             .iter()
             .filter(|name| endpoints.iter().any(|endpoint| endpoint.name == **name))
             .count();
+
         if !roles.controller {
             self.requirement("controller.listener.names", !names.is_empty(), || {
                 "controller.listener.names must contain at least one value when running KRaft with just the broker role"
@@ -166,16 +181,19 @@ impl Resolution<'_> {
             });
             return;
         }
+
         self.requirement("controller.listener.names", named > 0, || {
             "controller.listener.names must contain at least one value appearing in the 'listeners' configuration when running \
              the KRaft controller role"
                 .to_owned()
         });
+
         self.requirement("controller.listener.names", named == 0 || named == names.len(), || {
             "controller.listener.names must only contain values appearing in the 'listeners' configuration when running the \
              KRaft controller role"
                 .to_owned()
         });
+
         let only_controllers = endpoints
             .iter()
             .all(|endpoint| names.contains(&endpoint.name));
@@ -204,6 +222,7 @@ impl Resolution<'_> {
                 .map(|(_, host, port)| (host, port))
                 .collect();
         }
+
         self.values
             .list("controller.quorum.bootstrap.servers")
             .iter()
@@ -239,6 +258,7 @@ pub(crate) fn parse_voter(voter: &str) -> Result<(i64, String, u16), VoterError>
     if host == "0.0.0.0" {
         return Err(VoterError::NotRoutable);
     }
+
     let id = id.trim().parse::<i32>().map_err(|_| malformed())?;
     Ok((i64::from(id), host, port))
 }

@@ -25,6 +25,7 @@ fn resolve_with(changes: &[&str]) -> Result<(ServerConfig, Vec<String>), String>
                 .and_then(|(name, value)| lines.insert(name, value)),
         };
     }
+
     let text: String = lines
         .iter()
         .map(|(name, value)| format!("{name}={value}\n"))
@@ -50,6 +51,7 @@ fn errors_at_start_are_kafkas() {
         &["-node.id"],
         "Missing required configuration \"node.id\" which has no default value.",
     );
+
     refused(
         &["-controller.listener.names"],
         "Missing required configuration \"controller.listener.names\"",
@@ -58,6 +60,7 @@ fn errors_at_start_are_kafkas() {
         &["-listeners"],
         "controller.listener.names must contain at least one value appearing in the 'listeners'",
     );
+
     refused(
         &["-controller.quorum.bootstrap.servers"],
         "If using process.roles, either controller.quorum.bootstrap",
@@ -66,6 +69,7 @@ fn errors_at_start_are_kafkas() {
         &["broker.id=2"],
         "`node.id` and `broker.id` must be set to the same value",
     );
+
     refused(
         &["node.id=-1"],
         "Invalid value -1 for configuration node.id: Value must be at least 0",
@@ -74,6 +78,7 @@ fn errors_at_start_are_kafkas() {
         &["listeners="],
         "Configuration 'listeners' must not be empty. Valid values include: any non-empty value",
     );
+
     refused(
         &["listeners=PLAINTEXT://:9092,,CONTROLLER://:9093"],
         "Configuration 'listeners' values must not be empty.",
@@ -82,6 +87,7 @@ fn errors_at_start_are_kafkas() {
         &["listeners=PLAINTEXT://:1,PLAINTEXT://:2,CONTROLLER://:9093"],
         "Each listener must have a different name",
     );
+
     refused(
         &["listeners=PLAINTEXT://:9092,CONTROLLER://:9092"],
         "Each listener must have a different port",
@@ -90,6 +96,7 @@ fn errors_at_start_are_kafkas() {
         &["listeners=FOO://:9092,CONTROLLER://:9093"],
         "No security protocol defined for listener FOO",
     );
+
     refused(
         &["listeners=PLAINTEXT://0.0.0.0:9092,CONTROLLER://:9093"],
         "nonroutable meta-address 0.0.0.0",
@@ -98,6 +105,7 @@ fn errors_at_start_are_kafkas() {
         &["advertised.listeners=PLAINTEXT://0.0.0.0:9092"],
         "nonroutable meta-address 0.0.0.0",
     );
+
     refused(
         &["advertised.listeners=CONTROLLER://h:1"],
         "There must be at least one broker advertised listener.",
@@ -106,10 +114,12 @@ fn errors_at_start_are_kafkas() {
         &["inter.broker.listener.name=FOO"],
         "Listener with name FOO defined in inter.broker.listener.name not found in listener.security.protocol.map.",
     );
+
     refused(
         &["inter.broker.listener.name=CONTROLLER"],
         "inter.broker.listener.name must be a listener name defined in",
     );
+
     refused(
         &[
             "inter.broker.listener.name=PLAINTEXT",
@@ -117,6 +127,7 @@ fn errors_at_start_are_kafkas() {
         ],
         "Only one of inter.broker.listener.name and security.inter.broker.protocol should be set.",
     );
+
     refused(
         &["listener.security.protocol.map=FOO:BAR"],
         "Invalid security protocol `BAR` defined in listener.security",
@@ -125,11 +136,13 @@ fn errors_at_start_are_kafkas() {
         &["controller.quorum.voters=2@h:9093"],
         "the node id 1 must be included in the set of voters",
     );
+
     refused(&["controller.quorum.voters=1@h"], "Failed to parse");
     refused(
         &["controller.listener.names=CONTROLLER,X"],
         "controller.listener.names must only contain values appearing",
     );
+
     refused(
         &["process.roles=broker,foo"],
         "String must be one of: broker, controller",
@@ -138,11 +151,13 @@ fn errors_at_start_are_kafkas() {
         &["log.dirs=/a,,/b"],
         "Configuration 'log.dirs' values must not be empty.",
     );
+
     refused(&["log.roll.ms=0"], "log.roll.ms");
     refused(
         &["log.retention.hours=0"],
         "must be unlimited (-1) or, greater than or equal to 1",
     );
+
     refused(
         &["log.cleaner.dedupe.buffer.size=1000"],
         "log.cleaner.dedupe.buffer.size must be at least 1MB",
@@ -151,6 +166,7 @@ fn errors_at_start_are_kafkas() {
         &["queued.max.request.bytes=5"],
         "must be larger or equal to socket.request.max.bytes",
     );
+
     refused(
         &["max.connections.per.ip=0"],
         "max.connections.per.ip can be set to zero only if",
@@ -159,6 +175,7 @@ fn errors_at_start_are_kafkas() {
         &["connections.max.idle.ms=50"],
         "connection.failed.authentication.delay.ms=100 should always be less",
     );
+
     refused(
         &["group.coordinator.rebalance.protocols=consumer"],
         "Disabling the 'classic' protocol is not supported.",
@@ -167,6 +184,7 @@ fn errors_at_start_are_kafkas() {
         &["group.consumer.session.timeout.ms=5"],
         "group.consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms",
     );
+
     refused(
         &[
             "group.consumer.heartbeat.interval.ms=50000",
@@ -174,6 +192,7 @@ fn errors_at_start_are_kafkas() {
         ],
         "group.consumer.heartbeat.interval.ms must be less than group.consumer.session.timeout.ms",
     );
+
     refused(
         &["group.streams.num.warmup.replicas=21"],
         "must be less than or equal to group.streams.max.warmup",
@@ -182,6 +201,7 @@ fn errors_at_start_are_kafkas() {
         &["group.streams.task.offset.interval.ms=1"],
         "must be greater than or equal to group.streams.min.task",
     );
+
     refused(
         &["group.streams.rack.aware.assignment.tags=zone,zone"],
         "must not contain duplicate tag keys.",
@@ -190,11 +210,13 @@ fn errors_at_start_are_kafkas() {
         &["group.streams.num.standby.replicas=9"],
         "must be less than or equal to group.streams.max.standby",
     );
+
     refused(
         &["replica.fetch.wait.max.ms=40000"],
         "replica.fetch.wait.max.ms",
     );
     refused(&["cordoned.log.dirs=/x"], "Missing entries : /x");
+
     refused(
         &["offsets.topic.replication.factor=99999"],
         "Not a number of type SHORT",
@@ -216,6 +238,7 @@ fn settings_that_prevent_internal_topics_are_refused() {
         &["transaction.state.log.segment.bytes=1"],
         "transaction.state.log.segment.bytes=1: Value must be at least",
     );
+
     refused(
         &["offsets.topic.num.partitions=9997"],
         "__consumer_offsets can be created with at most 9996 partitions",
@@ -224,6 +247,7 @@ fn settings_that_prevent_internal_topics_are_refused() {
         &["transaction.state.log.num.partitions=9995"],
         "__transaction_state can be created with at most 9994",
     );
+
     refused(
         &[
             "log.cleaner.min.compaction.lag.ms=10",
@@ -231,11 +255,13 @@ fn settings_that_prevent_internal_topics_are_refused() {
         ],
         "conflict topic config setting min.compaction.lag.ms (10) > max.compaction.lag.ms (9)",
     );
+
     let smallest = [
         "offsets.topic.segment.bytes=1048576",
         "transaction.state.log.segment.bytes=1048576",
     ];
     assert_eq!(resolve_with(&smallest).unwrap().1, Vec::<String>::new());
+
     let (_, warnings) = resolve_with(&["message.max.bytes=100"]).unwrap();
     assert!(
         warnings[0].contains("message.max.bytes=100 also limits __consumer_offsets"),
@@ -253,6 +279,7 @@ fn unsupported_settings_that_endanger_security_roles_or_durability_are_refused()
         &["super.users=alice"],
         "expected a string in format principalType:principalName but got alice",
     );
+
     refused(
         &["replica.selector.class=x.Y"],
         "only org.apache.kafka.common.replica.RackAwareReplicaSelector and",
@@ -261,6 +288,7 @@ fn unsupported_settings_that_endanger_security_roles_or_durability_are_refused()
         &["create.topic.policy.class.name=x.Y"],
         "create.topic.policy.class.name is not supported yet",
     );
+
     refused(
         &["ssl.engine.factory.class=x.Y"],
         "ssl.engine.factory.class is not supported yet",
@@ -277,6 +305,7 @@ fn listeners_must_suit_the_roles() {
         &["process.roles=controller"],
         "The listeners config must only contain KRaft controller listeners",
     );
+
     refused(
         &[
             "process.roles=broker",
@@ -285,6 +314,7 @@ fn listeners_must_suit_the_roles() {
         ],
         "If process.roles contains just the 'broker' role, the node id 1 must not be included",
     );
+
     let set = [
         "process.roles=broker",
         "listeners=PLAINTEXT://:9092",
@@ -299,6 +329,7 @@ fn listeners_must_suit_the_roles() {
         }
     );
     assert_eq!(broker.controller_addresses, [("::1".to_owned(), 9093)]);
+
     let set = ["process.roles=controller", "listeners=CONTROLLER://:9093"];
     let (controller, _) = resolve_with(&set).unwrap();
     assert_eq!(
@@ -318,6 +349,7 @@ fn all_errors_are_reported_with_their_lines() {
         "ssl.key.password=secret",
     ])
     .unwrap_err();
+
     assert_eq!(
         errors,
         "s.properties:4: Invalid value x for configuration log.retention.ms: Not a number of type LONG (expected LONG)\n\
@@ -337,6 +369,7 @@ fn errors_of_single_values_and_of_rules_are_reported_together() {
         "listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT",
     ])
     .unwrap_err();
+
     let mut causes = vec![
         "\\u must be followed by four hexadecimal digits",
         "Invalid value 0 for configuration num.partitions",
@@ -345,8 +378,10 @@ fn errors_of_single_values_and_of_rules_are_reported_together() {
         "queued.max.request.bytes must be larger",
         "inter.broker.listener.name must be a listener name defined in advertised.listeners",
     ];
+
     causes.retain(|cause| !errors.contains(cause));
     assert_eq!(causes, Vec::<&str>::new(), "{errors}");
+
     // A value that is wrong by itself breaks no rules.
     let errors = resolve_with(&[
         "group.consumer.session.timeout.ms=x",
@@ -375,6 +410,7 @@ fn files_for_zookeeper_are_refused_with_the_lines_for_kraft() {
             "{message}"
         );
         assert!(!message.contains('\n'), "one error: {message}");
+
         let text = text.replace("zookeeper.connect=", "#");
         let (config, _) =
             resolve(&format!("{text}{lines}")).unwrap_or_else(|errors| panic!("{error}\n{errors}"));
@@ -383,6 +419,7 @@ fn files_for_zookeeper_are_refused_with_the_lines_for_kraft() {
             (1, 1)
         );
     }
+
     let yaml = Settings::from_yaml(
         "s.yaml",
         b"broker: {id: 1}\nzookeeper.connect: zk:2181\nnum.partitions: x\n",
@@ -408,6 +445,7 @@ fn override_under_another_name_takes_precedence() {
     let mut settings = Settings::built_in();
     settings.set_override("log.dir=/mine").unwrap();
     settings.set_override("broker.id=7").unwrap();
+
     let (config, _) = ServerConfig::resolve(&settings).unwrap();
     assert_eq!(
         (config.log_dirs, config.node_id),
@@ -427,6 +465,7 @@ fn settings_without_effect_cause_warnings() {
         "broker.rack=${env:RACK}",
     ])
     .unwrap();
+
     assert_eq!(
         warnings,
         [
@@ -466,6 +505,7 @@ fn listeners_and_advertised_addresses() {
         "advertised.listeners=PLAINTEXT://kafka.example:19092",
     ])
     .unwrap();
+
     let address = AdvertisedAddress::Address {
         host: "kafka.example".to_owned(),
         port: 19092,
@@ -490,6 +530,7 @@ fn node_without_file_needs_no_settings() {
     let (config, warnings) = ServerConfig::resolve(&Settings::built_in()).unwrap();
     assert_eq!(warnings, Vec::<String>::new());
     assert_eq!(config.node_id, BrokerId(1));
+
     let address = AdvertisedAddress::Address {
         host: "localhost".to_owned(),
         port: 9092,
@@ -506,6 +547,7 @@ fn node_without_file_needs_no_settings() {
     assert_eq!(config.metadata_log_dir, PathBuf::from("./data"));
     assert_eq!(config.offsets_topic_replication_factor, 1);
     assert_eq!(config.group_initial_rebalance_delay_ms, 3000);
+
     let open = ServerConfig::zero_config(Some("0.0.0.0:9000")).unwrap();
     assert_eq!(
         open.listeners[0].advertised,
@@ -518,13 +560,16 @@ fn later_sources_take_precedence() {
     let mut settings = Settings::built_in();
     settings.set_override("log.retention.minutes=5").unwrap();
     settings.set_override(" num.partitions = 7 ").unwrap();
+
     let (config, _) = ServerConfig::resolve(&settings).unwrap();
     assert_eq!(
         (config.num_partitions, config.topic_defaults.retention_ms),
         (7, 300_000)
     );
     assert!(settings.set_override("nothing").is_err());
+
     settings.set_override("num.partitions=x").unwrap();
+
     let errors = ServerConfig::resolve(&settings).unwrap_err().to_string();
     assert!(
         errors.starts_with("--override: Invalid value x for configuration num.partitions"),
@@ -571,6 +616,7 @@ fn sample_of_kafka_is_valid() {
         "log.retention.check.interval.ms=300000",
     ])
     .unwrap();
+
     assert_eq!(warnings, [""; 0]);
     assert_eq!(config.controller_listeners.len(), 1);
     assert_eq!(config.topic_defaults, TopicConfig::default());
@@ -585,6 +631,7 @@ fn settings_with_which_share_groups_cannot_work_are_refused() {
             .map(|(config, _)| config)
             .map_err(|errors| errors.to_string())
     };
+
     for (setting, words) in [
         (
             "group.share.max.share.sessions=199",
@@ -614,6 +661,7 @@ fn settings_with_which_share_groups_cannot_work_are_refused() {
         let refusal = resolve(setting).unwrap_err();
         assert!(refusal.contains(words), "{refusal}");
     }
+
     assert!(
         resolve("group.share.max.share.sessions=200")
             .unwrap()
@@ -632,6 +680,7 @@ fn foreign_persister_is_named_and_replaced() {
     settings
         .set_override("group.share.persister.class.name=com.example.Persister")
         .unwrap();
+
     let (config, warnings) = ServerConfig::resolve(&settings).unwrap();
     assert!(config.persists_share_state());
     assert!(

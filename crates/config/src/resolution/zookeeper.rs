@@ -28,6 +28,7 @@ impl Resolution<'_> {
                 }
             })
             .collect();
+
         let (name, remove) = match self.is_set("zookeeper.connect") {
             true => ("zookeeper.connect", "remove zookeeper.connect and "),
             false => ("broker.id", ""),
@@ -37,6 +38,7 @@ impl Resolution<'_> {
              {remove}set:{lines}"
         );
         self.error(name, message);
+
         let needed = [
             "process.roles",
             "node.id",
@@ -44,6 +46,7 @@ impl Resolution<'_> {
             "controller.quorum",
             "listeners",
         ];
+
         self.bad.extend(needed.map(str::to_owned));
     }
 
@@ -56,12 +59,14 @@ impl Resolution<'_> {
                 lines.push(("broker.id", "1".to_owned()));
             }
         }
+
         let listeners = match self.values.get("listeners") {
             Value::List(entries) if self.is_set("advertised.listeners") => entries.join(","),
             // Without advertised addresses an empty host is needed: clients cannot connect to 0.0.0.0.
             Value::List(entries) => entries.join(",").replace("://0.0.0.0:", "://:"),
             _ => String::new(),
         };
+
         let port = (9093..)
             .find(|port| !listeners.contains(&format!(":{port}")))
             .unwrap_or(9093);
@@ -71,6 +76,7 @@ impl Resolution<'_> {
             "controller.quorum.bootstrap.servers",
             format!("localhost:{port}"),
         ));
+
         if let Some(map) = self.values.string("listener.security.protocol.map")
             && self.is_set("listener.security.protocol.map")
         {
@@ -79,6 +85,7 @@ impl Resolution<'_> {
                 format!("{map},CONTROLLER:PLAINTEXT"),
             ));
         }
+
         lines
     }
 }

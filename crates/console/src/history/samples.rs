@@ -33,6 +33,7 @@ impl LagPoint {
         } else {
             Lag::default()
         };
+
         Self {
             time_ms,
             records: lag.records.map(|records| records as f32),
@@ -95,12 +96,14 @@ impl Samples {
                 .filter_map(|point| point.seconds)
                 .fold(0.0, f32::max)
         };
+
         let mut peaks: Vec<_> = self
             .lags
             .iter()
             .map(|(id, points)| (id.as_str(), peak(points)))
             .collect();
         peaks.sort_by(|(_, left), (_, right)| right.total_cmp(left));
+
         peaks
             .into_iter()
             .take(count)
@@ -126,6 +129,7 @@ impl Samples {
             for (age, lag) in samples.into_iter().rev() {
                 let time_ms =
                     now_ms.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+
                 // The brokers count in whole seconds, so a sample that is here may arrive again with another time.
                 if time_ms < first_ms - 2000 {
                     points.push_front(LagPoint::new(time_ms, lag));
@@ -140,6 +144,7 @@ impl Samples {
             .lags
             .values()
             .filter_map(|points| Some(points.front()?.time_ms));
+
         of_groups
             .chain(self.longest_lags.front().map(|(time_ms, _)| *time_ms))
             .min()
@@ -158,6 +163,7 @@ impl Samples {
             .flatten()
             .filter_map(LagPoint::seconds)
             .filter(|(time_ms, _)| *time_ms < own_ms);
+
         let earlier: BTreeMap<i64, f64> = earlier.collect();
         earlier
             .into_iter()
@@ -173,9 +179,11 @@ impl Samples {
         let is_measured = |group: &GroupLag| {
             !group.is_lag_omitted && group.total().unanswered_partition_count() == 0
         };
+
         let had_gaps = self.lag_time_ms.replace(now_ms).is_some() && !self.has_all_lags;
         self.has_all_lags = error.is_none() && groups.values().all(is_measured);
         self.lag_error = error;
+
         let mut totals: Vec<(&String, Lag)> = groups
             .iter()
             .map(|(id, group)| (id, group.total()))
@@ -186,6 +194,7 @@ impl Samples {
                 lag.records.unwrap_or(0),
             ))
         });
+
         let furthest = totals
             .iter()
             .filter(|(_, lag)| lag.records > Some(0) || !lag.findings().is_empty())
@@ -193,6 +202,7 @@ impl Samples {
         self.furthest_behind = furthest
             .map(|(id, _)| ((*id).clone(), groups[*id].clone()))
             .collect();
+
         // Samples with gaps follow each other quickly, which must not swell the charts.
         let is_early = self
             .charted_ms
@@ -200,9 +210,11 @@ impl Samples {
         if is_early && had_gaps && !self.has_all_lags {
             return;
         }
+
         self.charted_ms = Some(now_ms);
         self.longest_lags
             .retain(|(time_ms, _)| (now_ms - KEPT_MS..now_ms).contains(time_ms));
+
         let longest = match self.furthest_behind.first() {
             Some((_, group)) if group.total().records > Some(0) => group.total().age,
             _ => self.lag_error.is_none().then_some(Duration::ZERO),
@@ -219,12 +231,14 @@ impl Samples {
             self.watched.contains(id) || self.furthest_behind.iter().any(|(it, _)| it == id)
         };
         totals.sort_by_cached_key(|(id, _)| Reverse((is_needed(id), self.lags.contains_key(*id))));
+
         let mut tracked = BTreeMap::new();
         for (id, lag) in totals.into_iter().take(TRACKED_MAX) {
             let mut points = self.lags.remove(id).unwrap_or_default();
             points.push_back(LagPoint::new(now_ms, lag));
             tracked.insert(id.clone(), points);
         }
+
         // The coordinator of a missing group may be restarting, so its history stays while there is room.
         let room = TRACKED_MAX - tracked.len();
         tracked.extend(std::mem::take(&mut self.lags).into_iter().take(room));
@@ -240,7 +254,9 @@ impl Samples {
         self.topic_rates.clear();
         self.record_rates
             .retain(|(time_ms, _)| (now_ms - KEPT_MS..now_ms).contains(time_ms));
+
         let Ok(offsets) = offsets else { return };
+
         if let Some((earlier_ms, earlier)) = self
             .end_offsets
             .take()
@@ -257,11 +273,13 @@ impl Samples {
                         growth as f64 / seconds;
                 }
             }
+
             self.record_rates.push_back((
                 now_ms,
                 self.topic_rates.values().fold(0.0, |sum, rate| sum + rate),
             ));
         }
+
         self.end_offsets = Some((now_ms, offsets));
     }
 }
@@ -288,6 +306,7 @@ mod tests {
                 },
             )]
             .into();
+
             (
                 format!("g{index}"),
                 GroupLag {
@@ -296,6 +315,7 @@ mod tests {
                 },
             )
         });
+
         Ok(GroupLags {
             groups: groups.collect(),
             ..GroupLags::default()
@@ -316,6 +336,7 @@ mod tests {
         samples.watch("g500");
         samples.add_lags(10, lags((0..1000).rev()));
         assert_eq!(samples.lags.len(), TRACKED_MAX);
+
         let furthest: Vec<_> = samples
             .furthest_behind
             .iter()
@@ -333,9 +354,11 @@ mod tests {
         samples.add_lags(0, lags([7]));
         samples.add_lags(10, Err(ClientError::refused(15, None)));
         assert!(samples.lag_error.is_some() && samples.furthest_behind.is_empty());
+
         samples.add_lags(20, lags([8]));
         assert_eq!(records(&samples, "g0"), [(0, 7.0), (20, 8.0)]);
         assert_eq!(samples.longest_lags, [(0, 7.0), (20, 8.0)]);
+
         samples.add_lags(KEPT_MS + 1, lags([0]));
         assert_eq!(records(&samples, "g0"), [(20, 8.0), (KEPT_MS + 1, 0.0)]);
         assert!(samples.lag_error.is_none() && samples.furthest_behind.is_empty());
@@ -353,12 +376,14 @@ mod tests {
                     },
                 )
             };
+
             [(
                 "g0".to_owned(),
                 [(90, 1), (60, 2), (0, 3)].map(sample).to_vec(),
             )]
             .into()
         };
+
         let mut samples = Samples::default();
         samples.add_lags(70_000, lags([7]));
         samples.add_earlier(100_000, earlier());
@@ -382,6 +407,7 @@ mod tests {
             .unwrap()
             .lag
             .unknown_partition_count = 1;
+
         let mut samples = Samples::default();
         samples.add_lags(0, lags([7]));
         samples.add_lags(10, Ok(partial));
@@ -406,6 +432,7 @@ mod tests {
                 .map(|(topic, end)| (((*topic).to_owned(), 0), *end))
                 .collect())
         };
+
         let mut samples = Samples::default();
         samples.add_end_offsets(0, offsets(&[("orders", 100), ("recreated", 900)]));
         samples.add_end_offsets(

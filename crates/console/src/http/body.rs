@@ -56,6 +56,7 @@ pub(super) async fn form(
             ));
         }
     };
+
     let media_type = header(headers, CONTENT_TYPE.as_str())
         .and_then(|value| value.split(';').next())
         .unwrap_or_default();
@@ -68,12 +69,14 @@ pub(super) async fn form(
             "The console accepts only forms of the type application/x-www-form-urlencoded.";
         return Err(PageError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
+
     Parameters::parse(&bytes)
 }
 
 /// Server-sent events, until the viewer's session ends. An open stream keeps the session from being idle.
 pub(super) fn events(events: LocalBoxStream<'static, Event>, viewer: Arc<Viewer>) -> Body {
     let ended = viewer.ended();
+
     let texts = stream::unfold(events, |mut events| async move {
         let text = match timeout(SILENCE_MAX, events.next()).await {
             Ok(event) => encode(&event?),
@@ -81,6 +84,7 @@ pub(super) fn events(events: LocalBoxStream<'static, Event>, viewer: Arc<Viewer>
         };
         Some((text, events))
     });
+
     let frames = texts.take_until(ended).map(move |text| {
         viewer.touch();
         Ok(Frame::data(text.into()))
@@ -98,6 +102,7 @@ fn encode(event: &Event) -> String {
     {
         text.extend(["data: ", line, "\n"]);
     }
+
     text + "\n"
 }
 
@@ -113,7 +118,9 @@ pub(super) fn download(
             part = content.next() => part?.map_err(io::Error::other),
         };
         viewer.touch();
+
         Some((part.map(Frame::data), (content, viewer)))
     });
+
     Either::Right(StreamBody::new(frames.boxed_local()))
 }

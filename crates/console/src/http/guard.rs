@@ -78,6 +78,7 @@ pub(super) fn check(
             "The console does not know this host name. Its operator can add it to console.hosts.";
         return Err(PageError::new(StatusCode::MISDIRECTED_REQUEST, message));
     }
+
     let is_own = |origin: &str| {
         origin == format!("{}://{authority}", settings.scheme())
             || settings
@@ -85,6 +86,7 @@ pub(super) fn check(
                 .as_ref()
                 .is_some_and(|proxy| origin == proxy.origin)
     };
+
     let has_own_origin = header(headers, ORIGIN.as_str()).is_some_and(is_own);
     let is_allowed = match *method {
         // Other sites may link to a page, but not start a search with an image.
@@ -95,8 +97,10 @@ pub(super) fn check(
         }
         _ => has_own_origin,
     };
+
     let message = "The header Origin does not name this console. Behind a proxy, console.proxy.url must be the address \
                    in the browser.";
+
     if is_allowed {
         Ok(())
     } else {
@@ -129,6 +133,7 @@ pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
         .rsplit(',')
         .next()?
         .trim();
+
     last.parse()
         .ok()
         .or_else(|| last.parse().ok().map(|address: SocketAddr| address.ip()))
@@ -143,6 +148,7 @@ fn is_known(settings: &Settings, local_address: IpAddr, authority: &str) -> bool
     else {
         return false;
     };
+
     let host = authority.host();
     is_loopback(host)
         || ip_address(host) == Some(local_address)

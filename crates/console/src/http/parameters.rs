@@ -27,14 +27,17 @@ impl Parameters {
         {
             return Err(PageError::invalid("The request has too many fields."));
         }
+
         let decode = |part: &[u8]| {
             let spaced: Vec<u8> = part
                 .iter()
                 .map(|&byte| if byte == b'+' { b' ' } else { byte })
                 .collect();
+
             String::from_utf8(percent_decode(&spaced).collect())
                 .map_err(|_| PageError::invalid("The request contains text that is not UTF-8."))
         };
+
         let fields = encoded
             .split(|&byte| byte == b'&')
             .filter(|field| !field.is_empty())
@@ -45,6 +48,7 @@ impl Parameters {
                     decode(parts.next().unwrap_or_default())?,
                 ))
             });
+
         fields.collect::<Result<_, _>>().map(Self)
     }
 
@@ -83,11 +87,13 @@ impl Parameters {
                 } else {
                     "is not a whole number"
                 };
+
                 PageError::invalid(format!(
                     "The value \"{value}\" of the field \"{name}\" {problem}."
                 ))
             })
         };
+
         self.text(name).map(parse).transpose()
     }
 

@@ -77,6 +77,7 @@ pub(super) fn render(visit: &Visit, viewer: &Arc<Viewer>, result: Response) -> H
                     '_'
                 }
             };
+
             // The end has the extension.
             let excess = file_name.chars().count().saturating_sub(FILE_NAME_MAX);
             let file_name: String = file_name.chars().skip(excess).map(safe).collect();
@@ -85,6 +86,7 @@ pub(super) fn render(visit: &Visit, viewer: &Arc<Viewer>, result: Response) -> H
                 (CONTENT_TYPE, "application/octet-stream"),
                 (CONTENT_DISPOSITION, &disposition),
             ];
+
             response(
                 StatusCode::OK,
                 &headers,
@@ -130,8 +132,10 @@ pub(super) fn late_page(visit: &Visit, ready: LocalBoxFuture<'static, PageResult
             }
             Err(error) => (error.status, error_page(&visit, &error)),
         };
+
         ui::rest_of_document(&frame(&visit), &page, status.as_u16())
     };
+
     response(
         StatusCode::OK,
         &[(CONTENT_TYPE, HTML), UNBUFFERED],
@@ -154,6 +158,7 @@ fn frame(visit: &Visit) -> Frame<'_> {
             @if let Some(line) = &notice.command { (ui::command_line("The same in a terminal", line)) }
         }
     });
+
     Frame {
         prefix: visit.context.settings.path_prefix(),
         cluster: visit.bootstrap_servers(),
@@ -177,6 +182,7 @@ pub(super) fn error(visit: &Visit, error: &PageError) -> HttpResponse {
             body::whole(notice.into_string()),
         );
     }
+
     page(visit, error.status, &error_page(visit, error))
 }
 
@@ -192,6 +198,7 @@ fn error_page(visit: &Visit, error: &PageError) -> Page {
         }
         _ => "That did not work",
     };
+
     let body = html! {
         (ui::notice(Tone::Bad, &error.message, ""))
         p { a href=(visit.url(&[])) { "Go to the overview" } }
@@ -223,6 +230,7 @@ pub(super) fn asset(name: &str, headers: &HeaderMap) -> Option<HttpResponse> {
     } else {
         (StatusCode::OK, asset.text)
     };
+
     let headers = [
         (CONTENT_TYPE, asset.content_type),
         (ETAG, &tag),

@@ -46,6 +46,7 @@ impl Visit {
             .filter(|segment| !segment.is_empty())
             .map(decode_segment)
             .collect();
+
         Ok(Self {
             context: Arc::clone(context),
             segments: segments.ok_or_else(|| {
@@ -199,6 +200,7 @@ impl Request {
             "--bootstrap-server",
             self.bootstrap_servers(),
         ];
+
         words.extend(
             self.context
                 .cluster
@@ -206,6 +208,7 @@ impl Request {
                 .into_iter()
                 .flat_map(|file| ["--command-config", file]),
         );
+
         words.into_iter().map(str::to_owned).collect()
     }
 

@@ -140,6 +140,7 @@ impl From<ClientError> for PageError {
             }
             _ => StatusCode::BAD_GATEWAY,
         };
+
         Self::new(status, error.message())
     }
 }

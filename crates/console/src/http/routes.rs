@@ -69,6 +69,7 @@ impl Route {
         if self.method != Method::GET || self.is_stream {
             return self;
         }
+
         let inner = self.page;
         Self {
             page: Rc::new(move |request| Box::pin(around(request, Rc::clone(&inner)))),
@@ -82,6 +83,7 @@ impl Route {
         let mut names = Vec::new();
         for part in self.pattern.split('/').filter(|part| !part.is_empty()) {
             let segment = segments.next()?;
+
             match part
                 .strip_prefix('{')
                 .and_then(|rest| rest.strip_suffix('}'))
@@ -91,6 +93,7 @@ impl Route {
                 None => return None,
             }
         }
+
         segments.next().is_none().then_some(names)
     }
 }

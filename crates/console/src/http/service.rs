@@ -91,6 +91,7 @@ impl Service {
             },
             Err(error) => rendering::plain_error(&error),
         };
+
         guard::protect(response.headers_mut());
         response
     }
@@ -102,13 +103,16 @@ impl Service {
             &head.method,
             &head.headers,
         )?;
+
         if matches!(self.admission, Admission::Open(_)) {
             guard::check_not_forwarded(&head.headers)?;
         }
+
         let target = head
             .uri
             .path_and_query()
             .map_or("/", |target| target.as_str());
+
         Ok(Visit {
             is_fragment: head.headers.contains_key("dohle-fragment"),
             is_get: head.method == Method::GET,
@@ -136,6 +140,7 @@ impl Service {
         } else {
             head.method.clone()
         };
+
         let segments: Vec<&str> = visit.segments.iter().map(String::as_str).collect();
         match (&method, &segments[..], &visit.viewer) {
             (&Method::GET, ["assets", name], _) => {
@@ -160,6 +165,7 @@ impl Service {
         body: Incoming,
     ) -> Result<HttpResponse, PageError> {
         viewer.touch();
+
         let is_change = method != Method::GET;
         if is_change && self.context.settings.is_read_only {
             return Err(PageError::new(
@@ -167,6 +173,7 @@ impl Service {
                 "This console is read-only. Nothing was changed.",
             ));
         }
+
         let mut found: Vec<_> = self
             .routes
             .iter()
@@ -183,6 +190,7 @@ impl Service {
                 Ok(wrong_method(visit, &allowed.join(", ")))
             };
         };
+
         let (route, names) = found.swap_remove(index);
         let form = if is_change {
             body::form(&head.headers, body, FORM_BYTES_MAX).await?
@@ -196,6 +204,7 @@ impl Service {
             form,
             liveness: None,
         };
+
         let page = Rc::clone(&route.page);
         let is_browser = guard::header(&head.headers, ACCEPT.as_str())
             .is_some_and(|types| types.contains("text/html"));
@@ -215,6 +224,7 @@ impl Service {
         } else {
             run(&page, request).await
         };
+
         match result {
             Err(error) if error.status == StatusCode::UNAUTHORIZED => {
                 self.credentials_refused(visit, head, error)
@@ -238,6 +248,7 @@ fn run(page: &PageFunction, request: Request) -> LocalBoxFuture<'static, PageRes
             result => result,
         }
     };
+
     finished.boxed_local()
 }
 
@@ -246,6 +257,7 @@ async fn with_cause(error: PageError, viewer: &Viewer) -> PageError {
     if viewer.is_unanswered() {
         return error;
     }
+
     match viewer
         .admin()
         .cluster()
@@ -282,5 +294,6 @@ fn wrong_method(visit: &Visit, allowed: &str) -> HttpResponse {
     );
     let mut response = rendering::error(visit, &error);
     rendering::set_header(&mut response, ALLOW, allowed);
+
     response
 }

@@ -37,9 +37,11 @@ async fn change(request: Request) -> PageResult {
         .state::<AtomicUsize>()
         .fetch_add(1, Ordering::Relaxed);
     request.viewer().state::<Notify>().notify_one();
+
     if request.form().has("partial") {
         return Err(PageError::partial("One of two was changed."));
     }
+
     let notice = Notice {
         text: format!("Changed {}.", request.form().required("value")?),
         command: None,
@@ -62,6 +64,7 @@ async fn events(_: Request) -> PageResult {
         name: "record",
         data: "a\n\nevent: forged\rb".to_owned(),
     };
+
     Ok(Response::Events(
         stream::iter([event]).chain(stream::pending()).boxed_local(),
     ))
@@ -73,6 +76,7 @@ async fn download(request: Request) -> PageResult {
         .has("fails")
         .then(|| Err(PageError::invalid("no more")));
     let content = stream::iter([Ok(Bytes::from(MARKUP))].into_iter().chain(end)).boxed_local();
+
     Ok(Response::Download {
         file_name: "a\"\r\n/b.html".to_owned(),
         content,
@@ -157,6 +161,7 @@ async fn open(console: &Console, request: &str, headers: &[&str], form: &str) ->
         .write_all(format!("{request} HTTP/1.1\r\n{}\r\n\r\n{form}", head.join("\r\n")).as_bytes())
         .await
         .unwrap();
+
     stream
 }
 
@@ -222,6 +227,7 @@ async fn only_known_hosts_are_served() {
             "{host}"
         );
     }
+
     for host in [
         "other.example",
         "localhost.other.example",
@@ -240,6 +246,7 @@ async fn only_known_hosts_are_served() {
             );
         }
     }
+
     assert_eq!(
         get(
             &console,
@@ -279,6 +286,7 @@ async fn console_without_a_login_refuses_an_undeclared_proxy() {
 #[tokio::test]
 async fn change_needs_post_and_the_own_origin() {
     let console = start(Identity::Anonymous, "");
+
     let origins = [
         "null",
         "http://other.example",
@@ -286,6 +294,7 @@ async fn change_needs_post_and_the_own_origin() {
         "https://localhost",
         "http://localhost.example",
     ];
+
     for origin in origins
         .map(|origin| format!("Origin: {origin}"))
         .iter()
@@ -303,6 +312,7 @@ async fn change_needs_post_and_the_own_origin() {
             assert!(!refused.0.contains("access-control-"), "{refused:?}");
         }
     }
+
     let put = rest_of(
         open(
             &console,
@@ -313,10 +323,12 @@ async fn change_needs_post_and_the_own_origin() {
         .await,
     )
     .await;
+
     assert_eq!(
         (put.status(), put.header("allow")),
         (405, Some("GET, POST"))
     );
+
     get(&console, "/things/a?value=1", &[]).await;
     assert!(is_unchanged(&console).await);
     assert_eq!(
@@ -343,6 +355,7 @@ async fn other_sites_may_link_to_a_page_but_not_load_it() {
             403
         );
     }
+
     assert_eq!(
         get(&console, "/things/a", &["Origin: http://other.example"])
             .await
@@ -394,6 +407,7 @@ async fn read_only_console_refuses_every_change() {
             "{refused:?}"
         );
     }
+
     assert!(is_unchanged(&console).await);
 }
 
@@ -406,6 +420,7 @@ async fn names_errors_and_notices_stay_text() {
         "/things/%3Cimg%20src=x%3E",
         "/error",
     ];
+
     for (path, headers) in pages
         .map(|path| (path, &[][..]))
         .into_iter()
@@ -417,6 +432,7 @@ async fn names_errors_and_notices_stay_text() {
             "{text}"
         );
     }
+
     assert!(
         !get(&console, "/things/a?notice=forged", &[])
             .await
@@ -454,6 +470,7 @@ async fn text_cannot_forge_an_event_and_a_shutdown_ends_the_stream() {
         text.ends_with("event: record\ndata: a\ndata: \ndata: event: forged\ndata: b\n\n"),
         "{text}"
     );
+
     console.shutdown().await;
     assert!(rest_of(stream).await.0.ends_with("\r\n0\r\n\r\n"));
 }
@@ -465,13 +482,16 @@ async fn credentials_of_the_operator_need_the_start_token() {
         get(&console, "/things/a", &[]).await.header("location"),
         Some("/login?next=%2Fthings%2Fa")
     );
+
     for header in ["Dohle-Fragment: 1", "Accept: text/event-stream"] {
         assert_eq!(get(&console, "/things/a", &[header]).await.status(), 401);
     }
+
     assert_eq!(
         post(&console, "/things/a", &[], "value=1").await.status(),
         401
     );
+
     let other = start(Identity::Operator, "");
     for token in ["", "0", other.url().split_once("token=").unwrap().1] {
         let refused = get(&console, &format!("/login?token={token}"), &[]).await;
@@ -481,6 +501,7 @@ async fn credentials_of_the_operator_need_the_start_token() {
         );
         assert!(!refused.0.contains("broker.invalid"), "{refused:?}");
     }
+
     let admitted = log_in(&console).await;
     assert_eq!(admitted.header("location"), Some("/"));
     assert_eq!(
@@ -508,11 +529,15 @@ async fn cookie_is_random_and_protected_and_ends_with_the_logout() {
             .unwrap()
             .ends_with("; Path=/; Max-Age=43200; HttpOnly; SameSite=Strict")
     );
+
     let first = first.cookie();
     let second = second.cookie();
     assert!(first != second && first.split_once('=').unwrap().1.len() == 64);
+
     post(&console, "/things/a", &[&first], "value=1").await;
+
     let (stream, _) = open_events(&console, &[&first]).await;
+
     assert!(
         post(&console, "/logout", &[&first], "")
             .await
@@ -520,6 +545,7 @@ async fn cookie_is_random_and_protected_and_ends_with_the_logout() {
             .unwrap()
             .contains("Max-Age=0")
     );
+
     rest_of(stream).await;
     assert_eq!(get(&console, "/things/a", &[&first]).await.status(), 303);
     assert!(
@@ -560,12 +586,14 @@ async fn console_behind_a_proxy_has_its_prefix_and_needs_a_login() {
         get(&console, "/kafka/", &[]).await.header("location"),
         Some("/kafka/login")
     );
+
     let admitted = log_in(&console).await;
     let cookie = admitted.header("set-cookie").unwrap();
     assert!(
         cookie.contains("; Path=/kafka;") && cookie.ends_with("; Secure"),
         "{cookie}"
     );
+
     // Proxies differ in whether they keep the prefix and the host.
     for (path, host) in [
         ("/kafka/things/a", "Host: ops.example"),
@@ -596,6 +624,7 @@ async fn console_with_a_key_store_speaks_only_tls() {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let store = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&store, made.signing_key.serialize_pem() + &made.cert.pem()).unwrap();
+
     let console = start(
         Identity::Operator,
         &format!("ssl.keystore.location={}", store.path().display()),
@@ -611,6 +640,7 @@ async fn console_with_a_key_store_speaks_only_tls() {
         console.address(),
     )
     .unwrap();
+
     let tls = ClientTls::new(&TlsOptions {
         trust,
         ..TlsOptions::default()
@@ -623,6 +653,7 @@ async fn console_with_a_key_store_speaks_only_tls() {
          Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
         form.len()
     );
+
     poll_fn(|context| {
         stream.poll_write(
             context,
@@ -632,11 +663,13 @@ async fn console_with_a_key_store_speaks_only_tls() {
     })
     .await
     .unwrap();
+
     let mut bytes = BytesMut::with_capacity(16 * 1024);
     while poll_fn(|context| stream.poll_read(context, &mut bytes, 4096))
         .await
         .is_ok_and(|size| size > 0)
     {}
+
     assert!(
         Received(String::from_utf8(bytes.into()).unwrap())
             .header("set-cookie")
@@ -661,6 +694,7 @@ async fn forms_are_limited() {
             .status(),
         413
     );
+
     let cookie = log_in(&console).await.cookie();
     assert_eq!(
         post(
@@ -702,6 +736,7 @@ async fn browser_keeps_an_asset_until_it_changes() {
             .header("etag")
             .unwrap()
     );
+
     assert_eq!(
         get(&console, "/assets/console.css", &[&known])
             .await
@@ -729,6 +764,7 @@ async fn only_a_busy_default_port_is_replaced() {
         Console::start_with(settings, cluster(Identity::Anonymous), routes)
     };
     assert!(matches!(start(false), Err(StartError::Listen(..))));
+
     let console = start(true).unwrap();
     assert_eq!(console.url(), format!("http://{}/", console.address()));
     assert!(is_unchanged(&console).await);
@@ -743,6 +779,7 @@ fn no_address_has_two_routes() {
             && parts
                 .all(|(one, other)| one == other || one.starts_with('{') || other.starts_with('{'))
     };
+
     for (index, route) in routes.iter().enumerate() {
         for other in routes[..index]
             .iter()
@@ -768,6 +805,7 @@ fn sources_with(word: &str, path: &Path) -> Vec<String> {
             .flat_map(|entry| sources_with(word, &entry.unwrap().path()))
             .collect();
     }
+
     let text = String::from_utf8(std::fs::read(path).unwrap()).unwrap();
     let is_found = text.contains(word) && !path.ends_with("tests.rs");
     is_found
@@ -780,6 +818,7 @@ fn sources_with(word: &str, path: &Path) -> Vec<String> {
 fn sources_neither_bypass_escaping_nor_resolve_references_nor_start_programs() {
     // Tests run in the folder of their crate.
     assert!(!sources_with("html!", Path::new("src")).is_empty());
+
     for word in [
         "PreEscaped",
         ".resolved()",
@@ -807,6 +846,7 @@ async fn form_takes_effect_once_however_often_it_is_sent() {
         ],
         [303; 3]
     );
+
     let page = get(&console, second.header("location").unwrap(), &[])
         .await
         .0;
@@ -814,9 +854,11 @@ async fn form_takes_effect_once_however_often_it_is_sent() {
         page.contains("changes: 1") && page.contains("Changed x."),
         "{page}"
     );
+
     for other in ["form-id=1&value=y", "form-id=2&value=x"] {
         send(other).await;
     }
+
     assert!(
         get(&console, "/things/a", &[])
             .await
@@ -836,6 +878,7 @@ async fn form_that_has_taken_effect_in_part_is_not_applied_again() {
             expected
         );
     }
+
     assert!(
         get(&console, "/things/a", &[])
             .await
@@ -852,6 +895,7 @@ async fn pages_do_not_wait_for_the_timeouts_of_a_cluster_that_hangs() {
         "bootstrap.servers",
         &silent.local_addr().unwrap().to_string(),
     );
+
     let cluster = ClusterAccess::new(properties, Identity::Anonymous, None);
     let console = Console::start_with(
         read("listener=127.0.0.1:0").unwrap(),
@@ -859,6 +903,7 @@ async fn pages_do_not_wait_for_the_timeouts_of_a_cluster_that_hangs() {
         crate::pages::routes,
     )
     .unwrap();
+
     let (topics, overview) = tokio::join!(
         get(&console, "/topics", &[]),
         get(&console, "/overview", &[])
@@ -879,7 +924,9 @@ async fn browser_gets_the_frame_of_a_page_that_hangs() {
     while !String::from_utf8_lossy(&beginning).contains("Waiting for the cluster") {
         assert!(stream.read_buf(&mut beginning).await.unwrap() > 0);
     }
+
     post(&console, "/things/a", &[], "value=x").await;
+
     let rest = rest_of(stream).await.0;
     assert!(
         rest.contains(r#"data-status="404""#) && rest.contains("at last"),
@@ -911,15 +958,18 @@ async fn failed_logins_behind_a_proxy_count_for_the_address_that_it_reports() {
         identity,
         "proxy.url=http://localhost\nproxy.reports.address=true",
     );
+
     // No broker is asked about a password with this character.
     let status = async |header| {
         post(&console, "/login", &[header], "user=alice&password=%00")
             .await
             .status()
     };
+
     for _ in 0..5 {
         assert_eq!(status("X-Forwarded-For: 192.0.2.1").await, 400);
     }
+
     assert_eq!(status("X-Forwarded-For: 192.0.2.2, 192.0.2.1").await, 429);
     assert_eq!(status("X-Forwarded-For: 192.0.2.2").await, 400);
 }

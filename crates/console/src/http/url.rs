@@ -90,6 +90,7 @@ impl Display for Url {
                 &self.path
             }
         )?;
+
         for (index, (name, value)) in self.query.iter().enumerate() {
             formatter.write_char(if index == 0 { '?' } else { '&' })?;
             write!(
@@ -99,6 +100,7 @@ impl Display for Url {
                 utf8_percent_encode(value, ESCAPED)
             )?;
         }
+
         Ok(())
     }
 }
@@ -120,6 +122,7 @@ fn escape(name: &str) -> String {
             } else {
                 escaped.push(character);
             }
+
             escaped
         }),
     }
@@ -131,6 +134,7 @@ pub(super) fn decode_segment(segment: &str) -> Option<String> {
     if text == "~" {
         return Some(String::new());
     }
+
     let mut parts = text.split('~');
     let mut name = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -147,6 +151,7 @@ pub(super) fn decode_segment(segment: &str) -> Option<String> {
             _ => name.extend(["~", part]),
         }
     }
+
     Some(name)
 }
 
@@ -163,6 +168,7 @@ mod tests {
             let url = Url::root("").join(name).to_string();
             let segment = &url[1..];
             assert_eq!(decode_segment(segment).as_deref(), Some(name));
+
             let decoded = percent_decode_str(segment).decode_utf8().unwrap();
             assert!(
                 !matches!(&*decoded, "" | "." | "..") && !decoded.contains(['/', '\\', '%', '\0']),
@@ -170,6 +176,7 @@ mod tests {
             );
             assert!(!segment.contains(['?', '#', '<', '"', ' ']), "{url}");
         }
+
         assert_eq!(decode_segment("a%2Fb~c").as_deref(), Some("a/b~c"));
     }
 
@@ -177,6 +184,7 @@ mod tests {
     fn address_has_the_prefix_and_an_encoded_query() {
         assert_eq!(Url::root("").to_string(), "/");
         assert_eq!(Url::root("/kafka").to_string(), "/kafka/");
+
         let url = Url::root("/kafka")
             .join("topics")
             .with("q", "old")

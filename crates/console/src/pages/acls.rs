@@ -66,6 +66,7 @@ async fn list(request: Request) -> PageResult {
         }
         acls => acls.map_err(|error| PageError::from(error).needing("Describe on the cluster"))?,
     };
+
     let listing = Listing::new(&request.current_url(), "principal");
     let mut pairs: Vec<_> = acls
         .iter()
@@ -76,10 +77,12 @@ async fn list(request: Request) -> PageResult {
             .into_iter()
             .any(|text| listing.matches(text))
     });
+
     listing.sort(&mut pairs, |left, right| match listing.sort_key() {
         "resource" => left.0.cmp(right.0),
         _ => left.1.principal.cmp(&right.1.principal),
     });
+
     let columns = [
         Column::text("Principal").sortable("principal"),
         Column::short("Permission"),
@@ -88,6 +91,7 @@ async fn list(request: Request) -> PageResult {
         Column::text("From"),
         Column::actions().shown_if(!request.is_read_only()),
     ];
+
     let rows = listing.visible(&pairs).iter().map(|(pattern, entry)| {
         [
             ui::name(&entry.principal),
@@ -98,18 +102,21 @@ async fn list(request: Request) -> PageResult {
             html! { @if let Some(url) = removal_url(&request, pattern, entry) { (ui::button(Emphasis::Plain, "Remove", url)) } },
         ]
     });
+
     let table = Table::new("ACLs", columns)
         .rows(rows)
         .listing(&listing, pairs.len())
         .searchable();
     let table = table.complete_if(!request.lacks_controller());
     let table = table.empty("No ACLs yet", "Unless allow.everyone.if.no.acl.found is set, only super users may do anything. Add an ACL for each application.");
+
     let add = changes::button(
         &request,
         Emphasis::Primary,
         "Add ACLs",
         &request.url(&["acls", "add"]),
     );
+
     Ok(Page::new(Section::Acls, "ACLs", html! { (table) })
         .action(add)
         .into())
@@ -130,6 +137,7 @@ fn removal_url(
         ("pattern", word(&PATTERN_TYPES, pattern.pattern_type)?),
         ("host", &entry.host),
     ];
+
     Some(
         fields
             .into_iter()
@@ -188,6 +196,7 @@ fn chosen<T: Copy>(
         .iter()
         .find(|choice| choice.1 == word)
         .map(|choice| choice.0);
+
     choice.ok_or_else(|| {
         PageError::invalid(format!(
             "The field \"{field}\" cannot have the value \"{word}\"."
@@ -223,6 +232,7 @@ impl AclGroup {
         if operations.is_empty() {
             return Err(PageError::invalid("Choose at least one operation."));
         }
+
         let text = |name| values.get(name).unwrap_or_default().to_owned();
         Ok(Self {
             pattern: ResourcePattern {
@@ -242,6 +252,7 @@ impl AclGroup {
         let mut acls = Self::read(values)?;
         acls.principal = values.required("principal")?.to_owned();
         acls.host = values.text("host").unwrap_or("*").to_owned();
+
         let is_cluster = acls.pattern.resource_type == ResourceType::Cluster;
         acls.pattern.name = if is_cluster {
             values.text("name").unwrap_or(CLUSTER_NAME)
@@ -249,11 +260,13 @@ impl AclGroup {
             values.required("name")?
         }
         .to_owned();
+
         if acls.host != "*" && acls.host.parse::<IpAddr>().is_err() && !is_network(&acls.host) {
             return Err(PageError::invalid(
                 "The address must be an IP address. Brokers do not resolve the names of hosts in ACLs.",
             ));
         }
+
         if acls.pattern.name.contains('*')
             && (acls.pattern.name != "*" || acls.pattern.pattern_type != PatternType::Literal)
             && acls.pattern.resource_type == ResourceType::Topic
@@ -262,6 +275,7 @@ impl AclGroup {
                 "Only the exact name * stands for all topics. For a prefix, leave out the asterisk.",
             ));
         }
+
         acls.flaw()
             .map_or(Ok(acls), |flaw| Err(PageError::invalid(flaw)))
     }
@@ -270,6 +284,7 @@ impl AclGroup {
     /// same.
     fn flaw(&self) -> Option<String> {
         let supported = supported_operations(self.pattern.resource_type);
+
         if !self
             .principal
             .split_once(':')
@@ -307,6 +322,7 @@ impl AclGroup {
             operation: Some(*operation),
             permission: Some(self.permission),
         };
+
         self.operations.iter().map(entry).collect()
     }
 
@@ -314,9 +330,11 @@ impl AclGroup {
     fn arguments(&self) -> Option<Vec<String>> {
         let permission = word(&PERMISSIONS, self.permission).filter(|_| self.flaw().is_none())?;
         let mut arguments = vec![format!("--{permission}-principal"), self.principal.clone()];
+
         if self.host != "*" {
             arguments.extend([format!("--{permission}-host"), self.host.clone()]);
         }
+
         arguments.extend(
             self.operations
                 .iter()
@@ -326,12 +344,15 @@ impl AclGroup {
             "--{}",
             word(&RESOURCE_TYPES, self.pattern.resource_type)?
         ));
+
         if self.pattern.resource_type != ResourceType::Cluster {
             arguments.push(self.pattern.name.clone());
         }
+
         if self.pattern.pattern_type == PatternType::Prefixed {
             arguments.extend(["--resource-pattern-type", "prefixed"].map(str::to_owned));
         }
+
         Some(arguments)
     }
 
@@ -394,6 +415,7 @@ impl Change for Addition {
             )
             .value(values.get(name).unwrap_or_default())
         }
+
         Some(html! {
             (ui::field_row(html! {
                 (select(values, "permission", "Permission", &PERMISSIONS))
@@ -548,6 +570,7 @@ mod tests {
                 .unwrap()
                 .join(" ")
         };
+
         assert_eq!(
             line("operation=DescribeConfigs&operation=Read&name=+t+&pattern=prefixed"),
             "--allow-principal User:a --operation Read --operation DescribeConfigs --topic t --resource-pattern-type prefixed"

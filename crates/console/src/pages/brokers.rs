@@ -29,6 +29,7 @@ async fn list(request: Request) -> PageResult {
                 Some(liveness) => liveness,
                 None => &*request.viewer().liveness().await?,
             };
+
             nodes(
                 &request,
                 &request.admin().describe_health_briefly(liveness).await?,
@@ -43,6 +44,7 @@ async fn list(request: Request) -> PageResult {
             )));
         }
     };
+
     // A plan reads the size of every replica, which is too much to repeat unasked.
     let body = if view == Some("balance") {
         body
@@ -66,6 +68,7 @@ async fn list(request: Request) -> PageResult {
             request.path().with("view", "moves"),
             view == Some("moves"),
         );
+
     Ok(page.into())
 }
 
@@ -95,6 +98,7 @@ fn brokers(request: &Request, cluster: &ClusterHealth) -> Markup {
             .path()
             .with("view", "replicas")
             .with("broker", node.id);
+
         [
             broker_link(request, node.id),
             ui::literal(format_args!("{}:{}", node.host, node.port)),
@@ -121,6 +125,7 @@ fn brokers(request: &Request, cluster: &ClusterHealth) -> Markup {
             ),
         ]
     });
+
     let columns = [
         Column::short("Broker"),
         Column::short("Address").minor(),
@@ -136,6 +141,7 @@ fn brokers(request: &Request, cluster: &ClusterHealth) -> Markup {
         Column::number("Out of sync"),
         Column::number("Groups").minor(),
     ];
+
     html! { (Table::new("Brokers", columns).rows(rows)) }
 }
 
@@ -155,6 +161,7 @@ fn log_directories(request: &Request, cluster: &ClusterHealth) -> Markup {
                 disk_use(directory),
             ]
         });
+
     let columns = [
         Column::short("Broker"),
         Column::text("Path"),
@@ -162,6 +169,7 @@ fn log_directories(request: &Request, cluster: &ClusterHealth) -> Markup {
         Column::number("Free"),
         Column::number("Used"),
     ];
+
     let table = Table::new("Log directories", columns)
         .rows(rows)
         .complete_if(cluster.hidden.contains(&HiddenPart::LogDirs));
@@ -173,11 +181,13 @@ fn disk_use(directory: &LogDirDescription) -> Markup {
     if directory.error.is_some() {
         return ui::badge(Tone::Bad, "Failed");
     }
+
     let tone = if directory.is_almost_full() {
         Tone::Bad
     } else {
         Tone::Info
     };
+
     ui::or_absent(
         directory
             .usable_bytes
@@ -209,6 +219,7 @@ fn controllers(quorum: &QuorumInfo) -> Markup {
             ui::or_absent(controller.silence.filter(|_| is_follower).map(|time| html! { (ui::duration(time)) " ago" })),
         ]
     });
+
     let columns = [
         Column::short("Controller"),
         Column::text("Address").minor(),
@@ -216,6 +227,7 @@ fn controllers(quorum: &QuorumInfo) -> Markup {
         Column::number("Entries behind"),
         Column::number("Last heard"),
     ];
+
     html! { (Table::new("Controllers", columns).rows(rows)) }
 }
 
@@ -245,6 +257,7 @@ pub(super) fn unanswered(brokers: &[(i32, ClientError)]) -> Markup {
     let Some((first, error)) = untold.first() else {
         return html! {};
     };
+
     let headline = html! {
         @if untold.len() == 1 { "Broker " (first) " has not answered, so its part is missing" }
         @else { "Brokers " (ui::list(untold.iter().map(|(id, _)| id))) " have not answered, so their parts are missing" }

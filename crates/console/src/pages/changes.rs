@@ -115,9 +115,11 @@ async fn prepare<C: Change>(request: Request) -> PageResult {
     let values = request.query();
     let fields = C::fields(&request, values);
     let has_form = fields.is_some();
+
     if let Some(fields) = fields.filter(|_| !values.has(REVIEW)) {
         return Ok(form::<C>(&request, fields, None).into());
     }
+
     let checked = async {
         let change = C::parse(&request, values).await?;
         change.validate(request.admin()).await.map(|()| change)
@@ -132,6 +134,7 @@ async fn prepare<C: Change>(request: Request) -> PageResult {
             html! { p { (ui::muted("Kafka's tools have no command for exactly this change.")) } }
         }
     };
+
     let body = if request.is_read_only() {
         html! { (ui::notice(Tone::Info, "This console is read-only", "It makes no changes.")) (command) }
     } else {
@@ -141,6 +144,7 @@ async fn prepare<C: Change>(request: Request) -> PageResult {
             .with(REVIEW, "")
             .without(SUBJECT)
             .to_string();
+
         // The subject has none, and may be too long for an address.
         let body = html! { (change.consequences()) @if let Some(it) = change.subject() { (ui::hidden(SUBJECT, it)) } };
         let cancel = if has_form {
@@ -149,8 +153,10 @@ async fn prepare<C: Change>(request: Request) -> PageResult {
             C::origin(&request)
         }
         .to_string();
+
         html! { (Confirmation { action, body, command, emphasis: C::EMPHASIS, label: C::LABEL, cancel }) }
     };
+
     Ok(C::page(&request, body).into())
 }
 
@@ -168,6 +174,7 @@ async fn apply<C: Change>(request: Request) -> PageResult {
         Ok(change) => change,
         Err(error) => return reject::<C>(&request, values, error),
     };
+
     match change.apply(&request).await {
         Ok(()) => {}
         // The viewer and the log must learn what may have been changed, and a form would invite a second attempt.
@@ -181,16 +188,19 @@ async fn apply<C: Change>(request: Request) -> PageResult {
         }
         Err(error) => return reject::<C>(&request, values, error),
     }
+
     let visible = async {
         while !change.is_visible(request.admin()).await {
             sleep(VISIBLE_CHECK_INTERVAL).await;
         }
     };
+
     // A viewer may be allowed to change what they may not see.
     let next = match timeout(VISIBLE_WITHIN, visible).await {
         Ok(()) => change.destination(&request),
         Err(_) => C::origin(&request),
     };
+
     Ok(Response::Redirect(
         next,
         Some(Notice {

@@ -42,6 +42,7 @@ async fn show(request: Request) -> PageResult {
             chosen.unwrap_or_default()
         )));
     };
+
     let cluster = match request.admin().describe_clients().await {
         Ok(cluster) => cluster,
         Err(ClientError::Unsupported(_)) => {
@@ -61,6 +62,7 @@ async fn show(request: Request) -> PageResult {
         }
         Err(error) => return Err(error.into()),
     };
+
     let is_complete = cluster.unanswered.is_empty();
     let table = match view {
         View::Connected => connected(&request, &cluster),
@@ -69,6 +71,7 @@ async fn show(request: Request) -> PageResult {
         View::FailedLogins => failed_logins(&request, &cluster.failed_logins, is_complete),
         View::Refused => refused(&request, &cluster.refusals, is_complete),
     };
+
     let body = ui::refreshing(
         "clients",
         html! { (unanswered(&cluster.unanswered)) (ui::figures(figures(&cluster))) (table) },
@@ -85,6 +88,7 @@ async fn show(request: Request) -> PageResult {
             )
         },
     );
+
     Ok(page.into())
 }
 
@@ -95,11 +99,13 @@ fn figures(cluster: &ClusterClients) -> Markup {
         .iter()
         .map(|client| client.connections)
         .sum();
+
     let throttled = cluster
         .clients
         .iter()
         .filter(|client| !client.throttled_by.is_empty())
         .count();
+
     let denials: u64 = cluster.denials.iter().map(|denial| denial.count).sum();
     let logins: u64 = cluster.failed_logins.iter().map(|login| login.count).sum();
     html! {
@@ -123,6 +129,7 @@ fn connected(request: &Request, cluster: &ClusterClients) -> Markup {
         .iter()
         .any(|text| listing.matches(text))
     };
+
     let mut clients: Vec<_> = cluster.clients.iter().filter(matches).collect();
     listing.sort(&mut clients, |left, right| match listing.sort_key() {
         "id" => left.client_id.cmp(&right.client_id),
@@ -135,6 +142,7 @@ fn connected(request: &Request, cluster: &ClusterClients) -> Markup {
         // The throttled clients stay first, followed by those with the most traffic.
         _ => std::cmp::Ordering::Equal,
     });
+
     let rows = listing.visible(&clients).iter().map(|client| {
         [
             html! { (client_id(&client.client_id)) (marks(request, client, &cluster.denials)) (ui::remark(&client.software)) },
@@ -148,6 +156,7 @@ fn connected(request: &Request, cluster: &ClusterClients) -> Markup {
             seconds(client.idle_for),
         ]
     });
+
     let columns = [
         Column::text("Client id").sortable("id"),
         Column::text("Principal").sortable("principal"),
@@ -159,6 +168,7 @@ fn connected(request: &Request, cluster: &ClusterClients) -> Markup {
         Column::number("Connected").sortable("age"),
         Column::number("Idle").sortable("idle"),
     ];
+
     html! {
         @if cluster.omitted > 0 {
             (ui::notice(Tone::Neutral, "The list is not complete", html! {
@@ -199,12 +209,14 @@ fn throttled(request: &Request, throttles: &[Throttle], is_complete: bool) -> Ma
             recent_use(it),
         ]
     });
+
     let columns = [
         Column::text("Clients"),
         Column::short("Broker"),
         Column::text("Why"),
         Column::number("Recent use"),
     ];
+
     let table = Table::new("Quotas", columns)
         .rows(rows)
         .listing(&listing, throttles.len())
@@ -234,6 +246,7 @@ fn denied(request: &Request, denials: &[Denial], is_complete: bool) -> Markup {
         "times" => left.count.cmp(&right.count),
         _ => left.age.cmp(&right.age),
     });
+
     let rows = listing.visible(&denials).iter().map(|denial| {
         [
             ui::name(&denial.principal),
@@ -244,6 +257,7 @@ fn denied(request: &Request, denials: &[Denial], is_complete: bool) -> Markup {
             html! { (seconds(denial.age)) " ago" },
         ]
     });
+
     let columns = [
         Column::text("Principal").sortable("principal"),
         Column::short("Address"),
@@ -252,6 +266,7 @@ fn denied(request: &Request, denials: &[Denial], is_complete: bool) -> Markup {
         Column::number("Times").sortable("times"),
         Column::short("Last").sortable("last"),
     ];
+
     let table = Table::new("Denials", columns)
         .rows(rows)
         .listing(&listing, denials.len())
@@ -272,6 +287,7 @@ fn failed_logins(request: &Request, logins: &[FailedLogin], is_complete: bool) -
         "times" => left.count.cmp(&right.count),
         _ => left.age.cmp(&right.age),
     });
+
     let rows = listing.visible(&logins).iter().map(|login| {
         [
             client_id(&login.client_id),
@@ -281,6 +297,7 @@ fn failed_logins(request: &Request, logins: &[FailedLogin], is_complete: bool) -
             html! { (seconds(login.age)) " ago" },
         ]
     });
+
     let columns = [
         Column::text("Client id"),
         Column::short("Address"),
@@ -288,6 +305,7 @@ fn failed_logins(request: &Request, logins: &[FailedLogin], is_complete: bool) -
         Column::number("Times").sortable("times"),
         Column::short("Last").sortable("last"),
     ];
+
     let table = Table::new("Failed logins", columns)
         .rows(rows)
         .listing(&listing, logins.len())
@@ -312,6 +330,7 @@ fn refused(request: &Request, refusals: &[Refusal], is_complete: bool) -> Markup
             html! { (seconds(it.age)) " ago" },
         ]
     });
+
     let columns = [
         Column::text("Topic"),
         Column::text("Client id"),
@@ -319,6 +338,7 @@ fn refused(request: &Request, refusals: &[Refusal], is_complete: bool) -> Markup
         Column::number("Batches"),
         Column::short("Last"),
     ];
+
     let table = Table::new("Refused records", columns)
         .rows(rows)
         .listing(&listing, refusals.len())

@@ -12,6 +12,7 @@ pub(super) fn notice(problem: &Problem, link: Option<Markup>) -> Markup {
         Severity::Warning | Severity::Unknown => Tone::Warning,
         Severity::Note => Tone::Info,
     };
+
     ui::notice(
         tone,
         html! { @for (index, cause) in problem.causes.iter().enumerate() { @if index > 0 { br; } (headline(cause)) } },

@@ -51,6 +51,7 @@ pub(crate) fn state_badge(state: &str) -> Markup {
         }
         _ => Tone::Neutral,
     };
+
     ui::badge(tone, state)
 }
 
@@ -74,6 +75,7 @@ pub(crate) fn lag_records(lag: Lag) -> Markup {
         Some(0) => ui::muted("0"),
         Some(records) => ui::number(records),
     };
+
     html! { (amount) @if lag.deleted_unread > 0 { (ui::remark(ui::toned(Tone::Warning, html! { "up to " (ui::number(lag.deleted_unread)) " missed" }))) } }
 }
 
@@ -86,6 +88,7 @@ pub(crate) fn lag_age(lag: Lag, is_estimated: bool) -> Markup {
         Some(age) if age.is_zero() => ui::muted(ui::duration(age)),
         Some(age) => {
             let text = html! { @if lag.unknown_partition_count > 0 || lag.lacks_an_age { "≥ " } @else if is_estimated { "≈ " } (ui::duration(age)) };
+
             if age >= NOTABLE_AGE {
                 ui::toned(Tone::Warning, text)
             } else {
@@ -155,8 +158,10 @@ impl<'a> Group<'a> {
         if self.is_streams_group() {
             return streams::membership(self).await;
         }
+
         let admin = self.request.admin();
         let ids = [self.id.to_owned()];
+
         if self.lag.is_share_group() {
             let group = only(admin.describe_share_groups(&ids).await)?;
             let coordinator_id = group.coordinator.id;
@@ -171,7 +176,9 @@ impl<'a> Group<'a> {
                 not_ready_cause: None,
             });
         }
+
         let mut group = only(admin.describe_consumer_groups(&ids).await)?;
+
         if !reads_topics(&self.lag.protocol_type) {
             // The assignments of other protocols have another format, and may look like partitions by chance.
             group
@@ -179,6 +186,7 @@ impl<'a> Group<'a> {
                 .iter_mut()
                 .for_each(|member| member.assignment.clear());
         }
+
         let coordinator_id = group.coordinator.id;
         let epoch = group.group_epoch;
         Ok(Membership {
@@ -218,6 +226,7 @@ impl<'a> Group<'a> {
         let mut words = self.request.command(tool);
         words.push(action.to_owned());
         words.extend(option("--group", self.id));
+
         words
     }
 
@@ -249,9 +258,11 @@ impl<'a> Group<'a> {
                 tab.is_empty(),
             )
             .tab("Members", self.url().join("members"), tab == "members");
+
         if self.is_streams_group() {
             page = page.tab("Topology", self.url().join("topology"), tab == "topology");
         }
+
         if self.lag.is_share_group() {
             page = page.tab(
                 "Dead letters",
@@ -259,6 +270,7 @@ impl<'a> Group<'a> {
                 tab == "dead-letters",
             );
         }
+
         if self.has_history() {
             page = page.tab(
                 "Rebalances",
@@ -266,6 +278,7 @@ impl<'a> Group<'a> {
                 tab == "rebalances",
             );
         }
+
         if reads_topics(&self.lag.protocol_type) {
             let label = if self.request.is_read_only() {
                 "Preview an offset reset"
@@ -274,6 +287,7 @@ impl<'a> Group<'a> {
             };
             page = page.action(ui::button(Emphasis::Plain, label, self.url().join("reset")));
         }
+
         if !self.request.is_read_only() {
             page = page.action(ui::button(
                 Emphasis::Danger,
@@ -281,6 +295,7 @@ impl<'a> Group<'a> {
                 self.url().join("delete"),
             ));
         }
+
         page
     }
 
@@ -321,6 +336,7 @@ fn change_error(error: ClientError) -> PageError {
         }
         _ => return error.into(),
     };
+
     PageError::new(StatusCode::CONFLICT, message)
 }
 

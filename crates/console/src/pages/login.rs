@@ -43,6 +43,7 @@ impl LoginPage<'_> {
                 (self.start_token_form())
             }
         };
+
         Page::new(None, "Log in", body)
     }
 
@@ -55,6 +56,7 @@ impl LoginPage<'_> {
         let Some(first) = names.first() else {
             return html! {};
         };
+
         let fields = html! {
             p { "Use your Kafka account. Its ACLs decide what you can see and change." }
             (Field::text(USER, "User").value(self.form.get(USER).unwrap_or_default()).autocomplete("username").required())
@@ -66,6 +68,7 @@ impl LoginPage<'_> {
                     .value(self.form.get(MECHANISM).unwrap_or(first)))
             }
         };
+
         Form::post(&self.action, fields)
             .submit(Emphasis::Primary, "Log in")
             .render()
@@ -78,6 +81,7 @@ impl LoginPage<'_> {
             (ui::hidden(MECHANISM, SaslMechanism::OAuthBearer.name()))
             (Field::password(BEARER_TOKEN, "OAuth token").hint(hint).required())
         };
+
         Form::post(&self.action, fields)
             .submit(Emphasis::Plain, "Log in with the token")
             .render()
@@ -88,6 +92,7 @@ impl LoginPage<'_> {
             p { "Open the address that the console printed when it started, or paste the token at its end." }
             (Field::password(START_TOKEN, "Start token").required())
         };
+
         Form::post(&self.action, fields)
             .submit(Emphasis::Primary, "Log in")
             .render()
@@ -114,12 +119,15 @@ pub(crate) fn credentials(
             token.strip_prefix("Bearer ").unwrap_or(token).to_owned(),
         ));
     }
+
     let user = form.required(USER)?.to_owned();
+
     // Blanks around a password belong to it.
     let password = form.get(PASSWORD).filter(|password| !password.is_empty());
     let password = password
         .ok_or_else(|| PageError::invalid("Enter the password."))?
         .to_owned();
+
     Ok(Credentials::Password(Account {
         hash: mechanism.scram_hash(),
         user,

@@ -32,6 +32,7 @@ pub(super) async fn describe(request: &Request) -> Result<Mirrors, ClientError> 
     };
     mirrors.unanswered.retain(|_| !mirrors.by_name.is_empty());
     request.viewer().note_mirrors(&mirrors);
+
     Ok(mirrors)
 }
 
@@ -62,6 +63,7 @@ fn table(request: &Request, mirrors: &Mirrors) -> Table<'static, 7> {
         Column::number("Behind"),
         Column::number("Offsets age"),
     ];
+
     let rows = mirrors.by_name.iter().map(|(name, mirror)| {
         let [records, time] = lag_cells(mirror.current_lag());
         [
@@ -74,6 +76,7 @@ fn table(request: &Request, mirrors: &Mirrors) -> Table<'static, 7> {
             offsets_age(mirror),
         ]
     });
+
     let next_step =
         ui::prose("`dohle mirror create` makes a cluster of Dohle a live copy of another cluster.");
     Table::new("Mirrors", columns)
@@ -89,6 +92,7 @@ async fn show(request: Request) -> PageResult {
     let missing = || PageError::not_found(format!("The mirror \"{name}\" does not exist."));
     let mirror = mirrors.by_name.get(name).ok_or_else(missing)?;
     let [records, time] = lag_cells(mirror.current_lag());
+
     let groups =
         html! { @if let Some(count) = mirror.copied_groups { "of " (ui::count(count, "group")) } };
     let body = html! {
@@ -105,6 +109,7 @@ async fn show(request: Request) -> PageResult {
         (topics(&request, mirror))
         (details(&request, mirror))
     };
+
     let page = Page::new(Section::Mirrors, name, ui::refreshing("mirror", body));
     Ok(page
         .parent("Mirrors", request.url(&["mirrors"]))
@@ -125,6 +130,7 @@ fn failures(request: &Request, mirror: &MirrorDescription) -> Markup {
                 topic::failure(failure),
             ]
         });
+
     let columns = [
         Column::text("Topic"),
         Column::short("Partition"),
@@ -140,12 +146,14 @@ fn remarks(request: &Request, mirror: &MirrorDescription) -> Markup {
     let listing = Listing::prefixed(&request.current_url(), "findings-", "");
     let mut remarks = Vec::from_iter(&mirror.remarks);
     remarks.sort_by_key(|it| Reverse(it.severity));
+
     let rows = listing.visible(&remarks).iter().map(|it| {
         let tone = match it.severity {
             MirrorSeverity::Note => Tone::Neutral,
             MirrorSeverity::Warning => Tone::Warning,
             MirrorSeverity::Error => Tone::Bad,
         };
+
         let about = ui::list(it.topic.iter().chain(&it.group).map(|name| ui::name(name)));
         [
             ui::badge(tone, ui::capitalized(it.severity.name())),
@@ -153,6 +161,7 @@ fn remarks(request: &Request, mirror: &MirrorDescription) -> Markup {
             ui::name(&it.message),
         ]
     });
+
     let columns = [
         Column::short("Severity"),
         Column::text("Topic or group").minor(),
@@ -179,6 +188,7 @@ fn topics(request: &Request, mirror: &MirrorDescription) -> Markup {
         "behind" => left.2.map(|it| it.time).cmp(&right.2.map(|it| it.time)),
         _ => left.0.cmp(right.0),
     });
+
     let columns = [
         Column::text("Topic").sortable("name"),
         Column::short("State"),
@@ -188,6 +198,7 @@ fn topics(request: &Request, mirror: &MirrorDescription) -> Markup {
         Column::number("Only at the source")
             .shown_if(mirror.topics.values().any(|it| !it.follows_source())),
     ];
+
     let rows = listing.visible(&topics).iter().map(|(name, it, lag)| {
         let [records, time] = lag_cells(*lag);
         [
@@ -203,10 +214,12 @@ fn topics(request: &Request, mirror: &MirrorDescription) -> Markup {
             },
         ]
     });
+
     let table = Table::new("Topics", columns)
         .rows(rows)
         .listing(&listing, topics.len())
         .searchable();
+
     ui::panel(
         "Topics",
         table.empty(
@@ -224,6 +237,7 @@ fn details(request: &Request, mirror: &MirrorDescription) -> Markup {
         @for (name, value) in &mirror.settings { (ui::fact(ui::literal(name), ui::literal(value))) }
         @if mirror.settings.is_empty() { (ui::fact("Settings", ui::muted("They need DescribeConfigs on the cluster."))) }
     };
+
     ui::panel("Details", ui::facts(facts))
 }
 

@@ -26,6 +26,7 @@ pub(super) async fn around(request: Request, page: PageFunction) -> PageResult {
         // The cluster may be too old for the question. Any other cause fails the page, too.
         Err(_) => return page(request).await,
     };
+
     let (shown, liveness) = in_view_of(&request, earlier, |request, _| page(request))
         .await
         .map_err(|error| unreachable(&request, &error))?;
@@ -71,6 +72,7 @@ pub(super) async fn in_view_of<F: Future>(
             liveness,
         )
     };
+
     let was_sure = !earlier.is_in_doubt();
     let later = tokio::select! {
         biased;
@@ -83,6 +85,7 @@ pub(super) async fn in_view_of<F: Future>(
 async fn next_doubt(request: &Request) -> Result<Arc<Liveness>, ClientError> {
     loop {
         sleep(RECHECK_INTERVAL).await;
+
         let liveness = request.viewer().liveness().await;
         if liveness
             .as_ref()
@@ -106,11 +109,13 @@ fn summary(liveness: &Liveness) -> String {
             other => sentences.push(format!("{}.", ui::capitalized(other).trim_end_matches('.'))),
         }
     }
+
     match &down[..] {
         [] => {}
         [id] => sentences.insert(0, format!("Broker {id} is down.")),
         ids => sentences.insert(0, format!("Brokers {} are down.", ids.join(", "))),
     }
+
     sentences.join(" ")
 }
 

@@ -45,6 +45,7 @@ async fn page(request: Request) -> PageResult {
         Some(state) => ui::refreshing_from(href, state),
         None => ui::later_refreshing(href, ui::notice(Tone::Neutral, "Asking the brokers…", "")),
     };
+
     Ok(Page::new(Section::Overview, "Overview", body).into())
 }
 
@@ -56,6 +57,7 @@ async fn fragment(request: Request) -> PageResult {
         .state::<WasSlow>()
         .0
         .store(start.elapsed() > WAIT_MAX, Ordering::Relaxed);
+
     Ok(state.into())
 }
 
@@ -72,8 +74,10 @@ async fn state(request: &Request) -> Markup {
             Activity::read(&request),
         )
         .await;
+
         Ok::<_, ClientError>((cluster?, moves, activity))
     };
+
     let read = async {
         super::outage::in_view_of(request, request.viewer().liveness().await?, examine)
             .await?
@@ -86,7 +90,9 @@ async fn state(request: &Request) -> Markup {
             return ui::notice(Tone::Bad, "The cluster does not answer", advice);
         }
     };
+
     request.viewer().note_mirrors(&cluster.mirrors);
+
     html! {
         (health::findings(request, &cluster))
         (super::tiering::note(&cluster.remote_storage))

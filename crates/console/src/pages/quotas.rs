@@ -68,6 +68,7 @@ async fn list(request: Request) -> PageResult {
         .map(|(entity, quotas)| (entity, Quotas::from_iter(quotas)))
         .collect();
     entities.retain(|(entity, _)| listing.matches(&entity_text(entity)));
+
     let key = listing.sort_key();
     let value = |quotas: &Quotas| quotas.get(key).copied().unwrap_or(0.0);
     listing.sort(&mut entities, |left, right| {
@@ -75,6 +76,7 @@ async fn list(request: Request) -> PageResult {
             .total_cmp(&value(&right.1))
             .then_with(|| left.0.cmp(&right.0))
     });
+
     let [produce, consume, requests, mutations, connections] =
         QUOTAS.map(|(name, label, _)| Column::number(label).sortable(name));
     let actions = Column::actions().shown_if(!request.is_read_only());
@@ -87,6 +89,7 @@ async fn list(request: Request) -> PageResult {
         connections,
         actions,
     ];
+
     let rows = listing.visible(&entities).iter().map(|(entity, quotas)| {
         let [produce, consume, requests, mutations, connections] = QUOTAS
             .map(|(name, ..)| ui::or_absent(quotas.get(name).map(|value| limit(name, *value))));
@@ -95,6 +98,7 @@ async fn list(request: Request) -> PageResult {
             "Change",
             edit_url(&request, entity, quotas),
         );
+
         [
             entity_markup(entity),
             produce,
@@ -105,6 +109,7 @@ async fn list(request: Request) -> PageResult {
             edit,
         ]
     });
+
     let table = Table::new("Quotas", columns)
         .rows(rows)
         .listing(&listing, entities.len())
@@ -114,6 +119,7 @@ async fn list(request: Request) -> PageResult {
         "Any client may take a whole broker. A quota for the default user limits each user separately.",
     );
     let mut page = Page::new(Section::Quotas, "Quotas", html! { (table) });
+
     if request.is_dohle().await {
         page = page.action(ui::button(
             Emphasis::Plain,
@@ -121,6 +127,7 @@ async fn list(request: Request) -> PageResult {
             request.url(&["clients"]).with("view", "throttled"),
         ));
     }
+
     Ok(page
         .action(changes::button(
             &request,
@@ -137,6 +144,7 @@ fn edit_url(request: &Request, entity: &QuotaEntity, quotas: &Quotas) -> Url {
         Some(name) => url.with(option, name),
         None => url.with(&defaults_option(option), "true"),
     });
+
     quotas
         .iter()
         .fold(url, |url, (name, value)| url.with(name, value))
@@ -161,6 +169,7 @@ fn entity_text(entity: &QuotaEntity) -> String {
             |name| format!("the {noun} {name}"),
         )
     };
+
     parts(entity).map(part).collect::<Vec<_>>().join(" with ")
 }
 
@@ -188,6 +197,7 @@ fn read_entity(values: &Parameters) -> Result<QuotaEntity, PageError> {
         } else {
             values.text(option)
         };
+
         match (name, values.has(&defaults_option(option))) {
             (Some(_), true) => {
                 return Err(PageError::invalid(format!(
@@ -198,6 +208,7 @@ fn read_entity(values: &Parameters) -> Result<QuotaEntity, PageError> {
             (name, _) => drop(entity.insert(kind, name.map(str::to_owned))),
         }
     }
+
     match entity.get(&QuotaEntityType::Ip) {
         None if entity.is_empty() => Err(PageError::invalid(
             "Name a user, a client id or an address, or choose a default.",
@@ -222,12 +233,14 @@ fn read_changes(
                 .parse::<f64>()
                 .ok()
                 .filter(|value| value.is_finite() && *value > 0.0);
+
             value.ok_or_else(|| {
                 PageError::invalid(format!(
                     "\"{text}\" in the field \"{label}\" is not a positive number without a unit."
                 ))
             })
         };
+
         let value = values.text(name).map(positive).transpose()?;
         if value.is_some() && (name == CONNECTION_RATE) != entity.contains_key(&QuotaEntityType::Ip)
         {
@@ -235,15 +248,18 @@ fn read_changes(
                 "Connections are limited for addresses, and everything else for users and client ids.",
             ));
         }
+
         if (value.is_some() || values.has(EDIT)) && value != present.get(name).copied() {
             changes.push((name.to_owned(), value));
         }
     }
+
     if changes.is_empty() {
         return Err(PageError::invalid(
             "Enter a quota that differs from the present ones.",
         ));
     }
+
     Ok(changes)
 }
 
@@ -257,6 +273,7 @@ async fn quotas_of(admin: &Admin, entity: &QuotaEntity) -> Result<Quotas, PageEr
             )
         })
         .collect();
+
     Ok(admin
         .describe_client_quotas(&filter)
         .await?
@@ -294,6 +311,7 @@ impl NewQuotas {
                 None => arguments.push(format!("--{}", defaults_option(option))),
             }
         }
+
         let set = self
             .changes
             .iter()
@@ -303,6 +321,7 @@ impl NewQuotas {
             .iter()
             .filter(|(_, value)| value.is_none())
             .map(|(name, _)| name.clone());
+
         for (option, list) in [
             ("--add-config", set.collect::<Vec<_>>()),
             ("--delete-config", removed.collect()),
@@ -311,6 +330,7 @@ impl NewQuotas {
                 arguments.extend([option.to_owned(), list.join(",")]);
             }
         }
+
         Some(arguments)
     }
 }
@@ -333,6 +353,7 @@ impl Change for NewQuotas {
                 .as_ref()
                 .is_none_or(|it| (name == CONNECTION_RATE) == it.contains_key(&QuotaEntityType::Ip))
         };
+
         Some(html! {
             @if let Some(entity) = &edited {
                 (ui::facts(ui::fact("Applies to", entity_markup(entity))))
@@ -360,6 +381,7 @@ impl Change for NewQuotas {
     async fn parse(request: &Request, values: &Parameters) -> Result<Self, PageError> {
         let entity = read_entity(values)?;
         let present = quotas_of(request.admin(), &entity).await?;
+
         // Brokers would resolve the name of a host, which a browser must not be able to choose.
         let address = entity.get(&QuotaEntityType::Ip).and_then(Option::as_deref);
         if present.is_empty() && address.is_some_and(|address| address.parse::<IpAddr>().is_err()) {
@@ -367,6 +389,7 @@ impl Change for NewQuotas {
                 "The address must be an IP address, such as 192.0.2.1.",
             ));
         }
+
         Ok(Self {
             changes: read_changes(values, &entity, &present)?,
             entity,

@@ -70,12 +70,14 @@ async fn list(request: Request) -> PageResult {
             topics::frame(&request, topic, Tab::Records, body),
         ))
     };
+
     let view = match View::parse(&request) {
         Ok(view) => view,
         Err(error) => return rejected(error),
     };
     let job = Job::admit(&request, JobKind::Page).await?;
     let selector = view.selector(&request);
+
     let without_silent = |cluster: Cluster| match request.liveness() {
         Some(liveness) => Admin::new(cluster).in_view_of(liveness).cluster().clone(),
         None => cluster,
@@ -104,6 +106,7 @@ async fn list(request: Request) -> PageResult {
         }
         scanned => scanned?,
     };
+
     let mut table = Table::new("Records", COLUMNS)
         .rows(scanned.rows)
         .tools(tools(&view));
@@ -119,6 +122,7 @@ async fn list(request: Request) -> PageResult {
             "Choose “Live” to see them as they arrive.",
         ),
     };
+
     let body = html! { (view::form(&request, None)) (scanned.report.head()) (table) (scanned.report.foot()) };
     let page = topics::frame(&request, topic, Tab::Records, body).script("records.js");
     Ok(if scanned.is_internal {
@@ -166,6 +170,7 @@ async fn first_scan(
             ..PAGE_LIMITS
         },
     };
+
     let cursor = view.cursor.clone().unwrap_or_default();
     let mut scan = Scan::open(&cluster, selector, view.selection.direction, cursor, limits).await?;
     let mut rows = Vec::new();
@@ -175,11 +180,13 @@ async fn first_scan(
             Err(ending) => break ending,
         }
     };
+
     let report = if view.is_live {
         Report::before_tail(&view, &scan)
     } else {
         Report::of_scan(&view, &scan, Some(ending), rows.len())
     };
+
     let is_complete = ending == Ending::Exhausted && scan.selector.findings.failures().is_empty();
     Ok(FirstScan {
         rows,
@@ -197,12 +204,14 @@ fn tools(view: &View) -> Markup {
         .without("offset")
         .without("time")
         .with("live", true);
+
     let explanation = format!(
         "The selected records of all pages as JSON lines, oldest first. After {} GB or {} minutes, or if anything else is missing, \
          the last line says so.",
         EXPORT_LIMITS.size_bytes / 1_000_000_000,
         EXPORT_LIMITS.time.as_secs() / 60
     );
+
     html! {
         (ui::choices("Source", [("Stored", stored, !view.is_live), ("Live", live, view.is_live)]))
         @if !view.is_live {

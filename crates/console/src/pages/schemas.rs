@@ -20,6 +20,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/schemas/{subject}/versions/{version}", version::show),
         Route::get("/schemas/{subject}/difference", version::difference),
     ];
+
     let pages = pages
         .into_iter()
         .map(|route| route.shown_through(with_failure));
@@ -35,12 +36,14 @@ async fn with_failure(request: Request, page: PageFunction) -> PageResult {
         other => return other,
     };
     let is_outage = error.status == StatusCode::BAD_GATEWAY;
+
     let title = match error.status {
         StatusCode::BAD_GATEWAY => "The schema registry is not available",
         StatusCode::FORBIDDEN => "Not allowed",
         StatusCode::NOT_FOUND => "Not found",
         _ => "That did not work",
     };
+
     let body =
         html! { (ui::notice(Tone::Bad, &error.message, "")) @if is_outage { (ui::retrying()) } };
     Ok(Response::Rejected(
@@ -90,6 +93,7 @@ impl From<LookupError> for PageError {
             | LookupError::TooManySubjects(_)
             | LookupError::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
         };
+
         Self::new(status, format!("{}.", ui::capitalized(error)))
     }
 }
@@ -183,7 +187,9 @@ async fn of_topic(request: Request) -> PageResult {
                 );
             }
         };
+
         facts.push(ui::fact(label, description));
     }
+
     Ok(ui::facts(html! { @for fact in &facts { (fact) } }).into())
 }

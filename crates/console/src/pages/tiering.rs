@@ -20,6 +20,7 @@ pub(super) async fn describe(
     storage.unanswered.retain(|(_, error)| {
         !storage.topics.is_empty() && !matches!(error, ClientError::Unsupported(_))
     });
+
     Ok(storage)
 }
 
@@ -78,6 +79,7 @@ pub(super) fn partitions(storage: &RemoteStorage, partitions: &[&PartitionInfo])
             lag(amounts),
         ]
     });
+
     let columns = [
         Column::short("Partition"),
         Column::text("Problem").shown_if(storage.partitions.values().any(needs_attention)),
@@ -87,6 +89,7 @@ pub(super) fn partitions(storage: &RemoteStorage, partitions: &[&PartitionInfo])
         Column::number("Not uploaded").minor(),
         Column::number("Upload lag"),
     ];
+
     ui::panel(
         "Tiered storage",
         Table::new("Tiered partitions", columns).rows(rows),
@@ -98,11 +101,13 @@ pub(super) fn buckets(request: &Request, storage: &RemoteStorage) -> Markup {
     if storage.buckets.is_empty() && storage.without_bucket.is_empty() {
         return html! {};
     }
+
     let missing = storage.without_bucket.iter().map(|id| {
         let state =
             html! { (ui::badge(Tone::Bad, "Not set")) (ui::remark("Its replicas of tiered topics are offline.")) };
         [broker_link(request, *id), ui::absent(), state, ui::absent()]
     });
+
     let rows = storage.buckets.iter().map(|(id, bucket)| {
         let state = match (&bucket.problem, &bucket.backup_problem) {
             (Some(problem), _) => {
@@ -114,6 +119,7 @@ pub(super) fn buckets(request: &Request, storage: &RemoteStorage) -> Markup {
             (None, None) if bucket.is_read_only => ui::badge(Tone::Info, "Read-only rehearsal"),
             (None, None) => ui::badge(Tone::Good, "Works"),
         };
+
         let location = ui::or_absent(bucket.location.as_ref().map(ui::literal));
         let backup_age = match (bucket.backup_age, &bucket.problem, &bucket.backup_problem) {
             (None, None, None) => ui::absent(),
@@ -121,12 +127,14 @@ pub(super) fn buckets(request: &Request, storage: &RemoteStorage) -> Markup {
         };
         [broker_link(request, *id), location, state, backup_age]
     });
+
     let columns = [
         Column::short("Broker"),
         Column::text("Bucket").minor(),
         Column::text("State"),
         Column::number("Backup age"),
     ];
+
     ui::panel(
         "Tiered storage",
         Table::new("Buckets", columns).rows(missing.chain(rows)),

@@ -25,6 +25,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/topics/{topic}/groups", overview::groups),
         Route::get("/topics/{topic}/settings", settings::show),
     ];
+
     routes.extend(changes::routes::<creation::TopicCreation>("/create-topic"));
     routes.extend(changes::routes::<growth::TopicGrowth>(
         "/topics/{topic}/grow",
@@ -32,12 +33,14 @@ pub(crate) fn routes() -> Vec<Route> {
     routes.extend(changes::routes::<deletion::TopicDeletion>(
         "/topics/{topic}/delete",
     ));
+
     routes.extend(changes::routes::<record_deletion::RecordDeletion>(
         "/topics/{topic}/delete-records",
     ));
     routes.extend(changes::routes::<settings::NewValue>(
         "/topics/{topic}/settings/{setting}",
     ));
+
     routes.extend(changes::routes::<settings::Reset>(
         "/topics/{topic}/settings/{setting}/reset",
     ));
@@ -114,6 +117,7 @@ impl Health {
                 .iter()
                 .filter(|partition| partition.leader.is_some())
         };
+
         Self {
             offline: partitions.len() - led().count(),
             under_replicated: led()
@@ -151,6 +155,7 @@ impl ReplicationFactor {
                 .iter()
                 .map(|partition| partition.replicas.len())
         };
+
         Self(counts().min().unwrap_or(0), counts().max().unwrap_or(0))
     }
 }
@@ -212,6 +217,7 @@ mod tests {
             isr: isr.to_vec(),
             eligible: None,
         };
+
         let partitions = [
             partition(Some(1), &[1, 2]),
             partition(Some(1), &[1]),

@@ -50,6 +50,7 @@ async fn list(request: Request) -> PageResult {
             ));
         }
     };
+
     let note = super::visibility::note(&request, "transactional ids and topics").await;
     let body = html! { (without_coordinator("transactional ids", STATE_TOPIC, leaderless_count)) (body) (note) };
     let page = Page::new(
@@ -63,6 +64,7 @@ async fn list(request: Request) -> PageResult {
         request.path().with("view", "all"),
         !is_open,
     );
+
     Ok(page.into())
 }
 
@@ -85,16 +87,19 @@ async fn open_transactions(request: &Request, has_coordinators: bool) -> Result<
                 .iter()
                 .any(|(topic, _)| listing.matches(topic))
     });
+
     listing.sort(&mut open.transactions, |left, right| {
         match listing.sort_key() {
             "id" => left.id.cmp(&right.id),
             _ => left.open_for.cmp(&right.open_for),
         }
     });
+
     let visible = listing.visible(&open.transactions);
     let held = without_retries(request.admin())
         .describe_held_partitions(visible)
         .await;
+
     let columns = [
         Column::text("Transactional id").sortable("id"),
         Column::short("State"),
@@ -104,6 +109,7 @@ async fn open_transactions(request: &Request, has_coordinators: bool) -> Result<
         Column::number("Held back"),
         Column::text("Waiting groups"),
     ];
+
     let rows = visible.iter().map(|transaction| {
         let partitions = partitions_of(&held, &transaction.id);
         [
@@ -118,6 +124,7 @@ async fn open_transactions(request: &Request, has_coordinators: bool) -> Result<
             links(request, "groups", partitions.into_iter().flatten().flat_map(|it| &it.waiting_groups), NAMED_MAX),
         ]
     });
+
     let table = Table::new("Open transactions", columns)
         .rows(rows)
         .listing(&listing, open.transactions.len())
@@ -126,6 +133,7 @@ async fn open_transactions(request: &Request, has_coordinators: bool) -> Result<
         "No transaction is open",
         "One appears here from its first record until its producer commits or aborts it.",
     );
+
     Ok(html! {
         (unanswered(&open.unanswered))
         @if open.count > listed_count {
@@ -143,16 +151,19 @@ async fn transactional_ids(request: &Request) -> Result<Markup, PageError> {
         .await?;
     let listing = Listing::new(&request.current_url(), "id");
     ids.retain(|it| listing.matches(&it.id));
+
     listing.sort(&mut ids, |left, right| match listing.sort_key() {
         "state" => (&left.state, &left.id).cmp(&(&right.state, &right.id)),
         _ => left.id.cmp(&right.id),
     });
+
     let columns = [
         Column::text("Transactional id").sortable("id"),
         Column::short("Latest transaction").sortable("state"),
         Column::number("Producer id"),
         Column::number("Coordinator"),
     ];
+
     let rows = listing.visible(&ids).iter().map(|it| {
         let id = ui::link(request.url(&["transactions", &it.id]), &it.id);
         [
@@ -162,10 +173,12 @@ async fn transactional_ids(request: &Request) -> Result<Markup, PageError> {
             broker_link(request, it.coordinator),
         ]
     });
+
     let table = Table::new("Transactional ids", columns)
         .rows(rows)
         .listing(&listing, ids.len())
         .searchable();
+
     Ok(
         html! { (table.empty("No transactional ids", "A producer with the property transactional.id appears here when it starts.")) },
     )
@@ -183,6 +196,7 @@ async fn show(request: Request) -> PageResult {
         }
         None => producer(&request, &description, None).await,
     };
+
     let mut page = Page::new(
         Section::Transactions,
         id,
@@ -190,6 +204,7 @@ async fn show(request: Request) -> PageResult {
     )
     .parent("Transactions", request.url(&["transactions"]))
     .badge(state_badge(&description.state));
+
     if description.state == "Ongoing" {
         page = page.action(changes::button(
             &request,
@@ -198,6 +213,7 @@ async fn show(request: Request) -> PageResult {
             &request.path().join("abort"),
         ));
     }
+
     Ok(page.into())
 }
 
@@ -207,6 +223,7 @@ async fn describe(
     id: &str,
 ) -> Result<(TransactionDescription, Option<OpenTransaction>), PageError> {
     let missing = || PageError::not_found(format!("The transactional id \"{id}\" does not exist."));
+
     if let Some(open) = admin
         .describe_open_transactions(Some(id), 1)
         .await?
@@ -215,6 +232,7 @@ async fn describe(
     {
         return Ok((open.description.clone(), Some(open)));
     }
+
     // Looking for the coordinator of an id would create the internal topic in a cluster that has never had a
     // transaction.
     let listed = without_retries(admin)
@@ -225,6 +243,7 @@ async fn describe(
     {
         return Err(missing());
     }
+
     match only(admin.describe_transactions(&[id.to_owned()]).await) {
         Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => Err(missing()),
         described => Ok((described?, None)),
@@ -240,6 +259,7 @@ fn open_figures(open: &OpenTransaction, held: &HeldPartitions) -> Markup {
             .collect::<BTreeSet<_>>()
             .len()
     });
+
     ui::figures(html! {
         (ui::figure("Open for", ui::duration(open.open_for), html! { "the timeout is " (ui::duration_ms(open.description.timeout_ms.into())) }))
         (ui::figure("Partitions", ui::number(open.description.partitions.len()), ""))
@@ -268,6 +288,7 @@ async fn producer(
         (ui::fact("Timeout", ui::duration_ms(description.timeout_ms.into())))
         (ui::fact("Coordinator", broker_link(request, description.coordinator)))
     };
+
     ui::panel("Producer", ui::facts(facts))
 }
 
@@ -275,7 +296,9 @@ fn partitions(request: &Request, id: &str, held: &HeldPartitions) -> Markup {
     let Some(partitions) = partitions_of(held, id) else {
         return html! {};
     };
+
     let listing = Listing::new(&request.current_url(), "");
+
     let columns = [
         Column::text("Topic"),
         Column::short("Partition"),
@@ -284,6 +307,7 @@ fn partitions(request: &Request, id: &str, held: &HeldPartitions) -> Markup {
         Column::number("Held back"),
         Column::text("Waiting groups"),
     ];
+
     let rows = listing.visible(partitions).iter().map(|it| {
         let (topic, index) = &it.partition;
         [
@@ -302,6 +326,7 @@ fn partitions(request: &Request, id: &str, held: &HeldPartitions) -> Markup {
             links(request, "groups", &it.waiting_groups, ui::PAGE_ROWS),
         ]
     });
+
     let table = Table::new("Partitions", columns)
         .rows(rows)
         .listing(&listing, partitions.len());
@@ -335,6 +360,7 @@ fn held_gaps(held: &HeldPartitions) -> Markup {
             .find_map(|it| it.first_offset.as_ref().err()),
         Err(error) => Some(error),
     };
+
     html! {
         @if let Some(error) = error {
             @if error.is_authorization_failure() {
@@ -371,6 +397,7 @@ fn state_badge(state: &str) -> Markup {
         "CompleteCommit" => Tone::Good,
         _ => Tone::Neutral,
     };
+
     ui::badge(tone, state)
 }
 

@@ -30,7 +30,9 @@ async fn list(request: Request) -> PageResult {
             credentials.extend(infos?.into_iter().map(|info| (user.clone(), info)));
         }
     }
+
     listing.sort(&mut credentials, |left, right| left.0.cmp(&right.0));
+
     let columns = [
         Column::text("User").sortable("name"),
         Column::short("Mechanism"),
@@ -38,19 +40,23 @@ async fn list(request: Request) -> PageResult {
         Column::short("See also"),
         Column::actions().shown_if(!request.is_read_only()),
     ];
+
     let rows = listing.visible(&credentials).iter().map(|(user, info)| {
         let related = [("acls", "ACLs", format!("User:{user}")), ("quotas", "Quotas", user.clone())];
+
         let actions = info.mechanism.map(ScramHash::mechanism).map(|mechanism| {
             let change = request
                 .url(&["set-password"])
                 .with("user", user)
                 .with("mechanism", mechanism)
                 .with("iterations", info.iterations);
+
             ui::inline(html! {
                 (ui::button(Emphasis::Plain, "Set password", change))
                 (ui::button(Emphasis::Plain, "Delete", request.url(&["users", user, mechanism, "delete"])))
             })
         });
+
         [
             ui::name(user),
             ui::or_absent(info.mechanism.map(ScramHash::mechanism)),
@@ -61,6 +67,7 @@ async fn list(request: Request) -> PageResult {
             actions.unwrap_or_default(),
         ]
     });
+
     let table = Table::new("Users", columns)
         .rows(rows)
         .listing(&listing, credentials.len())
@@ -69,12 +76,14 @@ async fn list(request: Request) -> PageResult {
         (table.complete_if(!request.lacks_controller()).empty("No users with SCRAM credentials", "Add one for each application that logs in with a password."))
         (ui::remark("The cluster does not store users who log in with PLAIN, a certificate or a token, so they are not listed."))
     };
+
     let add = changes::button(
         &request,
         Emphasis::Primary,
         "Add user",
         &request.url(&["set-password"]),
     );
+
     Ok(Page::new(Section::Users, "Users", body).action(add).into())
 }
 
@@ -90,6 +99,7 @@ impl Credential {
         let hash = hash.ok_or_else(|| {
             PageError::invalid(format!("\"{mechanism}\" is not a mechanism of SCRAM."))
         })?;
+
         Ok(Self {
             user: user.to_owned(),
             hash,
@@ -150,15 +160,18 @@ impl Change for NewPassword {
         let mechanism = values.required("mechanism")?;
         let typed = Credential::new(values.get("user").unwrap_or_default(), mechanism)?;
         let trimmed = Credential::new(values.required("user")?, mechanism)?;
+
         // Blanks around a name are a slip, unless such a user exists.
         let is_meant = typed.user != trimmed.user && typed.exists(request.admin()).await?;
         let credential = if is_meant { typed } else { trimmed };
+
         let iterations = values.number("iterations")?.unwrap_or(ITERATIONS_MIN);
         if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
             return Err(PageError::invalid(format!(
                 "The iterations must be between {ITERATIONS_MIN} and {ITERATIONS_MAX}."
             )));
         }
+
         Ok(Self {
             is_replacement: credential.exists(request.admin()).await?,
             credential,
@@ -214,6 +227,7 @@ impl Change for NewPassword {
             self.iterations,
             password,
         );
+
         Ok(only(
             request
                 .admin()
@@ -268,6 +282,7 @@ impl Change for CredentialDeletion {
                 hash.mechanism()
             )));
         }
+
         Ok(Self(credential))
     }
 

@@ -19,6 +19,7 @@ pub(super) async fn note(request: &Request, items: &str) -> Markup {
     {
         known.0.get_or_init(|| has_authorizer);
     }
+
     html! {
         @if known.0.get() != Some(&false) {
             p { (ui::muted(html! { "With ACLs, you see only the " (items) " that you may describe." })) }

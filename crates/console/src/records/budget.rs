@@ -77,6 +77,7 @@ impl ReadingBudget {
             large_fetched: Mutex::default(),
             fetching: Semaphore::new(1),
         };
+
         Self {
             jobs: jobs.map(Semaphore::new).map(Arc::new),
             unpacked_bytes_max,
@@ -90,6 +91,7 @@ impl ReadingBudget {
             Some(limited) => (limited.record_bytes_max / 500, limited.record_bytes_max),
             None => (100_000, self.unpacked_bytes_max),
         };
+
         DeadLetterLimits {
             letters_max,
             unpacked_bytes_max,

@@ -16,11 +16,13 @@ impl Cursor {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
         let mut rest = &bytes[..];
+
         let mut bounds = BTreeMap::new();
         let mut partition = 0_i64;
         let mut bound = 0_i64;
         for _ in 0..take_number(&mut rest)? {
             partition = partition.checked_add(take_number(&mut rest)?)?;
+
             for _ in 0..take_number(&mut rest)? {
                 bound = bound
                     .checked_add(take_number(&mut rest)?)
@@ -29,6 +31,7 @@ impl Cursor {
                 partition += 1;
             }
         }
+
         rest.is_empty().then_some(Self(bounds))
     }
 }
@@ -45,20 +48,24 @@ impl Display for Cursor {
         let runs: Vec<&[(i64, i64)]> = bounds
             .chunk_by(|first, second| first.0 + 1 == second.0)
             .collect();
+
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let mut bytes = Vec::new();
         let mut next_partition = 0;
         let mut last_bound = 0;
         put_number(&mut bytes, count(runs.len()));
+
         for run in runs {
             put_number(&mut bytes, run[0].0 - next_partition);
             put_number(&mut bytes, count(run.len()));
+
             for &(partition, bound) in run {
                 put_number(&mut bytes, bound - last_bound);
                 next_partition = partition + 1;
                 last_bound = bound;
             }
         }
+
         formatter.write_str(&URL_SAFE_NO_PAD.encode(bytes))
     }
 }
@@ -77,6 +84,7 @@ fn take_number(bytes: &mut &[u8]) -> Option<i64> {
     let length = bytes.iter().take(10).position(|byte| *byte < 0x80)? + 1;
     let (digits, rest) = bytes.split_at(length);
     *bytes = rest;
+
     let number = digits.iter().rev().fold(0_u64, |number, digit| {
         (number << 7) | u64::from(digit & 0x7f)
     });
@@ -96,11 +104,14 @@ mod tests {
             (7, 9_007_199_254_740_993),
             (i32::MAX, 1),
         ]));
+
         let text = cursor.to_string();
         assert_eq!(Cursor::parse(&text), Some(cursor));
+
         for length in 0..text.len() {
             assert_eq!(Cursor::parse(&text[..length]), None, "{length}");
         }
+
         assert_eq!(
             Cursor::parse(&Cursor::default().to_string()),
             Some(Cursor::default())
@@ -115,6 +126,7 @@ mod tests {
                 5_000_000_000 + i64::from(partition % 2) * 100_000_000,
             )
         });
+
         assert!(Cursor(bounds.collect()).to_string().len() < 6000);
     }
 }

@@ -111,6 +111,7 @@ impl Default for Draft {
             notation,
             text: String::new(),
         };
+
         Self {
             key: empty(Notation::TextOrNull),
             value: empty(Notation::Format(Format::Text)),
@@ -128,10 +129,12 @@ impl Draft {
                 String::from_utf8_lossy(value.as_deref().unwrap_or_default())
             )
         });
+
         let lines: String = lines.collect();
         if survives_form(&lines) && parse_headers(&lines).is_ok_and(|parsed| parsed == headers) {
             return lines;
         }
+
         serde_json::to_string(&json_headers(headers)).expect("strings can be written to memory")
     }
 
@@ -157,8 +160,10 @@ fn parse_headers(text: &str) -> Result<Headers, DraftError> {
                 value => Ok((key, value.flatten())),
             }
         });
+
         return headers.collect();
     }
+
     let lines = text
         .lines()
         .enumerate()
@@ -170,6 +175,7 @@ fn parse_headers(text: &str) -> Result<Headers, DraftError> {
         )),
         None => Err(DraftError::HeaderWithoutColon(index + 1)),
     });
+
     headers.collect()
 }
 
@@ -177,7 +183,9 @@ fn parse_headers(text: &str) -> Result<Headers, DraftError> {
 /// no such line, because the tool takes neither binary data nor line breaks.
 pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String, Vec<String>)> {
     const NULL: &str = "<NULL>";
+
     let mut properties = Vec::new();
+
     let text_of = |bytes: Option<&[u8]>| match bytes {
         None => Some(NULL.to_owned()),
         Some(bytes) => {
@@ -185,11 +193,13 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
             (text != NULL && !text.contains(['\n', '\r', '\0'])).then(|| text.to_owned())
         }
     };
+
     let names: Vec<String> = record
         .headers
         .iter()
         .map(|it| text_of(Some(it.0.as_bytes())))
         .collect::<Option<_>>()?;
+
     let values: Vec<String> = record
         .headers
         .iter()
@@ -197,6 +207,7 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
         .collect::<Option<_>>()?;
     let key = text_of(record.key.as_deref())?;
     let value = text_of(record.value.as_deref())?;
+
     // The tool's default serves unless it occurs in what it has to separate.
     let mut separator = |property: &str, choices: [&'static str; 2], texts: &[&[String]]| {
         let is_free = |choice: &&str| {
@@ -206,11 +217,14 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
                 .flatten()
                 .any(|text| text.contains(*choice))
         };
+
         let chosen = choices.into_iter().find(is_free)?;
         properties.extend((chosen != choices[0]).then(|| format!("{property}={chosen}")));
         Some(chosen)
     };
+
     let mut line = String::new();
+
     if !names.is_empty() {
         let within = separator("headers.key.separator", [":", "<IS>"], &[&names])?;
         let between = separator("headers.separator", [",", "<AND>"], &[&names, &values])?;
@@ -222,6 +236,7 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
         line = pairs.join(between)
             + separator("headers.delimiter", ["\t", "<END>"], &[&names, &values])?;
     }
+
     if record.key.is_some() {
         line.extend([
             key.as_str(),
@@ -232,11 +247,13 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
             )?,
         ]);
     }
+
     line.push_str(&value);
     let has_null = value == NULL || values.iter().any(|value| value == NULL);
     properties.extend(has_null.then(|| format!("null.marker={NULL}")));
     properties.extend((!names.is_empty()).then(|| "parse.headers=true".to_owned()));
     properties.extend(record.key.is_some().then(|| "parse.key=true".to_owned()));
+
     Some((line, properties))
 }
 
@@ -252,6 +269,7 @@ mod tests {
     fn any_headers_come_back_from_the_form_unchanged() {
         let plain = [header("trace", Some(b"a:1")), header("trace", Some(b""))];
         assert_eq!(Draft::headers_text(&plain), "trace: a:1\ntrace: \n");
+
         for odd in [
             header("a", None),
             header("a:b", Some(b"c")),
@@ -265,6 +283,7 @@ mod tests {
             assert!(survives_form(&text));
             assert_eq!(parse_headers(&text).unwrap(), headers);
         }
+
         assert!(
             parse_headers("a: 1\n\nb")
                 .unwrap_err()
@@ -282,6 +301,7 @@ mod tests {
             }
             .bytes("value")
         };
+
         assert_eq!(bytes(Notation::TextOrNull, "").unwrap(), None);
         assert_eq!(bytes(Notation::Null, "").unwrap(), None);
         assert_eq!(
@@ -300,6 +320,7 @@ mod tests {
             headers,
             timestamp_ms: 0,
         };
+
         let (line, properties) = console_producer_input(&record).unwrap();
         assert_eq!(line, "a:1,2<AND>a:<NULL>\tk\t1<VALUE><NULL>");
         assert_eq!(

@@ -51,6 +51,7 @@ impl Entry {
         outcome: Option<TransactionOutcome>,
     ) -> Self {
         let copy = |bytes: Option<Bytes>| bytes.as_deref().map(Bytes::copy_from_slice);
+
         let Record {
             offset,
             timestamp,
@@ -58,6 +59,7 @@ impl Entry {
             value,
             headers,
         } = record;
+
         let headers = headers
             .into_iter()
             .map(|(name, value)| (name, copy(value)))
@@ -69,11 +71,13 @@ impl Entry {
             value: copy(value),
             headers,
         };
+
         let content = Content::Record(Box::new(StoredRecord {
             record,
             batch,
             outcome,
         }));
+
         Self {
             partition,
             offsets: offset..offset.saturating_add(1),
@@ -118,6 +122,7 @@ pub(super) fn memory_of(record: &Record) -> usize {
         .iter()
         .map(|(name, value)| name.len() + of(value.as_ref()))
         .sum();
+
     size_of::<Record>()
         + of(record.key.as_ref())
         + of(record.value.as_ref())

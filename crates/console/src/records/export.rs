@@ -84,28 +84,35 @@ pub(crate) async fn export(
     output: Output<Bytes>,
 ) -> Result<(), PageError> {
     let mut chunk = Vec::new();
+
     // The first step is a fetch. If that is denied before the first chunk, the error still becomes a page.
     let mut advance = scan.advance().await?;
     output.send(Bytes::new()).await?;
+
     let ending = loop {
         match advance {
             Advance::Entry(entry) => write_entry(&mut chunk, &entry, &mut scan.selector).await,
             Advance::Working => {}
             Advance::Ended(ending) => break ending,
         }
+
         if chunk.len() >= CHUNK_BYTES {
             scan.selector.take_turns(chunk.len()).await;
             output.send(std::mem::take(&mut chunk).into()).await?;
         }
+
         advance = scan.advance().await?;
     };
+
     let findings = &scan.selector.findings;
     let mut reasons = findings.failures();
+
     match ending {
         Ending::Exhausted | Ending::Full => {}
         Ending::TimeLimit => reasons.push("The export has reached its limit on time.".to_owned()),
         Ending::SizeLimit => reasons.push("The export has reached its limit on size.".to_owned()),
     }
+
     let address = (!reasons.is_empty()).then(|| continuation(&scan.cursor()));
     // A throttle alone leaves nothing out.
     reasons.extend(if address.is_some() {
@@ -113,12 +120,14 @@ pub(crate) async fn export(
     } else {
         findings.notes.iter().cloned().collect()
     });
+
     if !reasons.is_empty() {
         let mut line = Line::begin(&mut chunk);
         line.field("incomplete", &reasons.join(" "));
         line.field("continue", &address);
         line.end();
     }
+
     output.send(chunk.into()).await
 }
 
@@ -165,6 +174,7 @@ async fn write_entry(chunk: &mut Vec<u8>, entry: &Entry, selector: &mut Selector
     line.field("topic", &selector.selection.topic);
     line.field("partition", &entry.partition);
     line.field("offset", &entry.offsets.start);
+
     match &entry.content {
         Content::Record(stored) => write_record(&mut line, stored, selector).await,
         Content::Marker {
@@ -184,12 +194,14 @@ async fn write_entry(chunk: &mut Vec<u8>, entry: &Entry, selector: &mut Selector
             line.field("error", reason);
         }
     }
+
     line.end();
 }
 
 async fn write_record(line: &mut Line<'_>, stored: &StoredRecord, selector: &mut Selector) {
     let record = &stored.record;
     line.field("timestamp", &record.timestamp);
+
     line.field(
         "timestampType",
         &if stored.batch.is_log_append_time() {
@@ -198,9 +210,11 @@ async fn write_record(line: &mut Line<'_>, stored: &StoredRecord, selector: &mut
             "CreateTime"
         },
     );
+
     line.field("key", &record.key.as_ref().map(JsonBytes::of));
     line.field("value", &record.value.as_ref().map(JsonBytes::of));
     line.field("headers", &json_headers(&record.headers));
+
     if let Some(outcome) = stored.outcome {
         let word = match outcome {
             TransactionOutcome::Committed => "committed",
@@ -209,6 +223,7 @@ async fn write_record(line: &mut Line<'_>, stored: &StoredRecord, selector: &mut
         };
         line.field("transaction", &word);
     }
+
     for (part, name, error_name) in [
         (Part::Key, "decodedKey", "keyDecodingError"),
         (Part::Value, "decodedValue", "valueDecodingError"),
@@ -216,10 +231,12 @@ async fn write_record(line: &mut Line<'_>, stored: &StoredRecord, selector: &mut
         let Some(decoded) = selector.decode(stored, part, DECODED_BYTES_MAX).await else {
             continue;
         };
+
         let is_structured = matches!(
             decoded.format,
             Format::Internal | Format::SchemaRegistry | Format::Protobuf
         );
+
         match &decoded.problem {
             Some(problem) => line.field(error_name, problem),
             None if is_structured && decoded.is_json => line.raw_field(name, &decoded.text),
@@ -243,6 +260,7 @@ mod tests {
             ("h".to_owned(), Some(Bytes::new())),
             ("h".to_owned(), Some("a\n".into())),
         ];
+
         let value = Some(Bytes::from_static(b"\xff\xff\xff"));
         let record = Record {
             offset: 9_007_199_254_740_993,
@@ -251,15 +269,19 @@ mod tests {
             value,
             headers,
         };
+
         let mut builder = BatchBuilder::default();
         builder.record(0, None, None, &[]);
+
         let entry = Entry::of(
             3,
             record,
             BatchHeader::decode(&builder.build()).unwrap(),
             Some(TransactionOutcome::Aborted),
         );
+
         let mut chunk = Vec::new();
+
         let mut selector = Selector::new(
             Selection {
                 topic: "t".to_owned(),
@@ -267,13 +289,16 @@ mod tests {
             },
             None,
         );
+
         write_entry(&mut chunk, &entry, &mut selector).await;
+
         let expected = concat!(
             r#"{"topic":"t","partition":3,"offset":9007199254740993,"timestamp":5,"timestampType":"CreateTime","key":null,"#,
             r#""value":{"base64":"////"},"headers":[{"key":"h","value":null},{"key":"h","value":""},{"key":"h","value":"a\n"}],"#,
             r#""transaction":"aborted"}"#,
             "\n"
         );
+
         assert_eq!(String::from_utf8(chunk).unwrap(), expected);
     }
 
@@ -287,14 +312,17 @@ mod tests {
             value,
             headers: Vec::new(),
         };
+
         let mut builder = BatchBuilder::default();
         builder.record(0, None, None, &[]);
+
         let entry = Entry::of(
             0,
             record,
             BatchHeader::decode(&builder.build()).unwrap(),
             None,
         );
+
         let mut chunk = Vec::new();
         write_entry(
             &mut chunk,
@@ -302,6 +330,7 @@ mod tests {
             &mut Selector::new(Selection::default(), None),
         )
         .await;
+
         let line: serde_json::Value = serde_json::from_slice(&chunk).unwrap();
         assert_eq!(
             line["valueDecodingError"],

@@ -91,6 +91,7 @@ impl Filter {
         if text.len() > FILTER_BYTES_MAX {
             return Err(FilterError::TooLong);
         }
+
         let condition = match kind {
             FilterKind::Contains => Condition::Contains(lower_case(text)),
             FilterKind::Regex => Condition::Regex(
@@ -102,6 +103,7 @@ impl Filter {
                 Condition::Field(Comparison::parse(text).ok_or(FilterError::Comparison)?)
             }
         };
+
         Ok(Self { scope, condition })
     }
 
@@ -110,6 +112,7 @@ impl Filter {
         let in_any_spelling = |is_match: &dyn Fn(&str) -> bool| {
             is_match(text) || (is_json && text.contains('\\') && is_match(&without_escapes(text)))
         };
+
         match &self.condition {
             Condition::Contains(wanted) => {
                 in_any_spelling(&|text| lower_case(text).contains(wanted))
@@ -145,6 +148,7 @@ fn without_escapes(json: &str) -> String {
             None => text.push_str(piece),
         }
     }
+
     text
 }
 
@@ -164,9 +168,11 @@ impl Comparison {
             .strip_prefix('$')
             .filter(|rest| rest.starts_with(['.', '[']))
             .unwrap_or(text);
+
         let mut path = Vec::new();
         loop {
             rest = rest.trim_start_matches(['.', '[', ']']);
+
             let (name, after) = if rest.starts_with('"') {
                 take_string(rest)?
             } else {
@@ -175,11 +181,14 @@ impl Comparison {
                 if end == 0 {
                     break;
                 }
+
                 (rest[..end].to_owned(), &rest[end..])
             };
+
             path.push(name);
             rest = after;
         }
+
         let rest = rest.trim_start();
         let (value, accepted) = OPERATORS
             .into_iter()
@@ -195,6 +204,7 @@ impl Comparison {
         } else {
             value.to_owned()
         };
+
         (!path.is_empty()).then_some(Self {
             path,
             accepted,
@@ -214,6 +224,7 @@ impl Comparison {
             (_, Some(_)) => Some(text.cmp(self.value.as_str())),
             (false, None) => (text == self.value).then_some(Ordering::Equal),
         };
+
         // Values of different types are unequal, and neither is the greater one.
         ordering.map_or(self.accepted == [Ordering::Less, Ordering::Greater], |it| {
             self.accepted.contains(&it)
@@ -273,6 +284,7 @@ mod tests {
                 "{text}"
             );
         }
+
         assert!(
             filter(FilterKind::Regex, r"Mü\w+n")
                 .unwrap()

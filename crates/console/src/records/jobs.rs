@@ -92,6 +92,7 @@ impl Job {
                 .acquire_owned()
                 .await
                 .ok()?;
+
             Some((
                 own,
                 Arc::clone(&budget.jobs[kind as usize])
@@ -100,6 +101,7 @@ impl Job {
                     .ok()?,
             ))
         };
+
         let permits = timeout(QUEUE_TIME_MAX, acquiring)
             .await
             .ok()
@@ -116,6 +118,7 @@ impl Job {
                         "Too many live views are open. Close or pause one, and try again."
                     }
                 };
+
                 let is_for_memory =
                     budget.limited.is_some() && budget.jobs[kind as usize].available_permits() == 0;
                 let reason = if is_for_memory {
@@ -125,6 +128,7 @@ impl Job {
                 };
                 PageError::busy(format!("{refusal}{reason}"))
             })?;
+
         let cluster = match state.cluster.get() {
             Some(cluster) => cluster.clone(),
             None => {
@@ -132,6 +136,7 @@ impl Job {
                 state.cluster.get_or_init(|| cluster).clone()
             }
         };
+
         Ok(Self {
             cluster,
             runtime: request.search_runtime()?,
@@ -189,6 +194,7 @@ impl Job {
                 )),
             }
         });
+
         items.boxed_local()
     }
 }

@@ -105,6 +105,7 @@ impl Lane {
     fn asked(&self) -> Range<i64> {
         let Range { start, end } = self.unfetched.clone();
         let stable = self.last_stable_offset;
+
         match self.direction {
             Direction::OldestFirst => start..if start < stable { end.min(stable) } else { end },
             Direction::NewestFirst => {
@@ -127,6 +128,7 @@ impl Lane {
         } else {
             IsolationLevel::ReadUncommitted
         };
+
         FetchPosition {
             partition: self.partition,
             offset,
@@ -139,6 +141,7 @@ impl Lane {
     pub(super) fn accept(&mut self, fetched: FetchedPartition) {
         let asked = self.asked();
         self.is_active = false;
+
         let reached = fetched
             .batches
             .last()
@@ -147,16 +150,20 @@ impl Lane {
         let Some(reached) = reached else {
             return self.accept_nothing(asked, fetched.is_limited);
         };
+
         self.empty_responses = 0;
+
         if self.direction == Direction::NewestFirst && reached < asked.end {
             // The response has ended before the batches that are needed first. The window shrinks each time.
             self.sizes.window = (reached - asked.start).min(asked.end - reached);
             return;
         }
+
         let mut batches = fetched.batches;
         batches.retain(|batch| {
             offsets_of(batch).start < self.unfetched.end && offsets_of(batch).end > asked.start
         });
+
         let size_bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
         let Sizes {
             fetch_bytes,
@@ -164,23 +171,28 @@ impl Lane {
             ..
         } = self.sizes;
         self.sizes.fetch_bytes = (fetch_bytes * 2).min(share_bytes).max(fetch_bytes);
+
         let bound = match self.direction {
             Direction::OldestFirst => reached,
             Direction::NewestFirst => {
                 let start = batches.first().map_or(asked.start, |batch| {
                     batch.header.base_offset.min(asked.start)
                 });
+
                 // The next window should fill three quarters of a response.
                 let sixteenths =
                     i64::try_from((12 * self.sizes.fetch_bytes / size_bytes.max(1)).min(128))
                         .unwrap_or(16);
                 self.sizes.window = ((asked.end - start).saturating_mul(sixteenths) / 16).max(1);
                 batches.reverse();
+
                 start
             }
         };
+
         self.direction.advance(&mut self.unfetched, bound);
         self.held_bytes += size_bytes;
+
         // A slice would keep the whole response in memory.
         let copy = |batch: FetchedBatch| FetchedBatch {
             bytes: Bytes::copy_from_slice(&batch.bytes),
@@ -196,11 +208,13 @@ impl Lane {
         } else if self.entries.is_empty() && self.batches.is_empty() {
             self.empty_responses += 1;
         }
+
         if self.empty_responses == EMPTY_RESPONSES_MAX {
             self.empty_responses = 0;
             self.sizes.window = self.sizes.window.saturating_mul(8);
             self.direction
                 .advance(&mut self.unfetched, self.direction.back(&asked));
+
             let reason = "The broker returns no records for these offsets. Compaction may have removed them.";
             let content = Content::Unreadable(reason.to_owned());
             self.hold(vec![Entry {
@@ -209,6 +223,7 @@ impl Lane {
                 timestamp_ms: -1,
                 content,
             }]);
+
             self.settle();
         }
     }
@@ -220,10 +235,12 @@ impl Lane {
             .pop_front()
             .map_or(0, |batch| batch.bytes.len());
         self.is_active = selected.stopped_at.is_none();
+
         if let Some(bound) = selected.stopped_at {
             self.release();
             self.direction.advance(&mut self.unfetched, bound);
         }
+
         self.hold(selected.entries);
         self.settle();
     }
@@ -271,6 +288,7 @@ impl Lane {
                 let has_first_time =
                     !header.is_log_append_time() && header.delete_horizon_ms().is_none();
                 let is_first = self.direction == Direction::OldestFirst && has_first_time;
+
                 (
                     offsets_of(batch),
                     Some(if is_first {
@@ -282,6 +300,7 @@ impl Lane {
             }
             (None, None) => (self.unfetched.clone(), None),
         };
+
         self.direction
             .advance(&mut self.remaining, self.direction.front(&next));
         self.timestamp_ms = timestamp_ms.or(self.timestamp_ms);

@@ -81,12 +81,14 @@ impl Merge {
             .filter(|extent| !extent.offsets.is_empty())
             .count()
             .max(1);
+
         let wanted = page_count.unwrap_or(1000);
         let sizes = Sizes {
             window: i64::try_from((2 * wanted / count).clamp(1, wanted.max(1))).unwrap_or(1),
             fetch_bytes: ((2 << 20) / count).clamp(FETCH_BYTES_MIN, 256 << 10),
             share_bytes: (round_bytes_max / count).clamp(FETCH_BYTES_MIN, 1 << 20),
         };
+
         let mut merge = Self {
             direction,
             is_by_batch: page_count.is_none(),
@@ -98,6 +100,7 @@ impl Merge {
             held_bytes_max: HELD_BYTES_MAX.min(fetch_bytes.saturating_mul(2)),
             round_bytes_max,
         };
+
         for (
             partition,
             Extent {
@@ -111,12 +114,14 @@ impl Merge {
                 Lane::new(partition, direction, offsets, last_stable_offset, sizes),
             );
         }
+
         merge
     }
 
     /// Returns `None` once all partitions were read or have failed.
     pub(super) fn step(&mut self) -> Option<Step> {
         self.free_memory();
+
         let &(_, partition) = self.order.first()?;
         let lane = &self.lanes[&partition];
         if lane.has_entries() {
@@ -125,6 +130,7 @@ impl Merge {
                 .flatten()
                 .map(Step::Entry);
         }
+
         Some(match lane.next_batch() {
             Some(batch) => Step::Unpack(partition, batch.clone(), lane.remaining().clone()),
             None => Step::Fetch(self.positions()),
@@ -135,6 +141,7 @@ impl Merge {
     /// to wait.
     pub(super) fn step_to_unpack(&mut self) -> Option<Step> {
         self.free_memory();
+
         let lane = &self.lanes[&self.order.first()?.1];
         if lane.has_entries() || lane.next_batch().is_none() {
             None
@@ -155,12 +162,15 @@ impl Merge {
             if positions.is_empty() || is_unknown || (has_room && lane.runs_low()) {
                 let position = lane.position();
                 round_bytes += position.size_bytes_max;
+
                 if round_bytes > self.round_bytes_max && !positions.is_empty() {
                     break;
                 }
+
                 positions.push(position);
             }
         }
+
         positions
     }
 
@@ -173,6 +183,7 @@ impl Merge {
                 .rev()
                 .map(|(_, partition)| *partition)
                 .collect();
+
             for partition in waiting {
                 if self.held_bytes > self.held_bytes_max && self.lanes[&partition].held_bytes() > 0
                 {
@@ -191,11 +202,13 @@ impl Merge {
     ) -> Option<T> {
         let place = (self.rank(self.lanes.get(&partition)?), partition);
         self.order.take(&place)?;
+
         let mut lane = self.lanes.remove(&partition)?;
         self.held_bytes -= lane.held_bytes();
         self.remaining_count = self
             .remaining_count
             .saturating_sub(count_of(lane.remaining()));
+
         let result = change(&mut lane);
         self.insert(partition, lane);
         Some(result)
@@ -209,6 +222,7 @@ impl Merge {
                 .remaining_count
                 .saturating_add(count_of(lane.remaining()));
         }
+
         self.lanes.insert(partition, lane);
     }
 
@@ -311,6 +325,7 @@ mod tests {
             times
                 .iter()
                 .for_each(|time| builder.record(*time, None, Some(&value), &[]));
+
             let bytes = [&base_offset.to_be_bytes(), &builder.build()[8..]].concat();
             let header = BatchHeader::decode(&bytes).unwrap();
             self.logs.entry(partition).or_default().push(FetchedBatch {
@@ -322,6 +337,7 @@ mod tests {
 
         fn fetch(&mut self, positions: &[FetchPosition]) -> Vec<(i32, FetchedPartition)> {
             self.fetches += 1;
+
             let mut has_records = false;
             let mut responses = Vec::new();
             for position in positions {
@@ -330,6 +346,7 @@ mod tests {
                     .last_stable_offset
                     .filter(|_| is_committed)
                     .unwrap_or(i64::MAX);
+
                 let mut batches = Vec::new();
                 let mut size_bytes = 0;
                 for batch in self.logs[&position.partition]
@@ -337,14 +354,17 @@ mod tests {
                     .filter(|it| it.header.last_offset() >= position.offset)
                 {
                     size_bytes += batch.bytes.len();
+
                     if batch.header.base_offset >= end_offset
                         || (has_records && size_bytes > position.size_bytes_max)
                     {
                         break;
                     }
+
                     batches.push(batch.clone());
                     has_records = true;
                 }
+
                 responses.push((
                     position.partition,
                     FetchedPartition {
@@ -354,6 +374,7 @@ mod tests {
                     },
                 ));
             }
+
             responses
         }
 
@@ -372,6 +393,7 @@ mod tests {
                         .get(partition)
                         .into_iter()
                         .for_each(|bound| direction.advance(&mut offsets, *bound));
+
                     (
                         *partition,
                         Extent {
@@ -380,12 +402,14 @@ mod tests {
                         },
                     )
                 });
+
                 let mut merge = Merge::new(
                     direction,
                     extents.collect(),
                     Some(page_count),
                     self.fetch_bytes.unwrap_or(usize::MAX),
                 );
+
                 let page_end = entries.len() + page_count;
                 while entries.len() < page_end {
                     match merge.step() {
@@ -407,11 +431,13 @@ mod tests {
                                 count_max,
                                 deadline,
                             };
+
                             let selected = selector.select(&batch, wanted).await;
                             merge.change(partition, |lane| lane.unpacked(selected));
                         }
                     }
                 }
+
                 cursor = merge.cursor();
             }
         }
@@ -419,9 +445,11 @@ mod tests {
         /// Checks that each record is returned once, in the order of its partition. Returns their times, oldest first.
         async fn check(&mut self, direction: Direction, page_count: usize) -> Vec<i64> {
             let mut entries = self.read(direction, page_count).await;
+
             if direction == Direction::NewestFirst {
                 entries.reverse();
             }
+
             for (partition, log) in &self.logs {
                 let stored: Vec<i64> = log
                     .iter()
@@ -437,6 +465,7 @@ mod tests {
                     "{direction:?}, pages of {page_count}"
                 );
             }
+
             entries.iter().map(|entry| entry.timestamp_ms).collect()
         }
     }
@@ -457,6 +486,7 @@ mod tests {
                 );
             }
         }
+
         for direction in DIRECTIONS {
             for page_count in [2, 7, 500] {
                 assert!(
@@ -475,6 +505,7 @@ mod tests {
         {
             leader.append(partition, base, &[base * 7919 % 13, -1, 1 << 60, 0], 1);
         }
+
         for direction in DIRECTIONS {
             leader.check(direction, 5).await;
         }
@@ -500,6 +531,7 @@ mod tests {
                 1,
             )
         });
+
         assert!(leader.check(Direction::NewestFirst, 5000).await.is_sorted());
         assert!(leader.fetches <= 3, "{}", leader.fetches);
     }
@@ -513,6 +545,7 @@ mod tests {
         (0..16).for_each(|partition| {
             leader.append(partition, 0, &[(partition * 7 % 16).into()], 80_000)
         });
+
         assert!(leader.check(Direction::NewestFirst, 50).await.is_sorted());
         assert!(
             leader.held_bytes_max <= 200_000,
@@ -542,6 +575,7 @@ mod tests {
             ..Leader::default()
         };
         leader.append(0, 0, &[1, 2], 1);
+
         for direction in DIRECTIONS {
             let entries = leader.read(direction, 50).await;
             let (records, missing): (Vec<_>, Vec<_>) = entries

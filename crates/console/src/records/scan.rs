@@ -116,6 +116,7 @@ pub(super) fn partitions_of(
     selection: &Selection,
 ) -> Result<Vec<i32>, ClientError> {
     let all = reader.partitions();
+
     match selection.partition {
         None => Ok(all),
         Some(partition) if all.contains(&partition) => Ok(vec![partition]),
@@ -152,19 +153,24 @@ impl Scan {
                 .map(|(partition, it)| (*partition, it.offsets.end))
                 .collect(),
         );
+
         let total_count = extents
             .values()
             .map(|extent| count_of(&extent.offsets))
             .fold(0, u64::saturating_add);
+
         for (partition, extent) in &mut extents {
             let Some(&bound) = cursor.0.get(partition) else {
                 continue;
             };
+
             if direction == Direction::OldestFirst && bound < extent.offsets.start {
                 selector.findings.note(DELETED_NOTE);
             }
+
             direction.advance(&mut extent.offsets, bound);
         }
+
         let merge = Merge::new(direction, extents, limits.count, selector.fetch_bytes());
         Ok(Self {
             selector,
@@ -194,6 +200,7 @@ impl Scan {
         if let Some(ending) = self.ending() {
             return Ok(Advance::Ended(ending));
         }
+
         match self.merge.step() {
             None => return Ok(Advance::Ended(Ending::Exhausted)),
             Some(Step::Entry(entry)) => {
@@ -210,6 +217,7 @@ impl Scan {
                     out_of_range,
                     must_wait,
                 } = self.fetch(&positions).await?;
+
                 // The turn must not last beyond this call, after which the job may wait for its viewer.
                 if turn.is_some()
                     && let Some(Step::Unpack(partition, batch, offsets)) =
@@ -217,10 +225,13 @@ impl Scan {
                 {
                     self.unpack(partition, &batch, offsets).await;
                 }
+
                 drop(turn);
+
                 if !out_of_range.is_empty() {
                     self.skip_deleted(out_of_range).await?;
                 }
+
                 if must_wait {
                     sleep(RETRY_BACKOFF).await;
                 }
@@ -229,6 +240,7 @@ impl Scan {
                 self.unpack(partition, &batch, offsets).await
             }
         }
+
         Ok(Advance::Working)
     }
 
@@ -245,12 +257,15 @@ impl Scan {
             count_max,
             deadline,
         };
+
         let selected = self.selector.select(batch, wanted).await;
         self.unpacked_bytes += selected.size_bytes;
+
         if selected.stopped_at.is_some() && self.selector.budget.limited.is_some() {
             // The batch is fetched again for its next part, and counts only once.
             self.fetched_bytes = self.fetched_bytes.saturating_sub(batch.bytes.len());
         }
+
         self.merge.change(partition, |lane| lane.unpacked(selected));
     }
 
@@ -275,10 +290,12 @@ impl Scan {
         if self.limits.count == Some(self.returned_count) {
             return Some(Ending::Full);
         }
+
         if self.is_starting {
             if self.merge.is_starting() {
                 self.exceeded(START_LIMITS)?;
                 self.merge.postpone_unknown();
+
                 if self.limits.count.is_some() {
                     self.selector.findings.note(
                         "Some partitions were too large or too slow to be compared by time, and come after the others. Choose \
@@ -286,11 +303,13 @@ impl Scan {
                     );
                 }
             }
+
             self.is_starting = false;
             self.started = Instant::now();
             self.fetched_bytes = 0;
             self.first_remaining_count = self.merge.remaining_count();
         }
+
         // A scan that has passed no offset would stop at the same place again.
         let has_progressed = self.merge.remaining_count() < self.first_remaining_count;
         self.exceeded(self.limits)
@@ -304,6 +323,7 @@ impl Scan {
         } else {
             Duration::ZERO
         };
+
         self.started
             .elapsed()
             .saturating_sub(self.selector.registry_time().min(excused_max))
@@ -319,6 +339,7 @@ impl Scan {
 
     async fn fetch(&mut self, positions: &[FetchPosition]) -> Result<FetchOutcome, ClientError> {
         let asked = Instant::now();
+
         let results = match self.reader.fetch(positions, Duration::ZERO).await {
             Ok(results) => results,
             Err(error) => {
@@ -329,13 +350,16 @@ impl Scan {
                 return Ok(FetchOutcome::default());
             }
         };
+
         let is_throttled = is_throttled(&results);
         self.selector.findings.is_throttled |= is_throttled;
+
         let retry_time = if self.selector.findings.is_throttled {
             THROTTLED_RETRY_TIME
         } else {
             RETRY_TIME
         };
+
         let mut out_of_range = Vec::new();
         let mut must_wait = is_throttled;
         let downloading = self.reader.downloading(positions, &results).await;
@@ -374,6 +398,7 @@ impl Scan {
                 }
             }
         }
+
         Ok(FetchOutcome {
             out_of_range,
             must_wait,
@@ -398,6 +423,7 @@ impl Scan {
                 _ => self.abandon(partition, &error)?,
             }
         }
+
         Ok(())
     }
 
@@ -449,6 +475,7 @@ async fn find_extents(
         ..
     } = selector;
     let partitions = partitions_of(reader, selection)?;
+
     // Backwards, the first later record bounds the selection. An anchor itself is always included.
     let after = i64::from(selection.direction == Direction::NewestFirst);
     let by_time = async {
@@ -461,12 +488,14 @@ async fn find_extents(
             _ => BTreeMap::new(),
         }
     };
+
     let (starts, ends, stable, by_time) = tokio::join!(
         reader.start_offsets(&partitions),
         reader.end_offsets(&partitions, IsolationLevel::ReadUncommitted),
         reader.end_offsets(&partitions, IsolationLevel::ReadCommitted),
         by_time,
     );
+
     let mut extents = BTreeMap::new();
     for partition in &partitions {
         let listed = [&starts, &ends, &stable, &by_time]
@@ -483,7 +512,9 @@ async fn find_extents(
                 continue;
             }
         };
+
         let mut offsets = start..high_watermark;
+
         match selection.anchor {
             Some(Anchor::Offset(offset)) => {
                 if partitions.len() == 1 && !offsets.contains(&offset) {
@@ -492,6 +523,7 @@ async fn find_extents(
                          {high_watermark}."
                     ));
                 }
+
                 selection
                     .direction
                     .advance(&mut offsets, offset.saturating_add(after));
@@ -502,12 +534,14 @@ async fn find_extents(
             Some(Anchor::Time(_)) => selection.direction.advance(&mut offsets, at_time),
             None => {}
         }
+
         if selection.visibility == Visibility::Committed && last_stable_offset < offsets.end {
             Direction::NewestFirst.advance(&mut offsets, last_stable_offset);
             findings.note(
                 "A transaction is open. Until it ends, read_committed hides all later records of its partitions.",
             );
         }
+
         extents.insert(
             *partition,
             Extent {
@@ -516,6 +550,7 @@ async fn find_extents(
             },
         );
     }
+
     Ok(extents)
 }
 
@@ -530,12 +565,14 @@ mod tests {
     fn quota_is_told_from_a_full_response_and_from_the_end_of_a_log() {
         let mut builder = BatchBuilder::default();
         builder.record(0, None, None, &[]);
+
         let bytes = builder.build();
         let batch = FetchedBatch {
             header: BatchHeader::decode(&bytes).unwrap(),
             bytes,
             outcome: None,
         };
+
         let fetched = |batches, is_limited| {
             Ok(FetchedPartition {
                 batches,
@@ -543,6 +580,7 @@ mod tests {
                 is_limited,
             })
         };
+
         assert!(is_throttled(&[(0, fetched(Vec::new(), true))].into()));
         assert!(!is_throttled(&[(0, fetched(Vec::new(), false))].into()));
         assert!(!is_throttled(

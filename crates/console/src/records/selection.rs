@@ -90,8 +90,10 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
             .ok()
             .filter(|_| text.len() == MILLISECONDS_DIGITS);
     }
+
     // The order of 01-02-03 differs between countries.
     text.split_once('-').filter(|(year, _)| year.len() == 4)?;
+
     let says_utc = text.ends_with("UTC");
     let text = text
         .trim_end_matches("UTC")
@@ -104,6 +106,7 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
     if says_utc && zoned.is_some_and(|time| time.offset().local_minus_utc() != 0) {
         return None;
     }
+
     let in_utc = || {
         let completed = ["", ":00", "T00:00:00"]
             .into_iter()
@@ -112,6 +115,7 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
             .filter_map(|text| NaiveDateTime::parse_from_str(&text, "%Y-%m-%dT%H:%M:%S%.f").ok())
             .next()
     };
+
     zoned
         .map(|time| time.timestamp_millis())
         .or_else(|| in_utc().map(|time| time.and_utc().timestamp_millis()))
@@ -134,6 +138,7 @@ mod tests {
         ] {
             assert_eq!(parse_time(text), Some(1_772_323_200_000), "{text}");
         }
+
         for text in ["", "yesterday", "2026-02-30", "12:00", "-5"] {
             assert_eq!(parse_time(text), None, "{text}");
         }

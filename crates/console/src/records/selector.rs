@@ -54,6 +54,7 @@ impl Findings {
             }
             _ => format!("{}.", error.message().trim_end_matches('.')),
         };
+
         self.failures.insert(partition, reason);
     }
 
@@ -69,6 +70,7 @@ impl Findings {
         let download = self
             .has_awaited_download
             .then(|| "Reading has waited for tiered storage.".to_owned());
+
         let waiting = self.has_waited.then(|| WAITED_REMARK.to_owned());
         throttle
             .into_iter()
@@ -81,6 +83,7 @@ impl Findings {
     /// For each reason, a sentence that names the partitions that cannot be read.
     pub(crate) fn failures(&self) -> Vec<String> {
         const NAMED_MAX: usize = 20;
+
         let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
         for (partition, reason) in &self.failures {
             by_reason
@@ -88,6 +91,7 @@ impl Findings {
                 .or_default()
                 .push(partition.to_string());
         }
+
         let sentences = by_reason.into_iter().map(|(reason, partitions)| {
             let named = match partitions.len() {
                 1 => format!("Partition {}", partitions[0]),
@@ -98,8 +102,10 @@ impl Findings {
                     count - NAMED_MAX
                 ),
             };
+
             format!("{named} cannot be read: {reason}")
         });
+
         sentences.collect()
     }
 }
@@ -195,8 +201,10 @@ impl Selector {
             count_max,
             deadline,
         } = wanted;
+
         let header = batch.header;
         let visibility = self.selection.visibility;
+
         let whole = |content| {
             let offsets =
                 header.base_offset.max(offsets.start)..(header.last_offset() + 1).min(offsets.end);
@@ -207,17 +215,21 @@ impl Selector {
                 content,
             }
         };
+
         let mut selected = Selected::default();
         self.take_turns(batch.bytes.len()).await;
+
         let is_hidden = if header.is_control() {
             visibility != Visibility::Markers || self.selection.filter.is_some()
         } else {
             visibility == Visibility::Committed
                 && batch.outcome == Some(TransactionOutcome::Aborted)
         };
+
         if is_hidden {
             return selected;
         }
+
         let budget = Arc::clone(&self.budget);
         let (_permit, records) = unpack(batch, &budget, &mut self.findings).await;
         let mut records = match records {
@@ -231,7 +243,9 @@ impl Selector {
                 };
             }
         };
+
         selected.size_bytes = records.iter().map(memory_of).sum();
+
         if header.is_control() {
             let marker = TransactionMarker::decode(&batch.bytes);
             let marker = marker.map(|it| Content::Marker {
@@ -245,10 +259,13 @@ impl Selector {
             );
             return selected;
         }
+
         records.retain(|record| offsets.contains(&record.offset));
+
         if direction == Direction::NewestFirst {
             records.reverse();
         }
+
         let mut records = records.into_iter().peekable();
         let mut held_bytes = 0;
         let mut examined_bytes = 0;
@@ -256,6 +273,7 @@ impl Selector {
             let bound = direction.back(&(record.offset..record.offset + 1));
             examined_bytes += memory_of(&record);
             self.take_turns(memory_of(&record)).await;
+
             if let Some(reason) = too_large(&record, &budget) {
                 let offsets = record.offset..record.offset + 1;
                 let content = Content::Unreadable(reason);
@@ -271,6 +289,7 @@ impl Selector {
                     .entries
                     .push(Entry::of(partition, record, header, batch.outcome));
             }
+
             // Even a small record takes long if it needs a schema from a slow registry.
             let must_stop = selected.entries.len() >= count_max
                 || held_bytes >= budget.fetch_bytes()
@@ -280,9 +299,11 @@ impl Selector {
                 break;
             }
         }
+
         if budget.limited.is_some() {
             selected.size_bytes = examined_bytes;
         }
+
         selected
     }
 
@@ -302,18 +323,22 @@ impl Selector {
             decoder,
             ..
         } = self;
+
         let Some(filter) = &selection.filter else {
             return true;
         };
+
         let includes = |scope| filter.scope == FilterScope::All || filter.scope == scope;
         let headers = if includes(FilterScope::Headers) {
             &record.headers[..]
         } else {
             &[]
         };
+
         if headers.iter().any(|(name, _)| filter.matches(name, false)) {
             return true;
         }
+
         let key = includes(FilterScope::Key).then_some(Part::Key);
         let value = includes(FilterScope::Value).then_some(Part::Value);
         for part in key
@@ -329,6 +354,7 @@ impl Selector {
                 return true;
             }
         }
+
         false
     }
 }
@@ -358,6 +384,7 @@ fn part_matches(
     {
         return true;
     }
+
     if let Some(problem) = decoded
         .problem
         .as_ref()
@@ -367,12 +394,14 @@ fn part_matches(
             "Some records were searched without being decoded. {problem}"
         ));
     }
+
     if decoded.is_truncated {
         let megabytes = SEARCHED_TEXT_BYTES_MAX / 1_000_000;
         findings.note(format!(
             "Of some records, only the first {megabytes} MB of text were searched."
         ));
     }
+
     false
 }
 
@@ -382,6 +411,7 @@ fn too_large(record: &Record, budget: &ReadingBudget) -> Option<String> {
         .limited
         .as_ref()
         .filter(|limited| memory_of(record) > limited.record_bytes_max)?;
+
     Some(format!(
         "The record takes more than {} MB, which is the console's limit in this node (memory.limit.bytes). \
          `dohle console` has a higher one.",
@@ -407,7 +437,9 @@ async fn unpack<'a>(
             )),
         );
     }
+
     let mut permit = None;
+
     if let Some(limited) = &budget.limited {
         if let Ok(records) = records_within(&batch.bytes, limited.record_bytes_max) {
             return (None, Ok(records));
@@ -415,6 +447,7 @@ async fn unpack<'a>(
         findings.has_waited |= limited.large_batch.available_permits() == 0;
         permit = limited.large_batch.acquire().await.ok();
     }
+
     let place = if budget.limited.is_some() {
         " in this node (memory.limit.bytes)"
     } else {
@@ -429,8 +462,10 @@ async fn unpack<'a>(
             ),
             other => format!("The batch is invalid: {other}."),
         };
+
         (reason, budget.unpacked_bytes_max)
     });
+
     (permit, records)
 }
 
@@ -462,6 +497,7 @@ mod tests {
             Some(b"water"),
             &[("drink", None), ("drink", Some(b"tea"))],
         );
+
         fetched(builder.build(), outcome)
     }
 
@@ -474,6 +510,7 @@ mod tests {
             count_max,
             deadline,
         };
+
         Selector::new(selection, None).select(batch, wanted).await
     }
 
@@ -514,6 +551,7 @@ mod tests {
     #[tokio::test]
     async fn visibility_decides_about_aborted_records_and_markers() {
         let aborted = batch(Some(TransactionOutcome::Aborted));
+
         let marker = fetched(
             TransactionMarker {
                 is_commit: false,
@@ -522,6 +560,7 @@ mod tests {
             .encode(7, 0, 0),
             None,
         );
+
         for (visibility, records, markers) in [
             (Visibility::Committed, 0, 0),
             (Visibility::Uncommitted, 3, 0),
@@ -548,6 +587,7 @@ mod tests {
                 .entries
                 .is_empty()
         );
+
         let shown = select(
             Selection {
                 visibility: Visibility::Markers,
@@ -557,6 +597,7 @@ mod tests {
             9,
         )
         .await;
+
         assert!(matches!(
             shown.entries[..],
             [Entry {
@@ -586,6 +627,7 @@ mod tests {
             count_max: 9,
             deadline,
         };
+
         let selected = Selector::new(Selection::default(), None)
             .select(&batch(None), wanted)
             .await;
@@ -603,6 +645,7 @@ mod tests {
         for size_bytes in [3_000_000, 700_000, 700_000, 700_000] {
             builder.record(0, None, Some(&vec![0; size_bytes]), &[]);
         }
+
         let batch = fetched(builder.build(), None);
         let mut selector = Selector::new(Selection::default(), None).within(&budget);
         let direction = Direction::OldestFirst;
@@ -614,6 +657,7 @@ mod tests {
             count_max: 9,
             deadline,
         };
+
         let other = budget
             .limited
             .as_ref()
@@ -621,10 +665,12 @@ mod tests {
             .large_batch
             .try_acquire()
             .unwrap();
+
         let mut selecting = Box::pin(selector.select(&batch, wanted));
         for _ in 0..100 {
             assert!(futures_util::FutureExt::now_or_never(&mut selecting).is_none());
         }
+
         drop(other);
         let selected = selecting.await;
         assert_eq!(
@@ -647,8 +693,10 @@ mod tests {
             Some(&vec![0; ReadingBudget::default().unpacked_bytes_max + 1]),
             &[],
         );
+
         let mut corrupt = batch(None).bytes.to_vec();
         *corrupt.last_mut().unwrap() ^= 1;
+
         for (bytes, expected) in [
             (builder.build(), "more than 64 MB"),
             (corrupt.into(), "CRC"),

@@ -62,12 +62,14 @@ impl Tail {
     ) -> Result<Self, ClientError> {
         let mut reader = TopicReader::open(cluster, &selector.selection.topic, PATIENCE).await?;
         reader.limit_fetches(selector.fetch_bytes());
+
         let partitions: BTreeSet<i32> = partitions_of(&reader, &selector.selection)?
             .into_iter()
             .collect();
         cursor
             .0
             .retain(|partition, _| partitions.contains(partition));
+
         let first_added = first_added
             .unwrap_or_else(|| partitions.last().map_or(0, |last| last.saturating_add(1)));
         let mut tail = Self {
@@ -81,6 +83,7 @@ impl Tail {
             omitted_count: 0,
             lag: 0,
         };
+
         tail.locate().await?;
         Ok(tail)
     }
@@ -92,6 +95,7 @@ impl Tail {
             .0
             .keys()
             .chain(scan.selector.findings.failures.keys());
+
         partitions
             .max()
             .map_or(i32::MAX, |last| last.saturating_add(1))
@@ -113,6 +117,7 @@ impl Tail {
     async fn locate(&mut self) -> Result<(), ClientError> {
         let mut missing = partitions_of(&self.reader, &self.selector.selection)?;
         missing.retain(|partition| !self.cursor.0.contains_key(partition));
+
         let (old, added): (Vec<i32>, Vec<i32>) =
             missing.into_iter().partition(|it| *it < self.first_added);
         let ends = self.reader.end_offsets(&old, self.isolation_level()).await;
@@ -123,6 +128,7 @@ impl Tail {
             match offset {
                 Ok(offset) => {
                     self.cursor.0.insert(partition, offset.max(0));
+
                     if self.selector.findings.failures.remove(&partition).is_some()
                         && old.contains(&partition)
                     {
@@ -134,6 +140,7 @@ impl Tail {
                 Err(error) => self.selector.findings.fail(partition, &error),
             }
         }
+
         Ok(())
     }
 
@@ -145,6 +152,7 @@ impl Tail {
     pub(crate) async fn next(&mut self) -> Result<Vec<Entry>, ClientError> {
         sleep_until(self.next_round).await;
         self.next_round = Instant::now() + ROUND_TIME_MIN;
+
         match self.round().await {
             Err(error)
                 if matches!(
@@ -171,6 +179,7 @@ impl Tail {
             self.reader.refresh().await?;
             self.locate().await?;
         }
+
         let isolation_level = self.isolation_level();
         let in_turn = self
             .cursor
@@ -185,8 +194,10 @@ impl Tail {
                 isolation_level,
             })
             .collect();
+
         let budget = Arc::clone(&self.selector.budget);
         let turn = budget.turn_to_fetch().await;
+
         // Other jobs must not wait for this one's new records.
         let wait = if turn.is_some() {
             Duration::ZERO
@@ -195,6 +206,7 @@ impl Tail {
         };
         let mut results = self.reader.fetch(&positions, wait).await?;
         self.selector.findings.is_throttled |= is_throttled(&results);
+
         let mut round = Round {
             entries: Vec::new(),
             size_bytes: 0,
@@ -203,6 +215,7 @@ impl Tail {
         let mut fetched_bytes = 0;
         let mut out_of_range = Vec::new();
         self.lag = 0;
+
         for FetchPosition { partition, .. } in positions {
             match results.remove(&partition) {
                 Some(Ok(fetched)) => {
@@ -223,15 +236,18 @@ impl Tail {
                 None => {}
             }
         }
+
         // The batches are gone, so other jobs need not wait for these lookups.
         drop(turn);
         self.reset(&out_of_range).await;
+
         let pause = Duration::from_millis(
             fetched_bytes.max(round.size_bytes) as u64 / BYTES_PER_MILLISECOND_MAX,
         );
         self.next_round = self.next_round.max(Instant::now() + pause);
         round.entries.sort_by_key(|(time, _)| *time);
         self.omitted_count += round.entries.len().saturating_sub(ROUND_ENTRIES_MAX) as u64;
+
         Ok(round
             .entries
             .into_iter()
@@ -246,6 +262,7 @@ impl Tail {
         let Some(mut offset) = self.cursor.0.get(&partition).copied() else {
             return;
         };
+
         let mut latest_time = i64::MIN;
         for batch in &fetched.batches {
             if round.size_bytes >= ROUND_BYTES_MAX.min(self.selector.fetch_bytes())
@@ -253,6 +270,7 @@ impl Tail {
             {
                 break;
             }
+
             let direction = Direction::OldestFirst;
             let deadline = round.deadline;
             let wanted = Wanted {
@@ -262,6 +280,7 @@ impl Tail {
                 count_max: usize::MAX,
                 deadline,
             };
+
             let selected = self.selector.select(batch, wanted).await;
             offset = offset.max(
                 selected
@@ -269,6 +288,7 @@ impl Tail {
                     .unwrap_or(batch.header.last_offset() + 1),
             );
             round.size_bytes += selected.size_bytes;
+
             for entry in selected.entries {
                 if matches!(entry.content, Content::Unreadable(_)) {
                     self.selector.findings.note(UNREADABLE_NOTE);
@@ -276,11 +296,14 @@ impl Tail {
                 latest_time = latest_time.max(entry.timestamp_ms);
                 round.entries.push((latest_time, entry));
             }
+
             self.next_partition = partition.saturating_add(1);
+
             if selected.stopped_at.is_some() {
                 break;
             }
         }
+
         self.cursor.0.insert(partition, offset);
         self.lag = self
             .lag

@@ -59,6 +59,7 @@ impl Period {
         } else {
             self.failures.len() - self.key_failure_count
         };
+
         self.outage.is_none()
             && !self.failures.contains_key(&id)
             && failure_count < FAILURES_MAX
@@ -69,6 +70,7 @@ impl Period {
         if error.is_outage() {
             self.outage = Some(error.to_string());
         }
+
         self.failures.insert(
             id,
             (!matches!(error, LookupError::Unknown)).then(|| error.to_string()),
@@ -107,10 +109,12 @@ impl Decoder {
         else {
             return decode(payload, format, SchemaLookup::NoRegistry, text_bytes_max);
         };
+
         let id = (id, payload.part == Part::Key);
         if !self.schemas.contains_key(&id) {
             self.look_up(id, payload.topic, payload.part).await;
         }
+
         let lookup = match (
             self.schemas.get(&id),
             self.period.failures.get(&id),
@@ -123,6 +127,7 @@ impl Decoder {
             }
             (None, None, None) => SchemaLookup::Skipped,
         };
+
         decode(payload, format, lookup, text_bytes_max)
     }
 
@@ -140,6 +145,7 @@ impl Decoder {
         if self.period.start.elapsed() >= PERIOD {
             self.period = Period::begin();
         }
+
         let Some(registry) = self
             .registry
             .as_ref()
@@ -147,15 +153,19 @@ impl Decoder {
         else {
             return;
         };
+
         self.period.lookup_count += 1;
+
         let asked = Instant::now();
         let subject = format!(
             "{topic}-{}",
             if part == Part::Key { "key" } else { "value" }
         );
+
         // The future of a request is large, and rarely needed.
         let fetched = Box::pin(registry.fetch(id.0, &subject)).await;
         self.waiting_time += asked.elapsed();
+
         match fetched {
             Ok(fetched) => {
                 let size_bytes = fetched.size_bytes;
@@ -165,6 +175,7 @@ impl Decoder {
                     self.schemas.clear();
                     self.schema_bytes = 0;
                 }
+
                 self.schema_bytes += size_bytes;
                 self.schemas.insert(id, fetched);
             }

@@ -61,11 +61,13 @@ impl RegisteredSchema {
         if written.len() > REFERENCES_MAX {
             return Err(LookupError::TooLarge);
         }
+
         let subject = self.subject.as_deref().unwrap_or(asked);
         let context = subject
             .strip_prefix(":.")
             .and_then(|rest| rest.split_once(':'))
             .map_or("", |(name, _)| name);
+
         let mut references = written.to_vec();
         for reference in references
             .iter_mut()
@@ -73,6 +75,7 @@ impl RegisteredSchema {
         {
             reference.subject = format!(":.{context}:{}", reference.subject);
         }
+
         Ok(references)
     }
 }
@@ -98,6 +101,7 @@ impl Fetched {
             .collect();
         let size_bytes = root.schema.len() + texts.iter().map(|it| it.text.len()).sum::<usize>();
         let schema = Schema::parse(root.schema_type()?, &root.schema, &texts)?;
+
         Ok(Self {
             schema,
             root,
@@ -128,11 +132,13 @@ impl RegistryClient {
             .servers
             .iter()
             .all(|server| server.url.path().contains("/contexts/"));
+
         let route = if matches!(id, SchemaId::Guid(_)) {
             "guids"
         } else {
             "ids"
         };
+
         if has_context {
             format!("schemas/{route}/{id}")
         } else {
@@ -156,6 +162,7 @@ impl RegistryClient {
         let Some(found) = self.current::<RegisteredSchema>(&path).await? else {
             return Ok(false);
         };
+
         Ok(found.type_name() == version.registered.type_name()
             && found.schema == version.text()
             && found.references(subject)? == version.references)
@@ -170,6 +177,7 @@ impl RegistryClient {
             if root.schema_type()? == SchemaType::Json {
                 return Fetched::new(root, Vec::new());
             }
+
             self.with_references(id, root, subject).await
         })
         .await
@@ -199,6 +207,7 @@ impl RegistryClient {
         subject: &str,
     ) -> Result<Fetched, LookupError> {
         let mut pending = root.references(subject)?;
+
         // The references that wait for their own ones, each with the number of pending ones that are not its own.
         let mut waiting = Vec::new();
         let mut complete = Referenced::new();
@@ -208,17 +217,21 @@ impl RegistryClient {
             if seen.insert(reference.clone()) {
                 let referenced = self.referenced(&reference, id).await?;
                 size_bytes += referenced.schema.len();
+
                 if seen.len() > REFERENCES_MAX || size_bytes > SCHEMA_BYTES_MAX {
                     return Err(LookupError::TooLarge);
                 }
+
                 let own = referenced.references(&reference.subject)?;
                 waiting.push((pending.len(), (reference, referenced)));
                 pending.extend(own);
             }
+
             while let Some((_, finished)) = waiting.pop_if(|(others, _)| *others == pending.len()) {
                 complete.push(finished);
             }
         }
+
         Fetched::new(root, complete)
     }
 
@@ -229,6 +242,7 @@ impl RegistryClient {
     ) -> Result<Arc<RegisteredSchema>, LookupError> {
         let unknown = || LookupError::UnknownReference(reference.clone());
         let subject = segment(&reference.subject).ok_or_else(unknown)?;
+
         // Old records may need a version that has been deleted since.
         let path = format!(
             "subjects/{subject}/versions/{}?deleted=true",
@@ -252,18 +266,22 @@ impl RegistryClient {
         if let Some(schema) = cached() {
             return Ok(Some(schema));
         }
+
         let _turn = self.registry.turn.lock().await;
+
         if let Some(schema) = cached() {
             return Ok(Some(schema));
         }
         let Some(body) = self.body(path, LIMITS).await? else {
             return Ok(None);
         };
+
         let schema = Arc::new(from_json(&body)?);
         self.registry
             .cache
             .lock()
             .insert(key, Arc::clone(&schema), body.len());
+
         Ok(Some(schema))
     }
 }

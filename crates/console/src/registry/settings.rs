@@ -82,6 +82,7 @@ pub(super) fn servers(
         }
         (None, token) => token.map(|token| format!("Bearer {}", token.trim())),
     };
+
     let tls: HashMap<&str, String> = TLS_SETTINGS
         .into_iter()
         .filter_map(|name| Some((name, prefixed(name)?)))
@@ -94,6 +95,7 @@ pub(super) fn servers(
             CONNECT_TIMEOUT,
         )?;
         let client = HttpClient::new(settings, Arc::clone(network), Arc::clone(offload));
+
         Ok(Server {
             url,
             client,
@@ -102,6 +104,7 @@ pub(super) fn servers(
                 .or_else(|| user_info.as_deref().map(basic)),
         })
     };
+
     prefixed("url")
         .unwrap_or_default()
         .split(',')
@@ -141,6 +144,7 @@ fn split_url(text: &str) -> Option<(Uri, Option<Vec<u8>>)> {
     let (user_info, address) = authority
         .rsplit_once('@')
         .map_or((None, authority), |(user, rest)| (Some(user), rest));
+
     // The parser takes a URL with an invalid port for one without a port.
     let has_valid_address = url
         .host()
@@ -149,6 +153,7 @@ fn split_url(text: &str) -> Option<(Uri, Option<Vec<u8>>)> {
         .parse()
         .ok()
         .filter(|_| has_valid_address)?;
+
     Some((
         url,
         user_info.map(|text| percent_decode_str(text).collect()),

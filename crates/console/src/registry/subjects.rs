@@ -93,6 +93,7 @@ impl RegistryClient {
             size_bytes: SUBJECTS_BYTES_MAX,
             ..LIMITS
         };
+
         let mut path = "subjects".to_owned();
         loop {
             let body = match self.body(&path, limits).await {
@@ -101,21 +102,27 @@ impl RegistryClient {
                 }
                 answer => answer?.ok_or(LookupError::NoSchema)?,
             };
+
             let further: Vec<String> = from_json(&body)?;
             // A registry that knows no offset answers with the same list again.
             if further.is_empty() || further.first() == subjects.first() {
                 break;
             }
+
             subjects.extend(further);
+
             if !subjects.len().is_multiple_of(ROUND_COUNT) {
                 break;
             }
+
             // The same list must fit again, so the limit shrinks only from the second response on.
             if path != "subjects" {
                 limits.size_bytes -= body.len();
             }
+
             path = format!("subjects?offset={}", subjects.len());
         }
+
         subjects.sort_unstable();
         subjects.dedup();
         Ok(subjects)
@@ -129,12 +136,14 @@ impl RegistryClient {
         let Some(subject) = segment(subject) else {
             return Ok(None);
         };
+
         let mut numbers: Option<Vec<i32>> = self
             .current(&format!("subjects/{subject}/versions"))
             .await?;
         numbers
             .iter_mut()
             .for_each(|numbers| numbers.sort_unstable());
+
         Ok(numbers)
     }
 
@@ -150,15 +159,18 @@ impl RegistryClient {
         let Some(segment) = segment(subject) else {
             return Ok(None);
         };
+
         let path = format!("subjects/{segment}/versions/{version}");
         let Some(body) = self.body(&path, LIMITS).await? else {
             return Ok(None);
         };
+
         let Numbers {
             version: number,
             id,
             guid,
         } = from_json(&body)?;
+
         let registered: Arc<RegisteredSchema> = Arc::new(from_json(&body)?);
         Ok(Some(SubjectVersion {
             number,
@@ -186,12 +198,14 @@ impl RegistryClient {
         let Some(subject) = segment(subject) else {
             return Ok(None);
         };
+
         // Some registries do not know the parameter.
         for path in [&format!("{route}/{subject}?defaultToGlobal=true"), route] {
             if let Some(Setting { value: Some(value) }) = self.current(path).await? {
                 return Ok(Some(value));
             }
         }
+
         Ok(None)
     }
 

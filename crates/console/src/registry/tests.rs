@@ -61,14 +61,18 @@ impl Connect for Servers {
                 "silent" => std::future::pending().await,
                 _ => {}
             }
+
             self.connection_count.fetch_add(1, Ordering::Relaxed);
+
             let network = SimulatedNetwork::new(1);
             let mut acceptor = network.listen("HTTP", "127.0.0.1:80".parse().unwrap())?;
             let client = network.connect("HTTP")?;
             let mut stream = poll_fn(|context| acceptor.poll_accept(context)).await?;
+
             if let Some(tls) = &self.tls {
                 stream = tls.accept(stream);
             }
+
             tokio::spawn(serve(host, stream, Arc::clone(&self.requests)));
             Ok(Box::new(client) as Box<dyn ByteStream>)
         })
@@ -81,6 +85,7 @@ async fn serve(
     requests: Arc<Mutex<Vec<String>>>,
 ) -> io::Result<()> {
     poll_fn(|context| stream.poll_established(context)).await?;
+
     loop {
         let mut head = BytesMut::with_capacity(4096);
         while !head.ends_with(b"\r\n\r\n") {
@@ -88,14 +93,17 @@ async fn serve(
                 return Ok(());
             }
         }
+
         let head = str::from_utf8(&head).unwrap();
         requests.lock().push(format!("{host} {head}"));
+
         let (status, body) = answer(
             head.split(' ')
                 .nth(1)
                 .unwrap()
                 .trim_start_matches("/prefix"),
         );
+
         let response = format!(
             "HTTP/1.1 {status} \r\nLocation: http://other/\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
@@ -121,6 +129,7 @@ fn answer(path: &str) -> (u16, String) {
             json!({"schema": schema, "references": [{"name": "", "subject": subject, "version": version}]}).to_string(),
         )
     };
+
     // The subjects of this context are named after records, so none is that of a topic.
     if let Some(path) = path
         .strip_prefix("/contexts/.dev")
@@ -128,10 +137,12 @@ fn answer(path: &str) -> (u16, String) {
     {
         return answer(path);
     }
+
     if let Some(version) = path.strip_prefix("/subjects/endless/versions/") {
         let version: u32 = version.trim_end_matches("?deleted=true").parse().unwrap();
         return record("Link", "next", "null", "endless", version + 1);
     }
+
     // The context of the subject `refunds-value` has a schema 1 of its own, and its own version of the reference.
     if path == "/schemas/ids/1?subject=refunds-value" {
         let (_, body) = record("Refund", "amount", "Price", "shop/net-price.avsc", 3);
@@ -140,6 +151,7 @@ fn answer(path: &str) -> (u16, String) {
             body.replacen('{', r#"{"subject":":.finance:refunds-value","#, 1),
         );
     }
+
     match path.split_once("?subject=").map_or(path, |(path, _)| path) {
         "/subjects/%3A.finance%3Ashop%2Fnet-price.avsc/versions/3?deleted=true" => {
             record("Price", "euros", "long", "shop/net-price.avsc", 3)
@@ -181,6 +193,7 @@ fn registry(
             .find(|setting| setting.0 == name)
             .map(|(_, value)| (*value).to_owned())
     };
+
     Registry::new(
         &property,
         &(Arc::clone(servers) as _),
@@ -206,6 +219,7 @@ async fn shown(decoder: &mut Decoder, part: Part, bytes: &[u8]) -> String {
         value: Some(&bytes),
         headers: &[],
     };
+
     let decoded = decoder.decode(payload, None, 1000).await.unwrap();
     decoded.problem.unwrap_or(decoded.text)
 }
@@ -217,6 +231,7 @@ async fn a_schema_and_its_references_are_fetched_once() {
     for _ in 0..3 {
         assert_eq!(shown(&mut decoder, Part::Value, ORDER).await, ORDER_JSON);
     }
+
     let requests = servers.requests.lock();
     assert_eq!(requests.len(), 2);
     assert!(
@@ -241,6 +256,7 @@ async fn all_readers_share_one_connection_and_the_responses_of_an_hour() {
         ),
         (2, 1)
     );
+
     tokio::time::advance(AGE_MAX).await;
     assert_eq!(
         (read().await.as_str(), servers.requests.lock().len()),
@@ -263,6 +279,7 @@ async fn an_id_and_its_references_are_those_of_the_context_of_the_topic() {
             value: Some(&value),
             headers: &[],
         };
+
         assert_eq!(
             Decoder::new(registry.clone())
                 .decode(payload, None, 1000)
@@ -287,6 +304,7 @@ async fn a_guid_in_a_header_is_looked_up() {
         "__value_schema_id".to_owned(),
         Some([&[1][..], &[7; 16]].concat().into()),
     )];
+
     let value = Bytes::from_static(&ORDER[5..]);
     let payload = Payload {
         part: Part::Value,
@@ -295,6 +313,7 @@ async fn a_guid_in_a_header_is_looked_up() {
         value: Some(&value),
         headers: &headers,
     };
+
     assert_eq!(
         decoder.decode(payload, None, 1000).await.unwrap().text,
         ORDER_JSON
@@ -317,12 +336,14 @@ async fn credentials_come_from_properties_or_the_url() {
             "Bearer t",
         ),
     ];
+
     for (settings, header) in cases {
         let servers = Arc::default();
         assert_eq!(
             shown(&mut decoder(&servers, settings), Part::Value, ORDER).await,
             ORDER_JSON
         );
+
         let request = servers.requests.lock()[0].clone();
         assert!(
             request.contains(&format!("authorization: {header}\r\n"))
@@ -341,6 +362,7 @@ async fn a_registry_that_a_property_names_never_gets_the_credentials_of_a_viewer
     );
     let client = registry.client(Owner::default(), Some("Bearer alice"));
     client.versions("orders-value").await.unwrap();
+
     assert_eq!(
         shown(&mut Decoder::new(Some(client)), Part::Value, ORDER).await,
         ORDER_JSON
@@ -367,6 +389,7 @@ async fn viewers_with_their_own_logins_share_no_response() {
             .unwrap()
             .with_viewer_logins(),
     );
+
     for authorization in [Some("Bearer alice"), Some("Bearer bob"), None] {
         let client = registry.client(Owner::default(), authorization);
         for _ in 0..2 {
@@ -375,6 +398,7 @@ async fn viewers_with_their_own_logins_share_no_response() {
                 ORDER_JSON
             );
         }
+
         let requests = std::mem::take(&mut *servers.requests.lock());
         let sent = requests.iter().map(|it| {
             it.lines()
@@ -382,6 +406,7 @@ async fn viewers_with_their_own_logins_share_no_response() {
         });
         assert_eq!(Vec::from_iter(sent), [authorization; 2]);
     }
+
     let client = registry.client(Owner::default(), Some("Bearer alice"));
     assert!(
         client
@@ -418,12 +443,14 @@ async fn https_checks_the_name_in_the_certificate_of_another_process() {
         tls: Some(tls),
         ..Servers::default()
     });
+
     let trusting = |url| {
         decoder(
             &servers,
             &[("url", url), ("ssl.truststore.certificates", &certificates)],
         )
     };
+
     let refused = shown(&mut trusting("https://other"), Part::Value, ORDER).await;
     assert!(
         refused.contains("does not answer") && servers.requests.lock().is_empty(),
@@ -445,6 +472,7 @@ async fn https_checks_the_name_in_the_certificate_of_another_process() {
         ..TlsOptions::default()
     })
     .unwrap();
+
     let offload = world(1, SimulatedDisk::new(1)).offload;
     let own = Registry::own("https://localhost", Some(tls), &(servers as _), &offload).unwrap();
     assert!(
@@ -486,7 +514,9 @@ async fn an_unreachable_registry_is_asked_once_in_a_period() {
                 .contains("connection refused")
         );
     }
+
     assert_eq!(servers.requests.lock().len(), 1);
+
     tokio::time::advance(PERIOD).await;
     shown(&mut decoder, Part::Value, ORDER).await;
     assert_eq!(servers.requests.lock().len(), 2);
@@ -515,6 +545,7 @@ async fn numbers_in_keys_neither_flood_the_registry_nor_keep_values_from_being_d
             number.to_string()
         );
     }
+
     assert_eq!(servers.requests.lock().len(), FAILURES_MAX);
     assert_eq!(shown(&mut decoder, Part::Value, ORDER).await, ORDER_JSON);
 }
@@ -531,6 +562,7 @@ async fn each_failure_of_a_lookup_names_its_cause() {
         "the schema has the unsupported type THRIFT",
         "the schema registry has no such schema",
     ];
+
     for (id, cause) in (2..).zip(causes) {
         let mut decoder = decoder(&Arc::default(), &[("url", "http://registry")]);
         let problem = shown(&mut decoder, Part::Value, &[0, 0, 0, 0, id, 0]).await;
@@ -542,6 +574,7 @@ async fn each_failure_of_a_lookup_names_its_cause() {
 async fn unusable_settings_are_refused() {
     let servers = Arc::default();
     assert!(registry(&servers, &[("url", " ")]).unwrap().is_none());
+
     for url in [
         "registry:8081",
         "file:///schemas",
@@ -557,6 +590,7 @@ async fn unusable_settings_are_refused() {
             "{url}"
         );
     }
+
     let refused = |settings| registry(&servers, settings).unwrap_err();
     assert!(matches!(
         refused(&[("basic.auth.user.info", "alice")]),
@@ -566,6 +600,7 @@ async fn unusable_settings_are_refused() {
         refused(&[("bearer.auth.token", "a\nb")]),
         SettingsError::InvalidToken
     ));
+
     let both = refused(&[("basic.auth.user.info", "a:b"), ("bearer.auth.token", "t")]);
     assert!(matches!(both, SettingsError::ConflictingCredentials));
 }

@@ -84,12 +84,14 @@ impl ClusterAccess {
             .operation("authenticate")
             .open(Route::Any)
             .await?;
+
         Ok(viewer.with_authorization(authorization))
     }
 
     /// The credentials never become the text of a property, where they could name a file or end a JAAS option.
     fn properties_with(&self, credentials: Credentials) -> Result<Properties, PageError> {
         let mut properties = self.properties.clone();
+
         match credentials {
             // PLAIN separates its fields with this character.
             Credentials::Password(account)
@@ -106,12 +108,14 @@ impl ClusterAccess {
                     .map_err(|_| PageError::invalid("This is not a bearer token."))?;
             }
         }
+
         Ok(properties)
     }
 
     /// Finds the mistakes in the properties at the start, and logs the warnings about them.
     fn check(&self) -> Result<(), PropertyError> {
         let mut properties = self.properties.clone();
+
         if matches!(self.identity, Identity::Viewer(_)) {
             properties.set_account(Account {
                 hash: None,
@@ -119,6 +123,7 @@ impl ClusterAccess {
                 password: String::new(),
             });
         }
+
         Cluster::new(&properties, CLIENT_ID, |text| tracing::warn!("{text}")).map(drop)
     }
 }
@@ -166,6 +171,7 @@ impl Credentials {
                     .to_owned(),
             )
         };
+
         match self {
             Self::Password(account) => account.user.clone(),
             Self::Token(token) => subject(token).unwrap_or_else(|| "(token)".to_owned()),

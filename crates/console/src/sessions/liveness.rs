@@ -57,6 +57,7 @@ impl LivenessCache {
         let is_slow = Arc::clone(&self.is_slow);
         let begun = Instant::now();
         let was_slow = is_slow.load(Ordering::Relaxed);
+
         // The round outlasts a page that gives up, to find out whether the cluster is only slow.
         let round = spawn_local(async move {
             let on_answer = || {
@@ -68,18 +69,21 @@ impl LivenessCache {
                 .await;
             liveness.inspect_err(|_| is_slow.store(false, Ordering::Relaxed))
         });
+
         let is_unanswered = tokio::select! {
             biased;
             _ = answer => false,
             () = wait_as_long_as_a_page_can(), if !was_slow => true,
         };
         self.is_unanswered.store(is_unanswered, Ordering::Relaxed);
+
         if is_unanswered {
             let time = SILENT_STEP * SILENT_STEPS;
             return Err(ClientError::TimedOut(format!(
                 "no broker has answered within {time:?}"
             )));
         }
+
         round
             .await
             .map_err(|error| ClientError::Disconnected(error.to_string()))?

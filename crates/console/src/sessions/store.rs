@@ -37,6 +37,7 @@ impl Sessions {
             .into_iter()
             .filter(|other| other.user() == viewer.user())
             .collect();
+
         if of_user.len() >= OF_USER_MAX {
             of_user
                 .iter()
@@ -44,17 +45,20 @@ impl Sessions {
                 .into_iter()
                 .for_each(|other| self.end(other));
         }
+
         if self.0.borrow().len() >= SESSIONS_MAX {
             return Err(PageError::busy(
                 "Too many viewers are logged in. Try again later.",
             ));
         }
+
         let cookie = Secret::random();
         let viewer = Arc::new(viewer);
         self.0
             .borrow_mut()
             .push((cookie.clone(), Arc::clone(&viewer)));
         viewer.spawn(self.clone().expire(Arc::clone(&viewer)));
+
         Ok(cookie)
     }
 
@@ -64,10 +68,12 @@ impl Sessions {
                 sleep(IDLE_TIME_MAX.saturating_sub(viewer.idle_time())).await;
             }
         };
+
         tokio::select! {
             () = idle => {}
             () = sleep(SESSION_LIFETIME) => {}
         }
+
         self.end(&viewer);
     }
 
@@ -122,18 +128,22 @@ mod tests {
     async fn duration_with_requests_every(pause: Duration) -> Duration {
         let sessions = Sessions::default();
         let began = Instant::now();
+
         let cookie = sessions.begin(viewer("alice")).unwrap();
         let viewer = sessions.find(cookie.text()).unwrap();
         while tokio::time::timeout(pause, viewer.ended()).await.is_err() {
             viewer.touch();
         }
+
         assert!(sessions.find(cookie.text()).is_none());
+
         tokio::task::yield_now().await;
         assert_eq!(
             Arc::strong_count(&viewer),
             1,
             "nothing else keeps the password"
         );
+
         began.elapsed()
     }
 
@@ -149,6 +159,7 @@ mod tests {
                 SESSION_LIFETIME
             );
         };
+
         LocalSet::new().run_until(test).await;
     }
 
@@ -160,10 +171,12 @@ mod tests {
             advance(Duration::from_secs(1)).await;
             (0..SESSIONS_MAX).for_each(|_| drop(sessions.begin(viewer("alice")).unwrap()));
             assert!(sessions.find(oldest.text()).is_none());
+
             let others =
                 (0..SESSIONS_MAX).filter(|user| sessions.begin(viewer(&user.to_string())).is_ok());
             assert_eq!(others.count(), SESSIONS_MAX - OF_USER_MAX);
         };
+
         LocalSet::new().run_until(test).await;
     }
 

@@ -107,6 +107,7 @@ impl Viewer {
         if let Some(known) = self.is_dohle.get() {
             return *known;
         }
+
         let Ok(connection) = self
             .admin
             .cluster()
@@ -116,6 +117,7 @@ impl Viewer {
         else {
             return false;
         };
+
         *self
             .is_dohle
             .get_or_init(|| connection.version_of::<DescribeClientsRequest>().is_ok())

@@ -199,6 +199,7 @@ fn json_tokens(mut text: &str) -> impl Iterator<Item = (Option<&'static str>, &s
                 text.find(|character| character == '"' || is_literal(character)),
             )
         };
+
         let (token, rest) = text.split_at(end.unwrap_or(text.len()));
         text = rest;
         Some((class, token))
@@ -214,6 +215,7 @@ fn string_end(text: &str) -> usize {
         }
         is_escaped = byte == b'\\' && !is_escaped;
     }
+
     text.len()
 }
 

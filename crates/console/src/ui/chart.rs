@@ -44,6 +44,7 @@ impl Unit {
             20.0, 40.0, 60.0, 120.0, 240.0, 600.0, 1200.0, 2400.0, 3600.0, 7200.0, 14_400.0,
             43_200.0, 86_400.0,
         ];
+
         let decimal = |least: f64| {
             let power = 10_f64.powf(least.max(2.0).log10().floor());
             let steps = [2.0, 4.0, 6.0, 8.0].map(|step| step * power);
@@ -52,12 +53,14 @@ impl Unit {
                 .find(|top| *top >= least)
                 .unwrap_or(10.0 * power)
         };
+
         if self == Self::Seconds && highest > 10.0 {
             return of_clock
                 .into_iter()
                 .find(|top| *top >= highest)
                 .unwrap_or_else(|| decimal(highest / 86_400.0) * 86_400.0);
         }
+
         decimal(highest)
     }
 }
@@ -108,10 +111,12 @@ impl Axes {
             for (time_ms, value) in run {
                 let _ = write!(corners, " {:.1},{:.1}", self.x(*time_ms), self.y(*value));
             }
+
             // "h0" makes a dot of a single point.
             let _ = write!(line, "M{corners}h0");
             let _ = write!(area, "M{:.1},{HEIGHT}{corners}V{HEIGHT}Z", self.x(run[0].0));
         }
+
         (line, area)
     }
 }
@@ -132,6 +137,7 @@ impl Chart<'_> {
             .filter(|(time_ms, _)| *time_ms >= start_ms)
             .map(|(_, value)| *value)
             .fold(0.0, f64::max);
+
         Axes {
             start_ms,
             span_ms,
@@ -151,6 +157,7 @@ impl Chart<'_> {
                 let _ = write!(text, "\n{}: {}", series.label, self.unit.text(highest));
             }
         }
+
         (!text.is_empty()).then(|| time_text(until_ms, "%H:%M:%S UTC") + &text)
     }
 
@@ -163,6 +170,7 @@ impl Chart<'_> {
             self.title,
             self.unit.text(axes.top)
         );
+
         html! {
             div.plot {
                 div.values aria-hidden="true" { @for share in [1.0, 0.5, 0.0] { span { (self.unit.text(axes.top * share)) } } }

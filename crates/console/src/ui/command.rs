@@ -34,6 +34,7 @@ pub(crate) fn shell_words(words: impl IntoIterator<Item: AsRef<str>>) -> String 
 fn quoted(word: &str) -> Cow<'_, str> {
     let is_plain =
         |character: char| character.is_ascii_alphanumeric() || "-_.,:/=@+".contains(character);
+
     // zsh replaces a word that starts with "=" by the path of a program.
     if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
         return word.into();
@@ -41,6 +42,7 @@ fn quoted(word: &str) -> Cow<'_, str> {
     if !word.contains(is_invisible) {
         return format!("'{}'", word.replace('\'', r"'\''")).into();
     }
+
     let escaped = word.chars().map(|character| match character {
         '\'' | '\\' => format!("\\{character}"),
         '\n' => r"\n".to_owned(),
@@ -51,6 +53,7 @@ fn quoted(word: &str) -> Cow<'_, str> {
             .collect(),
         _ => character.to_string(),
     });
+
     format!("$'{}'", escaped.collect::<String>()).into()
 }
 

@@ -38,15 +38,18 @@ pub(crate) fn difference(old: &str, new: &str) -> Markup {
             .iter()
             .any(|(change, _)| *change != Change::Kept)
     };
+
     let mut shown: Vec<usize> = (0..lines.len())
         .filter(is_shown)
         .take(SHOWN_LINES_MAX + 1)
         .collect();
     let is_cut = shown.len() > SHOWN_LINES_MAX;
     shown.truncate(SHOWN_LINES_MAX);
+
     let Some(last) = shown.last() else {
         return html! { p { "There is no difference." } };
     };
+
     let gap = |length: usize| html! { @if length > 0 { span.muted { "⋯ " (count(length, "unchanged line")) } } };
     html! {
         @if is_coarse {
@@ -72,12 +75,14 @@ fn align<'a>(old: &[&'a str], new: &[&'a str]) -> Alignment<'a> {
         lines: Vec::new(),
         is_coarse: false,
     };
+
     // Long texts are cut at the lines that occur once in each, such as the names of fields.
     let anchors = if old.len().saturating_mul(new.len()) > CELLS_MAX {
         anchors(old, new)
     } else {
         Vec::new()
     };
+
     let mut cells_left = CELLS_MAX;
     let mut old_start = 0;
     let mut new_start = 0;
@@ -91,6 +96,7 @@ fn align<'a>(old: &[&'a str], new: &[&'a str]) -> Alignment<'a> {
         old_start = old_index + 1;
         new_start = new_index + 1;
     }
+
     alignment.add_part(&old[old_start..], &new[new_start..], &mut cells_left);
     alignment
 }
@@ -103,17 +109,20 @@ fn anchors(old: &[&str], new: &[&str]) -> Vec<(usize, usize)> {
         .iter()
         .filter_map(|line| in_old[line].zip(*in_new.get(line)?))
         .collect();
+
     // For each length, the pair that ends an ascending chain of that length earliest.
     let mut ends: Vec<usize> = Vec::new();
     let mut predecessors = Vec::new();
     for (index, (_, new_index)) in pairs.iter().enumerate() {
         let length = ends.partition_point(|end| pairs[*end].1 < *new_index);
         predecessors.push(ends[..length].last().copied());
+
         match ends.get_mut(length) {
             Some(end) => *end = index,
             None => ends.push(index),
         }
     }
+
     let chain = std::iter::successors(ends.last().copied(), |index| predecessors[*index]);
     let mut anchors: Vec<_> = chain.map(|index| pairs[index]).collect();
     anchors.reverse();
@@ -129,6 +138,7 @@ fn unique_positions<'a>(lines: &[&'a str]) -> HashMap<&'a str, Option<usize>> {
             .and_modify(|position| *position = None)
             .or_insert(Some(index));
     }
+
     positions
 }
 
@@ -151,9 +161,11 @@ impl<'a> Alignment<'a> {
             .zip(new.iter().rev())
             .take_while(|(old, new)| old == new)
             .count();
+
         let (old, tail) = old.split_at(old.len() - tail_count);
         let new = &new[..new.len() - tail_count];
         self.add(Change::Kept, head);
+
         if let Some(left) = cells_left.checked_sub(old.len().saturating_mul(new.len())) {
             *cells_left = left;
             self.add_fewest_changes(old, new);
@@ -162,6 +174,7 @@ impl<'a> Alignment<'a> {
             self.add(Change::Removed, old);
             self.add(Change::Added, new);
         }
+
         self.add(Change::Kept, tail);
     }
 
@@ -171,6 +184,7 @@ impl<'a> Alignment<'a> {
         let numbered = |lines: &[&str]| Vec::from_iter(lines.iter().map(|line| numbers[line]));
         let old_numbers = numbered(old);
         let new_numbers = numbered(new);
+
         // How many lines the rests of the texts have in common. The shorter text has at most 2,000.
         let width = new.len() + 1;
         let mut common = vec![0_u16; (old.len() + 1) * width];
@@ -183,10 +197,12 @@ impl<'a> Alignment<'a> {
                 };
             }
         }
+
         let mut row = 0;
         let mut column = 0;
         while row < old.len() && column < new.len() {
             let cell = row * width + column;
+
             if old_numbers[row] == new_numbers[column] {
                 self.lines.push((Change::Kept, old[row]));
                 row = row + 1;
@@ -199,6 +215,7 @@ impl<'a> Alignment<'a> {
                 column += 1;
             }
         }
+
         self.add(Change::Removed, &old[row..]);
         self.add(Change::Added, &new[column..]);
     }

@@ -123,6 +123,7 @@ impl Field {
                     autocapitalize="off" spellcheck="false";
             }
         };
+
         match &self.control {
             Control::Input(kind) => input(kind),
             Control::Integer => input("text"),
@@ -151,6 +152,7 @@ impl Render for Field {
             Control::Select(_) => "field select",
             Control::Checkbox { .. } => "field checkbox",
         };
+
         html! {
             div class=(class) {
                 label { span { (self.label) } (self.control()) }

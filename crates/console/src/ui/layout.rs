@@ -235,6 +235,7 @@ pub(crate) fn waiting_document(frame: &Frame<'_>, section: Option<Section>) -> S
             }
         }
     };
+
     whole
         .into_string()
         .trim_end_matches(DOCUMENT_END)
@@ -283,6 +284,7 @@ fn masthead(frame: &Frame<'_>, current: Option<Section>) -> Markup {
         Section::Schemas => frame.has_schemas,
         _ => true,
     };
+
     html! {
         header.masthead {
             a.skip href="#main" { "Skip to the content" }

@@ -36,6 +36,7 @@ impl Listing {
             default_sort,
             lowercase_search: String::new(),
         };
+
         listing.lowercase_search = listing.search().to_lowercase();
         listing
     }
@@ -85,10 +86,12 @@ impl Listing {
                 ascending(left, right)
             }
         });
+
         let mut places = vec![0; count];
         for (place, index) in order.into_iter().enumerate() {
             places[index] = place;
         }
+
         places
     }
 

@@ -167,6 +167,7 @@ impl<'a, const N: usize> Table<'a, N> {
         let (Some(key), Some((listing, _))) = (column.sort_key, self.listing) else {
             return html! { th class=(column.classes()) scope="col" { span { (column.label) } } };
         };
+
         let is_current = listing.sort_key() == key;
         let descends_next = if is_current {
             !listing.is_descending()
@@ -177,6 +178,7 @@ impl<'a, const N: usize> Table<'a, N> {
             &listing.parameter("sort"),
             format!("{}{key}", if descends_next { "-" } else { "" }),
         );
+
         let order = is_current.then_some(if listing.is_descending() {
             "descending"
         } else {
@@ -279,6 +281,7 @@ fn pager(label: &str, listing: &Listing, total: usize) -> Markup {
             @else { a.button href=(listing.start().with(&listing.parameter("page"), target).to_string()) { (text) } }
         }
     };
+
     html! {
         @if last > 1 {
             nav.pager aria-label={ (label) ": pages" } {

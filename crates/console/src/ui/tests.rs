@@ -15,6 +15,7 @@ fn integers_are_never_rounded() {
     assert_eq!(text(number(i64::MAX)), "9,223,372,036,854,775,807");
     assert_eq!(text(number(-123_456)), "-123,456");
     assert_eq!(text(number(999)), "999");
+
     let document = r#"{"id": 9007199254740993, "a\"<": ["\\", -1.5e+3, null], "cut": "ä"#;
     let coloured = text(json(document));
     let without_tags: String = coloured
@@ -47,6 +48,7 @@ fn amounts_have_at_most_three_digits() {
         [0.0, 0.01, 0.3, 12_000.0].map(|it| text(rate(it))),
         ["0/s", "&lt;0.1/s", "0.3/s", "12k/s"]
     );
+
     let lengths = [0, 250, 59_999, 60_000, 185_000, 3_660_000, 604_800_000]
         .map(|ms| text(duration(Duration::from_millis(ms))));
     assert_eq!(
@@ -85,11 +87,13 @@ fn shell_passes_every_word_on_unchanged() {
         "\u{1b}[2J1",
         "ä\u{202e}",
     ];
+
     let line = shell_words(words);
     assert!(
         line.starts_with("plain '' 'a b' ") && !line.contains(['\n', '\u{1b}', '\u{202e}']),
         "{line}"
     );
+
     let output = Command::new("bash")
         .args(["-c", &format!(r"printf '%s\0' {line}")])
         .output()
@@ -115,11 +119,13 @@ fn numbers(query: &[(&str, &str)]) -> (Vec<u32>, String) {
         .filter(|item| listing.matches(&format!("N{item}")))
         .collect();
     listing.sort(&mut items, Ord::cmp);
+
     let visible = listing.visible(&items);
     let rows = visible
         .iter()
         .map(|item| -> [Markup; 1] { [html! { (item) }] });
     let table = Table::new("Numbers", [Column::number("Value").sortable("value")]).rows(rows);
+
     (
         visible.to_vec(),
         text(table.listing(&listing, items.len()).searchable()),
@@ -134,6 +140,7 @@ fn equal_items_keep_their_order_in_both_directions() {
         Listing::new(&url, "name").sort(&mut items, |left, right| left[..1].cmp(&right[..1]));
         items
     };
+
     assert_eq!(sorted("name"), ["a1", "a2", "b1", "b2", "c1", "c2", "d1"]);
     assert_eq!(sorted("-name"), ["d1", "c1", "c2", "b1", "b2", "a1", "a2"]);
 }
@@ -190,6 +197,7 @@ fn chart_leaves_a_gap_where_nothing_was_measured() {
         series,
         now_ms: 3_600_000,
     });
+
     assert!(
         markup.contains(r#"d="M 0.0,200.0 10.0,100.0h0M 1000.0,150.0h0""#),
         "{markup}"

@@ -76,6 +76,7 @@ pub(super) fn grouped(integer: &str) -> String {
         }
         text.push(digit);
     }
+
     text
 }
 
@@ -111,9 +112,11 @@ pub(super) fn compact_text(mut value: f64) -> String {
         value /= 1000.0;
         unit += 1;
     }
+
     if value > 0.0 && value < 0.05 {
         return format!("<0.1{}", units[unit]);
     }
+
     let digits = if value < 9.95 {
         format!("{value:.1}")
     } else {
@@ -167,6 +170,7 @@ pub(crate) fn ago(timestamp_ms: i64, now_ms: i64) -> Markup {
     if timestamp_ms < 0 {
         return absent();
     }
+
     let seconds = u64::try_from(now_ms.saturating_sub(timestamp_ms) / 1000).unwrap_or(0);
     let unit = [86_400, 3600, 60]
         .into_iter()

@@ -96,6 +96,7 @@ impl Balancer {
     /// Follows the committed metadata while another controller is active.
     pub fn stand_by(&mut self, image: &Arc<Image>, now: Duration) {
         self.active = None;
+
         let run = image.balance_run();
         let has_run = self.history.had_run || run.is_under_way();
         let mover = |key: PartitionKey, partition: &PartitionImage| {
@@ -109,10 +110,12 @@ impl Balancer {
                 Mover::User
             }
         };
+
         self.history.observe(image, &run, &mover, now);
         self.history
             .moved
             .retain(|_, (_, at)| now < *at + self.settings.cooldown);
+
         // The active controller takes care of them. If it does not finish, the run is in the metadata.
         if run.trigger == Some(Trigger::NewBroker) {
             self.history.forget_new_brokers();
@@ -134,17 +137,21 @@ impl Balancer {
                 .iter()
                 .flat_map(|(key, own)| own.added().map(move |id| ((*key, id), now))),
         );
+
         state
             .arrivals
             .retain(|(_, id), copied_at| reports.predates(*id, *copied_at));
+
         // Turning balancing off ends a run. One for a new broker goes on when it is turned on again.
         self.has_unfilled_broker |=
             !self.settings.is_enabled && run.trigger == Some(Trigger::NewBroker);
+
         let is_over = |key: &PartitionKey| {
             find(image, *key).is_none_or(|(_, partition)| !is_in_progress(partition))
         };
         let remaining = run.moves.keys().filter(|key| !is_over(key)).count();
         let in_progress = copying(image, &run).count();
+
         let hopeless = copying(image, &run)
             .filter(|(key, own)| self.is_hopeless(image, reports, **key, own, now));
         let mut step = BalanceStep {
@@ -154,19 +161,24 @@ impl Balancer {
             throttled_rate: self.settings.throttled_rate,
             ..BalanceStep::default()
         };
+
         state
             .deadlines
             .enforce(&mut step, image, &run, &self.history, &self.settings, now);
+
         if self.settings.is_enabled {
             self.start_moves(&mut state, &mut step, image, reports, &run, now);
         }
+
         step.planned = state.queue.as_ref().map_or(0, VecDeque::len);
+
         let is_idle = in_progress == 0 && step.started.is_empty();
         if is_idle && state.queue.take_if(|queue| queue.is_empty()).is_some() {
             // Not in the arguments of the log, which are only evaluated if its level is on.
             let reason = step.trigger.take().map(Trigger::name);
             tracing::info!(reason, "automatic balancing has finished");
         }
+
         if let Some(queue) = &state.queue {
             let numbered = queue
                 .iter()
@@ -180,14 +192,17 @@ impl Balancer {
                 next,
             };
         }
+
         // A user's reassignment may rely on the same rates, and a command that was killed restores them when it is
         // resumed. `dohle rebalance` also restores them after its last move.
         let is_used = !self.history.foreign_moves.is_empty()
             || !image.client_metrics(JOURNAL_SUBSCRIPTION).is_empty();
         let are_rates_free = remaining == 0 && !is_used && !state.pauses.expects_user(now);
         step.removes_rates = is_idle && are_rates_free && !run.rates.is_empty();
+
         if in_progress > 0 && now >= state.next_progress {
             state.next_progress = now + PROGRESS_INTERVAL;
+
             tracing::info!(
                 in_progress,
                 planned = step.planned,
@@ -196,28 +211,34 @@ impl Balancer {
                 "automatic balancing is copying partitions"
             );
         }
+
         state.cancelled = step
             .cancelled
             .iter()
             .map(|key| (*key, run.moves[key].clone()))
             .collect();
+
         state.requested = step
             .started
             .iter()
             .map(|(key, own)| (*key, own.to.clone()))
             .collect();
+
         state.moving = run
             .moves
             .keys()
             .chain(step.started.iter().map(|(key, _)| key))
             .copied()
             .collect();
+
         if !step.cancelled.is_empty() {
             state.queue = None;
             state.next_repair = now;
             state.pauses.note_change(&self.settings, now);
         }
+
         self.active = Some(state);
+
         let has_other_rate = own_rates(image, &run).any(|(_, rate)| *rate != step.throttled_rate);
         let has_moves =
             !step.started.is_empty() || !step.cancelled.is_empty() || !step.unthrottled.is_empty();
@@ -231,13 +252,16 @@ impl Balancer {
     fn follow(&mut self, image: &Arc<Image>, run: &BalanceRun, now: Duration) -> ActiveState {
         let mut state = self.active.take().unwrap_or_else(|| {
             self.stand_by(image, now);
+
             let mut state = ActiveState {
                 began: now,
                 ..ActiveState::default()
             };
             state.pauses.note_change(&self.settings, now);
+
             state
         });
+
         let mover = |key: PartitionKey, partition: &PartitionImage| {
             // A cancellation may keep some of the new replicas.
             let is_end_of = |own: &Move| {
@@ -251,17 +275,20 @@ impl Balancer {
                 || state.cancelled.get(&key).is_some_and(is_end_of);
             if is_own { Mover::Balancer } else { Mover::User }
         };
+
         let changes = self.history.observe(image, run, &mover, now);
         let settings = &self.settings;
         self.history
             .moved
             .retain(|_, (_, at)| now < *at + settings.cooldown);
+
         if state
             .pauses
             .note_users(image, &self.history, &changes, settings, now)
         {
             state.imbalanced_since.clear();
         }
+
         if changes
             .reassigned
             .iter()
@@ -269,25 +296,30 @@ impl Balancer {
         {
             state.pauses.note_overruling(settings, now);
         }
+
         if changes.of_brokers {
             state.pauses.note_change(settings, now);
         }
+
         let lost = settings
             .absence_max
             .map(|limit| self.history.away_for(limit, now))
             .unwrap_or_default();
         let has_new_loss = !lost.is_subset(&state.lost);
         state.lost = lost;
+
         if has_new_loss && self.absent_brokers(&state, image).is_empty() {
             tracing::warn!(
                 brokers = ?ids(&state.lost),
                 "the replicas of absent brokers stay until more than half of the brokers are up"
             );
         }
+
         if !changes.reassigned.is_empty() || changes.of_brokers || has_new_loss {
             state.queue = None;
             state.next_repair = now;
         }
+
         state
     }
 
@@ -309,6 +341,7 @@ impl Balancer {
                     .is_some_and(|broker| !broker.log_directories.contains(&directory)),
             }
         };
+
         own.added()
             .any(|id| match self.history.away_since.get(&id) {
                 Some(since) => now >= *since + self.settings.delay,
@@ -338,21 +371,26 @@ impl Balancer {
             let reassigned = names(image, &self.history.foreign_moves);
             tracing::info!(obstacle = %named, ?reassigned, "automatic balancing waits");
         }
+
         state.obstacle = named;
+
         if obstacle.is_some_and(Obstacle::stops_repairs) {
             return;
         }
+
         // A new controller lacks reports at first, without which a repair could fill a disk.
         let awaits_reports =
             now < state.began + self.settings.delay && !reports.missing(image).is_empty();
         let is_repair_due = now >= state.next_repair
             && !awaits_reports
             && !self.absent_brokers(state, image).is_empty();
+
         // A repair that was impossible at first does not wait for the end of a plan that has begun since.
         let is_repairing = state.queue.is_some() && run.trigger == Some(Trigger::AbsentBroker);
         if (is_repair_due && !is_repairing) || (state.queue.is_none() && obstacle.is_none()) {
             step.trigger = self.plan(state, image, reports, run, is_repair_due, now);
         }
+
         let is_repair = step.trigger == Some(Trigger::AbsentBroker);
         let Some(queue) = state
             .queue
@@ -361,12 +399,14 @@ impl Balancer {
         else {
             return;
         };
+
         step.started = next_moves(
             queue,
             self.settings
                 .moves_max
                 .saturating_sub(copying(image, run).count()),
         );
+
         if is_repair && step.started.is_empty() && !queue.is_empty() {
             // Moves that only even out the cluster may take hours, and make way.
             let optional = copying(image, run)
@@ -398,6 +438,7 @@ impl Balancer {
             |key| find(image, key).is_some_and(|(_, partition)| is_in_progress(partition));
         let absent = self.absent_brokers(state, image);
         self.has_unfilled_broker |= run.trigger == Some(Trigger::NewBroker);
+
         let trigger = if is_repair_due {
             state.next_repair = now + RETRY;
             Trigger::AbsentBroker
@@ -413,28 +454,33 @@ impl Balancer {
         } else {
             return None;
         };
+
         let cools_down = |key, is_badly_spread: bool| match self.history.moved.get(&key) {
             _ if state.deadlines.is_too_slow(key) => trigger != Trigger::AbsentBroker,
             Some((Mover::User, _)) => trigger != Trigger::AbsentBroker,
             Some((Mover::Balancer, _)) => trigger == Trigger::Imbalance && !is_badly_spread,
             None => false,
         };
+
         let cooling = self
             .history
             .moved
             .keys()
             .filter(|key| cools_down(**key, false))
             .count();
+
         if cooling > 0 {
             tracing::info!(
                 partitions = cooling,
                 "automatic balancing leaves out partitions that were moved within auto.balance.partition.cooldown.ms"
             );
         }
+
         let stays = |key, is_badly_spread| {
             cools_down(key, is_badly_spread)
                 || find(image, key).is_some_and(|(topic, _)| is_exempt(image, topic, Some(trigger)))
         };
+
         let goal = match trigger {
             Trigger::AbsentBroker => Goal::Drain,
             Trigger::NewBroker | Trigger::Imbalance => Goal::Balance {
@@ -442,13 +488,16 @@ impl Balancer {
                     .unwrap_or(u32::MAX),
             },
         };
+
         let Planned {
             mut moves,
             stuck,
             full,
             worse_spread,
         } = Survey::new(image, reports, &state.arrivals, &absent, &stays).plan(goal);
+
         moves.sort_by_key(|(key, _)| state.deadlines.is_too_slow(*key));
+
         if !worse_spread.is_empty() {
             tracing::warn!(
                 count = worse_spread.len(),
@@ -456,6 +505,7 @@ impl Balancer {
                 "automatic balancing puts more replicas of these partitions into one rack, because no broker in another rack can take them"
             );
         }
+
         if stuck > 0 && trigger == Trigger::AbsentBroker && !is_copying {
             tracing::warn!(
                 brokers = ?ids(&absent),
@@ -463,32 +513,40 @@ impl Balancer {
                 "cannot move some replicas of absent brokers: their partitions have no leader or are being reassigned, or too few brokers, racks or disk space remain"
             );
         }
+
         if !full.is_empty() {
             tracing::warn!(brokers = ?ids(&full), "automatic balancing may give these brokers less than their share: their disks are too full");
         }
+
         let copies = moves.iter().filter(|(_, planned)| planned.copies()).count();
+
         if trigger == Trigger::NewBroker {
             // A broker reports the room on its fullest disk, and may have several.
             let mut gainers = moves.iter().flat_map(|(_, planned)| planned.added());
             self.has_unfilled_broker = gainers.any(|id| full.contains(&id));
         }
+
         if moves.is_empty() {
             return run.trigger.filter(|_| is_copying || state.queue.is_some());
         }
+
         let silent = reports.missing(image);
         if !silent.is_empty() {
             tracing::warn!(brokers = ?silent, "balancing by counts alone: these brokers report no load. Set auto.balance.enable on them");
         }
+
         tracing::info!(
             reason = trigger.name(),
             copies,
             leader_changes = moves.len() - copies,
             "automatic balancing begins"
         );
+
         state.total = moves.len();
         state.queue = Some(moves.into());
         state.imbalanced_since = BTreeMap::new();
         state.next_progress = now + PROGRESS_INTERVAL;
+
         Some(trigger)
     }
 
@@ -513,7 +571,9 @@ impl Balancer {
         if now < state.next_measurement {
             return false;
         }
+
         state.next_measurement = now + self.settings.report_interval();
+
         let stays = |key, _| {
             matches!(self.history.moved.get(&key), Some((Mover::User, _)))
                 || find(image, key)
@@ -523,15 +583,18 @@ impl Balancer {
         let imbalances = survey.imbalances(self.settings.imbalance_percentage);
         let since = |it: &Imbalance| (*it, state.imbalanced_since.get(it).copied().unwrap_or(now));
         state.imbalanced_since = imbalances.keys().map(since).collect();
+
         let has_lasted =
             |it: &Imbalance| now >= state.imbalanced_since[it] + self.settings.imbalance_duration;
         let Some((_, imbalance)) = imbalances.iter().find(|(it, _)| has_lasted(it)) else {
             return false;
         };
+
         tracing::info!(
             imbalance,
             "an imbalance has lasted; planning with the partitions that have not been moved lately"
         );
+
         // Racks or a single large partition may leave nothing to improve.
         state.imbalanced_since = BTreeMap::new();
         state.next_measurement = now + RETRY;
@@ -556,5 +619,6 @@ fn next_moves(
         copies_max = left;
         moves.extend(queue.pop_front());
     }
+
     moves
 }

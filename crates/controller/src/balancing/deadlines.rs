@@ -47,6 +47,7 @@ impl Deadlines {
         self.cancelled
             .retain(|_, at| run.trigger.is_some() || now < *at + settings.cooldown);
         self.unthrottled.retain(|key| run.moves.contains_key(key));
+
         let mut cancelled = Vec::new();
         for (key, own) in
             copying(image, run).filter(|(key, _)| history.has_moved_for(**key, timeout, now))
@@ -58,18 +59,21 @@ impl Deadlines {
                 step.unthrottled.push(*key);
             }
         }
+
         if !step.unthrottled.is_empty() {
             tracing::warn!(
                 partitions = ?names(image, &step.unthrottled),
                 "these repairs have outlasted auto.balance.move.timeout.ms, and go on without a throttle"
             );
         }
+
         if !cancelled.is_empty() {
             tracing::warn!(
                 partitions = ?names(image, &cancelled),
                 "these moves have outlasted auto.balance.move.timeout.ms: raise it, or the throttled rates"
             );
         }
+
         self.cancelled
             .extend(cancelled.iter().map(|key| (*key, now)));
         step.cancelled.extend(cancelled);

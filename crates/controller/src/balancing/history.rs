@@ -100,9 +100,11 @@ impl History {
         {
             return ClusterChanges::default();
         }
+
         let mut changes = ClusterChanges::default();
         self.foreign_moves.clear();
         self.journal.observe(image, now);
+
         let mut moving_since = std::mem::take(&mut self.moving_since);
         for topic in image.topics() {
             // By name, because the next topic is then close in memory.
@@ -116,6 +118,7 @@ impl History {
             {
                 continue;
             }
+
             let earlier = earlier.filter(|earlier| !Arc::ptr_eq(earlier, topic));
             for (index, partition) in topic.partitions() {
                 let key = (topic.id, index);
@@ -127,6 +130,7 @@ impl History {
                 {
                     self.foreign_moves.push(key);
                 }
+
                 let earlier = earlier.and_then(|earlier| earlier.partition(index));
                 if let Some(earlier) =
                     earlier.filter(|earlier| !target_of(earlier).eq(target_of(partition)))
@@ -140,24 +144,29 @@ impl History {
                         is_drained || self.journal.explains(topic, index, partition, now);
                     self.moved
                         .insert(key, (if is_planned { Mover::Balancer } else { mover }, now));
+
                     changes
                         .reassigned
                         .extend((mover == Mover::User).then_some(key));
                     moving_since.remove(&key);
                 }
+
                 if is_in_progress(partition) {
                     self.moving_since
                         .insert(key, moving_since.get(&key).copied().unwrap_or(now));
                 }
             }
         }
+
         self.had_run = run.is_under_way();
+
         // A topic may be created on a new broker before it has been seen empty.
         if let Some(before) = before.filter(|_| !self.hosts.is_empty()) {
             let ids = image.brokers().map(|broker| broker.id);
             self.new_brokers
                 .extend(ids.filter(|id| before.broker(*id).is_none() && !self.hosts.contains(id)));
         }
+
         let hosts = image.partition_counts().replicas.keys().copied().collect();
         changes.of_brokers = self.observe_brokers(image, hosts, now);
         changes
@@ -168,6 +177,7 @@ impl History {
         self.away_since = away
             .map(|id| (*id, self.away_since.get(id).copied().unwrap_or(now)))
             .collect();
+
         // A broker that loses its last replica while it could take more is meant to be empty.
         self.known_empty.extend(self.hosts.difference(&hosts));
         self.known_empty
@@ -177,6 +187,7 @@ impl History {
                 .broker(*id)
                 .is_some_and(|broker| !broker.is_cordoned())
         });
+
         for broker in image
             .brokers()
             .filter(|broker| is_open(image, broker.id) && !hosts.contains(&broker.id))
@@ -186,6 +197,7 @@ impl History {
                 self.new_brokers.insert(broker.id);
             }
         }
+
         self.hosts = hosts;
         let active = image.brokers().filter(|broker| broker.is_active());
         let active = active
@@ -214,6 +226,7 @@ mod tests {
             adding_replicas: vec![2],
             ..Default::default()
         };
+
         let records = [
             TopicRecord {
                 name: "t".to_owned(),
@@ -222,12 +235,14 @@ mod tests {
             .into(),
             moving.into(),
         ];
+
         let image = Image::from_records(0, &records).unwrap();
         let mut history = History::default();
         for second in 0..3_u8 {
             let image = Arc::new(image.at(second.into()));
             let now = Duration::from_secs(second.into());
             history.observe(&image, &BalanceRun::default(), &|_, _| Mover::User, now);
+
             let key = (TopicId(topic_id), PartitionIndex(0));
             assert_eq!(history.foreign_moves, [key]);
             assert!(history.has_moved_for(key, now, now));

@@ -35,9 +35,11 @@ impl Journal {
             _ => None,
         };
         self.moves = text.split(',').filter_map(of_move).collect();
+
         if self.text.as_ref().is_some_and(|former| *former != text) {
             self.changed_at = Some(now);
         }
+
         self.text = Some(text);
     }
 
@@ -54,6 +56,7 @@ impl Journal {
             .map(|id| id.to_string())
             .collect::<Vec<_>>()
             .join("+");
+
         self.moves
             .contains(&[topic.name.to_string(), index.to_string(), to])
             || (!is_in_progress(partition) && self.changed_at.is_some_and(|at| now < at + STEP_MAX))

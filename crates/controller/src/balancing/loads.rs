@@ -48,6 +48,7 @@ impl LoadReports {
                         room_bytes,
                     },
                 );
+
                 ReportLoadResponse::default()
             }
             Err(error) => ReportLoadResponse {
@@ -62,6 +63,7 @@ impl LoadReports {
             .0
             .iter()
             .filter(|(_, report)| now < report.at + AGE_MAX);
+
         Self(
             recent
                 .map(|(broker, report)| (*broker, report.clone()))
@@ -93,6 +95,7 @@ impl LoadReports {
     pub(super) fn by_partition(&self) -> BTreeMap<PartitionKey, &PartitionLoad> {
         let mut reports: Vec<_> = self.0.values().collect();
         reports.sort_by_key(|report| report.at);
+
         let loads = reports
             .into_iter()
             .flat_map(|report| report.partitions.iter());

@@ -97,10 +97,12 @@ impl Pauses {
                 };
                 !awaited.iter().any(|id| lost.contains(id))
             });
+
         if has_user {
             // The least time makes the pause hold during a reassignment, even without a delay.
             self.after_reassignment = now + settings.delay.max(Duration::from_nanos(1));
         }
+
         has_user
     }
 
@@ -118,11 +120,13 @@ impl Pauses {
         now: Duration,
     ) -> Option<Obstacle> {
         let own_since = self.own_since.take().unwrap_or(now);
+
         if now < self.after_overruling {
             return Some(Obstacle::Overruled);
         } else if self.expects_user(now) {
             return Some(Obstacle::Reassignment);
         }
+
         let absence_max = settings.absence_max.unwrap_or_default();
         let expected = history
             .away_since
@@ -130,6 +134,7 @@ impl Pauses {
             .find(|(_, since)| now < **since + absence_max);
         let expected = expected.map(|(id, _)| Obstacle::Absence(*id));
         let own = expected.or((now < self.after_change).then_some(Obstacle::RecentChange))?;
+
         self.own_since = Some(own_since);
         (now < own_since + settings.delay + absence_max + settings.imbalance_duration)
             .then_some(own)

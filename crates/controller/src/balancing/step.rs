@@ -42,6 +42,7 @@ impl Controller {
             if step.cancelled.contains(&key) {
                 self.change(|context| cancellation(context, key, &own).into_iter().collect());
             }
+
             if find(self.image(), key).is_none_or(|(_, partition)| !is_in_progress(partition)) {
                 self.change(|context| conclusion(context, key, &own));
                 run.moves.remove(&key);
@@ -54,20 +55,24 @@ impl Controller {
                 });
             }
         }
+
         for (key, planned) in &step.started {
             self.change(|context| {
                 start(context, step, *key, planned, &mut run).unwrap_or_default()
             });
         }
+
         let rate = (!step.removes_rates || !run.moves.is_empty()).then_some(step.throttled_rate);
         let outdated = own_rates(self.image(), &run).filter(|(_, present)| Some(**present) != rate);
         for (broker, property) in outdated.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.change(|_| vec![rate_record(broker, &property, rate)]);
             run.rates.insert((broker, property), step.throttled_rate);
         }
+
         if rate.is_none() {
             run.rates.clear();
         }
+
         run.trigger = step.trigger;
         run.planned = step.planned;
         run.preview.clone_from(&step.preview);
@@ -109,12 +114,14 @@ fn start(
 ) -> Option<Vec<MetadataRecord>> {
     let image = context.image;
     let index = key.1;
+
     let (topic, partition) =
         find(image, key).filter(|(topic, _)| !is_exempt(image, topic, step.trigger))?;
     if partition.replicas != planned.from || is_in_progress(partition) || partition.leader.is_none()
     {
         return None;
     }
+
     if !planned.copies() {
         let assignment = Assignment {
             replicas: planned.to.clone(),
@@ -126,14 +133,17 @@ fn start(
             .elect(Election::Preferred);
         return Some(vec![change.record(topic.id, index)?.into()]);
     }
+
     let copying = run
         .moves
         .keys()
         .filter(|key| is_being_copied(image, **key))
         .count();
+
     if copying >= step.moves_max || !planned.added().all(|id| is_open(image, id)) {
         return None;
     }
+
     // Unlike in a request, the replicas that stay may be on brokers that are cordoned or no longer registered.
     let removing: Vec<BrokerId> = planned
         .from
@@ -141,6 +151,7 @@ fn start(
         .copied()
         .filter(|id| !planned.to.contains(id))
         .collect();
+
     let assignment = Assignment {
         replicas: [&planned.to[..], &removing].concat(),
         adding: planned.added().collect(),
@@ -149,6 +160,7 @@ fn start(
     let change = PartitionChange::new(context, topic, partition)
         .assign(assignment)
         .record(topic.id, index)?;
+
     let mut records = throttled_replicas(image, topic, index, planned, Listing::Add);
     let leaders = planned.from.iter().map(|id| (*id, LEADER_RATE));
     for (broker, property) in leaders.chain(planned.added().map(|id| (id, FOLLOWER_RATE))) {
@@ -161,12 +173,15 @@ fn start(
                 .insert((broker, property.to_owned()), step.throttled_rate);
         }
     }
+
     records.push(change.into());
     run.moves.insert(key, planned.clone());
+
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
     let from = ids(&planned.from);
     let to = ids(&planned.to);
     tracing::info!(topic = %topic.name, partition = %index, ?from, ?to, "automatic balancing moves a partition");
+
     Some(records)
 }
 
@@ -178,8 +193,10 @@ fn cancellation(context: &Context<'_>, key: PartitionKey, own: &Move) -> Option<
         find(image, key).filter(|(_, it)| heads_for(it, &own.to) && is_being_copied(image, key))?;
     let mut lagging = partition.removing_replicas.clone();
     lagging.retain(|id| !partition.isr.contains(id));
+
     // The replica of a broker that runs may catch up again.
     lagging.sort_by_key(|id| image.is_active(*id));
+
     let kept: Vec<_> = lagging
         .into_iter()
         .zip(own.added().filter(|id| partition.isr.contains(id)))
@@ -196,12 +213,14 @@ fn cancellation(context: &Context<'_>, key: PartitionKey, own: &Move) -> Option<
         .copied()
         .filter(|id| replicas.contains(id))
         .collect();
+
     tracing::info!(
         topic = %topic.name,
         partition = %key.1,
         replicas = ?replicas.iter().map(|id| id.0).collect::<Vec<_>>(),
         "automatic balancing cancels a move: its new broker is away, cordoned or full, or has lost the disk, or it takes too long, or a repair goes first"
     );
+
     let assignment = Assignment {
         replicas,
         adding: Vec::new(),
@@ -218,11 +237,14 @@ fn conclusion(context: &Context<'_>, key: PartitionKey, own: &Move) -> Vec<Metad
     let Some((topic, partition)) = find(context.image, key) else {
         return Vec::new();
     };
+
     let mut records = throttled_replicas(context.image, topic, key.1, own, Listing::Remove);
+
     if partition.replicas == own.to {
         let change = PartitionChange::new(context, topic, partition).elect(Election::Preferred);
         records.extend(change.record(topic.id, key.1).map(MetadataRecord::from));
     }
+
     records
 }
 
@@ -246,6 +268,7 @@ fn throttled_replicas(
             .iter()
             .map(|broker| format!("{index}:{broker}"))
             .collect();
+
         let listed = before
             .unwrap_or_default()
             .split(',')
@@ -257,6 +280,7 @@ fn throttled_replicas(
         if listing == Listing::Add && !entries.contains(&"*") {
             entries.extend(own.iter().map(String::as_str));
         }
+
         let value = (!entries.is_empty()).then(|| entries.join(","));
         let resource_name = topic.name.to_string();
         (value.as_deref() != before).then(|| {
@@ -269,6 +293,7 @@ fn throttled_replicas(
             .into()
         })
     };
+
     let lists = [
         (LEADER_REPLICAS, own.from.clone()),
         (FOLLOWER_REPLICAS, own.added().collect()),

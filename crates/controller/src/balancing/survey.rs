@@ -95,6 +95,7 @@ impl Survey {
     ) -> Self {
         let loads = reports.by_partition();
         let is_complete = reports.missing(image).is_empty();
+
         // The partitions of a silent leader are not empty.
         let known_bytes = loads
             .values()
@@ -102,6 +103,7 @@ impl Survey {
         let mean_bytes = known_bytes / i64::try_from(loads.len().max(1)).unwrap_or(i64::MAX);
         let unreported = [if is_complete { 0 } else { mean_bytes }, 0, 0];
         let mut ids: BTreeSet<BrokerId> = image.brokers().map(|broker| broker.id).collect();
+
         let mut partitions = Vec::new();
         let mut keys = Vec::new();
         let mut arriving = BTreeMap::<BrokerId, u64>::new();
@@ -115,12 +117,14 @@ impl Survey {
                     values.map(|value| u64::try_from(value).unwrap_or(0));
                 ids.extend(&partition.replicas);
                 keys.push(key);
+
                 let is_new = |id: &&BrokerId| {
                     partition.adding_replicas.contains(id) || arrivals.contains_key(&(key, **id))
                 };
                 for id in partition.replicas.iter().filter(is_new) {
                     *arriving.entry(*id).or_default() += size_bytes;
                 }
+
                 // A replica that is lost is replaced even while another one is down.
                 let has_lost_replica = partition.replicas.iter().any(|id| absent.contains(id));
                 let waits_for_replica =
@@ -144,6 +148,7 @@ impl Survey {
                 });
             }
         }
+
         let broker = |id: BrokerId| {
             let state = match image.broker(id).filter(|broker| broker.is_active()) {
                 Some(broker) if broker.is_cordoned() => BrokerState::Cordoned,
@@ -151,6 +156,7 @@ impl Survey {
                 None if absent.contains(&id) => BrokerState::Draining,
                 None => BrokerState::Down,
             };
+
             // The broker chooses the disks itself, and reports the room on its fullest one.
             let room_bytes = reports
                 .room_bytes(id)
@@ -159,6 +165,7 @@ impl Survey {
                 is_cordoned: false,
                 room_bytes,
             }];
+
             Broker {
                 id,
                 rack: image.broker(id).and_then(|broker| broker.rack.clone()),
@@ -166,6 +173,7 @@ impl Survey {
                 disks,
             }
         };
+
         let mut cluster = Cluster {
             brokers: ids.into_iter().map(broker).collect(),
             partitions,
@@ -174,6 +182,7 @@ impl Survey {
         for (index, partition) in cluster.partitions.iter_mut().enumerate() {
             partition.is_pinned |= stays(keys[index], badly_spread.contains(&index));
         }
+
         Self {
             cluster,
             keys,
@@ -194,6 +203,7 @@ impl Survey {
             .filter_map(|it| Some((it, loads.get(&it.id)?)))
             .collect();
         let racks: BTreeSet<_> = open.iter().map(|(broker, _)| &broker.rack).collect();
+
         // Such partitions have exactly one replica in each rack, so no plan could bring the brokers of a small rack
         // down to the others.
         let in_all_racks = self
@@ -202,6 +212,7 @@ impl Survey {
             .iter()
             .filter(|it| it.replicas.len() == racks.len())
             .count();
+
         let are_racks_fixed =
             !racks.contains(&None) && in_all_racks * 2 > self.cluster.partitions.len();
         let mut found = BTreeMap::new();
@@ -211,17 +222,20 @@ impl Survey {
             .iter()
             .filter(|it| !self.cluster.partitions[**it].is_pinned)
             .count();
+
         if badly_spread > 0 {
             found.insert(
                 ("racks", None),
                 format!("partitions with too many replicas in one rack: {badly_spread}"),
             );
         }
+
         let measures = if self.is_complete {
             &MEASURES[..]
         } else {
             &MEASURES[..2]
         };
+
         for Measure {
             name,
             of,
@@ -237,6 +251,7 @@ impl Survey {
                     .filter(|_| are_racks_fixed && *follows_replicas);
                 peers.entry(rack).or_default().push((broker.id, of(load)));
             }
+
             for values in peers.into_values() {
                 let average = values
                     .iter()
@@ -254,6 +269,7 @@ impl Survey {
                 }
             }
         }
+
         found
     }
 
@@ -264,6 +280,7 @@ impl Survey {
             },
             goal => goal,
         };
+
         let plan = dohle_balancer::plan(&self.cluster, goal);
         let moves = plan.moves.iter().map(|it| {
             let from = self.cluster.partitions[it.partition].brokers().collect();
@@ -275,6 +292,7 @@ impl Survey {
                 },
             )
         });
+
         let moves: Vec<(PartitionKey, Move)> = moves.collect();
         let racks = self.cluster.racks();
         let is_worse =
@@ -283,6 +301,7 @@ impl Survey {
             .iter()
             .filter(|(_, planned)| racks.count() > 1 && is_worse(planned));
         let worse_spread = worse.map(|(key, _)| *key).collect();
+
         Planned {
             moves,
             stuck: plan.stuck.len(),

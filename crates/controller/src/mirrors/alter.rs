@@ -38,6 +38,7 @@ pub(crate) fn alter_mirror(
         records: Vec::new(),
         results: Vec::new(),
     };
+
     if let Err(ApiError { code, message }) = alteration.decide() {
         let response = AlterMirrorResponse {
             error_code: code.code(),
@@ -46,6 +47,7 @@ pub(crate) fn alter_mirror(
         };
         return Decision::unchanged(response);
     }
+
     let Alteration {
         records, results, ..
     } = alteration;
@@ -58,6 +60,7 @@ pub(crate) fn alter_mirror(
             "altering a mirror"
         );
     }
+
     Decision {
         records,
         response: AlterMirrorResponse {
@@ -82,6 +85,7 @@ impl Alteration<'_> {
         let request = self.request;
         let mirror = || find(image, &request.name);
         let named = request.topics.as_deref().unwrap_or_default();
+
         match check_request(image, request)? {
             MirrorOperation::Create => self.create()?,
             MirrorOperation::Alter => self.alter(mirror()?)?,
@@ -98,6 +102,7 @@ impl Alteration<'_> {
                 self.for_each(named, |topic, _| set_read_only(image, topic, false))
             }
         }
+
         Ok(())
     }
 
@@ -114,6 +119,7 @@ impl Alteration<'_> {
                     "The topic does not exist.",
                 )),
             };
+
             let (error_code, error_message) =
                 ApiError::parts(change.map(|it| self.records.extend(it)).err());
             self.results.push(AlteredTopicResult {
@@ -146,21 +152,25 @@ impl Alteration<'_> {
     fn new_mirror(&self) -> Result<MirrorImage, ApiError> {
         let name = self.request.name.clone();
         let source_cluster_id = self.request.source_cluster_id.clone();
+
         if TopicName::from(name.as_str()).validate().is_err() {
             return Err(invalid(
                 "The name of a mirror has 1 to 249 ASCII letters, digits, '.', '_' and '-'.",
             ));
         }
+
         if !(1..=CLUSTER_ID_BYTES_MAX).contains(&source_cluster_id.len()) {
             return Err(invalid(format!(
                 "The cluster id of the source must have 1 to {CLUSTER_ID_BYTES_MAX} bytes."
             )));
         }
+
         if source_cluster_id == self.cluster_id {
             return Err(invalid(
                 "The source has the id of this cluster, and a cluster cannot mirror itself.",
             ));
         }
+
         Ok(MirrorImage {
             name,
             state: MirrorState::Mirroring,
@@ -179,12 +189,14 @@ impl Alteration<'_> {
             );
             return Err(ApiError::new(ErrorCode::InconsistentClusterId, message));
         }
+
         for config in &self.request.configs {
             match &config.value {
                 Some(value) => mirror.configs.insert(config.name.clone(), value.clone()),
                 None => mirror.configs.remove(&config.name),
             };
         }
+
         Mirror::parse(mirror)
     }
 
@@ -206,15 +218,18 @@ impl Alteration<'_> {
                     .chain(jump_record(self.context)),
             ),
         }
+
         Ok(())
     }
 
     fn alter(&mut self, mirror: &MirrorImage) -> Result<(), ApiError> {
         let image = self.context.image;
         let altered = self.configured(mirror.clone())?;
+
         if !self.request.may_truncate {
             check_retention_stays(image, &altered)?;
         }
+
         self.records = replace(image, &altered)?;
         Ok(())
     }
@@ -223,6 +238,7 @@ impl Alteration<'_> {
         let image = self.context.image;
         let may_truncate = self.request.may_truncate;
         let now_ms = self.now_ms;
+
         let mut mirror = self.configured(
             image
                 .mirrors()
@@ -230,13 +246,16 @@ impl Alteration<'_> {
                 .cloned()
                 .unwrap_or(self.new_mirror()?),
         )?;
+
         check_not_paused(&mirror.stored)?;
         check_retention_stays(image, &mirror)?;
+
         let was_stopped = std::mem::replace(&mut mirror.stored.state, MirrorState::Mirroring)
             == MirrorState::Stopped;
         self.for_each(named, |topic, asked| {
             topics::reverse(image, &mirror, topic, asked, may_truncate, now_ms)
         });
+
         if !self.records.is_empty() {
             // This cluster is a copy again, which must also get the topics that it has deleted during the failover.
             let name = &mirror.stored.name;
@@ -245,21 +264,25 @@ impl Alteration<'_> {
                 .extend(moved.map(|topic| moved_record(name, topic, false).into()));
             self.records.extend(jump_record(self.context));
         }
+
         if self.results.iter().any(|result| result.error_code == 0) {
             self.records.splice(..0, replace(image, &mirror)?);
         }
+
         Ok(())
     }
 
     fn change_state(&mut self, mirror: &MirrorImage, state: MirrorState) -> Result<(), ApiError> {
         let image = self.context.image;
         let now_ms = self.now_ms;
+
         if state.follows_source() && !mirror.state.follows_source() {
             return Err(invalid(format!(
                 "The mirror {} is stopped, which cannot be undone.",
                 mirror.name
             )));
         }
+
         if self.request.topics.is_none() {
             let state = if state.follows_source() {
                 state
@@ -270,6 +293,7 @@ impl Alteration<'_> {
         } else if state == MirrorState::Mirroring {
             check_not_paused(mirror)?;
         }
+
         self.for_each(&self.selected(mirror, |_| true), |topic, _| {
             let mirrored = entry_of(image, mirror, topic)?;
             if state.follows_source() && !mirrored.state.follows_source() {
@@ -278,10 +302,12 @@ impl Alteration<'_> {
                     mirrored.state.name()
                 )));
             }
+
             let mut records = failures::retry(image, topic.id, |_| state == MirrorState::Mirroring);
             records.extend(topic_state_record(topic.id, mirrored, state, now_ms));
             Ok(records)
         });
+
         Ok(())
     }
 
@@ -301,6 +327,7 @@ impl Alteration<'_> {
 /// Refuses a request that lacks what its operation needs, or has fields that would be ignored.
 fn check_request(image: &Image, request: &AlterMirrorRequest) -> Result<MirrorOperation, ApiError> {
     use MirrorOperation::{Alter, Create, Delete, MakeReadOnly, MakeWritable, Recover, Reverse};
+
     let operation = MirrorOperation::from_code(request.operation)
         .ok_or_else(|| invalid(format!("The operation {} is unknown.", request.operation)))?;
     if matches!(operation, Create | Reverse | MakeReadOnly) && !features::has_mirrors(image) {
@@ -308,6 +335,7 @@ fn check_request(image: &Image, request: &AlterMirrorRequest) -> Result<MirrorOp
                        supports it, run `kafka-features upgrade --feature dohle.version=2`.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
+
     let named = request.topics.as_deref().unwrap_or_default();
     let mut seen = BTreeSet::new();
     let lacks_offsets = |topic: &AlteredTopic| {
@@ -328,6 +356,7 @@ fn check_request(image: &Image, request: &AlterMirrorRequest) -> Result<MirrorOp
         _ if !named.iter().all(|topic| seen.insert(&topic.name)) => "takes each topic only once",
         _ => return Ok(operation),
     };
+
     Err(invalid(format!(
         "The operation {} {fault}.",
         operation.name()
@@ -342,6 +371,7 @@ fn check_not_paused(mirror: &MirrorImage) -> Result<(), ApiError> {
             mirror.name
         )));
     }
+
     Ok(())
 }
 
@@ -356,6 +386,7 @@ fn check_retention_stays(image: &Image, altered: &Mirror) -> Result<(), ApiError
     else {
         return Ok(());
     };
+
     let is_new = |name: &&str| {
         altered.config.copies_topic_config(name) && !present.config.copies_topic_config(name)
     };
@@ -371,6 +402,7 @@ fn check_retention_stays(image: &Image, altered: &Mirror) -> Result<(), ApiError
             return Err(ApiError::new(ErrorCode::InvalidConfig, message));
         }
     }
+
     Ok(())
 }
 
@@ -383,6 +415,7 @@ fn entry_of<'a>(
         .mirrors()
         .topic(topic.id)
         .filter(|entry| entry.mirror_name == mirror.name);
+
     entry.ok_or_else(|| {
         invalid(format!(
             "The topic does not belong to the mirror {}.",
@@ -407,13 +440,16 @@ fn replace(image: &Image, Mirror { stored, config }: &Mirror) -> Change {
     if image.mirrors().get(&stored.name) == Some(stored) {
         return Ok(Vec::new());
     }
+
     let mut records = vec![mirror_record(stored)];
+
     // Including such a name again is the way to copy its topic anew.
     let left_out = image
         .mirrors()
         .moved_topics(&stored.name)
         .filter(|topic| !config.includes_topic(topic));
     records.extend(left_out.map(|topic| moved_record(&stored.name, topic, false).into()));
+
     for (topic, entry) in following(image, stored) {
         // Leaving the mirror cannot be undone, so a slip in a pattern must not cause it.
         if !config.includes_topic(&topic.name) {
@@ -424,6 +460,7 @@ fn replace(image: &Image, Mirror { stored, config }: &Mirror) -> Change {
             );
             return Err(ApiError::new(ErrorCode::InvalidConfig, message));
         }
+
         let has_own_retention =
             config.has_own_retention() || (entry.is_reversed && entry.has_own_retention);
         if entry.has_own_retention != has_own_retention {
@@ -435,6 +472,7 @@ fn replace(image: &Image, Mirror { stored, config }: &Mirror) -> Change {
                 },
             ));
         }
+
         // They recover when their leaders report them again.
         if config.unclean_leader_election_enable && entry.state == MirrorState::Mirroring {
             records.extend(failures::retry(image, topic.id, |cause| {
@@ -442,6 +480,7 @@ fn replace(image: &Image, Mirror { stored, config }: &Mirror) -> Change {
             }));
         }
     }
+
     Ok(records)
 }
 
@@ -452,11 +491,13 @@ fn delete(image: &Image, mirror: &MirrorImage) -> Change {
         .topics_of(&name)
         .filter(|(_, topic)| topic.state != MirrorState::Stopped)
         .count();
+
     if count > 0 {
         return Err(invalid(format!(
             "The mirror {name} has topics that are not stopped ({count}). Run `dohle mirror stop` first."
         )));
     }
+
     let mut records = copies::hand_over(image, mirror)?;
     records.push(
         MirrorRecord {
@@ -468,5 +509,6 @@ fn delete(image: &Image, mirror: &MirrorImage) -> Change {
         }
         .into(),
     );
+
     Ok(records)
 }

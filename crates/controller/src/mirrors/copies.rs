@@ -40,21 +40,25 @@ pub(super) fn change(
     let image = context.image;
     let name = &mirror.stored.name;
     let key = copy.key();
+
     if mirror.stored.state != MirrorState::Mirroring {
         return Err(invalid(format!(
             "The mirror is {}.",
             mirror.stored.state.name()
         )));
     }
+
     let is_copied = image.mirrors().has_copied(name, &key);
     let present = copy.value_in(image);
     if !is_copied && present.as_deref() == value {
         return Ok(Vec::new());
     }
+
     let adopts = matches!(copy, MirrorCopy::Acl(_)) && value == Some(MirrorCopy::ADOPTED);
     if !is_copied && present.is_some() && !adopts {
         return Err(invalid("It has been set in this cluster."));
     }
+
     let mut records = match copy {
         // The topic keeps what applies to it already. That is no copy, so the source has no further say about it.
         MirrorCopy::Acl(acl) if value.is_some() && is_part_for_foreign_topic(image, name, acl) => {
@@ -77,11 +81,13 @@ pub(super) fn change(
                     .map(|(id, acl)| (acl.clone(), id))
                     .collect()
             });
+
             tracing::info!(
                 mirror = name,
                 acl = copy.to_string(),
                 "removing a copied ACL"
             );
+
             Vec::from_iter(
                 ids.get(acl)
                     .map(|id| RemoveAccessControlEntryRecord { id: *id }.into()),
@@ -89,6 +95,7 @@ pub(super) fn change(
         }
         MirrorCopy::Quota(entity, limit) => {
             quota_changes::check_entity(entity, &Requester::Node)?;
+
             let number = value
                 .and_then(|value| value.parse().ok())
                 .unwrap_or(f64::NAN);
@@ -104,14 +111,17 @@ pub(super) fn change(
             checked_records(context, &ConfigResource::Group(group.clone()), values)?
         }
     };
+
     if is_copied != value.is_some() {
         records.push(copy_record(image, name, &key, is_copied));
     }
+
     if !is_copied && headroom.check(&records).is_err() {
         return Err(invalid(
             "The memory.limit.bytes of a node leaves no room for more metadata.",
         ));
     }
+
     Ok(records)
 }
 
@@ -127,6 +137,7 @@ pub(super) fn copy_record(
         key: key.to_owned(),
         is_removed,
     };
+
     let former = image
         .mirrors()
         .all()
@@ -135,6 +146,7 @@ pub(super) fn copy_record(
         .map(|it| entry(&it.name, true))
         .chain([entry(mirror, is_removed)])
         .collect();
+
     MirrorRecord {
         copies,
         ..Default::default()
@@ -153,6 +165,7 @@ pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
     let Some(heir) = heir else {
         return Ok(Vec::new());
     };
+
     // Each mirror adds the denials that it needs, and a grant for one topic concerns only the mirror of that topic.
     let is_shared = |key: &&str| match MirrorCopy::from_key(key) {
         Some(MirrorCopy::Acl(acl)) => {
@@ -163,6 +176,7 @@ pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
         }
         other => other.is_some(),
     };
+
     let keys = mirrors
         .copies(name)
         .filter(is_shared)
@@ -177,6 +191,7 @@ pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
             heir.name
         )));
     }
+
     Ok(keys
         .into_iter()
         .map(|key| inherited_record(&heir.name, key).into())
@@ -199,6 +214,7 @@ pub(crate) fn release_copies<R>(image: &Image, mut decision: Decision<R>) -> Dec
         }
         _ => None,
     });
+
     let releases: Vec<_> = changed
         .filter_map(|copy| {
             let key = copy.key();
@@ -209,6 +225,7 @@ pub(crate) fn release_copies<R>(image: &Image, mut decision: Decision<R>) -> Dec
             Some(copy_record(image, &mirror.name, &key, true))
         })
         .collect();
+
     decision.records.extend(releases);
     decision
 }
@@ -223,12 +240,14 @@ pub(super) fn add_acl(context: &Context<'_>, acl: &Acl) -> Change {
         operation: acl.operation.code(),
         permission_type: acl.permission.code(),
     };
+
     let Decision { records, response } = create_acls(
         context,
         &CreateAclsRequest {
             creations: vec![creation],
         },
     );
+
     match response
         .results
         .into_iter()

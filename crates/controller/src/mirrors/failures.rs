@@ -51,6 +51,7 @@ pub(super) fn store(
     let mirrored = image.mirrors().topic(id);
     let mirrored =
         mirrored.filter(|it| it.mirror_name == mirror.stored.name && it.state.follows_source());
+
     let led = image.topic_by_id(id).filter(|topic| {
         topic
             .partition(index)
@@ -61,6 +62,7 @@ pub(super) fn store(
             "Broker {sender} does not copy partition {index} in this leader epoch."
         )));
     };
+
     let cause = MirrorFailureCause::from_stored(report.cause, report.is_damaged);
     let cause =
         cause.ok_or_else(|| invalid(format!("The cause {} cannot be stored.", report.cause)))?;
@@ -70,13 +72,16 @@ pub(super) fn store(
         recovery_epoch: None,
         message: report.message[..report.message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned(),
     };
+
     if image.mirrors().failure(id, index) == Some(&failure) {
         return Ok(Vec::new());
     }
+
     tracing::error!(
         mirror = mirror.stored.name, topic = %topic.name, partition = index.0, cause = cause.name(),
         reason = failure.message, "a mirror partition has failed"
     );
+
     let may_truncate = mirror.config.unclean_leader_election_enable
         || (mirrored.may_truncate && !mirrored.has_caught_up);
     if cause == MirrorFailureCause::Diverged
@@ -86,6 +91,7 @@ pub(super) fn store(
         tracing::warn!(topic = %topic.name, partition = index.0, offset = report.recovery_offset, "truncating as permitted");
         return recover_partition(topic, index, &failure, now_ms);
     }
+
     Ok(vec![failure_record(failure.to_entry(id, index))])
 }
 
@@ -100,6 +106,7 @@ pub(super) fn retry(
         partition_index: index.0,
         ..Default::default()
     };
+
     failed(image, id)
         .filter(|(_, it)| is_meant(it.cause))
         .map(|(index, _)| failure_record(removal(index)))
@@ -130,6 +137,7 @@ pub(super) fn recover(
             )));
         }
     }
+
     let indexes: BTreeSet<PartitionIndex> = match named {
         Some(named) => named.iter().copied().map(PartitionIndex).collect(),
         None => image
@@ -138,13 +146,16 @@ pub(super) fn recover(
             .map(|(index, _)| index)
             .collect(),
     };
+
     if indexes.is_empty() {
         return Err(invalid(format!(
             "The topic {} has no failed partition.",
             topic.name
         )));
     }
+
     let mut records = Vec::new();
+
     // A replica that returns during the new copy keeps its old records until it meets a gap. So a later leader must
     // accept none before the topic has caught up again, even if `delete.retention.ms` has been raised.
     if failed(image, topic.id)
@@ -159,6 +170,7 @@ pub(super) fn recover(
             },
         ));
     }
+
     for index in indexes {
         match image.mirrors().last_failure(topic.id, index) {
             None => {
@@ -171,6 +183,7 @@ pub(super) fn recover(
             Some(failure) => records.extend(recover_partition(topic, index, failure, now_ms)?),
         }
     }
+
     Ok(records)
 }
 
@@ -189,6 +202,7 @@ fn recover_partition(
             cause.remedy()
         )));
     }
+
     let Some((partition, leader)) = topic.partition(index).and_then(|it| Some((it, it.leader?)))
     else {
         return Err(ApiError::new(
@@ -196,6 +210,7 @@ fn recover_partition(
             format!("{name}-{index} needs a leader to recover."),
         ));
     };
+
     let cleared = |brokers: &[BrokerId]| (!brokers.is_empty()).then(Vec::new);
     let change = PartitionChangeRecord {
         partition_id: index.0,
@@ -206,6 +221,7 @@ fn recover_partition(
         last_known_elr: cleared(&partition.last_known_elr),
         ..Default::default()
     };
+
     let recovery_epoch = Some(LeaderEpoch(partition.leader_epoch.0.wrapping_add(1)));
     let recovery = MirrorFailure {
         recovery_epoch,
@@ -215,6 +231,7 @@ fn recover_partition(
         change.into(),
         failure_record(recovery.to_entry(topic.id, index)),
     ];
+
     if matches!(
         cause,
         MirrorFailureCause::Diverged | MirrorFailureCause::Compacted
@@ -225,5 +242,6 @@ fn recover_partition(
         };
         records.push(truncation_record(topic.id, index, truncation).into());
     }
+
     Ok(records)
 }

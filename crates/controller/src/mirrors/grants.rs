@@ -54,18 +54,21 @@ pub(super) fn is_part_for_foreign_topic(image: &Image, mirror: &str, acl: &Acl) 
     let is_foreign = image
         .topic(&acl.name)
         .is_some_and(|topic| !belongs_to(image, topic, mirror));
+
     let is_wider_copy = |other: &Acl| {
         let narrowed = Acl {
             pattern: PatternType::Literal,
             name: acl.name.clone(),
             ..other.clone()
         };
+
         other != acl
             && narrowed == *acl
             && image
                 .mirrors()
                 .has_copied(mirror, &MirrorCopy::Acl(other.clone()).key())
     };
+
     is_foreign
         && image
             .acls()
@@ -81,12 +84,14 @@ fn has_moved(image: &Image, mirror: &str, grant: &Acl) -> bool {
             .topic(topic.id)
             .is_some_and(|it| it.mirror_name == mirror && !it.state.follows_source())
     };
+
     let has_deleted_topic = || {
         image
             .mirrors()
             .moved_topics(mirror)
             .any(|name| name.starts_with(&grant.name))
     };
+
     grant.pattern == PatternType::Prefixed
         && (granted_topics(image, grant).any(is_stopped) || has_deleted_topic())
 }
@@ -105,21 +110,25 @@ pub(crate) fn narrow_grants(
     if !context.config.denies_without_acls() {
         return Ok(Vec::new());
     }
+
     let image = context.image;
     let mut mirrors = image
         .mirrors()
         .all()
         .filter(|it| it.state.follows_source() && Some(&*it.name) != creator)
         .peekable();
+
     if mirrors.peek().is_none() {
         return Ok(Vec::new());
     }
+
     let has_moved_here = |name: &str| {
         image
             .mirrors()
             .all()
             .any(|it| image.mirrors().has_moved(&it.name, name))
     };
+
     let ordinary = new_topics
         .iter()
         .filter(|name| !TopicName::from(**name).is_internal() && !has_moved_here(name));
@@ -127,6 +136,7 @@ pub(crate) fn narrow_grants(
     let mut grants: BTreeSet<&Acl> = covering
         .filter(|acl| acl.permission == Permission::Allow)
         .collect();
+
     let mut records = Vec::new();
     for mirror in mirrors {
         let is_copied = |acl: &&Acl| {
@@ -144,6 +154,7 @@ pub(crate) fn narrow_grants(
             records.extend(narrow(context, mirror, &copied)?);
         }
     }
+
     Ok(records)
 }
 
@@ -159,6 +170,7 @@ fn narrow(context: &Context<'_>, mirror: &MirrorImage, grants: &BTreeSet<&Acl>) 
             ..(*grant).clone()
         });
         narrowed.extend(acls.filter(|acl| !image.acls().contains(acl)));
+
         if 2 * (narrowed.len() + grants.len()) > RECORDS_MAX {
             let message = format!(
                 "ACLs that the mirror {name} has copied would cover the new topic, and are too many to be limited to \
@@ -167,11 +179,13 @@ fn narrow(context: &Context<'_>, mirror: &MirrorImage, grants: &BTreeSet<&Acl>) 
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
     }
+
     let mut records = Vec::new();
     for acl in narrowed {
         records.extend(add_acl(context, &acl)?);
         records.push(copy_record(image, name, &MirrorCopy::Acl(acl).key(), false));
     }
+
     for (id, acl) in image.acls().iter().filter(|(_, acl)| grants.contains(acl)) {
         let copy = MirrorCopy::Acl(acl.clone());
         tracing::warn!(
@@ -179,10 +193,12 @@ fn narrow(context: &Context<'_>, mirror: &MirrorImage, grants: &BTreeSet<&Acl>) 
             acl = copy.to_string(),
             "limiting a copied ACL to the mirror's topics"
         );
+
         records.extend([
             RemoveAccessControlEntryRecord { id }.into(),
             copy_record(image, name, &copy.key(), true),
         ]);
     }
+
     Ok(records)
 }

@@ -19,6 +19,7 @@ pub(crate) fn check_new_partitions(image: &Image, name: &str) -> Result<(), ApiE
     let Some(topic) = image.topic(name) else {
         return Ok(());
     };
+
     let message = match image.mirrors().topic(topic.id) {
         Some(mirrored) if mirrored.state != MirrorState::Stopped => {
             format!(
@@ -31,6 +32,7 @@ pub(crate) fn check_new_partitions(image: &Image, name: &str) -> Result<(), ApiE
         }
         _ => return Ok(()),
     };
+
     Err(ApiError::new(ErrorCode::PolicyViolation, message))
 }
 
@@ -49,6 +51,7 @@ impl MirrorConfigs {
                 (configs.clone(), MirrorConfig::parse(configs).ok()),
             );
         }
+
         self.0.get(name)?.1.as_ref()
     }
 
@@ -65,6 +68,7 @@ impl MirrorConfigs {
         let (image, ConfigResource::Topic(topic)) = (context.image, resource) else {
             return Ok(());
         };
+
         let mirrored = image
             .topic(topic)
             .and_then(|topic| image.mirrors().topic(topic.id));
@@ -74,24 +78,29 @@ impl MirrorConfigs {
         let Some(config) = self.get(image, &mirrored.mirror_name) else {
             return Ok(());
         };
+
         let present = TopicConfig::resolve(
             &context.config.topic_defaults,
             &image.topic_overrides(topic),
         );
+
         // The mirror of a reversed topic leaves a higher limit alone. Only it knows how low the source's is.
         let stays = |(name, value): &NewValue| {
             let is_raised = value
                 .as_ref()
                 .is_some_and(|value| present.compare_retention(name, value).is_ge());
+
             // The mirror leaves it to the operator to give such a topic a policy that removes its older records.
             let is_own_policy = name == CLEANUP_POLICY && mirrored.has_own_retention;
             !config.copies_topic_config(name)
                 || (mirrored.keeps_setting(name) && is_raised)
                 || is_own_policy
         };
+
         let Some((name, _)) = changed.iter().find(|change| !stays(change)) else {
             return Ok(());
         };
+
         let mirror = &mirrored.mirror_name;
         let message = if mirrored.keeps_setting(name) {
             format!(
@@ -104,6 +113,7 @@ impl MirrorConfigs {
                  mirror.topic.properties.exclude with `dohle mirror alter`."
             )
         };
+
         Err(ApiError::new(ErrorCode::PolicyViolation, message))
     }
 }

@@ -59,11 +59,13 @@ pub(super) fn topic_state_record(
     if topic.state == state || !topic.state.follows_source() {
         return None;
     }
+
     let changed = MirrorTopic {
         state,
         changed_at_ms: now_ms,
         ..topic.clone()
     };
+
     Some(if state.follows_source() {
         topic_record(id, &changed)
     } else {
@@ -75,6 +77,7 @@ pub(super) fn topic_state_record(
 pub(super) fn set_read_only(image: &Image, topic: &TopicImage, is_read_only: bool) -> Change {
     let id = topic.id;
     let name = &topic.name;
+
     if let Some(mirrored) = image
         .mirrors()
         .topic(id)
@@ -85,18 +88,22 @@ pub(super) fn set_read_only(image: &Image, topic: &TopicImage, is_read_only: boo
             "The topic {name} is read-only until its mirror {mirror} is stopped."
         )));
     }
+
     if name.is_internal() {
         return Err(invalid(format!(
             "The internal topic {name} is always writable."
         )));
     }
+
     if image.mirrors().is_read_only(id) == is_read_only {
         return Ok(Vec::new());
     }
+
     let read_only_topics = vec![ReadOnlyEntry {
         topic_id: id.0,
         is_read_only,
     }];
+
     Ok(vec![
         MirrorRecord {
             read_only_topics,
@@ -130,6 +137,7 @@ pub(crate) fn pause_all(stale: &Image, now_ms: i64) -> Vec<MetadataRecord> {
                 },
             )
         });
+
     mirrors
         .filter_map(|mirror| mirror_state_record(mirror, state))
         .chain(topics)

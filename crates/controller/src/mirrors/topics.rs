@@ -47,6 +47,7 @@ fn base_epoch_above(source_epoch: i32) -> Result<LeaderEpoch, ApiError> {
         .max(0)
         .checked_add(EPOCH_DISTANCE)
         .filter(|base| *base <= BASE_EPOCH_MAX);
+
     base.map(LeaderEpoch).ok_or_else(|| {
         invalid(format!(
             "The source's leader epoch {source_epoch} is too high."
@@ -64,6 +65,7 @@ fn new_entry(
     if !mirror.config.includes_topic(name) {
         return Err(invalid("The mirror does not include this topic."));
     }
+
     let (source_topic_id, source_epoch) = source;
     Ok(MirrorTopic {
         mirror_name: mirror.stored.name.clone(),
@@ -92,6 +94,7 @@ pub(super) fn follow(
     let Some(topic) = context.image.topic(&copied.name) else {
         return create(context, headroom, mirror, copied, now_ms);
     };
+
     let mirrored = context.image.mirrors().topic(topic.id).filter(|mirrored| {
         mirrored.mirror_name == mirror.stored.name
             && mirrored.source_topic_id.0 == copied.source_topic_id
@@ -102,10 +105,13 @@ pub(super) fn follow(
     if mirrored.state != MirrorState::Mirroring {
         return Err(invalid(format!("The topic is {}.", mirrored.state.name())));
     }
+
     if copied.source_leader_epoch < mirrored.base_epoch.0 - EPOCH_DISTANCE / 2 {
         return Ok(Vec::new());
     }
+
     check_elected(context.image, topic)?;
+
     let base_epoch = base_epoch_above(copied.source_leader_epoch)?;
     Ok(vec![raising_record(
         topic.id,
@@ -139,12 +145,14 @@ fn create(
     if !copied.topic_id.is_zero() {
         return Err(invalid("The topic has just been deleted here."));
     }
+
     if mirror.stored.state != MirrorState::Mirroring {
         return Err(invalid(format!(
             "The mirror is {}.",
             mirror.stored.state.name()
         )));
     }
+
     if context
         .image
         .mirrors()
@@ -152,17 +160,20 @@ fn create(
     {
         return Err(invalid("The topic was stopped, and has been deleted here."));
     }
+
     if !usize::try_from(copied.partition_count).is_ok_and(|count| count <= RECORDS_MAX) {
         return Err(invalid(format!(
             "A new topic can have up to {RECORDS_MAX} partitions."
         )));
     }
+
     let entry = new_entry(
         mirror,
         &copied.name,
         (copied.source_topic_id, copied.source_leader_epoch),
         now_ms,
     )?;
+
     // Brokers that are down count, too.
     let brokers = i16::try_from(candidates(context.image).len()).unwrap_or(i16::MAX);
     let creatable = CreatableTopic {
@@ -174,6 +185,7 @@ fn create(
             .unwrap_or(copied.replication_factor.min(brokers).max(1)),
         ..Default::default()
     };
+
     let NewTopic {
         id, mut records, ..
     } = NewTopic::decide(context, &creatable)?;
@@ -182,6 +194,7 @@ fn create(
             partition.leader_epoch = entry.base_epoch.0;
         }
     }
+
     records.push(topic_record(TopicId(id), &entry));
     headroom.check(&records)?;
     records.extend(narrow_grants(
@@ -190,6 +203,7 @@ fn create(
         Some(&mirror.stored.name),
     )?);
     tracing::info!(mirror = mirror.stored.name, topic = copied.name, topic_id = %id, "creating a mirror topic");
+
     Ok(records)
 }
 
@@ -207,6 +221,7 @@ pub(super) fn grow(
     {
         return Ok(Vec::new());
     }
+
     let asked = CreatePartitionsTopic {
         name: copied.name.clone(),
         count: copied.partition_count,
@@ -214,6 +229,7 @@ pub(super) fn grow(
     };
     let records = new_partitions(context, &asked, RECORDS_MAX)?;
     headroom.check(&records)?;
+
     Ok(records)
 }
 
@@ -230,6 +246,7 @@ pub(super) fn configure(
     {
         return Err(invalid("The mirror excludes this setting."));
     }
+
     // A coordinator of release 0.2.0 would shorten the retention of a reversed topic.
     let entry = context
         .image
@@ -245,6 +262,7 @@ pub(super) fn configure(
         !entry.is_some_and(|entry| entry.keeps_setting(name))
             || value.as_ref().is_some_and(may_raise)
     });
+
     let values = configs
         .map(|config| (config.name.clone(), config.value.clone()))
         .collect();
@@ -261,20 +279,25 @@ pub(super) fn reverse(
     now_ms: i64,
 ) -> Change {
     const REMEDY: &str = "Delete the topic here to copy it anew.";
+
     if asked.topic_id != topic.id.0 {
         let message =
             format!("The other cluster has mirrored another topic of this name. {REMEDY}");
         return Err(ApiError::new(ErrorCode::InconsistentTopicId, message));
     }
+
     let is_done = |it: &MirrorTopic| {
         it.state.follows_source()
             && it.mirror_name == mirror.stored.name
             && it.source_topic_id.0 == asked.source_topic_id
     };
+
     if image.mirrors().topic(topic.id).is_some_and(is_done) {
         return Ok(Vec::new());
     }
+
     let mut records = set_read_only(image, topic, false)?;
+
     if let Some((index, _)) = topic
         .partitions()
         .find(|(_, it)| it.leader_epoch.0 >= asked.source_base_epoch)
@@ -284,13 +307,16 @@ pub(super) fn reverse(
              apart. {REMEDY}"
         )));
     }
+
     check_elected(image, topic)?;
+
     let source = (
         asked.source_topic_id,
         asked.source_leader_epoch.max(asked.source_base_epoch),
     );
     let entry = new_entry(mirror, &topic.name, source, now_ms)?;
     let complete_at_ms = asked.stopped_at_ms.min(now_ms);
+
     // This cluster may have a longer history than the other one.
     let has_own_retention = entry.has_own_retention || !asked.follows_retention;
     let entry = MirrorTopic {
@@ -300,10 +326,13 @@ pub(super) fn reverse(
         has_own_retention,
         ..entry
     };
+
     records.push(raising_record(topic.id, &entry));
+
     if image.mirrors().has_moved(&mirror.stored.name, &topic.name) {
         records.push(moved_record(&mirror.stored.name, &topic.name, false).into());
     }
+
     Ok(records)
 }
 

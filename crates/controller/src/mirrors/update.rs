@@ -33,10 +33,12 @@ pub(crate) fn update_mirror(
         controller.try_change(now, |context, _| {
             change_states(context.image, &mirror.stored, request, now_ms)
         })?;
+
         let mirror = Mirror {
             stored: find(controller.image(), &request.name)?.clone(),
             ..mirror
         };
+
         Ok(Update {
             controller,
             mirror,
@@ -46,6 +48,7 @@ pub(crate) fn update_mirror(
         }
         .apply(request))
     });
+
     match refusals {
         Ok(refusals) => UpdateMirrorResponse {
             refusals,
@@ -67,6 +70,7 @@ fn admit(image: &Image, request: &UpdateMirrorRequest) -> Result<Mirror, ApiErro
             format!("Broker {sender} is not registered with this epoch."),
         )
     })?;
+
     let UpdateMirrorRequest {
         caught_up,
         stopping,
@@ -76,6 +80,7 @@ fn admit(image: &Image, request: &UpdateMirrorRequest) -> Result<Mirror, ApiErro
         copies,
         ..
     } = request;
+
     let item_count = caught_up.len() + stopping.len() + stopped.len() + topics.len() + copies.len();
     if (item_count > 0 || *stops_mirror) && image.mirror_coordinator() != Some(sender) {
         return Err(ApiError::new(
@@ -83,9 +88,11 @@ fn admit(image: &Image, request: &UpdateMirrorRequest) -> Result<Mirror, ApiErro
             format!("Broker {sender} is not the mirror coordinator."),
         ));
     }
+
     if copies.len() > RECORDS_MAX {
         return Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
     }
+
     Mirror::parse(find(image, &request.name)?.clone())
 }
 
@@ -102,18 +109,21 @@ fn change_states(
             .topic(id)
             .filter(|topic| topic.mirror_name == mirror.name)
     };
+
     let refuse = |id: TopicId, reason: &str| {
         let name = image
             .topic_by_id(id)
             .map_or_else(|| id.to_string(), |topic| topic.name.to_string());
         Err(invalid(format!("The topic {name} {reason}.")))
     };
+
     let mut records = Vec::new();
     for report in &request.caught_up {
         let id = TopicId(report.topic_id);
         let Some(topic) = own(id).filter(|topic| topic.state.follows_source()) else {
             continue;
         };
+
         let complete_at_ms = report.complete_at_ms.min(now_ms).max(topic.complete_at_ms);
         let changed = MirrorTopic {
             complete_at_ms,
@@ -121,8 +131,10 @@ fn change_states(
             may_truncate: false,
             ..topic.clone()
         };
+
         records.extend((changed != *topic).then(|| topic_record(id, &changed)));
     }
+
     let stopping: BTreeSet<TopicId> = request.stopping.iter().copied().map(TopicId).collect();
     for id in stopping.iter().copied() {
         match own(id) {
@@ -136,6 +148,7 @@ fn change_states(
             }
         }
     }
+
     if request.stops_mirror {
         let mut topics = image.mirrors().topics_of(&mirror.name);
         if let Some((id, _)) =
@@ -143,14 +156,17 @@ fn change_states(
         {
             return refuse(id, "has joined the mirror meanwhile");
         }
+
         records.extend(mirror_state_record(mirror, MirrorState::Stopped));
     }
+
     for report in &request.stopped {
         let id = TopicId(report.topic_id);
         let mirrored_end_sum = report.mirrored_end_sum;
         let Some(topic) = own(id).filter(|topic| topic.state == MirrorState::Stopping) else {
             continue;
         };
+
         records.push(raising_record(
             id,
             &MirrorTopic {
@@ -160,6 +176,7 @@ fn change_states(
             },
         ));
     }
+
     Ok(records)
 }
 
@@ -183,6 +200,7 @@ impl Update<'_> {
                 report,
                 self.now_ms,
             );
+
             if let Err(error) = self.controller.try_change(self.now, |_, _| change) {
                 self.refusals.push(refusal(
                     MirrorSeverity::Note,
@@ -191,7 +209,9 @@ impl Update<'_> {
                 ));
             }
         }
+
         self.change_copies(&request.copies);
+
         let batch_size_max = self.controller.batch_size() + RECORDS_MAX;
         for topic in &request.topics {
             let has_room = self.controller.batch_size() < batch_size_max;
@@ -200,6 +220,7 @@ impl Update<'_> {
             } else {
                 Err(invalid(TOO_MANY_RECORDS))
             };
+
             if let Err(error) = outcome {
                 let name = quoted_topic(&topic.name);
                 let refusal = refusal(
@@ -213,6 +234,7 @@ impl Update<'_> {
                 });
             }
         }
+
         self.refusals
     }
 
@@ -234,6 +256,7 @@ impl Update<'_> {
                 ));
                 continue;
             };
+
             let outcome = self.controller.try_change(self.now, |context, headroom| {
                 copies::change(context, headroom, &self.mirror, &copy, value, &acl_ids)
             });
@@ -255,6 +278,7 @@ impl Update<'_> {
         self.controller.try_change(self.now, |context, headroom| {
             topics::follow(context, headroom, &self.mirror, topic, self.now_ms)
         })?;
+
         // Some settings are only valid together, but one that is refused must not hold up the others.
         if self.configure(&topic.name, &topic.configs).is_err() {
             for config in &topic.configs {
@@ -271,6 +295,7 @@ impl Update<'_> {
                 }
             }
         }
+
         self.controller.try_change(self.now, |context, headroom| {
             topics::grow(context, headroom, topic)
         })
@@ -288,6 +313,7 @@ fn refusal(severity: MirrorSeverity, subject: &str, error: ApiError) -> Refusal 
         "{subject}: {}",
         error.message.as_deref().unwrap_or(error.code.name())
     );
+
     Refusal {
         severity: severity.code(),
         topic: None,

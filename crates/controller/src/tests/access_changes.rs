@@ -53,6 +53,7 @@ fn rules_are_added_once_and_removed_by_filter() {
         principal_filter: None,
         host_filter: None,
     };
+
     let request = DeleteAclsRequest {
         filters: vec![filter(Some("a")), filter(Some("x")), filter(None)],
     };
@@ -62,6 +63,7 @@ fn rules_are_added_once_and_removed_by_filter() {
         .iter()
         .map(|result| (result.error_code, result.matching_acls.len()));
     assert_eq!(matched.collect::<Vec<_>>(), [(0, 1), (0, 0), (0, 2)]);
+
     for result in &response.filter_results {
         assert!(
             result.error_message.is_none()
@@ -71,6 +73,7 @@ fn rules_are_added_once_and_removed_by_filter() {
                     .all(|acl| acl.error_message.is_none())
         );
     }
+
     assert_eq!(cluster.commit().len(), 2, "each rule is removed once");
     assert!(cluster.committed.acls().is_empty());
 }
@@ -130,6 +133,7 @@ fn invalid_rules_are_rejected_one_by_one() {
             [invalid(message), SUCCESS]
         );
     }
+
     assert_eq!(cluster.commit().len(), 1);
 }
 
@@ -141,11 +145,13 @@ fn rules_for_networks_need_their_metadata_version() {
         host: host.to_owned(),
         ..creation("a")
     };
+
     let network = (
         35,
         "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.".to_owned(),
     );
     let empty = (42, "Host pattern cannot be null or empty".to_owned());
+
     let results = create(
         &mut cluster,
         &["127.0.0.0/8", "2001:db8::/32", "", "127.0.0.1"].map(from),
@@ -158,6 +164,7 @@ fn rules_for_networks_need_their_metadata_version() {
         42,
         "Invalid CIDR notation '10.0.0.0/33': Value [33] not in range [0,32]".to_owned(),
     );
+
     let results = create(
         &mut cluster,
         &["127.0.0.0/8", "2001:db8::/32", "", "10.0.0.0/33"].map(from),
@@ -170,6 +177,7 @@ fn rules_for_networks_need_their_metadata_version() {
 fn rules_wait_until_every_node_can_read_them() {
     let mut cluster = Cluster::of(&[1]);
     cluster.controller.follow_voters(vec![1, 2]);
+
     let registration = |controller_id, is_old: bool| {
         let known = SUPPORTED
             .iter()
@@ -179,35 +187,41 @@ fn rules_wait_until_every_node_can_read_them() {
             min_supported_version: range.min,
             max_supported_version: range.max,
         });
+
         ControllerRegistrationRequest {
             controller_id,
             features: features.collect(),
             ..Default::default()
         }
     };
+
     let refusal = |cluster: &mut Cluster| create(cluster, &[creation("a")]).remove(0);
     assert!(
         refusal(&mut cluster)
             .1
             .contains("controller 1 runs an earlier release")
     );
+
     cluster
         .controller
         .register_controller(&registration(1, false));
     cluster
         .controller
         .register_controller(&registration(2, true));
+
     let (code, message) = refusal(&mut cluster);
     assert!(
         code == 35 && message.contains("controller 2 runs"),
         "{message}"
     );
+
     let again = ControllerRegistrationRequest {
         incarnation_id: dohle_model::Uuid([9; 16]),
         ..registration(2, false)
     };
     cluster.controller.register_controller(&again);
     assert_eq!(refusal(&mut cluster), SUCCESS);
+
     cluster.commit();
     cluster.controller.register_controller(&again);
     assert_eq!(
@@ -221,6 +235,7 @@ fn rules_wait_until_every_node_can_read_them() {
     old.features
         .retain(|feature| feature.name != READABLE_RECORDS.0);
     cluster.register(&old).unwrap();
+
     let (_, message) = refusal(&mut cluster);
     assert!(
         message.contains("broker 7 runs an earlier release"),

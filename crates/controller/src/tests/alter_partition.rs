@@ -26,6 +26,7 @@ fn propose(
         new_isr_with_epochs: isr.iter().map(member).collect(),
         ..Default::default()
     };
+
     set(&mut proposed);
     let topic_id = cluster.committed.topic("t").unwrap().id.0;
     let broker_epoch = cluster
@@ -34,6 +35,7 @@ fn propose(
         .unwrap()
         .epoch
         .0;
+
     let topics = vec![TopicData {
         topic_id,
         partitions: vec![proposed],
@@ -46,6 +48,7 @@ fn propose(
     let response = cluster.controller.alter_partition(&request);
     cluster.commit();
     assert_eq!(response.error_code, 0);
+
     let answer = &response.topics[0].partitions[0];
     if answer.error_code == 0 {
         assert_eq!(
@@ -54,6 +57,7 @@ fn propose(
             "the leader receives the new epoch"
         );
     }
+
     (
         ErrorCode::from_code(answer.error_code).unwrap(),
         answer.isr.clone(),
@@ -80,6 +84,7 @@ fn leader_shrinks_and_expands_the_isr() {
         "1 (0) [1, 2]",
         "the leader epoch stays"
     );
+
     let all = [(1, epochs[0]), (2, epochs[1]), (3, epochs[2])];
     assert_eq!(
         propose(&mut cluster, 1, &all, |_| {}),
@@ -130,6 +135,7 @@ fn fenced_and_reregistered_brokers_are_not_eligible() {
         propose(&mut cluster, 1, &[(1, -1), (2, -1), (3, -1)], |_| {}).0,
         ErrorCode::IneligibleReplica
     );
+
     let late = [(1, -1), (2, epochs[1] - 1)];
     assert_eq!(
         propose(&mut cluster, 1, &late, |_| {}).0,

@@ -20,6 +20,7 @@ fn cluster() -> (Cluster, i64) {
             ..registration(1, 1)
         })
         .unwrap();
+
     cluster.heartbeat(1, epoch, |_| {});
     cluster.join(2);
     cluster.join(3);
@@ -29,6 +30,7 @@ fn cluster() -> (Cluster, i64) {
         DirectoryId::UNASSIGNED,
         "broker 1 chooses one of its directories"
     );
+
     (cluster, epoch)
 }
 
@@ -55,14 +57,17 @@ pub(super) fn assign(
             partitions,
         }],
     }];
+
     let request = AssignReplicasToDirsRequest {
         has_lost_end: false,
         broker_id: 1,
         broker_epoch: epoch,
         directories,
     };
+
     let response = cluster.controller.assign_replicas_to_dirs(&request);
     cluster.commit();
+
     let partition = response
         .directories
         .first()
@@ -93,6 +98,7 @@ pub(super) fn lose_log(cluster: &mut Cluster, broker_id: i32) {
                 topics,
             }],
         });
+
     cluster.commit();
 }
 
@@ -105,6 +111,7 @@ fn directory_of_a_replica_is_recorded() {
     );
     assert_eq!(directory_of(&cluster), DirectoryId(directory(1, 1)));
     assert_eq!(cluster.leadership("t", 0), "1 (0) [1, 2]");
+
     cluster.heartbeat(1, epoch, |request| {
         request.offline_log_dirs = vec![directory(1, 1)]
     });

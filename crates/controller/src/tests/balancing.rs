@@ -63,6 +63,7 @@ impl Balanced {
 
     fn of(mut cluster: Cluster) -> Self {
         cluster.create(vec![new_topic("t", 12, 2)]);
+
         let mut balanced = Self {
             cluster,
             balancer: Balancer::new(settings()),
@@ -70,6 +71,7 @@ impl Balanced {
             capacities: BTreeMap::new(),
             silent: Vec::new(),
         };
+
         balanced.run(3);
         balanced
     }
@@ -83,6 +85,7 @@ impl Balanced {
             capacities,
             silent,
         } = self;
+
         cluster.now += TICK;
         let topic_id = cluster.committed.topic("t").unwrap().id.0;
         let load = |(partition_index, bytes_in): (i32, &i64)| PartitionLoad {
@@ -92,6 +95,7 @@ impl Balanced {
             bytes_in: *bytes_in,
             ..Default::default()
         };
+
         for broker in cluster
             .committed
             .brokers()
@@ -109,12 +113,14 @@ impl Balanced {
                     None => 0,
                 }
             });
+
             let report = ReportLoadRequest {
                 broker_id: broker.id.0,
                 broker_epoch: broker.epoch.0,
                 partitions,
                 room_bytes,
             };
+
             assert_eq!(
                 cluster
                     .controller
@@ -123,11 +129,13 @@ impl Balanced {
                 0
             );
         }
+
         let reports = cluster.controller.load_reports(cluster.now);
         if let Some(step) = balancer.check(&cluster.committed, &reports, cluster.now) {
             cluster.controller.balance(&step);
             cluster.commit();
         }
+
         let copying = cluster
             .committed
             .partitions()
@@ -148,6 +156,7 @@ impl Balanced {
                         .copied()
                         .filter(|id| context.image.is_active(*id))
                         .collect();
+
                     let is_moving =
                         !partition.adding_replicas.is_empty() && partition.leader.is_some();
                     PartitionChange::new(context, topic, partition)
@@ -155,8 +164,10 @@ impl Balanced {
                         .record(topic.id, index)
                         .filter(|_| is_moving)
                 });
+
             changes.map(MetadataRecord::from).collect()
         });
+
         self.cluster.commit();
     }
 
@@ -170,9 +181,11 @@ impl Balanced {
     /// Adds broker 4, and waits for the first moves.
     fn begin_to_fill(&mut self) {
         self.cluster.join(4);
+
         for _ in 0..10 {
             self.check();
         }
+
         assert_eq!(
             (self.stored().trigger, self.stored().moves.len()),
             (Some(Trigger::NewBroker), 2)
@@ -235,11 +248,13 @@ impl Balanced {
             topics,
             ..Default::default()
         };
+
         let response = self
             .cluster
             .controller
             .alter_partition_reassignments(&request);
         assert_eq!(response.responses[0].partitions[0].error_message, None);
+
         self.cluster.commit();
     }
 
@@ -265,6 +280,7 @@ impl Balanced {
             name,
             value: Some(text.to_owned()),
         };
+
         self.cluster.controller.change(|_| vec![journal.into()]);
         self.cluster.commit();
     }
@@ -307,6 +323,7 @@ fn new_broker_is_filled_with_throttles_that_are_removed_afterwards() {
         it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE],
         "1000"
     );
+
     let listed = it
         .cluster
         .committed
@@ -318,15 +335,19 @@ fn new_broker_is_filled_with_throttles_that_are_removed_afterwards() {
             .all(|index| listed.split(',').any(|entry| entry == format!("{index}:4"))),
         "{listed}"
     );
+
     it.run(10);
     assert_eq!(it.replica_counts(), EVEN);
+
     let led = it
         .cluster
         .committed
         .partitions()
         .filter(|(.., partition)| partition.leader == Some(BrokerId(4)));
     assert_eq!(led.count(), 3);
+
     it.assert_nothing_is_left();
+
     let before = it.assignment();
     it.run(50);
     assert_eq!(it.assignment(), before);
@@ -342,6 +363,7 @@ fn rate_of_a_user_is_neither_replaced_nor_removed() {
         name: RATE.to_owned(),
         value,
     };
+
     it.cluster.controller.change(|_| vec![own.into()]);
     it.begin_to_fill();
     it.run(10);
@@ -359,6 +381,7 @@ fn successor_without_any_history_finishes_the_work() {
     it.balancer = Balancer::new(settings());
     it.run(12);
     assert_eq!(it.replica_counts(), EVEN);
+
     it.assert_nothing_is_left();
 }
 
@@ -366,6 +389,7 @@ fn successor_without_any_history_finishes_the_work() {
 fn run_goes_on_in_its_own_record_once_dohle_version_is_raised() {
     let mut it = Balanced::new();
     it.begin_to_fill();
+
     let before = it.stored();
     assert!(!before.rates.is_empty() && !before.preview.next.is_empty());
     assert_eq!(it.cluster.raise_dohle_version(), None);
@@ -376,11 +400,14 @@ fn run_goes_on_in_its_own_record_once_dohle_version_is_raised() {
         BTreeMap::new()
     );
     assert_eq!(it.stored(), before);
+
     it.cluster.restart();
     assert_eq!(it.stored(), before);
+
     it.balancer = Balancer::new(settings());
     it.run(12);
     assert_eq!(it.replica_counts(), EVEN);
+
     it.assert_nothing_is_left();
 }
 
@@ -392,11 +419,13 @@ fn another_throttle_applies_to_moves_in_progress() {
         throttled_rate: 5,
         ..settings()
     });
+
     it.check();
     assert_eq!(
         it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE],
         "5"
     );
+
     it.run(10);
     it.assert_nothing_is_left();
 }
@@ -405,6 +434,7 @@ fn another_throttle_applies_to_moves_in_progress() {
 fn exempt_topic_leaves_only_an_absent_broker() {
     let mut it = Balanced::new();
     it.begin_to_fill();
+
     let name = "auto.balance.enable".to_owned();
     let value = Some("false".to_owned());
     let exempt = ConfigRecord {
@@ -413,10 +443,12 @@ fn exempt_topic_leaves_only_an_absent_broker() {
         name,
         value,
     };
+
     it.cluster.controller.change(|_| vec![exempt.into()]);
     it.cluster.commit();
     it.run(50);
     assert_eq!(it.replica_counts()[3], (4, 2));
+
     it.lose(2);
     it.run(30);
     assert!(
@@ -436,6 +468,7 @@ fn successor_without_the_setting_only_cleans_up() {
     });
     it.run(30);
     assert_eq!(it.replica_counts()[3], (4, 2));
+
     it.assert_nothing_is_left();
 }
 
@@ -446,8 +479,10 @@ fn broker_keeps_its_replicas_until_the_limit_of_its_absence() {
     it.lose(3);
     it.run(10);
     assert_eq!(it.assignment(), before);
+
     it.run(10);
     assert_eq!(it.replica_counts(), [(1, 12), (2, 12)]);
+
     it.assert_nothing_is_left();
 }
 
@@ -474,6 +509,7 @@ fn nothing_starts_during_the_reassignment_of_a_user_and_it_is_not_undone() {
     it.cluster.join(4);
     (0..30).for_each(|_| it.check());
     assert_eq!(it.moving(), [index]);
+
     it.run(40);
     assert_eq!(it.assignment()[chosen], [BrokerId(1), BrokerId(2)]);
     assert_eq!(it.replica_counts(), EVEN);
@@ -483,10 +519,12 @@ fn nothing_starts_during_the_reassignment_of_a_user_and_it_is_not_undone() {
 fn move_that_a_user_cancels_is_not_started_again() {
     let mut it = Balanced::new();
     it.begin_to_fill();
+
     let cancelled = it.moving();
     cancelled.iter().for_each(|index| it.reassign(*index, None));
     it.run(19);
     assert_eq!(it.replica_counts().len(), 3, "everything pauses");
+
     it.run(30);
     assert_eq!(it.replica_counts().len(), 4);
     assert!(cancelled.iter().all(|index| {
@@ -502,6 +540,7 @@ fn replicas_of_an_absent_broker_move_although_their_partners_are_cordoned() {
     let mut it = Balanced::new();
     it.cluster.join(4);
     it.run(15);
+
     let broker_epoch = it.cluster.committed.broker(BrokerId(1)).unwrap().epoch.0;
     let cordoned_log_dirs = Some(vec![directory(1, 0)]);
     let cordon = BrokerRegistrationChangeRecord {
@@ -510,12 +549,14 @@ fn replicas_of_an_absent_broker_move_although_their_partners_are_cordoned() {
         cordoned_log_dirs,
         ..Default::default()
     };
+
     it.cluster.controller.change(|_| vec![cordon.into()]);
     assert!(
         it.assignment()
             .iter()
             .any(|ids| ids.contains(&BrokerId(1)) && ids.contains(&BrokerId(3)))
     );
+
     it.lose(3);
     it.run(20);
     assert_eq!(it.replica_counts(), [(1, 6), (2, 9), (4, 9)]);
@@ -526,6 +567,7 @@ fn moves_that_have_lost_their_only_source_hold_up_no_others() {
     let mut it = Balanced::new();
     it.cluster.create_assigned("single", &[&[3][..]; 12]);
     it.begin_to_fill();
+
     let is_stranded = |it: &PartitionImage| is_in_progress(it) && it.isr == [BrokerId(3)];
     for _ in 0..20 {
         if !it
@@ -538,6 +580,7 @@ fn moves_that_have_lost_their_only_source_hold_up_no_others() {
             it.check();
         }
     }
+
     it.lose(3);
     it.run(30);
     assert!(!it.stored().moves.is_empty(), "no move is stranded");
@@ -557,6 +600,7 @@ fn replicas_of_an_absent_broker_go_to_those_that_have_room() {
     it.capacities.insert(1, 7);
     it.lose(3);
     it.run(30);
+
     let counts = it.replica_counts();
     assert!(counts.len() == 3 && counts[0] == (1, 7), "{counts:?}");
 }
@@ -589,9 +633,11 @@ fn moves_to_a_broker_whose_disk_fills_up_are_cancelled() {
     it.copy();
     it.check();
     assert_eq!(it.replica_counts()[3], (4, 4));
+
     it.capacities.insert(4, 1);
     it.run(60);
     assert_eq!(it.replica_counts()[3], (4, 2));
+
     it.assert_nothing_is_left();
 }
 
@@ -599,6 +645,7 @@ fn moves_to_a_broker_whose_disk_fills_up_are_cancelled() {
 fn move_to_a_disk_that_fails_is_cancelled() {
     let mut it = Balanced::new();
     it.begin_to_fill();
+
     let broker_epoch = it.cluster.committed.broker(BrokerId(4)).unwrap().epoch.0;
     let log_dirs = vec![directory(4, 1)];
     let failure = BrokerRegistrationChangeRecord {
@@ -607,10 +654,12 @@ fn move_to_a_disk_that_fails_is_cancelled() {
         log_dirs,
         ..Default::default()
     };
+
     it.cluster.controller.change(|_| vec![failure.into()]);
     it.cluster.commit();
     it.check();
     assert_eq!(it.moving(), []);
+
     it.run(15);
     assert_eq!(it.replica_counts(), EVEN);
 }
@@ -636,8 +685,10 @@ fn successor_does_not_undo_what_a_user_has_reassigned_before() {
             .rev()
             .map(|id| id.0)
             .collect();
+
         it.reassign(index, Some(reversed));
     }
+
     let chosen = it.assignment();
     it.balancer.stand_by(&it.cluster.committed, it.cluster.now);
     it.cluster.join(4);
@@ -652,11 +703,13 @@ fn rates_stay_between_the_reassignments_of_a_user() {
     it.moving()
         .into_iter()
         .for_each(|index| it.reassign(index, None));
+
     it.run(2);
     assert_eq!(
         it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE],
         "1000"
     );
+
     it.run(1);
     assert!(
         it.cluster
@@ -670,6 +723,7 @@ fn rates_stay_between_the_reassignments_of_a_user() {
 fn rates_stay_for_as_long_as_a_command_may_restore_them() {
     let mut it = Balanced::new();
     it.begin_to_fill();
+
     for (value, has_rate) in [(Some("run".to_owned()), true), (None, false)] {
         let resource_name = JOURNAL_SUBSCRIPTION.to_owned();
         let name = "metrics".to_owned();
@@ -679,8 +733,10 @@ fn rates_stay_for_as_long_as_a_command_may_restore_them() {
             name,
             value,
         };
+
         it.cluster.controller.change(|_| vec![journal.into()]);
         it.run(10);
+
         assert_eq!(
             it.cluster
                 .committed
@@ -702,8 +758,10 @@ fn racks_of_different_sizes_do_not_make_a_short_imbalance_count() {
         let epoch = cluster.register(&request).unwrap();
         cluster.heartbeat(id, epoch, |_| {});
     }
+
     let mut it = Balanced::of(cluster);
     it.run(60);
+
     let before = it.assignment();
     let hot: Vec<i64> = before
         .iter()
@@ -715,13 +773,16 @@ fn racks_of_different_sizes_do_not_make_a_short_imbalance_count() {
             }
         })
         .collect();
+
     for _ in 0..5 {
         it.traffic.clone_from(&hot);
         it.run(15);
         it.traffic.fill(0);
         it.run(1);
     }
+
     assert_eq!(it.assignment(), before);
+
     it.traffic = hot;
     it.run(25);
     assert_ne!(it.assignment(), before);
@@ -741,13 +802,16 @@ fn imbalance_of_traffic_counts_only_if_it_lasts() {
             }
         })
         .collect();
+
     for _ in 0..3 {
         it.traffic.clone_from(&hot);
         it.run(15);
         it.traffic.fill(0);
         it.run(1);
     }
+
     assert_eq!(it.assignment(), before);
+
     it.traffic = hot;
     it.run(25);
     assert_ne!(it.assignment(), before);
@@ -783,6 +847,7 @@ fn repair_waits_for_the_pause_of_a_user() {
     it.lose(3);
     it.run(19);
     assert_eq!(it.held_by(3), 8);
+
     it.run(15);
     assert_eq!(it.held_by(3), 0);
 }
@@ -794,6 +859,7 @@ fn reassignment_of_a_user_to_a_dead_broker_stays_and_stops_no_repair() {
         moves_max: 1,
         ..settings()
     });
+
     let chosen = it
         .assignment()
         .iter()
@@ -825,15 +891,18 @@ fn moves_that_do_not_end_are_cancelled_and_not_planned_again() {
         ..settings()
     });
     it.begin_to_fill();
+
     let slow = it.moving();
     it.wait(40);
     assert_eq!(it.moving(), slow);
+
     it.wait(10);
     assert!(
         it.moving().len() == 2 && it.moving().iter().all(|index| !slow.contains(index)),
         "{:?}",
         it.moving()
     );
+
     it.run(10);
     assert_eq!(it.replica_counts(), EVEN);
     assert!(slow.iter().all(|index| {
@@ -842,6 +911,7 @@ fn moves_that_do_not_end_are_cancelled_and_not_planned_again() {
             .replicas
             .contains(&BrokerId(4))
     }));
+
     it.assert_nothing_is_left();
 }
 
@@ -850,18 +920,23 @@ fn repairs_that_do_not_end_lose_their_throttle_and_then_go_last() {
     let mut it = Balanced::new();
     it.lose(3);
     it.wait(60);
+
     let slow = it.moving();
     assert!(slow.len() == 2 && it.throttled().iter().all(Option::is_some));
+
     it.wait(5);
     assert_eq!((it.moving(), it.throttled()), (slow.clone(), [None, None]));
+
     it.wait(50);
     assert!(
         it.moving().len() == 2 && it.moving().iter().all(|index| !slow.contains(index)),
         "{:?}",
         it.moving()
     );
+
     it.run(10);
     assert_eq!(it.held_by(3), 0);
+
     it.assert_nothing_is_left();
 }
 
@@ -871,6 +946,7 @@ fn half_repaired() -> Balanced {
     let mut it = Balanced::new();
     it.cluster.join(4);
     it.cluster.join(5);
+
     let mut topic = with_configs(
         new_topic("v", -1, -1),
         &[("unclean.leader.election.enable", Some("true"))],
@@ -879,11 +955,13 @@ fn half_repaired() -> Balanced {
         partition_index: 0,
         broker_ids: vec![1, 4, 5],
     }];
+
     it.cluster.create(vec![topic]);
     it.lose(4);
     it.lose(5);
     it.wait(15);
     assert_eq!(it.cluster.partition("v", 0).adding_replicas.len(), 2);
+
     set_in_sync(&mut it, &[1, 2]);
     it
 }
@@ -895,6 +973,7 @@ fn set_in_sync(it: &mut Balanced, isr: &[i32]) {
             .partitions()
             .find(|(it, ..)| it.name.as_str() == "v")
             .unwrap();
+
         let isr = isr.iter().copied().map(BrokerId).collect();
         vec![
             PartitionChange::new(context, topic, partition)
@@ -904,6 +983,7 @@ fn set_in_sync(it: &mut Balanced, isr: &[i32]) {
                 .into(),
         ]
     });
+
     it.cluster.commit();
 }
 
@@ -921,11 +1001,14 @@ fn repair_that_does_not_end_keeps_its_new_replica_that_is_in_sync() {
 fn repair_whose_other_broker_fills_up_keeps_its_new_replica_that_is_in_sync() {
     for isr in [&[1, 2][..], &[2]] {
         let mut it = half_repaired();
+
         if isr == [2] {
             set_in_sync(&mut it, isr);
         }
+
         it.capacities.insert(3, 0);
         it.wait(2);
+
         let partition = it.cluster.partition("v", 0);
         assert_eq!(partition.replicas, [1, 2, 5].map(BrokerId));
         assert!(
@@ -953,11 +1036,13 @@ fn reassignment_of_a_user_that_does_not_end_stays_and_holds_up_others_only_for_a
         moves_max: 1,
         ..settings()
     });
+
     let chosen = it.with_other_follower(0);
     it.reassign(0, Some(chosen));
     it.cluster.join(4);
     it.wait(50);
     assert_eq!(it.moving(), [0]);
+
     it.wait(5);
     assert_eq!((it.moving()[0], it.held_by(4)), (0, 1));
 }
@@ -967,6 +1052,7 @@ fn reassignments_that_follow_each_other_hold_up_a_repair_until_the_last_has_ende
     let mut it = Balanced::new();
     it.cluster.create_assigned("u", &[&[1, 2]]);
     it.lose(3);
+
     for _ in 0..70 {
         let replicas = Some(
             it.cluster
@@ -977,6 +1063,7 @@ fn reassignments_that_follow_each_other_hold_up_a_repair_until_the_last_has_ende
                 .map(|id| id.0)
                 .collect(),
         );
+
         let partitions = vec![ReassignablePartition {
             partition_index: 0,
             replicas,
@@ -989,13 +1076,16 @@ fn reassignments_that_follow_each_other_hold_up_a_repair_until_the_last_has_ende
             topics,
             ..Default::default()
         };
+
         it.cluster
             .controller
             .alter_partition_reassignments(&request);
         it.cluster.commit();
         it.run(1);
     }
+
     assert_eq!(it.held_by(3), 8);
+
     it.run(20);
     assert_eq!(it.held_by(3), 0);
 }
@@ -1014,6 +1104,7 @@ fn repair_that_becomes_possible_does_not_wait_for_another_plan() {
         !is_in_progress(it.cluster.partition("v", 0)),
         "nobody has room"
     );
+
     it.capacities.clear();
     it.wait(8);
     assert!(is_in_progress(it.cluster.partition("v", 0)));
@@ -1037,6 +1128,7 @@ fn journal_explains_only_its_own_moves() {
             it.reassign(index, Some(to));
             it.run(1);
         }
+
         it.cluster.join(4);
         it.run(15);
         assert_eq!(it.held_by(4), if is_listed { 6 } else { 0 });
@@ -1048,6 +1140,7 @@ fn leaders_that_a_user_chooses_stay_although_a_command_has_left_its_journal() {
     let mut it = Balanced::new();
     it.write_journal("run/5/6//10,rates/9///");
     it.run(4);
+
     for index in 0..12 {
         let reversed = it
             .cluster
@@ -1057,8 +1150,10 @@ fn leaders_that_a_user_chooses_stay_although_a_command_has_left_its_journal() {
             .rev()
             .map(|id| id.0)
             .collect();
+
         it.reassign(index, Some(reversed));
     }
+
     let chosen = it.assignment();
     it.cluster.join(4);
     it.run(30);
@@ -1074,9 +1169,11 @@ fn new_broker_gets_its_share_of_what_a_command_has_moved() {
         name: "metrics".to_owned(),
         value,
     };
+
     it.cluster
         .controller
         .change(|_| vec![journal(Some("run".to_owned())).into()]);
+
     for index in 0..12 {
         let reversed = it
             .cluster
@@ -1086,8 +1183,10 @@ fn new_broker_gets_its_share_of_what_a_command_has_moved() {
             .rev()
             .map(|id| id.0)
             .collect();
+
         it.reassign(index, Some(reversed));
     }
+
     it.run(1);
     it.cluster.controller.change(|_| vec![journal(None).into()]);
     it.cluster.join(4);
@@ -1106,9 +1205,12 @@ fn partitions_in_one_rack_are_an_imbalance() {
         let epoch = cluster.register(&request).unwrap();
         cluster.heartbeat(id, epoch, |_| {});
     }
+
     cluster.create_assigned("u", &[&[1, 2], &[2, 1], &[3, 4], &[4, 3]]);
+
     let mut it = Balanced::of(cluster);
     it.run(40);
+
     assert!(
         it.assignment()
             .iter()

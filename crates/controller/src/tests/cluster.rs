@@ -52,6 +52,7 @@ impl Cluster {
     ) -> Self {
         let mut config = ServerConfig::zero_config(None).unwrap();
         set(&mut config);
+
         let settings = ControllerSettings {
             config: Arc::new(config),
             cluster_id: CLUSTER_ID.to_owned(),
@@ -63,6 +64,7 @@ impl Cluster {
             randomness: Arc::new(SeededRandomness::new(seed)),
             clock: Arc::new(super::delegation_tokens::ManualClock::default()),
         };
+
         let now = Duration::from_secs(100);
         let controller = Controller::new(settings.clone(), Arc::default(), now);
         let mut cluster = Self {
@@ -71,6 +73,7 @@ impl Cluster {
             now,
             settings,
         };
+
         cluster.controller.activate();
         cluster.commit();
         cluster
@@ -96,6 +99,7 @@ impl Cluster {
         for record in &records {
             replay.apply(record).unwrap();
         }
+
         assert_eq!(
             *replay.image(),
             decided.at(replay.image().metadata_offset()),
@@ -106,6 +110,7 @@ impl Cluster {
             Footprint::of(&decided),
             "the footprint follows the records"
         );
+
         self.committed = replay.finish().to;
         self.controller.begin_batch(Arc::clone(&self.committed));
         records
@@ -124,6 +129,7 @@ impl Cluster {
             ..Default::default()
         });
         self.commit();
+
         response.error_message
     }
 
@@ -165,6 +171,7 @@ impl Cluster {
             .controller
             .register_broker(request, &requester, self.now);
         self.commit();
+
         match ErrorCode::from_code(response.error_code).unwrap() {
             ErrorCode::None => Ok(response.broker_epoch),
             error => {
@@ -187,6 +194,7 @@ impl Cluster {
             current_metadata_offset: self.committed.metadata_offset(),
             ..Default::default()
         };
+
         set(&mut request);
         let response = self.controller.broker_heartbeat(&request, self.now);
         self.commit();
@@ -202,6 +210,7 @@ impl Cluster {
             .controller
             .create_topics(&request, &Requester::Node, self.now);
         self.commit();
+
         response.topics
     }
 
@@ -215,6 +224,7 @@ impl Cluster {
                 broker_ids: ids.to_vec(),
             })
             .collect();
+
         assert_eq!(self.create(vec![topic])[0].error_message, None);
     }
 
@@ -259,6 +269,7 @@ impl Cluster {
             ),
             ..Default::default()
         };
+
         let mut replay = Replay::new(
             Arc::clone(&self.committed),
             self.committed.metadata_offset() + 1,
@@ -309,6 +320,7 @@ pub(super) fn registration_of_earlier_release(id: i32) -> BrokerRegistrationRequ
         feature(features::METADATA_VERSION, 7, 30),
         feature(features::READABLE_RECORDS.0, 0, 1),
     ];
+
     BrokerRegistrationRequest {
         features,
         ..registration(id, 1)
@@ -356,5 +368,6 @@ pub(super) fn with_configs(
             value: value.map(str::to_owned),
         })
         .collect();
+
     topic
 }

@@ -42,6 +42,7 @@ fn cluster() -> Cluster {
         BrokerId(1),
         "this node is broker 1"
     );
+
     cluster.join(1);
     cluster.create_assigned("t", &[&[1]]);
     cluster
@@ -53,6 +54,7 @@ fn resource(resource_type: i8, name: &str, operations: Operations<'_>) -> AlterC
         config_operation: *config_operation,
         value: (*config_operation != DELETE).then(|| (*value).to_owned()),
     };
+
     AlterConfigsResource {
         resource_type,
         resource_name: name.to_owned(),
@@ -71,6 +73,7 @@ fn alter(
         .iter()
         .map(|it| (it.resource_type, it.resource_name.clone()))
         .collect();
+
     let response = cluster.controller.incremental_alter_configs(
         &IncrementalAlterConfigsRequest {
             resources,
@@ -78,6 +81,7 @@ fn alter(
         },
         &Requester::ThisProcess,
     );
+
     let answered = response
         .responses
         .iter()
@@ -87,6 +91,7 @@ fn alter(
         names,
         "one result per resource, in request order"
     );
+
     response
         .responses
         .into_iter()
@@ -107,6 +112,7 @@ pub(super) fn alter_one(
         false,
     )
     .remove(0);
+
     cluster.commit();
     outcome
 }
@@ -159,10 +165,12 @@ fn topic_configuration_can_be_set_and_removed() {
             ("cleanup.policy", APPEND, "compact"),
         ],
     );
+
     assert_eq!(
         overrides(&cluster, "t"),
         ["cleanup.policy=delete,compact", "retention.ms=5"]
     );
+
     sets(
         &mut cluster,
         TOPIC,
@@ -172,8 +180,11 @@ fn topic_configuration_can_be_set_and_removed() {
             ("retention.ms", DELETE, ""),
         ],
     );
+
     assert_eq!(overrides(&cluster, "t"), ["cleanup.policy=compact"]);
+
     sets(&mut cluster, TOPIC, "t", &[("segment.ms", DELETE, "")]);
+
     let response = alter(
         &mut cluster,
         vec![resource(TOPIC, "t", &[("cleanup.policy", SET, "compact")])],
@@ -193,6 +204,7 @@ fn configuration_is_validated_before_the_existence_of_the_topic() {
         "t",
         &[("min.compaction.lag.ms", SET, "100")],
     );
+
     for (name, operations, code, message) in [
         (
             "",
@@ -248,6 +260,7 @@ fn configuration_is_validated_before_the_existence_of_the_topic() {
     ] {
         refuses(&mut cluster, TOPIC, name, operations, code, message);
     }
+
     let long = "x".repeat(40_000);
     refuses(
         &mut cluster,
@@ -268,12 +281,14 @@ fn brokers() {
         "1",
         &[("log.retention.ms", SET, "5"), ("zzz", SET, "x")],
     );
+
     sets(
         &mut cluster,
         BROKER,
         "",
         &[("log.cleanup.policy", APPEND, "compact")],
     );
+
     assert_eq!(
         cluster.committed.broker_overrides(Some(BrokerId(1))).len(),
         2
@@ -282,10 +297,12 @@ fn brokers() {
         cluster.committed.broker_overrides(None)["log.cleanup.policy"],
         "delete,compact"
     );
+
     // Recorded again although nothing has changed.
     let again = vec![resource(BROKER, "1", &[("log.retention.ms", SET, "5")])];
     assert_eq!(alter(&mut cluster, again, false), [(0, None)]);
     assert_eq!(cluster.commit().len(), 1);
+
     for (name, code, message) in [
         (
             "9",
@@ -323,13 +340,16 @@ fn groups_and_client_metrics() {
         "g",
         &[("consumer.session.timeout.ms", SET, "50000")],
     );
+
     sets(
         &mut cluster,
         CLIENT_METRICS,
         "m",
         &[("metrics", SET, "a,b"), ("interval.ms", SET, "1000")],
     );
+
     assert_eq!(cluster.committed.configured().count(), 2);
+
     let not_a_list = |operation: &str, name: &str| {
         format!("Can't {operation} to key {name} because its type is not LIST.")
     };
@@ -386,12 +406,14 @@ fn groups_and_client_metrics() {
             &message,
         );
     }
+
     sets(
         &mut cluster,
         GROUP,
         "g",
         &[("consumer.session.timeout.ms", DELETE, "")],
     );
+
     assert_eq!(
         cluster.committed.configured().count(),
         1,
@@ -410,8 +432,10 @@ fn each_resource_has_its_own_result() {
         [ErrorCode::UnknownTopicOrPartition.code(), 0]
     );
     assert!(cluster.commit().is_empty(), "validate_only changes nothing");
+
     alter(&mut cluster, vec![bad(), good()], false);
     assert_eq!(cluster.commit().len(), 1);
+
     let duplicate = (
         ErrorCode::InvalidRequest.code(),
         Some("Duplicate resource.".to_owned()),
@@ -423,6 +447,7 @@ fn each_resource_has_its_own_result() {
         [duplicate.clone(), (0, None), duplicate.clone(), duplicate]
     );
     assert_eq!(cluster.commit().len(), 1);
+
     let unknown = (
         ErrorCode::UnsupportedVersion.code(),
         Some("Unknown resource type 8.".to_owned()),
@@ -431,6 +456,7 @@ fn each_resource_has_its_own_result() {
         alter(&mut cluster, vec![resource(8, "1", &[])], false),
         [unknown]
     );
+
     let nothing = (ErrorCode::UnknownServerError.code(), None);
     let outcomes = alter(
         &mut cluster,
@@ -451,6 +477,7 @@ fn request_with_too_many_changes_is_rejected_as_a_whole() {
         vec![good(), resource(BROKER, "1", &operations)],
         false,
     );
+
     let message = "Unable to perform excessively large batch operation.";
     let refusal = (ErrorCode::PolicyViolation.code(), Some(message.to_owned()));
     assert_eq!(outcomes, [refusal.clone(), refusal]);
@@ -484,16 +511,19 @@ fn replace(
         resources: vec![resource],
         validate_only: false,
     };
+
     let mut response = cluster
         .controller
         .alter_configs(&request, &Requester::ThisProcess)
         .responses;
     cluster.commit();
+
     let result = response.remove(0);
     assert_eq!(
         (result.resource_type, result.resource_name.as_str()),
         (resource_type, name)
     );
+
     (result.error_code, result.error_message)
 }
 
@@ -506,6 +536,7 @@ fn legacy_requests_replace_the_whole_configuration() {
         "t",
         &[("retention.ms", SET, "5"), ("segment.ms", SET, "6")],
     );
+
     assert_eq!(
         replace(
             &mut cluster,
@@ -516,6 +547,7 @@ fn legacy_requests_replace_the_whole_configuration() {
         (0, None)
     );
     assert_eq!(overrides(&cluster, "t"), ["flush.ms=8", "segment.ms=7"]);
+
     let invalid = (
         ErrorCode::InvalidConfig.code(),
         Some("Unknown topic config name: x".to_owned()),
@@ -551,6 +583,7 @@ fn new_topics_use_dynamic_defaults_immediately() {
             &Requester::Node,
             cluster.now,
         );
+
         let configs = response.topics[0].configs.clone().unwrap();
         let config = configs
             .into_iter()
@@ -558,6 +591,7 @@ fn new_topics_use_dynamic_defaults_immediately() {
             .unwrap();
         (config.value.unwrap(), config.config_source)
     };
+
     assert_eq!(
         shown(&mut cluster, "a", "retention.ms"),
         ("604800000".to_owned(), 5)
@@ -566,16 +600,19 @@ fn new_topics_use_dynamic_defaults_immediately() {
         shown(&mut cluster, "b", "segment.bytes"),
         ("2097152".to_owned(), 1)
     );
+
     alter(
         &mut cluster,
         vec![resource(BROKER, "", &[("log.retention.ms", SET, "5000")])],
         false,
     );
+
     assert_eq!(
         shown(&mut cluster, "c", "retention.ms"),
         ("5000".to_owned(), 3),
         "in the same batch"
     );
+
     cluster.commit();
     sets(
         &mut cluster,
@@ -583,16 +620,19 @@ fn new_topics_use_dynamic_defaults_immediately() {
         "1",
         &[("log.retention.ms", SET, "6000")],
     );
+
     sets(
         &mut cluster,
         BROKER,
         "0",
         &[("log.retention.ms", SET, "7000")],
     );
+
     assert_eq!(
         shown(&mut cluster, "d", "retention.ms"),
         ("6000".to_owned(), 2)
     );
+
     cluster.commit();
     cluster.fail_over();
     assert_eq!(
@@ -600,6 +640,7 @@ fn new_topics_use_dynamic_defaults_immediately() {
         ("6000".to_owned(), 2),
         "the next leader uses them too"
     );
+
     cluster.commit();
     sets(
         &mut cluster,
@@ -607,6 +648,7 @@ fn new_topics_use_dynamic_defaults_immediately() {
         "1",
         &[("log.retention.ms", DELETE, "")],
     );
+
     assert_eq!(
         shown(&mut cluster, "f", "retention.ms"),
         ("5000".to_owned(), 3)
@@ -622,10 +664,12 @@ fn client_of_a_controller_may_only_uncordon_directories() {
         client_id: None,
         knows_quota_errors: true,
     };
+
     let [direct, forwarded] = [false, true].map(|is_forwarded| Requester::Client {
         client: client.clone(),
         is_forwarded,
     });
+
     let mut set = |value: &str, requester: &Requester| {
         let resources = vec![resource(BROKER, "0", &[("cordoned.log.dirs", SET, value)])];
         let request = IncrementalAlterConfigsRequest {
@@ -639,6 +683,7 @@ fn client_of_a_controller_may_only_uncordon_directories() {
             .remove(0);
         (result.error_code, result.error_message.unwrap_or_default())
     };
+
     assert_eq!(
         set("/a", &Requester::Node).0,
         0,
@@ -646,6 +691,7 @@ fn client_of_a_controller_may_only_uncordon_directories() {
     );
     assert_eq!(set("/a,/b", &forwarded).0, 0, "the broker has checked it");
     assert_eq!(set("/b", &direct).0, 0);
+
     let (code, message) = set("/a, /b", &direct);
     assert_eq!(code, ErrorCode::InvalidConfig.code());
     assert!(message.contains("must be a subset"), "{message}");
@@ -655,12 +701,14 @@ fn client_of_a_controller_may_only_uncordon_directories() {
 #[test]
 fn settings_of_kafka_4_4_wait_until_every_node_knows_them() {
     const LIMIT: &str = "max.decompressed.message.bytes";
+
     let mut cluster = Cluster::with_features(&[("metadata.version", 30)], 1, |_| {});
     cluster.join(1);
     cluster.create_assigned("t", &[&[1]]);
     cluster
         .register(&registration_of_earlier_release(2))
         .unwrap();
+
     for (resource_type, setting, value) in [
         (TOPIC, LIMIT, "1000"),
         (GROUP, "errors.deadletterqueue.topic.name", "dlq.a"),
@@ -674,17 +722,20 @@ fn settings_of_kafka_4_4_wait_until_every_node_knows_them() {
             "{setting}"
         );
     }
+
     let created = cluster.create(vec![with_configs(
         new_topic("u", 1, 1),
         &[(LIMIT, Some("1000"))],
     )]);
     assert_eq!(created[0].error_code, 40);
+
     sets(
         &mut cluster,
         TOPIC,
         "t",
         &[("retention.ms", SET, "1"), (LIMIT, DELETE, "")],
     );
+
     cluster.register(&registration(2, 2)).unwrap();
     sets(&mut cluster, TOPIC, "t", &[(LIMIT, SET, "1000")]);
 }
@@ -712,9 +763,11 @@ fn settings_that_kafka_3_9_has_stored_do_not_block_other_changes() {
             )
             .unwrap();
     }
+
     cluster.committed = replay.finish().to;
     cluster.fail_over();
     sets(&mut cluster, TOPIC, "t", &[("retention.ms", SET, "5")]);
+
     for refused in [
         ("segment.bytes", SET, "2048"),
         ("message.format.version", SET, "2.8"),
@@ -724,12 +777,14 @@ fn settings_that_kafka_3_9_has_stored_do_not_block_other_changes() {
             ErrorCode::InvalidConfig.code()
         );
     }
+
     sets(
         &mut cluster,
         TOPIC,
         "t",
         &[("message.format.version", DELETE, "")],
     );
+
     let stored = cluster.committed.topic_overrides(&TopicName::from("t"));
     assert_eq!(
         stored.keys().collect::<Vec<_>>(),
@@ -745,20 +800,24 @@ fn own_settings_need_dohle_version() {
         (TOPIC, "t", "auto.balance.enable"),
         (GROUP, "g", "consumer.heartbeat.hold.enable"),
     ];
+
     let new = || {
         vec![with_configs(
             new_topic("u", 1, 1),
             &[("auto.balance.enable", Some("false"))],
         )]
     };
+
     let refusal = |cluster: &mut Cluster, (kind, name, setting), value| {
         let (code, message) = alter_one(cluster, kind, name, &[(setting, SET, value)]);
         assert_eq!(code, ErrorCode::InvalidConfig.code());
         message.unwrap()
     };
+
     for it in own {
         assert!(refusal(&mut cluster, it, "false").contains("--feature dohle.version=1"));
     }
+
     assert!(
         cluster
             .create(new())
@@ -768,9 +827,11 @@ fn own_settings_need_dohle_version() {
             .contains("--feature dohle.version=1")
     );
     assert_eq!(cluster.raise_dohle_version(), None);
+
     for it in own {
         assert!(refusal(&mut cluster, it, "no").starts_with("Invalid value no"));
         sets(&mut cluster, it.0, it.1, &[(it.2, SET, "false")]);
     }
+
     assert_eq!(cluster.create(new())[0].error_message, None);
 }

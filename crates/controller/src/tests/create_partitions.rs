@@ -36,6 +36,7 @@ fn assigned(name: &str, count: i32, assignments: &[&[i32]]) -> CreatePartitionsT
             broker_ids: ids.to_vec(),
         })
         .collect();
+
     CreatePartitionsTopic {
         assignments: Some(assignments),
         ..more(name, count)
@@ -56,6 +57,7 @@ fn ask(
         .controller
         .create_partitions(&request, &Requester::Node, cluster.now);
     cluster.commit();
+
     let results = response.results.into_iter();
     results
         .map(|result| {
@@ -89,11 +91,13 @@ fn number_of_partitions_must_increase() {
         invalid,
         "Topic already has 2 partition(s).",
     );
+
     for count in [1, 0, -1, i32::MIN] {
         let message =
             format!("The topic t currently has 2 partition(s); {count} would not be an increase.");
         refuses(&mut cluster, more("t", count), invalid, &message);
     }
+
     for name in ["", "a b", "nowhere", "__cluster_metadata"] {
         refuses(
             &mut cluster,
@@ -107,6 +111,7 @@ fn number_of_partitions_must_increase() {
 #[test]
 fn assignments() {
     let mut cluster = cluster();
+
     let cases: [(CreatePartitionsTopic, &str); 7] = [
         (
             assigned("t", 4, &[&[1]]),
@@ -139,6 +144,7 @@ fn assignments() {
              shutdown.",
         ),
     ];
+
     for (topic, message) in cases {
         refuses(
             &mut cluster,
@@ -147,6 +153,7 @@ fn assignments() {
             message,
         );
     }
+
     assert_eq!(
         ask(
             &mut cluster,
@@ -172,14 +179,17 @@ fn replicas_are_placed_like_those_of_new_topics() {
             ("r".to_owned(), 0, String::new())
         ]
     );
+
     let topic = cluster.committed.topic("t").unwrap();
     assert_eq!(topic.partition_count(), 6);
+
     let leads = |id: i32| {
         let leader = |index| topic.partition(PartitionIndex(index)).unwrap().leader;
         (2..6)
             .filter(|index| leader(*index).is_some_and(|leader| leader.0 == id))
             .count()
     };
+
     assert_eq!((leads(1), leads(2)), (2, 2));
     assert_eq!(cluster.partition("r", 1).replicas.len(), 2);
 }
@@ -192,6 +202,7 @@ fn no_partitions_are_added_without_live_brokers() {
             .controller
             .fence_lost_broker(dohle_model::BrokerId(id));
     }
+
     cluster.commit();
     refuses(
         &mut cluster,
@@ -235,6 +246,7 @@ fn at_most_ten_thousand_partitions_are_added_at_once() {
         vec![more("t", 10_003), more("r", i32::MAX)],
         false,
     );
+
     let words = "Unable to perform excessively large batch operation.";
     assert!(
         results
@@ -242,6 +254,7 @@ fn at_most_ten_thousand_partitions_are_added_at_once() {
             .all(|(_, code, message)| (*code, message.as_str()) == (too_many, words)),
         "{results:?}"
     );
+
     // Rejected topics leave room for the others.
     let results = ask(
         &mut cluster,
@@ -259,6 +272,7 @@ fn at_most_ten_thousand_partitions_are_added_at_once() {
 fn records_continue_the_existing_partitions() {
     let mut cluster = Cluster::of(&[1]);
     cluster.create(vec![new_topic("t", 2, 1)]);
+
     let id = cluster.committed.topic("t").unwrap().id;
     let request = CreatePartitionsRequest {
         topics: vec![more("t", 4)],
@@ -267,6 +281,7 @@ fn records_continue_the_existing_partitions() {
     cluster
         .controller
         .create_partitions(&request, &Requester::Node, cluster.now);
+
     let records = cluster.commit();
     let created: Vec<_> = records
         .iter()
@@ -277,5 +292,6 @@ fn records_continue_the_existing_partitions() {
             other => panic!("{other:?}"),
         })
         .collect();
+
     assert_eq!(created, [(id.0, 2, 0), (id.0, 3, 0)]);
 }

@@ -30,6 +30,7 @@ fn assigned(name: &str, assignments: Assignments<'_>) -> CreatableTopic {
             broker_ids: ids.to_vec(),
         })
         .collect();
+
     CreatableTopic {
         assignments,
         ..new_topic(name, -1, -1)
@@ -43,10 +44,12 @@ fn refuses(cluster: &mut Cluster, topic: CreatableTopic, code: ErrorCode, messag
     let [result] = results.as_slice() else {
         panic!("{results:?}")
     };
+
     assert_eq!(
         (result.error_code, result.error_message.as_deref()),
         (code.code(), Some(message))
     );
+
     let CreatableTopicResult {
         topic_id,
         num_partitions,
@@ -54,6 +57,7 @@ fn refuses(cluster: &mut Cluster, topic: CreatableTopic, code: ErrorCode, messag
         configs,
         ..
     } = result;
+
     assert_eq!(
         (*topic_id, *num_partitions, *replication_factor),
         (Uuid::ZERO, -1, -1)
@@ -92,12 +96,14 @@ fn names() {
         let topic = with_configs(new_topic(name, 0, 0), &[("zzz", Some("1"))]);
         refuses(&mut cluster, topic, invalid, message);
     }
+
     refuses(
         &mut cluster,
         new_topic("__cluster_metadata", 1, 1),
         ErrorCode::InvalidRequest,
         "Creation of internal topic __cluster_metadata is prohibited.",
     );
+
     cluster.create(vec![new_topic("a.b", 1, 1)]);
     refuses(
         &mut cluster,
@@ -105,6 +111,7 @@ fn names() {
         invalid,
         "Topic 'a_b' collides with existing topic: a.b",
     );
+
     let exists = with_configs(new_topic("a.b", 0, 0), &[("zzz", Some("1"))]);
     refuses(
         &mut cluster,
@@ -112,9 +119,11 @@ fn names() {
         ErrorCode::TopicAlreadyExists,
         "Topic 'a.b' already exists.",
     );
+
     // As in Kafka, topics of one request are not compared with each other.
     let both = cluster.create(vec![new_topic("q.r", 1, 1), new_topic("q_r", 1, 1)]);
     assert!(both.iter().all(|result| result.error_code == 0));
+
     let exists = "Topic 'q_r' already exists.";
     refuses(
         &mut cluster,
@@ -137,6 +146,7 @@ fn duplicate_names_are_rejected_once() {
         "__cluster_metadata",
         "first",
     ];
+
     let topics = names.iter().map(|name| new_topic(name, 1, 1)).collect();
     let results = cluster().create(topics);
     let summary = summary(&results);
@@ -144,6 +154,7 @@ fn duplicate_names_are_rejected_once() {
         summary.iter().map(|(name, ..)| *name).collect::<Vec<_>>()[..3],
         ["zeta", "a b", "first"]
     );
+
     let duplicates: Vec<_> = summary
         .iter()
         .filter(|(.., message)| *message == "Duplicate topic name.")
@@ -217,6 +228,7 @@ fn numbers() {
             message,
         );
     }
+
     let many = cluster.create(vec![new_topic("y", 1, 1), new_topic("x", 10_000, 1)]);
     assert!(
         many.iter()
@@ -228,6 +240,7 @@ fn numbers() {
         0,
         "a request that is too large changes nothing"
     );
+
     let largest = cluster.create(vec![new_topic("x", 9_999, 1)]);
     assert_eq!(
         (largest[0].error_code, largest[0].num_partitions),
@@ -242,6 +255,7 @@ fn assignments() {
     let given = |what| {
         format!("A manual partition assignment was specified, but {what} was not set to -1.")
     };
+
     let both = CreatableTopic {
         num_partitions: 1,
         replication_factor: 1,
@@ -253,6 +267,7 @@ fn assignments() {
         ErrorCode::InvalidRequest,
         &given("replication factor"),
     );
+
     let partitions = CreatableTopic {
         num_partitions: 1,
         ..assigned("x", &[(0, &[1])])
@@ -263,6 +278,7 @@ fn assignments() {
         ErrorCode::InvalidRequest,
         &given("numPartitions"),
     );
+
     let assignments: [(Assignments<'_>, &str); 9] = [
         (
             &[(0, &[1, 1])],
@@ -303,9 +319,11 @@ fn assignments() {
              shutdown.",
         ),
     ];
+
     for (assignments, message) in assignments {
         refuses(&mut cluster, assigned("x", assignments), invalid, message);
     }
+
     // The configuration is validated before the partitions.
     let both_wrong = with_configs(assigned("x", &[(0, &[9])]), &[("zzz", Some("1"))]);
     refuses(
@@ -314,6 +332,7 @@ fn assignments() {
         ErrorCode::InvalidConfig,
         "Unknown topic config name: zzz",
     );
+
     let good = cluster.create(vec![assigned("x", &[(1, &[7, 1]), (0, &[1, 8])])]);
     assert_eq!(
         (
@@ -358,6 +377,7 @@ fn configuration() {
             message,
         );
     }
+
     let configs = [
         ("retention.ms", Some("5")),
         ("cleanup.policy", Some("compact")),
@@ -366,6 +386,7 @@ fn configuration() {
     let results = cluster.create(vec![with_configs(new_topic("x", 1, 1), &configs)]);
     let shown = results[0].configs.as_deref().unwrap();
     assert_eq!(shown.len(), 37);
+
     let show = |name: &str| {
         let config = shown.iter().find(|config| config.name == name).unwrap();
         (
@@ -375,6 +396,7 @@ fn configuration() {
             config.is_sensitive,
         )
     };
+
     assert_eq!(
         show("retention.ms"),
         ("6", 1, false, false),
@@ -382,6 +404,7 @@ fn configuration() {
     );
     assert_eq!(show("cleanup.policy"), ("compact", 1, false, false));
     assert_eq!(show("compression.zstd.level"), ("3", 5, false, false));
+
     let stored = cluster.committed.topic_overrides(&"x".into());
     assert_eq!(
         stored.into_iter().collect::<Vec<_>>(),
@@ -401,6 +424,7 @@ fn defaults_and_records() {
     for id in [1, 2] {
         cluster.join(id);
     }
+
     let topic = with_configs(new_topic("x", -1, -1), &[("retention.ms", Some("5"))]);
     let request = CreateTopicsRequest {
         topics: vec![topic],
@@ -418,12 +442,14 @@ fn defaults_and_records() {
         ),
         (3, 2, None)
     );
+
     let records = cluster.commit();
     assert!(
         matches!(&records[0], MetadataRecord::Topic(topic) if topic.topic_id == result.topic_id)
     );
     assert!(matches!(&records[1], MetadataRecord::Config(config) if config.resource_type == 2));
     assert_eq!(records.len(), 5);
+
     let partition = cluster.partition("x", 2);
     assert_eq!(
         (partition.leader_epoch.0, partition.partition_epoch.0),
@@ -448,6 +474,7 @@ fn validate_only_creates_nothing() {
         &Requester::Node,
         cluster.now,
     );
+
     assert_eq!(
         (
             response.topics[0].error_code,
@@ -475,6 +502,7 @@ fn decisions_see_earlier_ones_of_the_same_batch() {
             .error_code,
         0
     );
+
     let again = cluster
         .controller
         .create_topics(&request, &Requester::Node, cluster.now);
@@ -484,6 +512,7 @@ fn decisions_see_earlier_ones_of_the_same_batch() {
     );
     assert_eq!(cluster.controller.batch_size(), 2);
     assert!(cluster.committed.topic("x").is_none());
+
     cluster.commit();
     assert!(cluster.committed.topic("x").is_some());
 }
@@ -498,6 +527,7 @@ fn topics_cannot_be_created_without_live_brokers() {
         "Unable to replicate the partition 1 time(s): The target replication factor of 1 cannot be reached because only \
          0 broker(s) are registered or some brokers have all their log directories cordoned.",
     );
+
     cluster.register(&registration(1, 1)).unwrap();
     refuses(
         &mut cluster,
@@ -521,6 +551,7 @@ fn cap_lowers_the_replication_factor_but_not_an_assignment() {
     for id in [1, 2, 3] {
         cluster.join(id);
     }
+
     let results = cluster.create(vec![
         new_topic("a", 1, 5),
         new_topic("b", 1, 1),
@@ -548,6 +579,7 @@ fn names_that_differ_in_case_collide_only_if_the_log_directories_ignore_it() {
             cluster.create(vec![new_topic("Orders", 1, 1)])[0].error_code,
             expected.code()
         );
+
         let together = cluster.create(vec![new_topic("a", 1, 1), new_topic("A", 1, 1)]);
         assert_eq!(together.iter().any(|it| it.error_code != 0), ignores_case);
     }

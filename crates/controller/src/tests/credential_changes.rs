@@ -33,8 +33,10 @@ fn check(
             })
             .collect(),
     };
+
     let response = cluster.controller.alter_credentials(&request);
     cluster.commit();
+
     let results = response.results.iter().map(|result| {
         let error = ErrorCode::from_code(result.error_code).unwrap();
         (
@@ -43,6 +45,7 @@ fn check(
             result.error_message.as_deref().unwrap_or_default(),
         )
     });
+
     assert_eq!(results.collect::<Vec<_>>(), expected);
 }
 
@@ -54,12 +57,14 @@ fn errors_match_kafka() {
     let not_found = ErrorCode::ResourceNotFound;
     let unacceptable = ErrorCode::UnacceptableCredential;
     check(cluster, &[], &[], &[]);
+
     check(
         cluster,
         &[("x", 1), ("x", 2)],
         &[("x", 1, 1)],
         &[("x", not_found, missing)],
     );
+
     check(
         cluster,
         &[("x", 0), ("", 1)],
@@ -73,6 +78,7 @@ fn errors_match_kafka() {
             ),
         ],
     );
+
     check(
         cluster,
         &[],
@@ -93,6 +99,7 @@ fn errors_match_kafka() {
             ),
         ],
     );
+
     let twice = "A user credential cannot be altered twice in the same request";
     check(
         cluster,
@@ -100,6 +107,7 @@ fn errors_match_kafka() {
         &[("x", 1, 5000), ("x", 2, 5000)],
         &[("x", ErrorCode::DuplicateResource, twice)],
     );
+
     assert_eq!(cluster.committed.accounts().credentials().count(), 0);
 }
 
@@ -113,19 +121,23 @@ fn credentials_are_added_and_removed() {
         &[("x", 1, 4096), ("y", 2, 16_384)],
         &[done("x"), done("y")],
     );
+
     assert!(cluster.committed.accounts().credential("x", 1).is_some());
+
     check(
         cluster,
         &[("x", 1)],
         &[("y", 1, 5000)],
         &[done("x"), done("y")],
     );
+
     let left: Vec<_> = cluster
         .committed
         .accounts()
         .credentials()
         .map(|(user, mechanism, _)| (user, mechanism))
         .collect();
+
     assert_eq!(left, [("y", 1), ("y", 2)]);
 }
 
@@ -138,6 +150,7 @@ fn empty_salted_password_is_refused() {
         iterations: 4096,
         ..Default::default()
     };
+
     let request = AlterUserScramCredentialsRequest {
         upsertions: vec![upsertion],
         ..Default::default()

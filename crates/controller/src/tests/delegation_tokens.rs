@@ -44,6 +44,7 @@ fn user(name: &str) -> Requester {
         client_id: None,
         knows_quota_errors: true,
     };
+
     Requester::Client {
         client,
         is_forwarded: true,
@@ -77,6 +78,7 @@ impl Fixture {
         lines
             .lines()
             .for_each(|line| settings.set_override(line).unwrap());
+
         let configure =
             |config: &mut ServerConfig| *config = ServerConfig::resolve(&settings).unwrap().0;
         let mut cluster =
@@ -84,6 +86,7 @@ impl Fixture {
         let clock = Arc::new(ManualClock::default());
         cluster.settings.clock = Arc::clone(&clock) as Arc<dyn WallClock>;
         cluster.fail_over();
+
         Self { cluster, clock }
     }
 
@@ -104,6 +107,7 @@ impl Fixture {
             self.cluster.commit().len(),
             usize::from(response.error_code == 0)
         );
+
         checked(response.error_code, response)
     }
 
@@ -119,6 +123,7 @@ impl Fixture {
         };
         let response = self.cluster.controller.renew_token(&request, &user(name));
         self.cluster.commit();
+
         checked(response.error_code, response.expiry_timestamp_ms)
     }
 
@@ -134,6 +139,7 @@ impl Fixture {
         };
         let response = self.cluster.controller.expire_token(&request, &user(name));
         self.cluster.commit();
+
         checked(response.error_code, response.expiry_timestamp_ms)
     }
 
@@ -165,6 +171,7 @@ fn renewals_end_at_the_maximum_lifetime() {
             "{asked}"
         );
     }
+
     let token = fixture.create(&request(-1)).unwrap();
     assert_eq!(fixture.at(50).renew("alice", &token, 30), Ok(80));
     assert_eq!(fixture.at(80).renew("alice", &token, i64::MAX), Ok(180));
@@ -191,7 +198,9 @@ fn only_the_owner_and_the_renewers_change_a_token_also_under_another_leader() {
         ),
         ("alice", "scheduler")
     );
+
     fixture.cluster.fail_over();
+
     for stranger in ["scheduler", "carol"] {
         assert_eq!(
             fixture.renew(stranger, &token, -1),
@@ -202,6 +211,7 @@ fn only_the_owner_and_the_renewers_change_a_token_also_under_another_leader() {
             Err(ErrorCode::DelegationTokenOwnerMismatch)
         );
     }
+
     assert_eq!(fixture.at(10).renew("bob", &token, -1), Ok(110));
     assert_eq!(fixture.expire("bob", &token, -1), Ok(10));
     assert_eq!(
@@ -246,17 +256,20 @@ fn no_token_is_created_that_a_node_could_not_use() {
     let mut for_group = request(-1);
     of_group.owner_principal_type = Some("Group".to_owned());
     for_group.renewers[0].principal_type = "Group".to_owned();
+
     for request in [of_group, for_group] {
         assert_eq!(
             fixture.create(&request),
             Err(ErrorCode::InvalidPrincipalType)
         );
     }
+
     let crowded = CreateDelegationTokenRequest {
         renewers: vec![request(-1).renewers.remove(0); 4000],
         ..request(-1)
     };
     assert_eq!(fixture.create(&crowded), Err(ErrorCode::InvalidRequest));
+
     let mut earlier_release = registration(1, 1);
     earlier_release
         .features

@@ -18,6 +18,7 @@ fn cluster(deletion: bool) -> Cluster {
             .map(|name| new_topic(name, 1, 1))
             .to_vec(),
     );
+
     cluster
 }
 
@@ -35,6 +36,7 @@ fn delete(cluster: &mut Cluster, topics: &[(Option<&str>, Uuid)]) -> Vec<Answer>
     let response = cluster
         .controller
         .delete_topics(&request, &Requester::Node, cluster.now);
+
     cluster.commit();
     response
         .responses
@@ -73,6 +75,7 @@ fn topics_are_deleted_by_name_and_by_id() {
             .collect::<Vec<_>>(),
         ["c", "d"]
     );
+
     let request = DeleteTopicsRequest {
         topic_names: vec!["c".to_owned(), "x".to_owned()],
         ..Default::default()
@@ -88,6 +91,7 @@ fn topics_are_deleted_by_name_and_by_id() {
             .collect::<Vec<_>>(),
         [0, 3]
     );
+
     cluster.commit();
     assert_eq!(cluster.committed.topic_count(), 1);
 }
@@ -99,6 +103,7 @@ fn invalid_deletions_are_rejected() {
     let b = id(&cluster, "b");
     let both = Some("You may not specify both topic name and topic id.");
     let neither = Some("Neither topic name nor id were specified.");
+
     let no_name = Some("This server does not host this topic-partition.");
     let no_id = Some("This server does not host this topic ID.");
     let zero = Uuid::ZERO;
@@ -190,6 +195,7 @@ fn topic_deletion_can_be_disabled() {
         (Some("x"), Uuid::ZERO),
         (None, Uuid::ZERO),
     ];
+
     let answers: Vec<Answer> = topics
         .iter()
         .map(|(name, id)| answer(*name, *id, 73, None))

@@ -30,6 +30,7 @@ fn elect(
             })
             .collect()
     };
+
     let request = ElectLeadersRequest {
         election_type,
         topic_partitions: asked.map(topics),
@@ -37,6 +38,7 @@ fn elect(
     };
     let response = cluster.controller.elect_leaders(&request, cluster.now);
     cluster.commit();
+
     response
 }
 
@@ -89,6 +91,7 @@ fn current_leaders_need_no_election() {
                 ("nowhere", 0, unknown, "No such topic as nowhere"),
             ]
         );
+
         // A request for all partitions omits them, but not their topics.
         let response = elect(&mut cluster, kind, None);
         assert_eq!(
@@ -107,6 +110,7 @@ fn unknown_election_type_is_rejected() {
         let response = elect(&mut cluster, kind, Some(&[("t", &[0])]));
         assert_eq!(response.error_code, invalid);
         assert_eq!(results(&response), [("t", 0, invalid, message.as_str())]);
+
         let response = elect(&mut cluster, kind, None);
         assert_eq!((response.error_code, results(&response)), (invalid, vec![]));
         assert_eq!(
@@ -122,12 +126,14 @@ fn preferred_leader_is_restored() {
     cluster.controller.fence_lost_broker(BrokerId(1));
     cluster.commit();
     assert_eq!(cluster.leadership("t", 0), "2 (1) [2]");
+
     let unavailable = ErrorCode::PreferredLeaderNotAvailable.code();
     let message = "The preferred leader was not available.";
     assert_eq!(
         results(&elect(&mut cluster, PREFERRED, None)),
         [("t", 0, unavailable, message)]
     );
+
     // Broker 1 is back and in sync again.
     cluster.join(1);
     let mut partition = cluster.partition("t", 0).clone();
@@ -151,6 +157,7 @@ fn unclean_election_selects_any_live_replica() {
         cluster.controller.fence_lost_broker(BrokerId(id));
         cluster.commit();
     }
+
     let unavailable = ErrorCode::EligibleLeadersNotAvailable.code();
     let message = "Eligible topic partition leaders are not available.";
     let both = [
@@ -159,17 +166,20 @@ fn unclean_election_selects_any_live_replica() {
     ];
     assert_eq!(results(&elect(&mut cluster, UNCLEAN, None)), both);
     assert_eq!(cluster.leadership("t", 0), "none (2) [2]");
+
     cluster.join(1);
     assert_eq!(
         cluster.leadership("t", 0),
         "none (2) [2]",
         "only broker 2 has all records"
     );
+
     let preferred = elect(&mut cluster, PREFERRED, Some(&[("t", &[0])]));
     assert_eq!(
         results(&preferred)[0].2,
         ErrorCode::PreferredLeaderNotAvailable.code()
     );
+
     let elected = elect(&mut cluster, UNCLEAN, Some(&[("t", &[0]), ("s", &[0])]));
     assert_eq!(
         results(&elected),
@@ -186,12 +196,15 @@ fn partition_without_a_leader_gets_any_once_that_is_allowed() {
     for id in [2, 1] {
         cluster.controller.fence_lost_broker(BrokerId(id));
         cluster.commit();
+
         if id == 2 {
             // It is back, but no longer in sync.
             cluster.heartbeat(2, returning, |_| {});
         }
     }
+
     assert_eq!(cluster.partition("t", 0).leader, None);
+
     let mut elect = |allowed: bool| {
         if allowed {
             let config = AlterableConfig {
@@ -208,12 +221,15 @@ fn partition_without_a_leader_gets_any_once_that_is_allowed() {
                 resources: vec![resource],
                 validate_only: false,
             };
+
             let response = cluster
                 .controller
                 .incremental_alter_configs(&request, &Requester::ThisProcess);
             assert_eq!(response.responses[0].error_code, 0);
+
             cluster.commit();
         }
+
         cluster.controller.elect_unclean_leaders();
         (
             cluster.commit().len(),
@@ -221,6 +237,7 @@ fn partition_without_a_leader_gets_any_once_that_is_allowed() {
             cluster.partition("t", 0).isr.clone(),
         )
     };
+
     assert_eq!(elect(false), (0, None, vec![BrokerId(1)]));
     assert_eq!(elect(true), (1, Some(BrokerId(2)), vec![BrokerId(2)]));
     assert_eq!(

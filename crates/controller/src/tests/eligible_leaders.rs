@@ -38,6 +38,7 @@ fn cluster() -> Cluster {
     for id in [1, 2, 3] {
         cluster.join(id);
     }
+
     cluster.create_assigned("t", &[&[1, 2, 3]]);
     cluster
 }
@@ -91,12 +92,14 @@ fn set_min_isr(
         resources: vec![resource],
         validate_only: false,
     };
+
     let response = cluster
         .controller
         .incremental_alter_configs(&request, &Requester::ThisProcess)
         .responses
         .remove(0);
     assert!([0, ErrorCode::InvalidConfig.code()].contains(&response.error_code));
+
     (response.error_message, cluster.commit())
 }
 
@@ -108,6 +111,7 @@ fn set_level(cluster: &mut Cluster, level: i16) -> Vec<MetadataRecord> {
         upgrade_type: if level < current { 2 } else { 1 },
         ..Default::default()
     };
+
     let request = UpdateFeaturesRequest {
         feature_updates: vec![update],
         ..Default::default()
@@ -116,6 +120,7 @@ fn set_level(cluster: &mut Cluster, level: i16) -> Vec<MetadataRecord> {
         cluster.controller.update_features(&request).error_message,
         None
     );
+
     cluster.commit()
 }
 
@@ -148,16 +153,20 @@ fn replicas_stay_eligible_if_they_leave_an_isr_below_the_minimum() {
         "1 [1, 2] [] []",
         "two in-sync replicas commit records that broker 3 does not get"
     );
+
     lose(&mut cluster, &[1]);
     assert_eq!(state(&cluster), "2 [2] [1] []");
+
     lose(&mut cluster, &[2]);
     assert_eq!(state(&cluster), "none [] [1, 2] [2]");
+
     come_back(&mut cluster, 3, true);
     assert_eq!(
         state(&cluster),
         "none [] [1, 2] [2]",
         "broker 3 may lack records"
     );
+
     come_back(&mut cluster, 1, true);
     assert_eq!(state(&cluster), "1 [1] [2] []");
 }
@@ -167,7 +176,9 @@ fn replicas_are_no_longer_eligible_once_the_isr_reaches_the_minimum() {
     let mut cluster = cluster();
     lose(&mut cluster, &[3, 2]);
     assert_eq!(state(&cluster), "1 [1] [2] []");
+
     come_back(&mut cluster, 3, true);
+
     let partition = cluster.partition("t", 0).clone();
     let member = |broker_id| BrokerState {
         broker_id,
@@ -179,6 +190,7 @@ fn replicas_are_no_longer_eligible_once_the_isr_reaches_the_minimum() {
         new_isr_with_epochs: vec![member(1), member(3)],
         ..Default::default()
     };
+
     let topic_id = cluster.committed.topic("t").unwrap().id.0;
     let request = AlterPartitionRequest {
         broker_id: 1,
@@ -188,10 +200,12 @@ fn replicas_are_no_longer_eligible_once_the_isr_reaches_the_minimum() {
             partitions: vec![proposed],
         }],
     };
+
     assert_eq!(
         cluster.controller.alter_partition(&request).topics[0].partitions[0].error_code,
         0
     );
+
     cluster.commit();
     assert_eq!(state(&cluster), "1 [1, 3] [] []");
 }
@@ -201,12 +215,14 @@ fn broker_without_a_clean_shutdown_is_not_eligible() {
     let mut cluster = cluster();
     lose(&mut cluster, &[3, 2, 1]);
     assert_eq!(state(&cluster), "none [] [1, 2] [1]");
+
     come_back(&mut cluster, 1, false);
     assert_eq!(
         state(&cluster),
         "none [] [2] [1]",
         "broker 2 still has all records"
     );
+
     come_back(&mut cluster, 2, true);
     assert_eq!(state(&cluster), "2 [2] [] []");
 }
@@ -217,8 +233,10 @@ fn last_leader_leads_again_if_no_replica_is_eligible() {
     lose(&mut cluster, &[3, 2, 1]);
     come_back(&mut cluster, 2, false);
     assert_eq!(state(&cluster), "none [] [1] [1]");
+
     come_back(&mut cluster, 1, false);
     assert_eq!(state(&cluster), "1 [1] [] []");
+
     let recovery = cluster.partition("t", 0).leader_recovery_state;
     assert_eq!(recovery, dohle_metadata::LeaderRecoveryState::Recovering);
 }
@@ -227,6 +245,7 @@ fn last_leader_leads_again_if_no_replica_is_eligible() {
 fn removed_replicas_are_not_eligible() {
     let mut cluster = cluster();
     lose(&mut cluster, &[3, 2]);
+
     let partitions = vec![ReassignablePartition {
         partition_index: 0,
         replicas: Some(vec![1]),
@@ -252,10 +271,12 @@ fn changes_of_the_minimum_clear_the_eligible_replicas() {
             topic_name: name.to_owned(),
         })
     };
+
     for (resource_type, name) in [(TOPIC, "t"), (BROKER, "")] {
         let mut cluster = cluster();
         lose(&mut cluster, &[3, 2]);
         assert_eq!(state(&cluster), "1 [1] [2] []");
+
         let (error, records) = set_min_isr(&mut cluster, resource_type, name, Some("3"));
         assert_eq!((error, records.last()), (None, Some(&clear(name))));
         assert_eq!(state(&cluster), "1 [1] [] []");
@@ -270,6 +291,7 @@ fn minimum_has_one_default_for_all_brokers() {
         "2",
         "the value in the controller's file"
     );
+
     let own = "Broker-level min.insync.replicas cannot be altered while ELR is enabled.".to_owned();
     for value in [Some("1"), None] {
         assert_eq!(
@@ -277,12 +299,14 @@ fn minimum_has_one_default_for_all_brokers() {
             (Some(own.clone()), Vec::new())
         );
     }
+
     let removed =
         "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.".to_owned();
     assert_eq!(
         set_min_isr(&mut cluster, BROKER, "", None),
         (Some(removed.clone()), Vec::new())
     );
+
     let resource = alter_configs_request::AlterConfigsResource {
         resource_type: BROKER,
         ..Default::default()
@@ -296,6 +320,7 @@ fn minimum_has_one_default_for_all_brokers() {
         .alter_configs(&request, &Requester::ThisProcess)
         .responses
         .remove(0);
+
     assert_eq!(
         response.error_message,
         Some(removed),
@@ -323,8 +348,10 @@ fn eligible_replicas_of_an_empty_isr_outlast_a_downgrade() {
     set_level(&mut cluster, 0);
     come_back(&mut cluster, 3, true);
     assert_eq!(state(&cluster), "none [] [1, 2] [2]");
+
     come_back(&mut cluster, 1, true);
     assert_eq!(state(&cluster), "1 [1] [] []");
+
     lose(&mut cluster, &[1]);
     assert_eq!(
         state(&cluster),
@@ -340,6 +367,7 @@ fn partition_without_a_leader_survives_an_upgrade() {
     lose(&mut cluster, &[1]);
     set_level(&mut cluster, 1);
     assert_eq!(state(&cluster), "none [1] [] []");
+
     come_back(&mut cluster, 1, false);
     assert_eq!(state(&cluster), "1 [1] [] []");
 }
@@ -349,20 +377,24 @@ fn replica_that_has_lost_its_disk_does_not_lead() {
     let mut cluster = Cluster::with_features(&features::NEW_CLUSTER, 1, |_| {});
     cluster.join(1);
     cluster.create_assigned("t", &[&[1]]);
+
     let new = directory(1, 9);
     lose(&mut cluster, &[1]);
+
     let epoch = cluster
         .register(&BrokerRegistrationRequest {
             log_dirs: vec![new],
             ..registration(1, 2)
         })
         .unwrap();
+
     cluster.heartbeat(1, epoch, |_| {});
     assert_eq!(
         state(&cluster),
         "none [] [] [1]",
         "nobody knows yet whether the directory only has a new id"
     );
+
     for (directory, expected) in [
         (DirectoryId::LOST.0, "none [] [] []"),
         (new, "none [] [] []"),
@@ -383,24 +415,29 @@ fn unclean_election_prefers_replicas_that_have_kept_their_disks() {
     ] {
         let mut cluster = cluster();
         lose(&mut cluster, &[3, 2, 1]);
+
         for id in [3, 2] {
             come_back(&mut cluster, id, false);
         }
+
         let epoch = cluster
             .register(&BrokerRegistrationRequest {
                 previous_broker_epoch: -1,
                 ..registration(1, 2)
             })
             .unwrap();
+
         for id in emptied {
             lose_log(&mut cluster, *id);
         }
+
         cluster.heartbeat(1, epoch, |_| {});
         assert_eq!(
             assign(&mut cluster, epoch, directory(1, 0), None, 0),
             (0, Some(0))
         );
         assert_eq!(state(&cluster), offline);
+
         let topic_partitions = Some(vec![TopicPartitions {
             topic: "t".to_owned(),
             partitions: vec![0],

@@ -58,6 +58,7 @@ fn with_setting(operation: MirrorOperation, name: &str, value: &str) -> AlterMir
         name: name.to_owned(),
         value: Some(value.to_owned()),
     });
+
     AlterMirrorRequest {
         source_cluster_id: "source".to_owned(),
         configs: configs.to_vec(),
@@ -104,6 +105,7 @@ impl Fixture {
         it.0.create_assigned("own", &[&[1, 2]]);
         it.alter(creation()).unwrap();
         it.copy(topic("t", 1, 7)).unwrap();
+
         it
     }
 
@@ -112,9 +114,11 @@ impl Fixture {
         let response = self.0.controller.alter_mirror(&request);
         self.0.commit();
         self.0.restart();
+
         let again = self.0.controller.alter_mirror(&request);
         assert_eq!(self.0.commit(), []);
         assert!(again.error_code == response.error_code || request.operation == Delete.code());
+
         response
             .error_message
             .or(response.topics.into_iter().find_map(|it| it.error_message))
@@ -130,17 +134,21 @@ impl Fixture {
             .unwrap()
             .epoch
             .0;
+
         let mut request = UpdateMirrorRequest {
             broker_id,
             broker_epoch,
             name: "m".to_owned(),
             ..Default::default()
         };
+
         set(&mut request);
         let mut response = self.0.controller.update_mirror(&request, self.0.now);
         assert!(self.0.commit().is_empty() || response.error_code == 0);
+
         self.0.controller.update_mirror(&request, self.0.now);
         assert_eq!(self.0.commit(), []);
+
         response
             .error_message
             .or(response.refusals.pop().map(|it| it.message))
@@ -179,6 +187,7 @@ impl Fixture {
             cause: cause.code(),
             ..Default::default()
         };
+
         (self.0.partition(name, 0).leader.unwrap().0, report)
     }
 
@@ -221,6 +230,7 @@ impl Fixture {
             .controller
             .create_partitions(&request, &Requester::Node, self.0.now);
         self.0.commit();
+
         response.results[0].error_code
     }
 
@@ -243,11 +253,13 @@ impl Fixture {
             resources,
             ..Default::default()
         };
+
         let response = self
             .0
             .controller
             .incremental_alter_configs(&request, &Requester::Node);
         self.0.commit();
+
         response.responses[0].error_code
     }
 
@@ -261,6 +273,7 @@ impl Fixture {
             source_base_epoch,
             ..Default::default()
         };
+
         self.alter(AlterMirrorRequest {
             operation: Reverse.code(),
             topics: Some(vec![topic]),
@@ -276,8 +289,10 @@ fn requests_are_checked() {
         Fixture(Cluster::of(&[1])).alter(creation()),
         "dohle.version=2",
     );
+
     let mut it = Fixture::new();
     assert!((1 << 50..1 << 53).contains(&it.0.committed.next_producer_id()));
+
     for (request, part) in [
         (
             with_setting(Create, "topics.include", "a"),
@@ -352,6 +367,7 @@ fn only_the_coordinator_changes_topics_and_only_those_of_the_mirror() {
         it.update(1, |request| request.broker_epoch += 1),
         "not registered",
     );
+
     for (topic, part) in [
         (topic("own", 2, 0), "another topic"),
         (
@@ -368,11 +384,13 @@ fn only_the_coordinator_changes_topics_and_only_those_of_the_mirror() {
     ] {
         assert_refused(it.copy(topic), part);
     }
+
     it.alter(request(Pause)).unwrap();
     assert_refused(it.copy(topic("t", 2, 0)), "topic is paused");
     assert_refused(it.copy(topic("u", 1, 0)), "mirror is paused");
     assert_refused(it.alter(for_topic(Resume, "t")), "whole mirror");
     assert_refused(it.reverse("own", it.id("own"), 2), "whole mirror");
+
     it.alter(request(Resume)).unwrap();
     assert_eq!(
         (it.entry("t").state, it.epochs("t")),
@@ -387,6 +405,7 @@ fn only_the_coordinator_changes_topics_and_only_those_of_the_mirror() {
     it.0.controller
         .delete_topics(&deletion, &Requester::Node, it.0.now);
     it.0.commit();
+
     assert_refused(
         it.copy(CopiedTopic {
             topic_id: former.0,
@@ -394,6 +413,7 @@ fn only_the_coordinator_changes_topics_and_only_those_of_the_mirror() {
         }),
         "deleted",
     );
+
     it.copy(topic("t", 1, 0)).unwrap();
     assert_ne!(it.id("t"), former);
 }
@@ -408,6 +428,7 @@ fn broker_that_is_down_gets_replicas_within_its_memory() {
     assert_eq!(it.0.partition("u", 0).replicas.len(), 3);
     assert_refused(it.copy(topic("u", 300, 0)), "memory limit");
     assert_refused(it.copy(topic("v", 300, 0)), "memory limit");
+
     let quotas = |count: usize, value: Option<&str>| -> Vec<ChangedCopy> {
         let quota = |user| {
             MirrorCopy::Quota(
@@ -415,6 +436,7 @@ fn broker_that_is_down_gets_replicas_within_its_memory() {
                 "producer_byte_rate".to_owned(),
             )
         };
+
         (0..count)
             .map(|it| ChangedCopy {
                 key: quota(format!("{it:04000}")).key(),
@@ -422,10 +444,12 @@ fn broker_that_is_down_gets_replicas_within_its_memory() {
             })
             .collect()
     };
+
     assert_refused(
         it.update(1, |request| request.copies = quotas(70, Some("5"))),
         "no room",
     );
+
     // Each commit compares the footprint with that of the image.
     it.update(1, |request| request.copies = quotas(5, None))
         .unwrap();
@@ -446,6 +470,7 @@ fn leader_reports_a_failure_and_recovers_alone() {
         "does not copy",
     );
     assert!(it.fail("t", Diverged));
+
     it.alter(request(Recover)).unwrap();
     assert_eq!(
         it.0.leadership("t", 0),
@@ -455,7 +480,9 @@ fn leader_reports_a_failure_and_recovers_alone() {
         it.update(leader, |request| request.failures = vec![report]),
         "does not copy",
     );
+
     it.alter(request(Resume)).unwrap();
+
     let failure =
         it.0.committed
             .mirrors()
@@ -465,14 +492,17 @@ fn leader_reports_a_failure_and_recovers_alone() {
 
     assert!(it.fail("t", Replaced));
     assert_refused(it.alter(request(Recover)), "cannot recover");
+
     it.alter(request(Resume)).unwrap();
     assert!(!it.is_failed("t") && it.fail("t", Diverged));
+
     it.alter(with_setting(
         Alter,
         "mirror.unclean.leader.election.enable",
         "true",
     ))
     .unwrap();
+
     assert!(!it.is_failed("t") && !it.fail("t", Diverged) && it.fail("t", Overtaken));
 }
 
@@ -487,12 +517,14 @@ fn cut_over_stops_all_topics_or_none_and_lifts_the_restrictions() {
         ],
         [POLICY_VIOLATION; 3]
     );
+
     it.alter(with_setting(
         Alter,
         "mirror.topic.properties.exclude",
         "retention.ms",
     ))
     .unwrap();
+
     assert!(it.entry("t").has_own_retention);
     assert_eq!(
         [it.set("retention.ms"), it.set("min.insync.replicas")],
@@ -500,24 +532,30 @@ fn cut_over_stops_all_topics_or_none_and_lifts_the_restrictions() {
     );
 
     it.copy(topic("u", 1, 0)).unwrap();
+
     let stop = |it: &mut Fixture, names: &[&str]| {
         let ids = names.iter().map(|name| it.id(name).0).collect();
         it.update(1, |request| {
             (request.stopping, request.stops_mirror) = (ids, true)
         })
     };
+
     assert_refused(stop(&mut it, &["t"]), "u has joined");
+
     it.fail("u", Diverged);
     assert_refused(stop(&mut it, &["t", "u"]), "failed partition");
+
     it.alter(for_topic(ForceStop, "u")).unwrap();
     it.complete_stop("t");
     assert_eq!(it.entry("t").state, Mirroring);
+
     stop(&mut it, &["t"]).unwrap();
     assert_eq!(
         (it.entry("t").state, it.epochs("t"), it.add_partition("t")),
         (Stopping, vec![100_008], POLICY_VIOLATION)
     );
     assert_refused(it.alter(request(Resume)), "cannot be undone");
+
     it.complete_stop("t");
     assert_eq!([it.add_partition("t"), it.set("segment.ms")], [0; 2]);
     assert_eq!(
@@ -538,6 +576,7 @@ fn reversal_needs_the_same_topic_with_lower_epochs() {
     let next_producer_id = it.0.committed.next_producer_id();
     it.alter(request(ForceStop)).unwrap();
     it.alter(for_topic(MakeReadOnly, "own")).unwrap();
+
     assert_eq!(
         (it.epochs("own"), it.add_partition("own")),
         (vec![1], POLICY_VIOLATION)
@@ -551,10 +590,12 @@ fn reversal_needs_the_same_topic_with_lower_epochs() {
     it.reverse("t", t, 300_000).unwrap();
     it.reverse("own", own, 2).unwrap();
     assert_eq!([it.epochs("t"), it.epochs("own")], [[400_000], [100_002]]);
+
     let image = &it.0.committed;
     assert_eq!(image.mirrors().get("m").unwrap().state, Mirroring);
     assert!(!image.mirrors().is_read_only(own) && image.next_producer_id() > next_producer_id);
     assert!(!it.fail("own", Diverged));
+
     it.update(1, |request| {
         request.caught_up = vec![CaughtUpTopic {
             topic_id: own.0,
@@ -562,6 +603,7 @@ fn reversal_needs_the_same_topic_with_lower_epochs() {
         }]
     })
     .unwrap();
+
     assert!(it.fail("own", Diverged));
 }
 
@@ -573,12 +615,14 @@ fn retention_of_a_reversed_topic_is_lowered_only_if_its_mirror_would_not_undo_th
         ["-1", "-1", "2"].map(|value| it.set_to("own", "retention.ms", value)),
         [0, 0, POLICY_VIOLATION]
     );
+
     it.alter(with_setting(
         Alter,
         "mirror.topic.properties.exclude",
         "retention.ms",
     ))
     .unwrap();
+
     assert_eq!(it.set_to("own", "retention.ms", "2"), 0);
 }
 
@@ -589,6 +633,7 @@ fn archive_takes_a_limit_of_its_source_only_with_a_confirmation() {
     it.alter(excluding("retention.*")).unwrap();
     assert_refused(it.alter(excluding("retention.ms")), "retention.bytes");
     assert_refused(it.alter(excluding("segment.bytes")), "older records");
+
     let reversal = AlterMirrorRequest {
         operation: Reverse.code(),
         topics: for_topic(Reverse, "own").topics,
@@ -602,6 +647,7 @@ fn archive_takes_a_limit_of_its_source_only_with_a_confirmation() {
         "older records",
     );
     assert!(it.entry("t").has_own_retention);
+
     it.alter(AlterMirrorRequest {
         may_truncate: true,
         ..excluding("segment.bytes")
@@ -615,6 +661,7 @@ fn rebuild_pauses_what_may_have_been_stopped() {
     let mut it = Fixture::new();
     it.reverse("own", it.id("own"), 2).unwrap();
     it.alter(for_topic(ForceStop, "t")).unwrap();
+
     let options = RebuildOptions {
         id: Uuid([5; 16]),
         ..RebuildOptions::default()

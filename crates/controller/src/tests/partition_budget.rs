@@ -45,6 +45,7 @@ fn on_broker(name: &str, partitions: i32, broker: i32) -> CreatableTopic {
         partition_index,
         broker_ids: vec![broker],
     };
+
     CreatableTopic {
         assignments: (0..partitions).map(assign).collect(),
         ..new_topic(name, -1, -1)
@@ -73,6 +74,7 @@ fn grow(
     let response = cluster
         .controller
         .create_partitions(&request, &Requester::Node, cluster.now);
+
     cluster.commit();
     response
         .results
@@ -108,9 +110,11 @@ fn topics_are_refused_until_others_are_deleted() {
         create(&mut cluster, new_topic("a", 1, 1)),
         ErrorCode::TopicAlreadyExists.code()
     );
+
     cluster.fail_over();
     assert_eq!(create(&mut cluster, new_topic("b", 1, 1)), REFUSED);
     assert_eq!(cluster.committed.topic_count(), 1);
+
     let request = DeleteTopicsRequest {
         topic_names: vec!["a".to_owned()],
         ..Default::default()
@@ -125,7 +129,9 @@ fn topics_are_refused_until_others_are_deleted() {
 fn budget_outlasts_the_raise_of_dohle_version_and_ends_with_its_registration() {
     let mut cluster = one_small_broker();
     assert_eq!(cluster.raise_dohle_version(), None);
+
     join_small(&mut cluster, 2);
+
     assert!(
         !cluster
             .committed
@@ -134,19 +140,23 @@ fn budget_outlasts_the_raise_of_dohle_version_and_ends_with_its_registration() {
             .features
             .contains_key(PARTITION_BUDGET_FEATURE)
     );
+
     cluster.restart();
+
     for id in [1, 2] {
         assert_eq!(
             create(&mut cluster, on_broker("a", FITTING + 1, id)),
             REFUSED
         );
     }
+
     cluster
         .register_as(&registration(1, 2), Requester::ThisProcess)
         .unwrap();
     cluster
         .controller
         .unregister_broker(&UnregisterBrokerRequest { broker_id: 2 });
+
     cluster.commit();
     assert_eq!(
         [1, 2].map(|id| cluster.committed.partition_budget_mib(BrokerId(id))),
@@ -171,6 +181,7 @@ fn topics_of_a_request_add_up_even_if_it_only_validates() {
         let response = cluster
             .controller
             .create_topics(&request, &Requester::Node, cluster.now);
+
         assert_eq!(
             response
                 .topics
@@ -181,6 +192,7 @@ fn topics_of_a_request_add_up_even_if_it_only_validates() {
         );
         assert_eq!(cluster.controller.image().topic_count(), topic_count);
     }
+
     // The earlier requests of a batch count before they are committed.
     assert_eq!(create(&mut cluster, new_topic("d", 500, 1)), REFUSED);
 }
@@ -189,10 +201,12 @@ fn topics_of_a_request_add_up_even_if_it_only_validates() {
 fn added_partitions_count() {
     let mut cluster = one_small_broker();
     cluster.create(vec![new_topic("a", 1, 1), new_topic("b", 1, 1)]);
+
     for validate_only in [true, false] {
         let results = grow(&mut cluster, &[("a", 1000), ("b", 1000)], validate_only);
         assert_eq!((results[0].0, results[1].0), (OK, REFUSED));
     }
+
     let count = |name| cluster.committed.topic(name).unwrap().partition_count();
     assert_eq!((count("a"), count("b")), (1000, 1));
 }
@@ -201,6 +215,7 @@ fn added_partitions_count() {
 fn refused_partitions_count_towards_the_size_of_a_request() {
     let mut cluster = one_small_broker();
     cluster.create(vec![new_topic("a", 1, 1), new_topic("b", 1, 1)]);
+
     let results = grow(&mut cluster, &[("a", 6000), ("b", 6000)], false);
     assert!(
         results[0]
@@ -240,6 +255,7 @@ fn settings_of_a_topic_count() {
 fn topics_of_the_coordinators_are_created_at_their_usual_size_but_do_not_grow() {
     let mut cluster = one_small_broker();
     assert_eq!(create(&mut cluster, new_topic("a", FITTING, 1)), OK);
+
     for name in [
         "__consumer_offsets",
         "__transaction_state",
@@ -258,7 +274,9 @@ fn broker_needs_room_for_the_metadata_of_other_brokers_until_it_is_unregistered(
     assert_eq!(create(&mut cluster, on_broker("a", 8000, 2)), OK);
     assert_eq!(create(&mut cluster, on_broker("b", 100, 1)), REFUSED);
     assert_eq!(create(&mut cluster, on_broker("b", 100, 2)), OK);
+
     cluster.controller.fence_lost_broker(BrokerId(1));
+
     let message = cluster
         .create(vec![on_broker("c", 100, 2)])
         .remove(0)
@@ -268,6 +286,7 @@ fn broker_needs_room_for_the_metadata_of_other_brokers_until_it_is_unregistered(
         message.contains("broker 1") && message.ends_with("unregister it."),
         "{message}"
     );
+
     cluster
         .controller
         .unregister_broker(&UnregisterBrokerRequest { broker_id: 1 });
@@ -279,6 +298,7 @@ fn budget_of_the_controller_bounds_only_the_metadata() {
     let mut cluster = Cluster::new(1, |own| *own = config(64 << 20));
     cluster.join(7);
     assert_eq!(create(&mut cluster, new_topic("a", 8000, 1)), OK);
+
     let message = cluster
         .create(vec![new_topic("b", 200, 1)])
         .remove(0)

@@ -31,6 +31,7 @@ fn reassign(cluster: &mut Cluster, partition: i32, replicas: Option<&[i32]>) -> 
         ),
         (0, None, partition)
     );
+
     (
         result.error_code,
         result.error_message.clone().unwrap_or_default(),
@@ -59,6 +60,7 @@ fn ask(
     };
     let response = cluster.controller.alter_partition_reassignments(&request);
     cluster.commit();
+
     response
 }
 
@@ -68,6 +70,7 @@ fn assignment(cluster: &Cluster) -> String {
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
     let replicas = ids(&partition.replicas);
     let adding = ids(&partition.adding_replicas);
+
     format!(
         "{replicas:?} +{adding:?} -{:?}",
         ids(&partition.removing_replicas)
@@ -90,6 +93,7 @@ fn invalid_reassignments_are_rejected() {
         (result.error_code, result.error_message.as_deref()),
         (unknown, Some("Unable to find a topic named nowhere."))
     );
+
     for (partition, replicas, code, message) in [
         (9, Some(&[1][..]), unknown, "Unable to find partition t:9."),
         (0, None, ErrorCode::NoReassignmentInProgress.code(), ""),
@@ -117,6 +121,7 @@ fn invalid_reassignments_are_rejected() {
             (code, message.to_owned())
         );
     }
+
     let response = ask(&mut cluster, "t", 0, Some(&[1, 2, 3]), false);
     let result = &response.responses[0].partitions[0];
     assert!(!response.allow_replication_factor_change);
@@ -127,6 +132,7 @@ fn invalid_reassignments_are_rejected() {
             Some("The replication factor is changed from 2 to 3")
         )
     );
+
     let nothing = AlterPartitionReassignmentsRequest {
         allow_replication_factor_change: false,
         ..Default::default()
@@ -150,12 +156,14 @@ fn reordering_replicas_completes_immediately_without_an_election() {
     assert_eq!(reassign(&mut cluster, 0, Some(&[2, 1])), done());
     assert_eq!(assignment(&cluster), "[2, 1] +[] -[]");
     assert_eq!(cluster.leadership("t", 0), "1 (0) [1, 2]");
+
     let directories: Vec<_> = cluster
         .partition("t", 0)
         .directories
         .iter()
         .map(|directory| directory.0)
         .collect();
+
     assert_eq!(directories, [directory(2, 0), directory(1, 0)]);
 }
 
@@ -185,11 +193,13 @@ fn old_replica_is_removed_only_once_the_new_one_is_in_sync() {
     assert_eq!(reassign(&mut cluster, 0, Some(&[2, 3])), done());
     assert_eq!(assignment(&cluster), "[2, 3, 1] +[3] -[1]");
     assert_eq!(cluster.leadership("t", 0), "1 (0) [1, 2]");
+
     // Other changes of the partition do not end the reassignment.
     cluster.controller.fence_lost_broker(BrokerId(1));
     cluster.commit();
     assert_eq!(assignment(&cluster), "[2, 3, 1] +[3] -[1]");
     assert_eq!(cluster.leadership("t", 0), "2 (1) [2]");
+
     let mut partition = cluster.partition("t", 0).clone();
     partition.isr.push(BrokerId(3));
     cluster.replace_partition("t", 0, &partition);
@@ -203,6 +213,7 @@ fn old_replica_is_removed_only_once_the_new_one_is_in_sync() {
 fn replication_factor_is_that_after_the_reassignment_in_progress() {
     let mut cluster = cluster();
     assert_eq!(reassign(&mut cluster, 0, Some(&[2, 3])), done());
+
     for (replicas, code) in [
         (&[1, 2, 3][..], ErrorCode::InvalidReplicationFactor),
         (&[3, 2], ErrorCode::None),
@@ -210,6 +221,7 @@ fn replication_factor_is_that_after_the_reassignment_in_progress() {
         let response = ask(&mut cluster, "t", 0, Some(replicas), false);
         assert_eq!(response.responses[0].partitions[0].error_code, code.code());
     }
+
     assert_eq!(assignment(&cluster), "[3, 2, 1] +[3] -[1]");
 }
 
@@ -238,12 +250,15 @@ fn return_to_the_former_replicas_completes_immediately() {
 fn cancellation_that_would_lose_records_requires_unclean_elections() {
     let mut cluster = cluster();
     ask(&mut cluster, "s", 0, Some(&[3]), true);
+
     let mut partition = cluster.partition("s", 0).clone();
     assert_eq!(partition.adding_replicas, [BrokerId(3)]);
+
     // Broker 1 was out of sync for a while, so only the new replica has the records written in the meantime.
     partition.isr = vec![BrokerId(3)];
     partition.leader = Some(BrokerId(3));
     cluster.replace_partition("s", 0, &partition);
+
     let response = ask(&mut cluster, "s", 0, None, true);
     let result = &response.responses[0].partitions[0];
     let message = "Unable to revert partition assignment for s:0 because it would require an unclean leader election.";
@@ -258,8 +273,10 @@ fn replica_in_a_failed_directory_is_not_elected() {
     let mut cluster = Cluster::of(&[1]);
     let mut two_directories = registration(2, 1);
     two_directories.log_dirs = vec![directory(2, 0), directory(2, 1)];
+
     let epoch = cluster.register(&two_directories).unwrap();
     cluster.heartbeat(2, epoch, |_| {});
+
     let topic = with_configs(
         super::cluster::new_topic("t", -1, -1),
         &[("unclean.leader.election.enable", Some("true"))],
@@ -270,12 +287,14 @@ fn replica_in_a_failed_directory_is_not_elected() {
             broker_ids: vec![1, 2],
         },
     ];
+
     cluster.create(vec![
         dohle_protocol::messages::create_topics_request::CreatableTopic {
             assignments,
             ..topic
         },
     ]);
+
     let mut partition = cluster.partition("t", 0).clone();
     partition.directories[1] = dohle_model::DirectoryId(directory(2, 1));
     cluster.replace_partition("t", 0, &partition);

@@ -43,10 +43,12 @@ fn leaders_and_followers_are_spread_evenly() {
                 .all(|replicas| *replicas == 30),
             "{placed:?}"
         );
+
         for replicas in &placed {
             let racks: BTreeSet<i32> = replicas.iter().map(|id| id.0 % 3).collect();
             assert_eq!(racks.len(), 3, "one replica in each rack");
         }
+
         let first_turn: BTreeSet<_> = placed[..6].iter().collect();
         assert_eq!(
             first_turn.len(),
@@ -63,11 +65,13 @@ fn fenced_brokers_are_used_only_if_no_live_one_is_left() {
         candidate(7, None, true),
         candidate(8, None, true),
     ];
+
     for seed in 0..20 {
         for replicas in place(&candidates, 6, 2, &SeededRandomness::new(seed)).unwrap() {
             assert_eq!(replicas[0], BrokerId(1));
         }
     }
+
     let racks = [
         candidate(1, Some("a"), false),
         candidate(2, Some("b"), true),
@@ -102,6 +106,7 @@ fn broker_with_all_directories_cordoned_gets_no_replicas() {
     cluster.heartbeat(7, epoch, |request| {
         request.cordoned_log_dirs = Some(vec![directory(7, 0)])
     });
+
     let refused = cluster.create(vec![new_topic("x", 4, 2)]);
     assert!(
         refused[0]
@@ -110,6 +115,7 @@ fn broker_with_all_directories_cordoned_gets_no_replicas() {
             .unwrap()
             .contains("only 1 broker(s) are registered")
     );
+
     let assignments = vec![CreatableReplicaAssignment {
         partition_index: 0,
         broker_ids: vec![1, 7],
@@ -120,11 +126,13 @@ fn broker_with_all_directories_cordoned_gets_no_replicas() {
             ..new_topic("x", -1, -1)
         }])
         .remove(0);
+
     let message = "The manual partition assignment includes broker 7, but all its log directories are cordoned.";
     assert_eq!(
         (refused.error_code, refused.error_message.as_deref()),
         (39, Some(message))
     );
+
     cluster.heartbeat(7, epoch, |request| {
         request.cordoned_log_dirs = Some(Vec::new())
     });

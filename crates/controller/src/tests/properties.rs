@@ -127,6 +127,7 @@ fn epoch(cluster: &Cluster, broker: i32) -> i64 {
 
 fn perform(cluster: &mut Cluster, ask: &Ask) {
     let now = cluster.now;
+
     match ask {
         Ask::Create {
             name,
@@ -157,6 +158,7 @@ fn perform(cluster: &mut Cluster, ask: &Ask) {
                 .topic(name)
                 .map(|topic| topic.id.0)
                 .unwrap_or_default();
+
             let state = if *by_id {
                 DeleteTopicState {
                     name: None,
@@ -168,6 +170,7 @@ fn perform(cluster: &mut Cluster, ask: &Ask) {
                     ..Default::default()
                 }
             };
+
             cluster.controller.delete_topics(
                 &DeleteTopicsRequest {
                     topics: vec![state],
@@ -233,6 +236,7 @@ fn perform(cluster: &mut Cluster, ask: &Ask) {
                 .map(|number| directory(*broker, number))
                 .collect();
             request.rack = (broker % 2 == 0).then(|| "even".to_owned());
+
             let requester = if *same_process {
                 Requester::ThisProcess
             } else {
@@ -262,6 +266,7 @@ fn perform(cluster: &mut Cluster, ask: &Ask) {
                     .collect(),
                 cordoned_log_dirs: cordoned.map(|number| vec![directory(*broker, number)]),
             };
+
             let response = cluster.controller.broker_heartbeat(&request, now);
             let fenced = cluster
                 .controller
@@ -292,6 +297,7 @@ fn perform(cluster: &mut Cluster, ask: &Ask) {
                 upgrade_type: if *level == 0 { 2 } else { 1 },
                 ..Default::default()
             };
+
             let request = UpdateFeaturesRequest {
                 feature_updates: vec![update],
                 ..Default::default()
@@ -345,6 +351,7 @@ fn check(image: &Image) {
                 .all(|id| partition.replicas.contains(id) && !isr.contains(id)),
             "eligible replicas are outside the ISR; {what}"
         );
+
         let may_lead = if isr.is_empty() { eligible } else { isr };
         let moved = partition
             .adding_replicas
@@ -354,6 +361,7 @@ fn check(image: &Image) {
             moved.into_iter().all(|id| partition.replicas.contains(id)),
             "added and removed replicas are replicas; {what}"
         );
+
         match partition.leader {
             Some(leader) => {
                 assert!(
@@ -367,6 +375,7 @@ fn check(image: &Image) {
                 "{what}"
             ),
         }
+
         for id in &partition.isr {
             assert!(
                 partition.isr.len() == 1 || image.is_active(*id),

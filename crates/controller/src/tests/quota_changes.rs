@@ -14,10 +14,12 @@ fn entry(user: &str, limits: &[(&str, Option<f64>)]) -> EntryData {
         value: limit.unwrap_or_default(),
         remove: limit.is_none(),
     };
+
     let entity = vec![EntityData {
         entity_type: "user".to_owned(),
         entity_name: Some(user.to_owned()),
     }];
+
     EntryData {
         entity,
         ops: limits.iter().map(change).collect(),
@@ -31,6 +33,7 @@ fn alter(cluster: &mut Cluster, entries: Vec<EntryData>) -> (Vec<i16>, usize) {
         validate_only: false,
     };
     let response = cluster.controller.alter_quotas(&request, &Requester::Node);
+
     (
         response
             .entries
@@ -73,6 +76,7 @@ fn entity_with_an_error_stays_as_it_is() {
         entry("e", &[valid]),
         entry("e", &[valid]),
     ];
+
     assert_eq!(
         alter(&mut Cluster::of(&[1]), entries),
         (vec![0, 42, 42, 42, 42], 1)

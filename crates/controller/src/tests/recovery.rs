@@ -24,6 +24,7 @@ fn rebuild(stale: &Image, node_id: i32, now_ms: i64) -> Image {
         changed_at_ms: NOW_MS,
         now_ms,
     };
+
     rebuilt_image(stale, options).unwrap()
 }
 
@@ -31,10 +32,12 @@ fn rebuild(stale: &Image, node_id: i32, now_ms: i64) -> Image {
 fn rebuilt() -> (Cluster, Arc<Image>) {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     cluster.create_assigned("t", &[&[1, 2, 3]]);
+
     let stale = Arc::clone(&cluster.committed);
     cluster.committed = Arc::new(rebuild(&stale, 1, NOW_MS));
     cluster.restart();
     cluster.now += Duration::from_secs(60);
+
     (cluster, stale)
 }
 
@@ -50,6 +53,7 @@ fn register(cluster: &mut Cluster, id: i32) -> i64 {
 fn report(cluster: &mut Cluster, id: i32, (last_record_epoch, log_end_offset): (i32, i64)) {
     let broker_epoch = cluster.committed.broker(BrokerId(id)).unwrap().epoch.0;
     assert!(!cluster.heartbeat(id, broker_epoch, |_| {}).is_fenced);
+
     let log = ReplicaLog {
         topic_id: cluster.committed.topics().next().unwrap().id.0,
         partition_index: 0,
@@ -57,6 +61,7 @@ fn report(cluster: &mut Cluster, id: i32, (last_record_epoch, log_end_offset): (
         last_record_epoch,
         log_end_offset,
     };
+
     let request = ReportLogsRequest {
         broker_id: id,
         broker_epoch,
@@ -69,6 +74,7 @@ fn report(cluster: &mut Cluster, id: i32, (last_record_epoch, log_end_offset): (
             .error_code,
         0
     );
+
     cluster.commit();
 }
 
@@ -81,12 +87,14 @@ fn waits(cluster: &mut Cluster) -> bool {
     };
     let response = cluster.controller.elect_leaders(&request, cluster.now);
     cluster.commit();
+
     awaits_logs(&response)
 }
 
 #[test]
 fn rebuilds_from_one_copy_reuse_no_numbers() {
     let (mut cluster, stale) = rebuilt();
+
     let numbers = |image: &Image| {
         let (.., partition) = image.partitions().next().unwrap();
         let epochs = [partition.leader_epoch.0, partition.partition_epoch.0].map(i64::from);
@@ -98,13 +106,16 @@ fn rebuilds_from_one_copy_reuse_no_numbers() {
             image.next_producer_id(),
         ]
     };
+
     let is_above = |later: &Image, earlier: &Image, margin: i64| {
         numbers(later)
             .into_iter()
             .zip(numbers(earlier))
             .all(|(later, earlier)| later >= earlier + margin)
     };
+
     assert!(is_above(&cluster.committed, &stale, 1_000_000));
+
     // The numbers of the second copy are ahead of the time.
     for copy in [&stale, &cluster.committed] {
         assert!(is_above(
@@ -113,6 +124,7 @@ fn rebuilds_from_one_copy_reuse_no_numbers() {
             3500
         ));
     }
+
     assert!(
         is_above(&rebuild(&stale, 1, 0), &stale, 1_000_000),
         "a wrong clock"
@@ -148,6 +160,7 @@ fn first_election_waits_for_all_replicas_and_prefers_the_epoch_to_the_length() {
         register(&mut cluster, id);
         report(&mut cluster, id, log);
     }
+
     let partition = cluster.partition("t", 0);
     assert_eq!(
         (partition.leader, &partition.isr[..]),
@@ -159,14 +172,17 @@ fn first_election_waits_for_all_replicas_and_prefers_the_epoch_to_the_length() {
 fn unclean_election_waits_for_a_starting_replica_but_not_for_ever() {
     let (mut cluster, _) = rebuilt();
     register(&mut cluster, 1);
+
     let starting = register(&mut cluster, 2);
     let since = cluster.now;
     report(&mut cluster, 1, (0, 5));
+
     while waits(&mut cluster) {
         cluster.now += Duration::from_secs(1);
         cluster.heartbeat(2, starting, |request| request.want_fence = true);
         report(&mut cluster, 1, (0, 5));
     }
+
     assert_eq!(
         (cluster.now - since, cluster.partition("t", 0).leader),
         (Duration::from_secs(20), Some(BrokerId(1)))
@@ -191,10 +207,12 @@ fn first_election_waits_although_unclean_elections_are_enabled() {
 fn first_election_does_not_guess_the_log_of_an_earlier_release() {
     let (mut cluster, _) = rebuilt();
     cluster.join(3);
+
     for id in [1, 2] {
         register(&mut cluster, id);
         report(&mut cluster, id, (0, 5));
     }
+
     assert_eq!(cluster.partition("t", 0).leader, None);
 }
 
@@ -210,13 +228,16 @@ fn last_leader_gives_way_only_to_a_log_that_is_known_to_be_better() {
         cluster.join(1);
         cluster.join(2);
         cluster.create_assigned("t", &[&[1, 2]]);
+
         for id in [2, 1] {
             cluster.controller.fence_lost_broker(BrokerId(id));
             cluster.commit();
         }
+
         cluster.now += Duration::from_secs(60);
         register(&mut cluster, 2);
         report(&mut cluster, 2, (0, 5));
+
         match own_report {
             None => {
                 let of_earlier_release = BrokerRegistrationRequest {
@@ -231,6 +252,7 @@ fn last_leader_gives_way_only_to_a_log_that_is_known_to_be_better() {
                 report(&mut cluster, 1, log);
             }
         }
+
         report(&mut cluster, 2, (0, 5));
         assert_eq!(
             cluster.partition("t", 0).leader,

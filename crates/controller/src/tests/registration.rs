@@ -21,8 +21,10 @@ fn new_cluster_starts_with_its_feature_level() {
         cluster.committed.feature_level("metadata.version"),
         Some(33)
     );
+
     cluster.controller.activate();
     assert_eq!(cluster.commit(), [], "written only once");
+
     let level = FeatureLevelRecord {
         name: "metadata.version".to_owned(),
         feature_level: 33,
@@ -40,6 +42,7 @@ fn invalid_registrations_are_rejected() {
     let reserved = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 9]);
     let mut unknown_protocol = listener("A", 1);
     unknown_protocol.security_protocol = 9;
+
     for (request, error) in [
         (
             BrokerRegistrationRequest {
@@ -130,6 +133,7 @@ fn invalid_registrations_are_rejected() {
 #[test]
 fn registration_contains_the_data_sent_by_the_broker() {
     let mut cluster = Cluster::of(&[]);
+
     let request = BrokerRegistrationRequest {
         listeners: vec![listener("A", 1), listener("B", 2), listener("A", 3)],
         features: vec![
@@ -140,6 +144,7 @@ fn registration_contains_the_data_sent_by_the_broker() {
         log_dirs: vec![directory(7, 0), directory(7, 1)],
         ..registration(7, 1)
     };
+
     let epoch = cluster.register(&request).unwrap();
     let broker = cluster.committed.broker(BrokerId(7)).unwrap();
     assert!(broker.fenced && !broker.in_controlled_shutdown);
@@ -147,6 +152,7 @@ fn registration_contains_the_data_sent_by_the_broker() {
         (broker.epoch, broker.rack.as_deref()),
         (BrokerEpoch(epoch), Some("r"))
     );
+
     let endpoints: Vec<_> = broker
         .endpoints
         .iter()
@@ -170,25 +176,32 @@ fn same_incarnation_can_update_its_registration_and_another_must_wait_for_the_se
         again > epoch,
         "the first incarnation never sent a heartbeat"
     );
+
     cluster.heartbeat(7, again, |request| request.want_fence = true);
     assert_eq!(
         cluster.register(&registration(7, 3)),
         Err(ErrorCode::DuplicateBrokerRegistration)
     );
+
     cluster.heartbeat(7, again, |_| {});
+
     let amended = BrokerRegistrationRequest {
         listeners: vec![listener("PLAINTEXT", 5)],
         ..registration(7, 2)
     };
     assert_eq!(cluster.register(&amended), Ok(again));
+
     let broker = cluster.committed.broker(BrokerId(7)).unwrap();
     assert_eq!((broker.fenced, broker.endpoints[0].port), (false, 5));
+
     cluster.now += SESSION - Duration::from_millis(1);
     assert_eq!(
         cluster.register(&registration(7, 3)),
         Err(ErrorCode::DuplicateBrokerRegistration)
     );
+
     cluster.now += Duration::from_millis(1);
+
     let third = cluster.register(&registration(7, 3)).unwrap();
     assert!(third > again);
     assert!(cluster.is_fenced(7));
@@ -203,6 +216,7 @@ fn new_incarnation_leads_nothing_until_it_is_unfenced() {
     let mut cluster = Cluster::of(&[1, 2]);
     cluster.create_assigned("alone", &[&[1]]);
     cluster.create_assigned("both", &[&[1, 2], &[2, 1]]);
+
     let epoch = cluster
         .register_as(&registration(1, 2), Requester::ThisProcess)
         .unwrap();
@@ -214,6 +228,7 @@ fn new_incarnation_leads_nothing_until_it_is_unfenced() {
         leaderships(&cluster),
         ["none (1) [1]", "2 (1) [2]", "2 (0) [2]"]
     );
+
     cluster.heartbeat(1, epoch, |_| {});
     assert_eq!(
         leaderships(&cluster),
@@ -225,20 +240,24 @@ fn new_incarnation_leads_nothing_until_it_is_unfenced() {
 fn broker_without_heartbeats_is_fenced() {
     let mut cluster = Cluster::of(&[1, 2]);
     cluster.create_assigned("x", &[&[1, 2]]);
+
     let epoch = cluster.committed.broker(BrokerId(2)).unwrap().epoch.0;
     assert!(!cluster.controller.fence_expired_broker(cluster.now));
+
     cluster.now += SESSION / 2;
     cluster.heartbeat(2, epoch, |_| {});
     assert_eq!(
         cluster.controller.next_expiry(),
         Some(cluster.now + SESSION / 2)
     );
+
     cluster.now += SESSION / 2;
     assert!(cluster.controller.fence_expired_broker(cluster.now));
     assert!(
         !cluster.controller.fence_expired_broker(cluster.now),
         "broker 2 has sent a heartbeat"
     );
+
     cluster.commit();
     assert_eq!((cluster.is_fenced(1), cluster.is_fenced(2)), (true, false));
     assert_eq!(cluster.leadership("x", 0), "2 (1) [2]");
@@ -266,10 +285,13 @@ fn new_leader_creates_a_session_for_every_live_broker() {
         cluster.register(&registration(7, 2)).is_ok(),
         "fenced brokers have no session"
     );
+
     cluster.now += SESSION;
+
     // A pause of the controller itself extends all sessions.
     cluster.controller.extend_sessions(Duration::from_secs(2));
     assert!(!cluster.controller.fence_expired_broker(cluster.now));
+
     cluster.now += Duration::from_secs(2);
     assert!(cluster.controller.fence_expired_broker(cluster.now));
 }
@@ -310,6 +332,7 @@ fn restarted_broker_does_not_wait_for_a_session_that_a_new_controller_only_assum
         cluster.register(&registration(1, 2)).is_ok(),
         "its directories can be locked by one process only"
     );
+
     cluster.fail_over();
     let epoch = cluster.committed.broker(BrokerId(2)).unwrap().epoch.0;
     cluster.heartbeat(2, epoch, |_| {});
@@ -323,6 +346,7 @@ fn restarted_broker_does_not_wait_for_a_session_that_a_new_controller_only_assum
 fn unregistration() {
     let mut cluster = Cluster::of(&[1, 2]);
     cluster.create_assigned("x", &[&[1, 2]]);
+
     let unregister = |cluster: &mut Cluster, broker_id| {
         let response = cluster
             .controller
@@ -330,10 +354,12 @@ fn unregistration() {
         cluster.commit();
         (response.error_code, response.error_message.unwrap())
     };
+
     assert_eq!(
         unregister(&mut cluster, 77),
         (102, "Broker ID 77 is not currently registered".to_owned())
     );
+
     let epoch = cluster.committed.broker(BrokerId(1)).unwrap().epoch.0;
     assert_eq!(unregister(&mut cluster, 1), (0, String::new()));
     assert_eq!(cluster.leadership("x", 0), "2 (1) [2]");
@@ -341,6 +367,7 @@ fn unregistration() {
         cluster.heartbeat(1, epoch, |_| {}).error_code,
         ErrorCode::StaleBrokerEpoch.code()
     );
+
     let again = Image::from_records(0, &cluster.committed.to_records()).unwrap();
     assert_eq!(again, cluster.committed.at(0));
     assert!(
@@ -353,18 +380,21 @@ fn unregistration() {
 fn producer_ids_are_allocated_in_blocks() {
     let mut cluster = Cluster::of(&[]);
     let epoch = cluster.join(7);
+
     let mut allocate = |broker_id, broker_epoch| {
         let request = AllocateProducerIdsRequest {
             broker_id,
             broker_epoch,
         };
         let response = cluster.controller.allocate_producer_ids(&request);
+
         (
             response.error_code,
             response.producer_id_start,
             response.producer_id_len,
         )
     };
+
     assert_eq!(allocate(7, epoch), (0, 0, 1000));
     assert_eq!(allocate(7, epoch + 1), (77, 0, 0));
     assert_eq!(allocate(55, epoch), (77, 0, 0));
@@ -385,13 +415,16 @@ fn only_another_registered_controller_is_unregistered_and_only_from_level_33() {
                     ..Default::default()
                 });
         }
+
         let errors = [1, 2, 2].map(|controller_id| {
             cluster
                 .controller
                 .unregister_controller(&UnregisterControllerRequest { controller_id })
                 .error_code
         });
+
         cluster.commit();
+
         (
             errors,
             cluster
@@ -401,6 +434,7 @@ fn only_another_registered_controller_is_unregistered_and_only_from_level_33() {
                 .collect::<Vec<_>>(),
         )
     };
+
     assert_eq!(errors(33), ([42, 0, 136], vec![1]));
     assert_eq!(errors(32), ([42, 35, 35], vec![1, 2]));
 }

@@ -28,9 +28,11 @@ fn ask(cluster: &mut Cluster, node_id: i32) -> Vec<String> {
             .map_or(Uuid::ZERO, |it| it.incarnation_id),
         min_insync_replicas: 2,
     };
+
     let response = cluster.controller.admit_stop(&request, cluster.now);
     cluster.commit();
     assert_eq!(response.is_admitted, response.obstacles.is_empty());
+
     response.obstacles
 }
 
@@ -65,6 +67,7 @@ fn register_controller(cluster: &mut Cluster, controller_id: i32, number: u8) {
         features,
         ..Default::default()
     };
+
     cluster.controller.register_controller(&request);
     cluster.commit();
 }
@@ -96,6 +99,7 @@ fn second_broker_waits_until_the_first_is_in_sync_again() {
     cluster.create_assigned("t", &[&[1, 2, 3]]);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
     assert_eq!(cluster.leadership("t", 0), "2 (1) [2, 3]");
+
     let obstacle = ["partition t-0 has min.insync.replicas=2, and broker 1 is out of sync"];
     assert_eq!(ask(&mut cluster, 2), obstacle);
 
@@ -116,6 +120,7 @@ fn second_broker_waits_until_the_first_is_in_sync_again() {
     let epoch = cluster.register(&registration(1, 2)).unwrap();
     cluster.heartbeat(1, epoch, |_| {});
     assert_eq!(ask(&mut cluster, 2), obstacle);
+
     set_isr(&mut cluster, 0, &[2, 3, 1]);
     assert_eq!(ask(&mut cluster, 2), NOTHING);
 }
@@ -126,14 +131,18 @@ fn broker_that_may_have_just_died_stands_in_for_nobody() {
     cluster.create_assigned("t", &[&[1, 2, 3]]);
     cluster.now += Duration::from_secs(1);
     ask(&mut cluster, 1);
+
     // A pause of the controller is no sign of life.
     cluster.now += Duration::from_secs(2);
     cluster.controller.extend_sessions(Duration::from_secs(2));
+
     let epoch = cluster.committed.broker(BrokerId(2)).unwrap().epoch.0;
     cluster.heartbeat(2, epoch, |_| {});
+
     let obstacle =
         "partition t-0 has min.insync.replicas=2, and broker 3 has yet to send a heartbeat";
     assert_eq!(ask(&mut cluster, 1), [obstacle]);
+
     heartbeats(&mut cluster);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
 }
@@ -155,16 +164,19 @@ fn broker_that_is_out_of_sync_may_stop_and_many_obstacles_are_cut_short() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     cluster.create_assigned("t", &[&[1, 2, 3][..]; 20]);
     (0..20).for_each(|index| set_isr(&mut cluster, index, &[1, 2]));
+
     let obstacles = ask(&mut cluster, 1);
     assert_eq!(
         (obstacles.len(), obstacles[10].as_str()),
         (11, "further partitions")
     );
+
     (0..19).for_each(|index| set_isr(&mut cluster, index, &[1, 2, 3]));
     assert!(
         ask(&mut cluster, 1)[0].contains("t-19"),
         "partitions that were not named count, too"
     );
+
     (0..19).for_each(|index| set_isr(&mut cluster, index, &[1, 2]));
     assert_eq!(ask(&mut cluster, 3), NOTHING);
 }
@@ -173,14 +185,18 @@ fn broker_that_is_out_of_sync_may_stop_and_many_obstacles_are_cut_short() {
 fn admitted_voter_counts_as_gone_until_its_next_process_registers() {
     let mut cluster = controllers(&[1, 2, 3]);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
+
     cluster.fail_over();
+
     // It still answers, because it is slow to stop.
     follow_voters(&mut cluster, &[1, 2, 3], &[1, 2, 3]);
     register_controller(&mut cluster, 1, 1);
+
     let obstacle =
         "the quorum needs 2 of its 3 voters, and controller 1 is stopping or has not returned";
     assert_eq!(ask(&mut cluster, 2), [obstacle]);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
+
     register_controller(&mut cluster, 1, 2);
     assert_eq!(ask(&mut cluster, 2), NOTHING);
 }
@@ -192,13 +208,16 @@ fn admission_outlasts_the_raise_of_dohle_version_and_a_snapshot() {
     for (stopping, other) in [(1, 2), (2, 3)] {
         assert_eq!(ask(&mut cluster, stopping), NOTHING);
         assert_eq!(cluster.raise_dohle_version(), None);
+
         cluster.restart();
         follow_voters(&mut cluster, &[1, 2, 3], &[1, 2, 3]);
         assert!(ask(&mut cluster, other)[0].ends_with(&format!(
             "controller {stopping} is stopping or has not returned"
         )));
+
         register_controller(&mut cluster, stopping, 2);
     }
+
     assert_eq!(ask(&mut cluster, 3), NOTHING);
     assert_eq!(cluster.committed.controller(3).unwrap().features.len(), 1);
 }
@@ -209,6 +228,7 @@ fn node_that_returns_with_a_release_whose_controller_does_not_register_counts_ag
     cluster.join(1);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
     assert!(ask(&mut cluster, 2)[0].ends_with("controller 1 is stopping or has not returned"));
+
     cluster.now += SESSION;
     let epoch = cluster.register(&registration(1, 2)).unwrap();
     cluster.heartbeat(1, epoch, |_| {});
@@ -219,18 +239,21 @@ fn node_that_returns_with_a_release_whose_controller_does_not_register_counts_ag
 fn active_broker_of_a_split_node_does_not_stand_in_for_its_controller() {
     let mut cluster = controllers(&[1, 2, 3]);
     cluster.join(1);
+
     let request = AdmitStopRequest {
         node_id: 1,
         broker_epoch: -1,
         controller_incarnation_id: incarnation(1),
         min_insync_replicas: 2,
     };
+
     assert!(
         cluster
             .controller
             .admit_stop(&request, cluster.now)
             .is_admitted
     );
+
     cluster.commit();
     assert!(ask(&mut cluster, 2)[0].ends_with("controller 1 is stopping or has not returned"));
 }
@@ -240,6 +263,7 @@ fn voters_count_only_if_they_answer_and_have_the_log() {
     let mut cluster = controllers(&[1, 2, 3]);
     follow_voters(&mut cluster, &[1, 2, 3], &[1, 2]);
     assert!(ask(&mut cluster, 1)[0].ends_with("controller 3 does not answer"));
+
     let contact = |id, offset| VoterContact {
         id,
         silence: Duration::ZERO,
@@ -267,11 +291,13 @@ fn two_voters_wait_for_a_third_that_is_about_to_join() {
     for id in [1, 2, 3] {
         register_controller(&mut cluster, id, 1);
     }
+
     follow_voters(&mut cluster, &[1, 2], &[1, 2, 3]);
     assert_eq!(
         ask(&mut cluster, 1),
         ["controller 3 has yet to join the voters"]
     );
+
     follow_voters(&mut cluster, &[1, 2, 3], &[1, 2, 3]);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
 }

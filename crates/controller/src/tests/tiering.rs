@@ -34,6 +34,7 @@ fn create(cluster: &mut Cluster, name: &str) -> Option<String> {
             &[(ENABLE, Some(" TRUE"))],
         )])
         .remove(0);
+
     result
         .error_message
         .inspect(|_| assert_eq!(result.error_code, ErrorCode::InvalidConfig.code()))
@@ -56,6 +57,7 @@ fn delete(cluster: &mut Cluster, name: &str) -> TopicId {
         .controller
         .delete_topics(&request, &Requester::Node, cluster.now);
     cluster.commit();
+
     TopicId(response.responses[0].topic_id)
 }
 
@@ -63,6 +65,7 @@ fn delete(cluster: &mut Cluster, name: &str) -> TopicId {
 fn every_broker_needs_a_bucket() {
     let mut cluster = Cluster::of(&[1, 2]);
     cluster.create_assigned("old", &[&[1]]);
+
     for (broker, words) in [
         (1, "Tiered Storage functionality is disabled"),
         (2, "broker 2 has no bucket. Restart"),
@@ -74,8 +77,10 @@ fn every_broker_needs_a_bucket() {
                 .unwrap()
                 .contains(words)
         );
+
         give_bucket(&mut cluster, broker);
     }
+
     assert_eq!(
         alter_one(&mut cluster, TOPIC, "old", &[(ENABLE, SET, "true")]),
         (0, None)
@@ -85,7 +90,9 @@ fn every_broker_needs_a_bucket() {
             .unwrap()
             .starts_with("The internal topic")
     );
+
     cluster.join(3);
+
     assert_eq!(
         alter_one(
             &mut cluster,
@@ -101,6 +108,7 @@ fn every_broker_needs_a_bucket() {
 fn every_controller_needs_this_release_and_no_way_back() {
     let mut cluster = cluster();
     cluster.controller.follow_voters(vec![1, 2]);
+
     for (number, words, levels) in [
         (
             1,
@@ -122,6 +130,7 @@ fn every_controller_needs_this_release_and_no_way_back() {
             create(&mut cluster, "u").unwrap().contains(words),
             "{words}"
         );
+
         let features = levels.iter().map(|(name, max)| Feature {
             name: (*name).to_owned(),
             min_supported_version: 0,
@@ -135,14 +144,17 @@ fn every_controller_needs_this_release_and_no_way_back() {
             features,
             ..Default::default()
         };
+
         cluster.controller.register_controller(&request);
     }
+
     assert_eq!(create(&mut cluster, "u"), None);
 }
 
 #[test]
 fn no_request_turns_tiering_off_without_consent_to_the_deletion() {
     const REFUSAL: &str = "It is invalid to disable remote storage";
+
     let mut cluster = cluster();
     for operation in [SET, DELETE] {
         assert!(
@@ -152,6 +164,7 @@ fn no_request_turns_tiering_off_without_consent_to_the_deletion() {
                 .starts_with(REFUSAL)
         );
     }
+
     let resources = vec![AlterConfigsResource {
         resource_type: TOPIC,
         resource_name: "t".to_owned(),
@@ -167,6 +180,7 @@ fn no_request_turns_tiering_off_without_consent_to_the_deletion() {
         .responses
         .remove(0);
     assert!(result.error_message.unwrap().starts_with(REFUSAL));
+
     let consent = [
         (ENABLE, DELETE, ""),
         ("remote.log.delete.on.disable", SET, "true"),
@@ -184,10 +198,12 @@ fn earlier_brokers_register_only_without_tiered_topics() {
         .find(|it| it.name == READABLE_RECORDS.0)
         .unwrap()
         .max_supported_version = 1;
+
     assert_eq!(
         cluster.register(&earlier),
         Err(ErrorCode::UnsupportedVersion)
     );
+
     delete(&mut cluster, "t");
     cluster.register(&earlier).unwrap();
     assert!(
@@ -201,8 +217,10 @@ fn earlier_brokers_register_only_without_tiered_topics() {
 fn deletions_are_noted_if_the_bucket_may_have_the_topic() {
     let mut cluster = cluster();
     cluster.create(vec![new_topic("a", 1, 1), new_topic("b", 1, 1)]);
+
     let untiered = delete(&mut cluster, "a");
     cluster.register(&registration(1, 1)).unwrap();
+
     let [tiered, ..] = ["t", "b", "unknown"].map(|name| delete(&mut cluster, name));
     cluster.restart();
     assert_eq!(
@@ -222,13 +240,16 @@ fn state_survives_clients_and_a_rebuild() {
         &name,
         &[("bucket.claim", SET, "1 writable x")],
     );
+
     assert_eq!(code, ErrorCode::BrokerIdNotRegistered.code());
+
     let claim = BucketClaim {
         folder: "a/b".to_owned(),
         generation: 2,
         is_read_only: false,
     };
     let records = [cluster.committed.to_records(), vec![claim.to_record()]].concat();
+
     let options = RebuildOptions {
         id: Uuid([7; 16]),
         ..RebuildOptions::default()

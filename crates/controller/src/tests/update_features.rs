@@ -53,6 +53,7 @@ fn check(
         .zip(ranges)
         .map(|(node, (min, max))| (node.to_owned(), FeatureRange { min, max }))
         .collect();
+
     match check_update(update, current, &nodes) {
         Ok(record) => Ok(record.map(|record| record.feature_level)),
         Err(error) => {
@@ -71,16 +72,19 @@ fn updates_are_checked_individually() {
             "Invalid update version {level} for feature {feature}. {reason}"
         ))
     };
+
     let mv = "metadata.version";
     let gv = "group.version";
     let unset_type = "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
                       unsafe downgrade.";
     let unknown_type = "The controller does not support the given upgrade type.";
+
     let down = |reason: &str| {
         Err(format!(
             "Unsupported metadata.version downgrade from 30 to 29. {reason}"
         ))
     };
+
     for (asked, current, ranges, expected) in [
         (update(mv, 30, UPGRADE), 30, metadata, Ok(Some(30))),
         (update(mv, 30, SAFE), 30, metadata, Ok(Some(30))),
@@ -197,6 +201,7 @@ fn updates_are_applied_all_or_nothing() {
         ],
         false,
     );
+
     let message = "The update failed for all features since the following feature had an error: Invalid update version \
                    1 for feature nope. Local controller 1 does not support this feature.";
     assert_eq!(response.error_code, ErrorCode::InvalidUpdateVersion.code());
@@ -217,12 +222,14 @@ fn level_is_recorded_unless_validate_only() {
         ];
         let (response, records) = ask(&mut cluster, updates, validate_only);
         assert_eq!((response.error_code, response.error_message), (0, None));
+
         let results: Vec<_> = response
             .results
             .iter()
             .map(|it| (it.feature.as_str(), it.error_code))
             .collect();
         assert_eq!(results, [("metadata.version", 0), ("group.version", 0)]);
+
         let level = |name: &str, feature_level| FeatureLevelRecord {
             name: name.to_owned(),
             feature_level,
@@ -231,6 +238,7 @@ fn level_is_recorded_unless_validate_only() {
             [level("group.version", 0), level("metadata.version", 33)].map(MetadataRecord::from);
         assert_eq!(records, if validate_only { &[][..] } else { &expected });
     }
+
     let (response, records) = ask(&mut cluster, Vec::new(), false);
     assert_eq!(
         (
@@ -291,12 +299,14 @@ fn unsupported_features_cannot_be_enabled() {
 fn metadata_version_is_lowered_only_if_no_records_are_lost() {
     let mut cluster = Cluster::with_features(&[("metadata.version", 29)], 1, |_| {});
     cluster.join(1);
+
     let (response, records) = ask(
         &mut cluster,
         vec![update("metadata.version", 23, SAFE)],
         false,
     );
     assert_eq!((response.error_code, records.len()), (0, 1), "{response:?}");
+
     let (response, records) = ask(
         &mut cluster,
         vec![update("metadata.version", 22, SAFE)],
@@ -314,6 +324,7 @@ fn metadata_version_is_lowered_only_if_no_records_are_lost() {
 fn eligible_leader_replicas_depend_on_the_metadata_version() {
     let mut cluster = Cluster::with_features(&[("metadata.version", 22)], 1, |_| {});
     cluster.join(1);
+
     let eligible = || update("eligible.leader.replicas.version", 1, UPGRADE);
     let (response, _) = ask(&mut cluster, vec![eligible()], false);
     let message = response.error_message.unwrap();
@@ -321,6 +332,7 @@ fn eligible_leader_replicas_depend_on_the_metadata_version() {
         message.ends_with("because it depends on metadata.version level 23"),
         "{message}"
     );
+
     let (response, _) = ask(
         &mut cluster,
         vec![eligible(), update("metadata.version", 23, UPGRADE)],
@@ -349,6 +361,7 @@ fn unregistered(voter: i32) -> String {
 fn consumer_groups_wait_for_voters_that_have_not_registered() {
     let mut cluster = Cluster::of(&[1]);
     cluster.controller.follow_voters(vec![1, 7]);
+
     let (response, _) = ask(
         &mut cluster,
         vec![update("group.version", 1, UPGRADE)],
@@ -371,6 +384,7 @@ fn consumer_groups_wait_for_voters_that_have_not_registered() {
 fn share_groups_wait_until_every_node_supports_them() {
     let mut cluster = Cluster::of(&[1]);
     cluster.controller.follow_voters(vec![1, 7]);
+
     let refusal = |cluster: &mut Cluster, level, upgrade_type| {
         ask(
             cluster,
@@ -381,6 +395,7 @@ fn share_groups_wait_until_every_node_supports_them() {
         .error_message
         .unwrap_or_default()
     };
+
     let register_voter = |cluster: &mut Cluster, max_supported_version: u8| {
         let name = SHARE_VERSION.to_owned();
         let feature = Feature {
@@ -396,16 +411,21 @@ fn share_groups_wait_until_every_node_supports_them() {
             features,
             ..Default::default()
         };
+
         cluster.controller.register_controller(&request);
         cluster.commit();
     };
+
     assert!(refusal(&mut cluster, 1, UPGRADE).ends_with(&unregistered(7)));
+
     register_voter(&mut cluster, 0);
     assert!(
         refusal(&mut cluster, 1, UPGRADE).ends_with("Controller 7 does not support this feature.")
     );
+
     register_voter(&mut cluster, 2);
     assert_eq!(refusal(&mut cluster, 2, UPGRADE), "");
+
     cluster.controller.follow_voters(vec![1, 7, 8]);
     assert_eq!(
         refusal(&mut cluster, 1, SAFE),
@@ -426,17 +446,20 @@ fn levels_of_kafka_4_4_wait_for_earlier_brokers_and_for_voters_that_have_not_reg
         cluster.controller.follow_quorum_kind(QuorumKind::Static {
             unidentified_voter: None,
         });
+
         let refusal = |cluster: &mut Cluster| {
             ask(cluster, vec![update(feature, level, UPGRADE)], true)
                 .0
                 .error_message
         };
         assert_eq!(refusal(&mut cluster), None);
+
         cluster.controller.follow_voters(vec![1, 7]);
         assert!(
             refusal(&mut cluster).unwrap().ends_with(&unregistered(7)),
             "{feature}"
         );
+
         cluster
             .register(&registration_of_earlier_release(2))
             .unwrap();
@@ -457,6 +480,7 @@ fn kraft_version_is_raised_once_all_voters_are_identified_and_never_lowered() {
     cluster.controller.follow_quorum_kind(QuorumKind::Static {
         unidentified_voter: Some(3),
     });
+
     let (response, records) = raise(&mut cluster);
     assert!(
         response
@@ -465,9 +489,11 @@ fn kraft_version_is_raised_once_all_voters_are_identified_and_never_lowered() {
             .contains("voter 3 has not told its directory id")
             && records.is_empty()
     );
+
     cluster.controller.follow_quorum_kind(QuorumKind::Static {
         unidentified_voter: None,
     });
+
     assert_eq!(
         raise(&mut cluster).1,
         [FeatureLevelRecord {
@@ -477,6 +503,7 @@ fn kraft_version_is_raised_once_all_voters_are_identified_and_never_lowered() {
         .into()]
     );
     assert_eq!(raise(&mut cluster).1, []);
+
     let (response, _) = ask(&mut cluster, vec![update(KRAFT_VERSION, 0, UNSAFE)], false);
     assert!(
         response
@@ -508,8 +535,10 @@ fn dohle_version_waits_for_all_nodes_and_then_stays() {
             .unwrap()
             .ends_with("Broker 2 does not support this feature.")
     );
+
     cluster.register(&registration(2, 2)).unwrap();
     assert_eq!(cluster.raise_dohle_version(), None);
+
     let (response, records) = ask(&mut cluster, vec![update(DOHLE_VERSION, 0, UNSAFE)], false);
     assert!(
         response

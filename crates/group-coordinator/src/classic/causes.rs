@@ -57,6 +57,7 @@ impl ClassicGroup {
         {
             return vec![cause(RebalanceReason::SubscriptionChanged).with_topics(topics)];
         }
+
         let reason = match self.state {
             GroupState::PreparingRebalance => return Vec::new(),
             GroupState::Stable if self.is_leader(&join.member_id) => {
@@ -64,6 +65,7 @@ impl ClassicGroup {
             }
             _ => RebalanceReason::MetadataChanged,
         };
+
         let mut causes = vec![cause(reason)];
         causes.extend(self.changes_of_topics(cluster));
         causes
@@ -97,8 +99,10 @@ impl ClassicGroup {
                     (before, now) if before < now => RebalanceReason::TopicsGrew,
                     _ => RebalanceReason::TopicsChanged,
                 };
+
                 Some((reason, name.as_str()))
             });
+
         Cause::of_topics(&changes.collect::<Vec<_>>())
     }
 }

@@ -39,6 +39,7 @@ impl ClassicGroup {
             .protocol_name
             .as_deref()
             .filter(|_| self.state == GroupState::Stable);
+
         DescribedGroup {
             group_id: self.id.as_ref().to_owned(),
             group_state: self.state.to_string(),

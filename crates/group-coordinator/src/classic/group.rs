@@ -127,10 +127,12 @@ impl ClassicGroup {
         } else {
             GroupState::Stable
         };
+
         group.protocol_type = (!value.protocol_type.is_empty()).then_some(value.protocol_type);
         group.protocol_name = value.protocol;
         group.generation_id = value.generation;
         group.leader = value.leader.map(Arc::from);
+
         for member in value.members {
             let rebalance_timeout_ms = if member.rebalance_timeout == -1 {
                 member.session_timeout
@@ -155,6 +157,7 @@ impl ClassicGroup {
                 session: None,
             });
         }
+
         group.subscribed_topics = group.compute_subscribed_topics();
         group
     }
@@ -244,6 +247,7 @@ impl ClassicGroup {
         if self.state == GroupState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
+
         self.protocol_type.as_deref() == Some(protocol_type)
             && protocols
                 .iter()
@@ -264,6 +268,7 @@ impl ClassicGroup {
                 *votes.entry(&preferred.name).or_default() += 1;
             }
         }
+
         let most = votes.values().copied().max()?;
         votes
             .into_iter()
@@ -277,9 +282,11 @@ impl ClassicGroup {
             self.static_members
                 .insert(instance_id.clone(), Arc::clone(&member.id));
         }
+
         if self.leader.is_none() {
             self.leader = Some(Arc::clone(&member.id));
         }
+
         self.count_in(&member);
         self.pending_joins.remove(&member.id);
         self.members.insert(Arc::clone(&member.id), member);
@@ -294,15 +301,19 @@ impl ClassicGroup {
                 self.static_members.remove(instance_id);
             }
         }
+
         if self.is_leader(member_id) {
             self.leader = self.members.keys().next().cloned();
         }
+
         self.pending_joins.remove(member_id);
         self.pending_syncs.remove(member_id);
+
         if self.members.is_empty() {
             // A map keeps its last node, which takes several KB, and an empty group stays for as long as its offsets.
             (self.members, self.static_members, self.protocol_counts) = Default::default();
         }
+
         removed
     }
 
@@ -323,6 +334,7 @@ impl ClassicGroup {
                 .entry(protocol.name.clone())
                 .or_default() += 1;
         }
+
         self.awaiting_join_count += usize::from(member.awaiting_join.is_some());
     }
 
@@ -335,6 +347,7 @@ impl ClassicGroup {
                 }
             }
         }
+
         self.awaiting_join_count -= usize::from(member.awaiting_join.is_some());
     }
 
@@ -353,6 +366,7 @@ impl ClassicGroup {
     ) -> Option<Member> {
         let old = self.members.remove(old_id)?;
         self.count_out(&old);
+
         let new = Member {
             id: Arc::clone(new_id),
             instance_id: old.instance_id.clone(),
@@ -366,17 +380,22 @@ impl ClassicGroup {
             session: None,
             ..old
         };
+
         if self.pending_syncs.remove(old_id) {
             self.pending_syncs.insert(Arc::clone(new_id));
         }
+
         self.count_in(&new);
+
         if let Some(instance_id) = &new.instance_id {
             self.static_members
                 .insert(instance_id.clone(), Arc::clone(new_id));
         }
+
         if self.is_leader(old_id) {
             self.leader = Some(Arc::clone(new_id));
         }
+
         self.members.insert(Arc::clone(new_id), new);
         Some(old)
     }
@@ -396,6 +415,7 @@ impl ClassicGroup {
                 Some(_) => {}
             }
         }
+
         if self.members.contains_key(member_id) {
             Ok(())
         } else {
@@ -411,9 +431,11 @@ impl ClassicGroup {
                 .get(id)
                 .is_some_and(|member| member.awaiting_join.is_some())
         };
+
         if self.leader.as_ref().is_some_and(joined) {
             return true;
         }
+
         let elected = self
             .members
             .values()
@@ -438,6 +460,7 @@ impl ClassicGroup {
         self.pending_syncs.clear();
         self.protocol_name = self.select_protocol();
         self.subscribed_topics = self.compute_subscribed_topics();
+
         let next = if self.members.is_empty() {
             GroupState::Empty
         } else {
@@ -461,11 +484,13 @@ impl ClassicGroup {
         if self.members.is_empty() {
             return Some(BTreeSet::new());
         }
+
         let protocol = self.protocol_name.as_deref()?;
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
             let metadata = member.metadata(protocol);
             let mut reader = Reader::new(&metadata);
+
             // All versions start with the fields of version 0.
             let subscription = reader
                 .int16()
@@ -478,6 +503,7 @@ impl ClassicGroup {
                 }
             }
         }
+
         Some(topics)
     }
 
@@ -497,11 +523,13 @@ impl ClassicGroup {
     /// An estimate of the memory that it points to, in bytes, without its id and its history.
     pub(crate) fn memory_bytes(&self) -> usize {
         let topics = self.subscribed_topics.iter().flatten();
+
         // The set keeps a node once it has had an entry.
         let pending_count = self
             .pending_joins
             .len()
             .max(usize::from(self.protocol_type.is_some()));
+
         tree_bytes::<Arc<str>, Member>(self.members.len())
             + self
                 .members

@@ -16,15 +16,19 @@ pub(crate) fn heartbeat(
     let Some(group) = groups.classic_mut(&heartbeat.group_id) else {
         return ErrorCode::UnknownMemberId;
     };
+
     if let Err(code) =
         group.validate_member(&heartbeat.member_id, heartbeat.group_instance_id.as_deref())
     {
         return code;
     }
+
     if heartbeat.generation_id != group.generation_id {
         return ErrorCode::IllegalGeneration;
     }
+
     group.restart_session(context, &heartbeat.member_id);
+
     match group.state {
         GroupState::Empty => ErrorCode::UnknownMemberId,
         GroupState::PreparingRebalance => ErrorCode::RebalanceInProgress,

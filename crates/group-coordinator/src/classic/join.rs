@@ -93,12 +93,14 @@ pub(crate) fn join(
     if let Some(group) = groups.classic_mut(&join.group_id) {
         return group.join(context, responder, join);
     }
+
     if groups
         .get(&join.group_id)
         .is_some_and(|group| matches!(group, Group::Share(_)) || !group.is_empty())
     {
         return refuse_join(context, responder, "", ErrorCode::InconsistentGroupProtocol);
     }
+
     if !join.member_id.is_empty() {
         return refuse_join(
             context,
@@ -107,6 +109,7 @@ pub(crate) fn join(
             ErrorCode::UnknownMemberId,
         );
     }
+
     let group_id: Arc<str> = join.group_id.as_str().into();
     let mut group = ClassicGroup::new(Arc::clone(&group_id), Some(context.now.wall_ms));
     group.rebalances = groups
@@ -114,9 +117,11 @@ pub(crate) fn join(
         .map(|former| former.rebalances().clone())
         .unwrap_or_default();
     group.join(context, responder, join);
+
     if group.is_unused() {
         return;
     }
+
     // The new group replaces an empty consumer group or streams group.
     context.effects.records.extend(
         groups
@@ -124,7 +129,9 @@ pub(crate) fn join(
             .into_iter()
             .flat_map(Group::tombstones),
     );
+
     groups.insert(Group::Classic(group));
+
     // The log records a group from the start, so that the next coordinator lists it as well.
     let value = Some(ClassicGroup::created_value(context.now.wall_ms));
     context.effects.append(GroupRecord::Group {
@@ -163,6 +170,7 @@ impl ClassicGroup {
     /// Whether the group has room for the member (`group.max.size`).
     fn accepts(&self, context: &Context<'_>, member_id: &str) -> bool {
         let size_max = context.config.group_size_max;
+
         match self.state {
             GroupState::Empty => true,
             // If the limit was lowered below the group's size, the first members to rejoin stay.
@@ -180,6 +188,7 @@ impl ClassicGroup {
 
     fn join_new(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join) {
         let new_id = join.new_member_id();
+
         match &join.instance_id {
             Some(instance_id) => match self.static_members.get(instance_id) {
                 Some(current) => {
@@ -211,14 +220,17 @@ impl ClassicGroup {
             self.join_as(context, responder, join, pending);
             return;
         }
+
         if let Err(code) = self.validate_member(member_id, join.instance_id.as_deref()) {
             refuse_join(context, responder, member_id, code);
             return;
         }
+
         let unchanged = self
             .members
             .get(member_id)
             .is_some_and(|member| member.protocols == join.protocols);
+
         match self.state {
             GroupState::PreparingRebalance => self.rejoin(context, responder, join),
             // The member may have missed the response.
@@ -248,15 +260,18 @@ impl ClassicGroup {
         if let Some(delay) = &mut self.initial_delay {
             delay.new_member_added = true;
         }
+
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type.clone());
         }
+
         if self.pending_joins.contains(&member_id) {
             context.effects.cancel_timer(GroupTimer::Session {
                 group_id: Arc::clone(&self.id),
                 member_id: Arc::clone(&member_id),
             });
         }
+
         self.add(Member {
             id: Arc::clone(&member_id),
             instance_id: join.instance_id.clone(),
@@ -271,6 +286,7 @@ impl ClassicGroup {
             is_new: true,
             session: None,
         });
+
         // The member cannot send heartbeats while its join waits, and nothing watches its connection. This timeout
         // removes it if the client is gone.
         self.restart_session_with(context, &member_id, context.config.new_member_join_timeout);
@@ -301,6 +317,7 @@ impl ClassicGroup {
             member.session_timeout_ms = join.session_timeout_ms;
             superseded = member.awaiting_join.replace(responder);
         });
+
         // The client must have given up on the earlier request, since it sent another one (KAFKA-20938).
         if let Some(responder) = superseded {
             refuse_join(context, responder, member_id, ErrorCode::NotCoordinator);
@@ -320,8 +337,10 @@ impl ClassicGroup {
         let Some(mut former) = self.replace_static_member(former_id, new_id) else {
             return;
         };
+
         self.fence(context, &mut former);
         self.restart_session(context, new_id);
+
         match self.state {
             GroupState::Stable => {
                 let offered = |member: &mut Member| {
@@ -330,6 +349,7 @@ impl ClassicGroup {
                     member.session_timeout_ms = join.session_timeout_ms;
                 };
                 self.update(new_id, offered);
+
                 if self.select_protocol() != self.protocol_name {
                     self.update_from(context, new_id, responder, join);
                     self.prepare_rebalance(
@@ -338,11 +358,13 @@ impl ClassicGroup {
                     );
                     return;
                 }
+
                 let value = Some(self.to_value(|member| member.assignment.clone()));
                 context.effects.append(GroupRecord::Group {
                     group_id: Arc::clone(&self.id),
                     value,
                 });
+
                 context
                     .effects
                     .when_committed(GroupCompletion::StaticMemberReplaced {
@@ -350,8 +372,10 @@ impl ClassicGroup {
                         former: Box::new(former),
                         new_id: Arc::clone(new_id),
                     });
+
                 let is_leader = self.is_leader(new_id);
                 let mut response = self.generation_response(new_id);
+
                 if join.supports_skipping_assignment {
                     response.skip_assignment = is_leader;
                 } else {
@@ -360,6 +384,7 @@ impl ClassicGroup {
                     response.leader = leader_before.as_deref().unwrap_or_default().to_owned();
                     response.members = Vec::new();
                 }
+
                 // Unlike other ids, the new one is in the log.
                 context.effects.reply(responder, response);
             }
@@ -385,9 +410,11 @@ impl ClassicGroup {
         if let Some(responder) = former.awaiting_join.take() {
             refuse_join(context, responder, &former.id, ErrorCode::FencedInstanceId);
         }
+
         if let Some(responder) = former.awaiting_sync.take() {
             answer_sync(context, responder, sync_error(ErrorCode::FencedInstanceId));
         }
+
         context.effects.cancel_timer(GroupTimer::Session {
             group_id: Arc::clone(&self.id),
             member_id: Arc::clone(&former.id),
@@ -405,7 +432,9 @@ impl ClassicGroup {
         let Some(mut replaced) = self.replace_static_member(new_id, &former_id) else {
             return;
         };
+
         self.fence(context, &mut replaced);
+
         self.update(&former_id, |member| {
             *member = Member {
                 assignment: member.assignment.clone(),
@@ -413,6 +442,7 @@ impl ClassicGroup {
                 ..former
             };
         });
+
         self.restart_session(context, &former_id);
     }
 
@@ -479,17 +509,23 @@ impl ClassicGroup {
         if self.state == GroupState::CompletingRebalance {
             self.drop_assignments(context, ErrorCode::RebalanceInProgress);
         }
+
         self.pending_syncs.clear();
         context.effects.cancel_timer(self.sync_timer());
+
         let reason = causes.first().map(|cause| cause.reason.summary());
         tracing::info!(group_id = %self.id, state = %self.state, generation_id = self.generation_id, reason, "preparing to rebalance group");
+
         if context.effects.memory.is_scarce() {
             self.rebalances.clear();
         }
+
         self.rebalances
             .start(self.next_generation_id(), context.now.wall_ms, causes);
+
         let was_empty = self.state == GroupState::Empty;
         self.transition_to(GroupState::PreparingRebalance, context.now.wall_ms);
+
         if was_empty {
             let delay = context.config.initial_rebalance_delay;
             let remaining = self.rebalance_timeout().saturating_sub(delay);
@@ -498,6 +534,7 @@ impl ClassicGroup {
                 remaining,
                 new_member_added: false,
             });
+
             context
                 .effects
                 .set_timer(self.join_timer(), context.now.instant + delay);
@@ -527,6 +564,7 @@ impl ClassicGroup {
         if self.state != GroupState::PreparingRebalance {
             return;
         }
+
         if let Some(delay) = &mut self.initial_delay
             && delay.new_member_added
             && !delay.remaining.is_zero()
@@ -537,53 +575,64 @@ impl ClassicGroup {
                 remaining: delay.remaining.saturating_sub(delay.delay),
                 new_member_added: false,
             };
+
             context
                 .effects
                 .set_timer(self.join_timer(), context.now.instant + next);
             return;
         }
+
         self.complete_join(context);
     }
 
     /// Ends the join phase with the members that have joined. Static members stay in the group even if they have not.
     pub(crate) fn complete_join(&mut self, context: &mut Context<'_>) {
         context.effects.cancel_timer(self.join_timer());
+
         let late: Vec<Cause> = (self
             .members
             .values()
             .filter(|member| member.awaiting_join.is_none()))
         .map(|member| self.cause_of(RebalanceReason::MissedJoin, &member.id))
         .collect();
+
         let timeout = self.rebalance_timeout();
         late.iter()
             .for_each(|cause| cause.warn_of_slow_poll(&self.id));
         late.into_iter()
             .for_each(|cause| self.rebalances.add(cause.with_timeout(timeout)));
+
         let gone: Vec<Arc<str>> = self
             .members
             .values()
             .filter(|member| member.awaiting_join.is_none() && member.instance_id.is_none())
             .map(|member| Arc::clone(&member.id))
             .collect();
+
         for member_id in gone {
             tracing::info!(group_id = %self.id, %member_id, "removing a member that did not rejoin");
             self.remove_member(context, &member_id);
         }
+
         if !self.elect_joined_leader() && !self.members.is_empty() {
             // All remaining members are static and absent: either their sessions expire or one of them comes back.
             tracing::warn!(group_id = %self.id, "no member rejoined the group");
+
             let pause = self.rebalance_timeout().max(REJOIN_PAUSE_MIN);
             context
                 .effects
                 .set_timer(self.join_timer(), context.now.instant + pause);
             return;
         }
+
         self.initial_delay = None;
         self.begin_generation(context.now.wall_ms);
         self.partition_counts = self.count_partitions(context.cluster);
+
         if self.state == GroupState::Empty {
             self.rebalances.end(context.now.wall_ms);
             tracing::info!(group_id = %self.id, generation_id = self.generation_id, "group is now empty");
+
             let value = Some(self.to_value(|_| Bytes::new()));
             context.effects.append(GroupRecord::Group {
                 group_id: Arc::clone(&self.id),
@@ -591,18 +640,23 @@ impl ClassicGroup {
             });
             return;
         }
+
         tracing::info!(group_id = %self.id, generation_id = self.generation_id, members = self.members.len(), "join phase completed");
+
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             if let Some(responder) = self.take_awaiting_join(&id) {
                 answer_join(context, responder, self.generation_response(&id));
             }
+
             if let Some(member) = self.members.get_mut(&id) {
                 member.is_new = false;
             }
+
             self.restart_session(context, &id);
             self.pending_syncs.insert(id);
         }
+
         context.effects.set_timer(
             self.sync_timer(),
             context.now.instant + self.rebalance_timeout(),
@@ -618,6 +672,7 @@ impl ClassicGroup {
         if !in_phase || self.pending_syncs.is_empty() {
             return;
         }
+
         let timeout = self.rebalance_timeout();
         let mut causes = Vec::new();
         for member_id in std::mem::take(&mut self.pending_syncs) {
@@ -628,6 +683,7 @@ impl ClassicGroup {
             tracing::info!(group_id = %self.id, %member_id, "removing a member that did not request its assignment");
             self.remove_member(context, &member_id);
         }
+
         self.prepare_rebalance(context, causes);
     }
 
@@ -642,6 +698,7 @@ impl ClassicGroup {
     /// Answers all waiting requests, because the group becomes a consumer group.
     pub(crate) fn ask_waiting_members_to_rejoin(&mut self, context: &mut Context<'_>) {
         self.release_syncs(context, ErrorCode::RebalanceInProgress);
+
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             if let Some(responder) = self.take_awaiting_join(&id) {
                 refuse_join(context, responder, &id, ErrorCode::RebalanceInProgress);
@@ -656,6 +713,7 @@ impl ClassicGroup {
         for id in &ids {
             self.restart_session(context, id);
         }
+
         if self.members.len() > context.config.group_size_max {
             self.prepare_rebalance(context, vec![Cause::new(RebalanceReason::SizeExceeded)]);
         }

@@ -30,25 +30,30 @@ pub(crate) fn leave(
         let code = match group.leaving_member(&identity) {
             Ok(member_id) => {
                 tracing::info!(group_id, %member_id, reason = identity.reason.as_deref().unwrap_or(""), "member left the group");
+
                 let cause = group
                     .cause_of(RebalanceReason::Left, &member_id)
                     .with_client_reason(identity.reason.as_deref());
                 cause.warn_of_slow_poll(group_id);
                 causes.push(cause);
                 group.remove_member(context, &member_id);
+
                 ErrorCode::None
             }
             Err(code) => code,
         };
+
         responses.push(MemberResponse {
             member_id: identity.member_id,
             group_instance_id: identity.group_instance_id,
             error_code: code.code(),
         });
     }
+
     if !causes.is_empty() && group.state != GroupState::Empty {
         group.rebalance_or_complete_join(context, causes);
     }
+
     Ok(responses)
 }
 
@@ -57,6 +62,7 @@ impl ClassicGroup {
     fn leaving_member(&self, identity: &MemberIdentity) -> Result<Arc<str>, ErrorCode> {
         let member_id = identity.member_id.as_str();
         let instance_id = identity.group_instance_id.as_deref();
+
         if member_id.is_empty() {
             let current = instance_id.and_then(|instance_id| self.static_members.get(instance_id));
             return current.cloned().ok_or(ErrorCode::UnknownMemberId);
@@ -64,6 +70,7 @@ impl ClassicGroup {
         if let Some(pending) = self.pending_joins.get(member_id) {
             return Ok(Arc::clone(pending));
         }
+
         self.validate_member(member_id, instance_id)?;
         Ok(member_id.into())
     }

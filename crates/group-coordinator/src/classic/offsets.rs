@@ -13,6 +13,7 @@ impl ClassicGroup {
         if commit.generation_id < 0 && self.state == GroupState::Empty {
             return Ok(());
         }
+
         let names_member = commit.generation_id >= 0
             || !commit.member_id.is_empty()
             || commit.instance_id.is_some();
@@ -25,14 +26,18 @@ impl ClassicGroup {
                 Err(ErrorCode::UnknownMemberId)
             };
         }
+
         self.validate_member(&commit.member_id, commit.instance_id.as_deref())?;
+
         if commit.generation_id != self.generation_id {
             return Err(ErrorCode::IllegalGeneration);
         }
+
         // The member knows the new generation but has no assignment in it yet.
         if self.state == GroupState::CompletingRebalance && commit.transaction.is_none() {
             return Err(ErrorCode::RebalanceInProgress);
         }
+
         Ok(())
     }
 
@@ -49,9 +54,11 @@ impl ClassicGroup {
     /// The time since which an offset is unused; `None` while it is in use.
     pub(crate) fn unused_since_ms(&self, topic: &str, committed: &CommittedOffset) -> Option<i64> {
         let committed_at = Some(committed.commit_timestamp_ms);
+
         if self.protocol_type.is_none() {
             return committed_at;
         }
+
         match self.state {
             // Records older than version 2 do not say when the group became empty.
             GroupState::Empty => self.state_timestamp_ms.or(committed_at),

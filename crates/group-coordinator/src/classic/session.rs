@@ -39,16 +39,19 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(member_id) else {
             return;
         };
+
         let at = context.now.instant + timeout;
         let armed = member
             .session
             .and_then(|session| session.timer_at)
             .filter(|timer_at| *timer_at <= at);
+
         let id = Arc::clone(&member.id);
         member.session = Some(SessionDeadline {
             at,
             timer_at: Some(armed.unwrap_or(at)),
         });
+
         if armed.is_none() {
             context.effects.set_timer(self.session_timer(&id), at);
         }
@@ -74,9 +77,11 @@ impl ClassicGroup {
             Some((id, _)) => Arc::clone(id),
             None => member_id.into(),
         };
+
         if let Some(member) = self.remove(member_id) {
             answer_waiting(context, member, ErrorCode::UnknownMemberId);
         }
+
         context.effects.cancel_timer(self.session_timer(&id));
     }
 
@@ -93,21 +98,26 @@ impl ClassicGroup {
             self.after_expiry_in_join_phase(context, cause);
             return;
         }
+
         let timer = self.session_timer(member_id);
         let Some(member) = self.members.get_mut(member_id) else {
             return;
         };
+
         if let Some(session) = &mut member.session {
             session.timer_at = None;
+
             if session.at > context.now.instant {
                 session.timer_at = Some(session.at);
                 context.effects.set_timer(timer, session.at);
                 return;
             }
         }
+
         if member.is_waiting() {
             return;
         }
+
         let timeout = if member.is_new {
             context.config.new_member_join_timeout
         } else {
@@ -118,6 +128,7 @@ impl ClassicGroup {
             .with_timeout(timeout);
         tracing::info!(group_id = %self.id, %member_id, "removing a member whose session expired");
         self.remove_member(context, member_id);
+
         match self.state {
             GroupState::Stable | GroupState::CompletingRebalance => {
                 self.prepare_rebalance(context, vec![cause])
@@ -132,7 +143,9 @@ impl ClassicGroup {
         if self.state != GroupState::PreparingRebalance {
             return;
         }
+
         self.rebalances.add(cause);
+
         if self.all_members_joined() {
             self.complete_join(context);
         }

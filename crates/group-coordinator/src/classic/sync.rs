@@ -66,9 +66,11 @@ pub(crate) fn sync(
 impl ClassicGroup {
     fn validate_sync(&self, sync: &Sync) -> Result<(), ErrorCode> {
         self.validate_member(&sync.member_id, sync.instance_id.as_deref())?;
+
         if sync.generation_id != self.generation_id {
             return Err(ErrorCode::IllegalGeneration);
         }
+
         let differs =
             |asked: &Option<String>, ours: &Option<String>| asked.is_some() && asked != ours;
         if differs(&sync.protocol_type, &self.protocol_type)
@@ -76,6 +78,7 @@ impl ClassicGroup {
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
+
         match self.state {
             GroupState::Empty => Err(ErrorCode::UnknownMemberId),
             GroupState::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
@@ -85,36 +88,44 @@ impl ClassicGroup {
 
     fn sync(&mut self, context: &mut Context<'_>, responder: SyncResponder, sync: Sync) {
         self.synced(context, &sync.member_id);
+
         if self.state == GroupState::Stable {
             let response = self.assignment_response(&sync.member_id);
             answer_sync(context, responder, response);
             return;
         }
+
         let Some(member) = self.members.get_mut(sync.member_id.as_str()) else {
             return;
         };
+
         // The client must have given up on the earlier request, since it sent another one (KAFKA-20938).
         if let Some(superseded) = member.awaiting_sync.replace(responder) {
             answer_sync(context, superseded, sync_error(ErrorCode::NotCoordinator));
         }
+
         if !self.is_leader(&sync.member_id) {
             return;
         }
+
         let mut assignments: BTreeMap<Arc<str>, Bytes> = BTreeMap::new();
         for (member_id, assignment) in sync.assignments {
             if let Some((id, _)) = self.members.get_key_value(member_id.as_str()) {
                 assignments.insert(Arc::clone(id), assignment);
             }
         }
+
         if assignments.len() < self.members.len() {
             tracing::warn!(group_id = %self.id, generation_id = self.generation_id, "the leader assigned nothing to some members");
         }
+
         let value =
             Some(self.to_value(|member| assignments.get(&member.id).cloned().unwrap_or_default()));
         context.effects.append(GroupRecord::Group {
             group_id: Arc::clone(&self.id),
             value,
         });
+
         context.effects.when_committed(GroupCompletion::Assigned {
             group_id: Arc::clone(&self.id),
             generation_id: self.generation_id,
@@ -134,11 +145,13 @@ impl ClassicGroup {
         if self.state != GroupState::CompletingRebalance || self.generation_id != generation_id {
             return;
         }
+
         match result {
             Ok(()) => {
                 for (id, member) in &mut self.members {
                     member.assignment = assignments.get(id).cloned().unwrap_or_default();
                 }
+
                 self.transition_to(GroupState::Stable, context.now.wall_ms);
                 self.rebalances.end(context.now.wall_ms);
                 self.release_syncs(context, ErrorCode::None);
@@ -168,6 +181,7 @@ impl ClassicGroup {
             .filter(|member| member.awaiting_sync.is_some())
             .map(|member| Arc::clone(&member.id))
             .collect();
+
         for id in waiting {
             let Some(responder) = self
                 .members
@@ -176,11 +190,13 @@ impl ClassicGroup {
             else {
                 continue;
             };
+
             let response = match code {
                 ErrorCode::None => self.assignment_response(&id),
                 code => sync_error(code),
             };
             answer_sync(context, responder, response);
+
             // The session was not monitored while the member was waiting.
             self.restart_session(context, &id);
         }

@@ -63,6 +63,7 @@ impl Assignor {
                 .filter(|member| member.server_assignor.as_deref() == Some(assignor.name()))
                 .count()
         };
+
         configured
             .iter()
             .copied()
@@ -83,7 +84,9 @@ impl Assignor {
                 previous: group.target(id),
             })
             .collect();
+
         let pools = pools(group, cluster);
+
         match self {
             Self::Uniform => uniform::assign(&members, &pools),
             Self::Range => range::assign(&members, &pools),
@@ -100,12 +103,14 @@ fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<TopicPool> {
             .or_default()
             .push(index);
     }
+
     let mut cohorts_of_topic = BTreeMap::<&str, BTreeSet<usize>>::new();
     for (cohort, subscription) in cohorts.keys().enumerate() {
         for name in subscription.iter().copied().flatten() {
             cohorts_of_topic.entry(name).or_default().insert(cohort);
         }
     }
+
     let mut topics_of_cohorts = BTreeMap::<_, Vec<_>>::new();
     for (name, cohorts) in cohorts_of_topic {
         if let Some(topic) = cluster.topic(name) {
@@ -115,6 +120,7 @@ fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<TopicPool> {
                 .push((topic.id, topic.partition_count));
         }
     }
+
     let members: Vec<_> = cohorts.values().collect();
     let pools = topics_of_cohorts.into_iter().map(|(cohorts, topics)| {
         let mut subscribers: Vec<usize> = cohorts
@@ -123,10 +129,12 @@ fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<TopicPool> {
             .copied()
             .collect();
         subscribers.sort_unstable();
+
         TopicPool {
             topics,
             subscribers,
         }
     });
+
     pools.collect()
 }

@@ -27,6 +27,7 @@ pub(crate) fn join(
     effects: &mut GroupEffects,
 ) -> Result<JoinGroupResponse, ErrorCode> {
     draft.visible = join.visible.clone();
+
     let protocol = draft.check_join(join)?;
     let is_new = join.member_id.is_empty();
     let id = if is_new {
@@ -35,6 +36,7 @@ pub(crate) fn join(
         join.member_id.as_str().into()
     };
     let mut replaced_modern = None;
+
     match &join.instance_id {
         None if is_new && join.requires_known_member_id => {
             return Ok(join_error(&id, ErrorCode::MemberIdRequired));
@@ -49,6 +51,7 @@ pub(crate) fn join(
             }
         }
     }
+
     let subscription = consumer_protocol::decode(&protocol.metadata)
         .ok_or(ErrorCode::InconsistentGroupProtocol)?;
     let reported = consumer_protocol::owned(&subscription, draft.cluster);
@@ -58,6 +61,7 @@ pub(crate) fn join(
         &join.protocols,
         join.session_timeout_ms,
     );
+
     let member = Member {
         instance_id: join.instance_id.clone().or(member.instance_id),
         client_id: join.client_id.clone(),
@@ -65,9 +69,11 @@ pub(crate) fn join(
         rebalance_timeout_ms: join.rebalance_timeout_ms,
         ..member
     };
+
     draft.put_member(&id, member)?;
     draft.refresh_metadata();
     draft.update_epoch();
+
     if let Some(gone) = replaced_modern.filter(|_| draft.may_downgrade()) {
         if !draft.group.needs_target() {
             draft.reconcile(&id, Some(&reported));
@@ -80,6 +86,7 @@ pub(crate) fn join(
         draft.restart_session(&id, None, effects);
         draft.restart_session(&id, Some(RebalanceStep::Sync), effects);
     }
+
     let response = JoinGroupResponse {
         generation_id: draft.group.current_assignment(&id).epoch,
         protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
@@ -87,6 +94,7 @@ pub(crate) fn join(
         member_id: id.as_ref().to_owned(),
         ..JoinGroupResponse::default()
     };
+
     draft.submit(effects);
     Ok(response)
 }
@@ -102,6 +110,7 @@ pub(crate) fn sync(
         sync.instance_id.as_deref(),
         sync.generation_id,
     )?;
+
     if sync
         .protocol_type
         .as_ref()
@@ -113,6 +122,7 @@ pub(crate) fn sync(
     {
         return Err(ErrorCode::InconsistentGroupProtocol);
     }
+
     let current = draft.group.current_assignment(&id);
     // A member that has to revoke partitions learns which from this response.
     if current.epoch < draft.group.assignment_epoch()
@@ -121,11 +131,13 @@ pub(crate) fn sync(
         draft.restart_session(&id, Some(RebalanceStep::Join), effects);
         return Err(ErrorCode::RebalanceInProgress);
     }
+
     let assignment = consumer_protocol::encode_assignment(
         current.assigned.keys(),
         &protocol.metadata,
         draft.cluster,
     );
+
     draft.restart_session(
         &id,
         draft
@@ -133,11 +145,13 @@ pub(crate) fn sync(
             .filter(|step| *step != RebalanceStep::Sync),
         effects,
     );
+
     let Sync {
         protocol_type,
         protocol_name,
         ..
     } = sync;
+
     Ok(SyncGroupResponse {
         protocol_type,
         protocol_name,
@@ -157,12 +171,14 @@ pub(crate) fn heartbeat(
         request.group_instance_id.as_deref(),
         request.generation_id,
     )?;
+
     // No other request would advance a group that the migration policy keeps from becoming a classic one.
     if !draft.group.has_modern_members() {
         draft.refresh_metadata();
         draft.update_epoch();
         draft.update_target(&mut effects.memory);
     }
+
     let group = &draft.group;
     let current = draft.group.current_assignment(&id);
     let can_move = current.epoch < group.assignment_epoch()
@@ -173,6 +189,7 @@ pub(crate) fn heartbeat(
                 .missing(&id)
                 .all(|partition| group.owner(partition).is_none()),
         };
+
     draft.restart_session(
         &id,
         draft
@@ -180,7 +197,9 @@ pub(crate) fn heartbeat(
             .or(can_move.then_some(RebalanceStep::Join)),
         effects,
     );
+
     draft.submit(effects);
+
     if can_move {
         Err(ErrorCode::RebalanceInProgress)
     } else {
@@ -194,13 +213,16 @@ impl ConsumerDraft<'_> {
         if !self.config.migration.upgrades && !self.config.migration.downgrades {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
+
         self.check_group_size(&join.member_id, join.instance_id.as_deref())?;
+
         // The members need a common protocol once the group is a classic one again.
         let is_common = |it: &Protocol| {
             self.group.classic_protocols.of(&it.name) == self.group.classic_member_count
         };
         let fits =
             join.protocol_type == CONSUMER_PROTOCOL_TYPE && join.protocols.iter().any(is_common);
+
         join.protocols
             .first()
             .filter(|_| fits)
@@ -219,9 +241,11 @@ impl ConsumerDraft<'_> {
         let protocol = classic
             .and_then(|it| it.supported_protocols.first())
             .ok_or(ErrorCode::UnknownMemberId)?;
+
         if self.group.current_assignment(id).epoch != generation_id {
             return Err(ErrorCode::IllegalGeneration);
         }
+
         Ok((Arc::clone(id), protocol))
     }
 

@@ -75,6 +75,7 @@ pub(super) fn encode_assignment<'a>(
             partitions,
         })
     });
+
     let mut writer = Writer::new();
     writer.int16(version);
     ConsumerProtocolAssignment {
@@ -82,6 +83,7 @@ pub(super) fn encode_assignment<'a>(
         user_data: None,
     }
     .encode(&mut writer, version);
+
     writer.into_bytes()
 }
 
@@ -97,6 +99,7 @@ pub(super) fn classic_member(
         metadata: protocol.metadata.clone(),
     };
     let supported_protocols = protocols.iter().map(stored).collect();
+
     Member {
         rack_id: subscription
             .rack_id

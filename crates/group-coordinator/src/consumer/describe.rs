@@ -40,6 +40,7 @@ pub(crate) fn describe(
         target_assignment: with_names(context.cluster, group.target(id)),
         member_type: i8::from(member.classic_member_metadata.is_none()),
     });
+
     Ok(DescribedGroup {
         group_id,
         group_state: group.state().to_owned(),
@@ -62,6 +63,7 @@ fn with_names(cluster: &dyn ClusterView, partitions: &Partitions) -> Assignment 
             partitions,
         })
     });
+
     Assignment {
         topic_partitions: topics.collect(),
     }

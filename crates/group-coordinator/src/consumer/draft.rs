@@ -45,6 +45,7 @@ impl ConsumerDraft<'_> {
         if former.as_deref() == Some(&member) {
             return Ok(());
         }
+
         let is_new = former.is_none();
         let former = former.unwrap_or_else(|| Arc::new(blank_member()));
         let member = Arc::new(member);
@@ -52,7 +53,9 @@ impl ConsumerDraft<'_> {
             Arc::clone(id),
             Some(Arc::clone(&member)),
         ));
+
         let mut is_other = member.subscribed_topic_names != former.subscribed_topic_names;
+
         if regex_of(&member) != regex_of(&former) {
             match regex_of(&member)
                 .filter(|pattern| !self.group.resolved_regexes.contains_key(*pattern))
@@ -65,10 +68,13 @@ impl ConsumerDraft<'_> {
                 }
                 None => is_other = true,
             }
+
             self.remove_unused_regex(&former);
         }
+
         if is_other {
             self.has_other_subscription = true;
+
             let cause = match is_new {
                 true => self.group.cause_of(RebalanceReason::Joined, id),
                 false => (self
@@ -76,8 +82,10 @@ impl ConsumerDraft<'_> {
                     .cause_of(RebalanceReason::SubscriptionChanged, id))
                 .with_topics(self.group.subscription(&member).into_iter().flatten()),
             };
+
             self.causes.push(cause);
         }
+
         Ok(())
     }
 
@@ -98,6 +106,7 @@ impl ConsumerDraft<'_> {
                 .cause_of(RebalanceReason::StaticMemberReplaced, successor);
             self.remove_member(successor, cause);
         }
+
         let member = self.member(former);
         let target = self.group.target(former).clone();
         let current = CurrentAssignment {
@@ -150,6 +159,7 @@ impl ConsumerDraft<'_> {
         if !self.is_target_due() || !self.admit_target(memory, size) {
             return;
         }
+
         let group = ConsumerGroup::clone(&self.group);
         let assignor = Assignor::elected(&self.config.assignors, &group);
         self.write_target(
@@ -158,6 +168,7 @@ impl ConsumerDraft<'_> {
                 .keys()
                 .zip(assignor.assign(&group, self.cluster)),
         );
+
         tracing::info!(
             group_id = %group.id,
             group_epoch = group.epoch.number,
@@ -175,6 +186,7 @@ impl ConsumerDraft<'_> {
         if current.has_reached(group.assignment_epoch()) && !self.has_other_subscription {
             return false;
         }
+
         let subscription = group.subscription(&group.members[id]);
         let is_named = |name: &str| {
             subscription
@@ -186,6 +198,7 @@ impl ConsumerDraft<'_> {
                 .topic_by_id(topic)
                 .is_some_and(|it| is_named(&it.name))
         };
+
         let is_free =
             |partition: &Partition| group.owner(partition).is_none_or(|owner| owner == id);
         let input = ReconciliationInput {
@@ -195,14 +208,17 @@ impl ConsumerDraft<'_> {
             is_subscribed: &is_subscribed,
             is_free: &is_free,
         };
+
         let Some(next) = current.reconcile(&input) else {
             return false;
         };
+
         assert!(
             next.partitions()
                 .all(|it| current.since(it).is_some() || is_free(it)),
             "a partition has one owner"
         );
+
         let has_changed = !next.assigned.keys().eq(current.assigned.keys());
         self.write_current_assignment(id, next);
         has_changed

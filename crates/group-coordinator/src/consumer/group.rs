@@ -67,6 +67,7 @@ pub(crate) fn details_bytes(member: &Member) -> usize {
         .classic_member_metadata
         .iter()
         .flat_map(|classic| &classic.supported_protocols);
+
     text_bytes(&member.client_id)
         + text_bytes(&member.client_host)
         + optional_texts_bytes([
@@ -166,6 +167,7 @@ impl ModernGroup for ConsumerGroup {
         let Some(member) = self.members.get(member_id) else {
             return Cause::new(reason);
         };
+
         Cause::new(reason).by_member(
             member_id,
             member.instance_id.as_deref(),
@@ -242,6 +244,7 @@ impl ModernGroup for ConsumerGroup {
             let GroupRecord::Consumer { record, .. } = record else {
                 continue;
             };
+
             match record {
                 ConsumerRecord::TargetAssignmentMetadata(Some(_)) => {
                     self.wake_for_new_target(sessions)
@@ -289,6 +292,7 @@ impl ConsumerGroup {
                 .assigned
                 .keys()
                 .any(|partition| !target.contains(partition));
+
             if loses
                 || self
                     .missing(&id)
@@ -306,9 +310,11 @@ impl ConsumerGroup {
         if let Some(former) = &former {
             self.count(former, -1);
         }
+
         if let Some(member) = member {
             self.count(member, 1);
         }
+
         let [former, current] =
             [former.as_ref(), member].map(|member| member?.instance_id.as_deref());
         self.static_members.update(id, former, current);
@@ -317,6 +323,7 @@ impl ConsumerGroup {
     fn count(&mut self, member: &Member, change: isize) {
         self.topics.add(&member.subscribed_topic_names, change);
         self.regexes.add(regex_of(member), change);
+
         if let Some(classic) = &member.classic_member_metadata {
             self.classic_protocols.add(
                 classic
@@ -325,6 +332,7 @@ impl ConsumerGroup {
                     .map(|protocol| &protocol.name),
                 change,
             );
+
             self.classic_member_count = self.classic_member_count.saturating_add_signed(change);
         }
     }
@@ -340,6 +348,7 @@ impl ConsumerGroup {
                 self.owners.remove_mut(partition);
             }
         }
+
         for partition in current.iter().flat_map(|current| current.partitions()) {
             if self.owner(partition) != Some(id) {
                 self.owners.insert_mut(*partition, Arc::clone(id));
@@ -350,6 +359,7 @@ impl ConsumerGroup {
     /// The tombstones of all records, in an order that Kafka's loader accepts.
     pub(crate) fn tombstones(&self) -> Vec<ConsumerRecord> {
         let mut records = Vec::new();
+
         // Kafka expects the tombstone of a current assignment even for a member that never had one.
         let unassigned = self
             .members
@@ -358,26 +368,31 @@ impl ConsumerGroup {
         let member_ids = self.current_assignments.keys().chain(unassigned);
         records
             .extend(member_ids.map(|id| ConsumerRecord::CurrentAssignment(Arc::clone(id), None)));
+
         records.extend(
             self.targets
                 .member_ids()
                 .map(|id| ConsumerRecord::TargetAssignment(Arc::clone(id), None)),
         );
+
         records.push(ConsumerRecord::TargetAssignmentMetadata(None));
         records.extend(
             self.members
                 .keys()
                 .map(|id| ConsumerRecord::Member(Arc::clone(id), None)),
         );
+
         records.extend(
             self.resolved_regexes
                 .keys()
                 .map(|pattern| ConsumerRecord::RegularExpression(Arc::clone(pattern), None)),
         );
+
         records.extend([
             ConsumerRecord::PartitionMetadata,
             ConsumerRecord::Epoch(None),
         ]);
+
         records
     }
 
@@ -444,11 +459,13 @@ impl ConsumerGroup {
                 + partitions_bytes::<i32>(current.assigned.len())
                 + partitions_bytes::<i32>(current.pending_revocation.len())
         });
+
         let regexes = (self.resolved_regexes.iter()).map(|(pattern, matches)| {
             member_entry_bytes::<ResolvedRegex>(pattern) + texts_bytes(&matches.topics)
         });
         let names =
             [&self.topics, &self.regexes, &self.classic_protocols].map(NameCounts::memory_bytes);
+
         members
             .chain(assignments)
             .chain(regexes)

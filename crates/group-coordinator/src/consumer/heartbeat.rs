@@ -94,6 +94,7 @@ pub(crate) fn heartbeat(
     } else {
         join_or_reconcile(manager, groups, context, heartbeat)
     };
+
     let repeats = |reply: &HeartbeatReply| {
         reply.response.member_epoch == epoch && reply.response.assignment.is_none()
     };
@@ -109,12 +110,14 @@ fn extend_session(
     if has_details(request) || request.topic_partitions.is_some() || request.instance_id.is_some() {
         return None;
     }
+
     let interval = manager.extend_settled_session(
         &request.group_id,
         &request.member_id,
         request.member_epoch,
         now,
     )?;
+
     Some(ConsumerGroupHeartbeatResponse {
         member_id: Some(std::mem::take(&mut request.member_id)),
         member_epoch: request.member_epoch,
@@ -130,12 +133,14 @@ fn leave(
 ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
     let group = ConsumerGroup::require(&request.group_id, draft.former)?;
     let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
+
     if request.member_epoch == STATIC_LEAVE_EPOCH {
         let mut current = CurrentAssignment {
             epoch: STATIC_LEAVE_EPOCH,
             ..group.current_assignment(id).clone()
         };
         current.pending_revocation.clear();
+
         current
             .assigned
             .values_mut()
@@ -148,6 +153,7 @@ fn leave(
             effects,
         );
     }
+
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(request.member_id),
         member_epoch: request.member_epoch,
@@ -167,17 +173,21 @@ fn join_or_reconcile(
     );
     let mut draft = manager.draft(groups, context, &heartbeat.request.group_id);
     draft.visible = heartbeat.visible.clone();
+
     let outcome = draft.decide(&mut heartbeat, &mut context.effects.memory)?;
     let converted =
         matches!(draft.former, Some(Group::Classic(_))).then(|| Arc::clone(&draft.group.id));
     if converted.is_some() {
         draft.restart_all_sessions(context.effects);
     }
+
     let reply = draft.respond(arrival, heartbeat, &outcome, context.effects);
     draft.submit(context.effects);
+
     if let Some(classic) = converted.and_then(|id| groups.classic_mut(&id)) {
         classic.ask_waiting_members_to_rejoin(context);
     }
+
     Ok(reply)
 }
 
@@ -195,6 +205,7 @@ impl ConsumerDraft<'_> {
                 .flat_map(|topic| of_topic(topic.topic_id, &topic.partitions))
                 .collect()
         });
+
         let has_timeout = request.rebalance_timeout_ms != UNCHANGED_TIMEOUT;
         let has_subscription =
             request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
@@ -203,13 +214,16 @@ impl ConsumerDraft<'_> {
             JOIN_EPOCH => self.admit_member(request)?,
             _ => self.validate_member(heartbeat, reported.as_ref())?,
         };
+
         // A client with a new address has lost its connection, and sends all details again.
         if has_details || self.group.is_classic(&id) {
             self.update_member(&id, heartbeat)?;
         }
+
         self.refresh_metadata();
         self.update_epoch();
         self.update_target(memory);
+
         let has_other_assignment = self.reconcile(&id, reported.as_ref());
         Ok(HeartbeatOutcome {
             id,
@@ -230,8 +244,11 @@ impl ConsumerDraft<'_> {
             }
             Some(Group::Consumer(_)) | None => {}
         }
+
         self.check_group_size(&request.member_id, request.instance_id.as_deref())?;
+
         let id: Arc<str> = request.member_id.as_str().into();
+
         if let Some(instance_id) = &request.instance_id
             && let Some(holder) = self.group.static_member(instance_id).cloned()
         {
@@ -244,6 +261,7 @@ impl ConsumerDraft<'_> {
                 return Err(unreleased_instance_id(&id, instance_id, &holder));
             }
         }
+
         Ok(id)
     }
 
@@ -253,13 +271,17 @@ impl ConsumerDraft<'_> {
         reported: Option<&Partitions>,
     ) -> Result<Arc<str>, GroupError> {
         let request = &heartbeat.request;
+
         if self.former.is_none() {
             let message = format!("Consumer group {} not found.", request.group_id);
             return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
         }
+
         let group = ConsumerGroup::require(&request.group_id, self.former)?;
         self.check_group_size(&request.member_id, request.instance_id.as_deref())?;
+
         let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
+
         if let Some((arrival, _)) = heartbeat.resumes {
             // The client may have sent another heartbeat over a new connection. A response on the old one would never
             // reach it.
@@ -268,6 +290,7 @@ impl ConsumerDraft<'_> {
                 return Err(ErrorCode::CoordinatorLoadInProgress.into());
             }
         }
+
         let current = group.current_assignment(id);
         let sent = request.member_epoch;
         let has_missed_response = || {
@@ -281,6 +304,7 @@ impl ConsumerDraft<'_> {
             current.epoch,
             has_missed_response,
         )?;
+
         Ok(Arc::clone(id))
     }
 
@@ -293,6 +317,7 @@ impl ConsumerDraft<'_> {
         let mut member = self.member(id);
         member.instance_id = request.instance_id.clone().or(member.instance_id);
         member.rack_id = request.rack_id.take().or(member.rack_id);
+
         // An election looks at all members, so only a changed vote starts one.
         let has_other_vote =
             request.server_assignor.is_some() && request.server_assignor != member.server_assignor;
@@ -303,22 +328,27 @@ impl ConsumerDraft<'_> {
             .subscribed_topic_regex
             .take()
             .or(member.subscribed_topic_regex);
+
         if let Some(names) = request.subscribed_topic_names.take() {
             member.subscribed_topic_names = sorted(names);
         }
+
         if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT {
             member.rebalance_timeout_ms =
                 std::mem::replace(&mut request.rebalance_timeout_ms, UNCHANGED_TIMEOUT);
         }
+
         member.client_id.clone_from(&heartbeat.client_id);
         member.client_host = format!("/{}", heartbeat.client_address);
         member.classic_member_metadata = None;
         self.put_member(id, member)?;
+
         let is_replaced = |former| former != Assignor::elected(&self.config.assignors, &self.group);
         if self.causes.is_empty() && elected.is_some_and(is_replaced) {
             self.causes
                 .push(self.group.cause_of(RebalanceReason::AssignorChanged, id));
         }
+
         Ok(())
     }
 
@@ -336,6 +366,7 @@ impl ConsumerDraft<'_> {
         let holds_heartbeats = settings
             .holds_heartbeats
             .unwrap_or(self.config.holds_heartbeats);
+
         let sent_epoch = heartbeat.request.member_epoch;
         let (group, sessions) = self.group_and_sessions();
         let current = group.current_assignment(id);
@@ -343,12 +374,15 @@ impl ConsumerDraft<'_> {
         let session = sessions.of(id, now);
 
         session.expires_at = arrival.at + settings.session_timeout;
+
         if current.state != MemberState::UnrevokedPartitions {
             session.pending_step = None;
         } else if outcome.has_other_assignment || session.pending_step.is_none() {
             session.pending_step = Some((RebalanceStep::Revoke, now + group.rebalance_timeout(id)));
         }
+
         session.schedule_timer(&group.id, id, effects);
+
         let is_assignment = |reported: &Partitions| reported.iter().eq(current.assigned.keys());
         session.has_acknowledged = !outcome.has_other_assignment
             && outcome
@@ -376,13 +410,16 @@ impl ConsumerDraft<'_> {
             awaits_partitions: current.state == MemberState::UnreleasedPartitions,
             has_classic_members: group.classic_member_count > 0,
         };
+
         session.latest = Some((arrival, timing.interval()));
         session.hold = None;
+
         let is_settled = session.has_acknowledged
             && next_target.is_none()
             && current.has_reached(group.assignment_epoch());
         session.settled =
             (is_settled && !timing.holds_heartbeats).then_some((current.epoch, revision));
+
         let needs_assignment = outcome.is_complete || outcome.has_other_assignment;
         let sends_assignment = session.sends_assignment(needs_assignment, timing.interval(), now);
         let response = ConsumerGroupHeartbeatResponse {
@@ -392,6 +429,7 @@ impl ConsumerDraft<'_> {
             assignment: sends_assignment.then(|| assignment_of(current)),
             ..Default::default()
         };
+
         // A member needs its epoch to fetch offsets, unless it has no partitions yet.
         let needs_epoch =
             current.epoch != sent_epoch && !(timing.is_waiting() && current.assigned.is_empty());
@@ -402,13 +440,17 @@ impl ConsumerDraft<'_> {
                 hold: None,
             };
         };
+
         let (signal, wakeup) = oneshot::channel();
         session.hold = Some((until, signal));
+
         if timing.awaits_partitions {
             sessions.await_partitions(id, group.missing(id));
         }
+
         heartbeat.request.member_epoch = current.epoch;
         heartbeat.resumes = Some((arrival, until));
+
         HeartbeatReply {
             response,
             hold: Some(Hold {
@@ -434,6 +476,7 @@ fn assignment_of(current: &CurrentAssignment) -> Assignment {
         topic_id,
         partitions,
     });
+
     Assignment {
         topic_partitions: topics.collect(),
     }

@@ -29,6 +29,7 @@ impl ConsumerDraft<'_> {
             .iter()
             .flat_map(|change| &change.topics)
             .map(|name| name.as_str());
+
         // The sender may have lost the right to see a match.
         let resolved = changes
             .iter()
@@ -54,6 +55,7 @@ impl ConsumerDraft<'_> {
                 }
             }
         }
+
         is_other
     }
 
@@ -80,9 +82,11 @@ impl ConsumerDraft<'_> {
             }
             None => sorted(self.cluster.topic_names(&|name| compiled.is_match(name))),
         };
+
         let count = topics.len();
         topics.retain(|name| self.visible.includes(name));
         self.has_hidden_matches |= topics.len() < count;
+
         if let Some((known, changed)) = scope {
             let was_matched =
                 |name: &&str| known.binary_search_by(|it| it.as_str().cmp(name)).is_ok();
@@ -94,14 +98,17 @@ impl ConsumerDraft<'_> {
             {
                 return false;
             }
+
             topics.extend(
                 known
                     .iter()
                     .filter(|name| !changed.contains(name.as_str()))
                     .cloned(),
             );
+
             topics.sort_unstable();
         }
+
         let is_other = known.map_or(!topics.is_empty(), |known| *known != topics);
         if is_other || known.is_none() {
             // With the lowest version of the metadata, a Kafka that takes the group over matches the expression again.
@@ -115,6 +122,7 @@ impl ConsumerDraft<'_> {
                 Some(Arc::new(matches)),
             ));
         }
+
         is_other
     }
 }

@@ -62,6 +62,7 @@ impl ConsumerDraft<'_> {
             value: None,
         });
         self.may_be_split = classic.members.is_empty();
+
         let converted = if classic.state == GroupState::Empty {
             return Ok(());
         } else if !self.config.migration.upgrades {
@@ -73,6 +74,7 @@ impl ConsumerDraft<'_> {
         } else {
             self.take_over_members(classic)
         };
+
         converted.map_err(|obstacle| {
             let message = format!(
                 "Cannot upgrade classic group {} to consumer group because {obstacle}.",
@@ -80,6 +82,7 @@ impl ConsumerDraft<'_> {
             );
             GroupError::new(ErrorCode::GroupIdNotFound, message)
         })?;
+
         let number = classic.generation_id;
         let metadata_hash = self.metadata_hash();
         let rebalances = classic.rebalances.clone();
@@ -88,16 +91,19 @@ impl ConsumerDraft<'_> {
             metadata_hash,
             rebalances,
         })));
+
         self.write(ConsumerRecord::TargetAssignmentMetadata(Some(
             AssignmentEpoch {
                 number,
                 timestamp_ms: 0,
             },
         )));
+
         // The assignments of an unfinished rebalance need not cover all partitions.
         if classic.state != GroupState::Stable {
             self.causes = vec![Cause::new(RebalanceReason::ProtocolChanged)];
         }
+
         tracing::info!(group_id = %classic.id, "converting a classic group to a consumer group");
         Ok(())
     }
@@ -111,6 +117,7 @@ impl ConsumerDraft<'_> {
             } else {
                 consumer_protocol::decode(&old.assignment).ok_or(UpgradeError::MalformedProtocol)?
             };
+
             if assignment
                 .user_data
                 .as_ref()
@@ -118,6 +125,7 @@ impl ConsumerDraft<'_> {
             {
                 return Err(UpgradeError::CustomAssignor);
             }
+
             let chosen = old
                 .protocols
                 .iter()
@@ -128,6 +136,7 @@ impl ConsumerDraft<'_> {
             let subscription = consumer_protocol::decode(&protocol.metadata)
                 .ok_or(UpgradeError::MalformedProtocol)?;
             claims.push((id, consumer_protocol::owned(&subscription, self.cluster)));
+
             let member = Member {
                 instance_id: old.instance_id.clone(),
                 client_id: old.client_id.clone(),
@@ -140,6 +149,7 @@ impl ConsumerDraft<'_> {
                     old.session_timeout_ms,
                 )
             };
+
             let target = self.unowned(consumer_protocol::assigned(&assignment, self.cluster));
             let assigned = target.iter().map(|partition| (*partition, epoch)).collect();
             self.write_member(
@@ -154,6 +164,7 @@ impl ConsumerDraft<'_> {
                 },
             );
         }
+
         // During a rebalance, a cooperative consumer may still read partitions that are in no assignment.
         for (id, claimed) in claims {
             let claimed = self.unowned(claimed);
@@ -166,6 +177,7 @@ impl ConsumerDraft<'_> {
                 self.causes = vec![Cause::new(RebalanceReason::ProtocolChanged)];
             }
         }
+
         Ok(())
     }
 
@@ -187,10 +199,13 @@ impl ConsumerDraft<'_> {
         let mut classic = ClassicGroup::new(Arc::clone(&group.id), Some(self.now.wall_ms));
         classic.protocol_type = Some(CONSUMER_PROTOCOL_TYPE.to_owned());
         classic.rebalances = group.epoch.rebalances.clone();
+
         for (id, member) in &group.members {
             classic.add(self.as_classic(id, member));
         }
+
         classic.start_stable(group.epoch.number);
+
         let mut value = classic.to_value(|member| member.assignment.clone());
         let mut context = Context {
             config: self.config,
@@ -198,7 +213,9 @@ impl ConsumerDraft<'_> {
             now: self.now,
             effects,
         };
+
         classic.resume(&mut context);
+
         let has_target = |id: &Arc<str>| {
             let current = group.current_assignment(id);
             current.pending_revocation.is_empty() && current.assigned.keys().eq(group.target(id))
@@ -208,6 +225,7 @@ impl ConsumerDraft<'_> {
             let mut causes = self.causes.clone();
             causes.push(Cause::new(RebalanceReason::ProtocolChanged));
             classic.prepare_rebalance(&mut context, causes);
+
             // The record cannot express a rebalance. With a member whose session expires at once, the next coordinator
             // starts one, too, and no partition stays without an owner.
             value.members.push(MemberMetadata {
@@ -218,6 +236,7 @@ impl ConsumerDraft<'_> {
                 ..value.members[0].clone()
             });
         }
+
         tracing::info!(group_id = %group.id, "converting a consumer group to a classic group");
         self.may_be_split = false;
         self.records.extend(GroupRecord::tombstones_of(group));
@@ -235,6 +254,7 @@ impl ConsumerDraft<'_> {
             .first()
             .map(|first| first.metadata.clone())
             .unwrap_or_default();
+
         let protocols = classic.supported_protocols.into_iter();
         let held: Partitions = self
             .group
@@ -242,6 +262,7 @@ impl ConsumerDraft<'_> {
             .partitions()
             .copied()
             .collect();
+
         ClassicMember {
             id: Arc::clone(id),
             instance_id: member.instance_id.clone(),

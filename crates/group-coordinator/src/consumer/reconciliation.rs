@@ -82,6 +82,7 @@ impl CurrentAssignment {
     pub(crate) fn reconcile(&self, input: &ReconciliationInput<'_>) -> Option<Self> {
         let is_wanted = |partition: &Partition| (input.is_subscribed)(partition.0);
         let mut next = self.clone();
+
         if input.may_still_read(&self.pending_revocation) {
             next.pending_revocation.extend(
                 next.assigned
@@ -95,12 +96,14 @@ impl CurrentAssignment {
                 .extract_if(.., |partition, _| !stays(partition))
                 .collect();
         }
+
         if input.may_still_read(&next.pending_revocation) {
             next.state = MemberState::UnrevokedPartitions;
         } else {
             next.pending_revocation.clear();
             next.epoch = input.target_epoch;
             next.state = MemberState::Stable;
+
             let missing = input
                 .target
                 .iter()
@@ -113,6 +116,7 @@ impl CurrentAssignment {
                 }
             }
         }
+
         (next != *self).then_some(Self {
             previous_epoch: self.epoch,
             ..next

@@ -101,11 +101,14 @@ impl ConsumerRecord {
                 write(matches.as_deref(), value),
             ),
         };
+
         key.int16(kind);
         key.string(group_id, false);
+
         if let Some(name) = name {
             key.string(name, false);
         }
+
         has_value
     }
 
@@ -122,6 +125,7 @@ impl ConsumerRecord {
                     metadata_hash: value.metadata_hash,
                     ..GroupEpoch::INITIAL
                 };
+
                 (
                     EpochKey::decode(key, 0)?.group_id,
                     Self::Epoch(read(value)?.map(epoch)),
@@ -143,6 +147,7 @@ impl ConsumerRecord {
                     number: value.assignment_epoch,
                     timestamp_ms: value.assignment_timestamp,
                 };
+
                 (
                     TargetMetadataKey::decode(key, 0)?.group_id,
                     Self::TargetAssignmentMetadata(read(value)?.map(epoch)),
@@ -173,6 +178,7 @@ impl ConsumerRecord {
                         ..value
                     })
                 };
+
                 (
                     key.group_id,
                     Self::RegularExpression(
@@ -188,6 +194,7 @@ impl ConsumerRecord {
 
 fn member_of(mut member: Member) -> Arc<Member> {
     member.subscribed_topic_names = sorted(member.subscribed_topic_names);
+
     // A member must not keep the whole buffer of the load alive.
     for protocol in member
         .classic_member_metadata
@@ -196,6 +203,7 @@ fn member_of(mut member: Member) -> Arc<Member> {
     {
         protocol.metadata = Bytes::copy_from_slice(&protocol.metadata);
     }
+
     Arc::new(member)
 }
 
@@ -204,6 +212,7 @@ fn target_value(target: &Partitions) -> TargetValue {
         topic_id,
         partitions,
     });
+
     TargetValue {
         topic_partitions: topics.collect(),
     }
@@ -229,6 +238,7 @@ fn current_assignment_value(current: &CurrentAssignment) -> CurrentAssignmentVal
         });
         topics.collect()
     };
+
     CurrentAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
@@ -247,8 +257,10 @@ fn current_assignment_of(value: CurrentAssignmentValue) -> Arc<CurrentAssignment
             let epochs = epochs.chain(std::iter::repeat(value.member_epoch.max(0)));
             held.extend(of_topic(topic.topic_id, &topic.partitions).zip(epochs));
         }
+
         held
     };
+
     Arc::new(CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,

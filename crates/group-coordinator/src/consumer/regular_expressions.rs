@@ -31,6 +31,7 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, GroupError> {
             .build()
             .map_err(PatternError::from)
     });
+
     compiled.map_err(|cause| {
         let message =
             format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {cause}.");
@@ -85,6 +86,7 @@ impl From<regex::Error> for PatternError {
         let regex::Error::Syntax(report) = error else {
             return Self::TooLarge;
         };
+
         match report.rsplit("error: ").next().unwrap_or(&report) {
             "Unicode property value not found" => Self::InvalidRange,
             "repetition operator missing expression" => Self::MissingRepeatArgument,
@@ -100,6 +102,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
     let mut names = Vec::new();
     loop {
         out.push_str(repetition(&mut rest)?);
+
         let Some(next) = take(&mut rest) else {
             return if depth == 0 {
                 Ok(out)
@@ -107,6 +110,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
                 Err(PatternError::MissingParenthesis)
             };
         };
+
         match next {
             '\\' if skip(&mut rest, "Q") => {
                 let (quoted, after) = rest.split_once(r"\E").unwrap_or((rest, ""));
@@ -130,6 +134,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
                     // An operator after flags repeats what precedes them.
                     out.push_str(repetition(&mut rest)?);
                 }
+
                 out.push_str(opening);
             }
             ')' => {
@@ -172,6 +177,7 @@ fn repetition<'a>(rest: &mut &'a str) -> Result<&'a str, PatternError> {
     let (operator, after) = rest.split_at(operator_length(rest)?);
     *rest = after;
     skip(rest, "?");
+
     // Java's possessive operators, such as `*+`, would mean something else here.
     if operator_length(rest)? == 0 {
         Ok(operator)
@@ -185,13 +191,16 @@ fn operator_length(text: &str) -> Result<usize, PatternError> {
     let Some(inner) = text.strip_prefix('{') else {
         return Ok(usize::from(text.starts_with(['*', '+', '?'])));
     };
+
     let after = inner.trim_start_matches(|next: char| next.is_ascii_digit() || next == ',');
     let counts = &inner[..inner.len() - after.len()];
+
     let count = |digits: &str| {
         let is_number = digits == "0"
             || !(digits.is_empty() || digits.starts_with('0') || digits.contains(','));
         is_number.then(|| digits.parse().unwrap_or(u32::MAX))
     };
+
     let (least, most) = counts.split_once(',').unwrap_or((counts, ""));
     match count(least)
         .zip(count(if most.is_empty() { least } else { most }))
@@ -213,29 +222,35 @@ fn group<'a>(rest: &mut &'a str, names: &mut Vec<&'a str>) -> Result<&'static st
                     .chars()
                     .all(|it| it.is_ascii_alphanumeric() || it == '_')
         };
+
         let name = take_until(rest, ">")
             .filter(is_valid)
             .ok_or(PatternError::InvalidCaptureName)?;
         if names.contains(&name) {
             return Err(PatternError::DuplicateCaptureName);
         }
+
         names.push(name);
         return Ok("(?:");
     }
+
     if !skip(rest, "?") {
         return Ok("(?:");
     }
+
     let (flags, after) = rest.split_at(
         rest.find(|next| !"imsU-".contains(next))
             .unwrap_or(rest.len()),
     );
     *rest = after;
+
     let (set, cleared) = flags
         .split_once('-')
         .map_or((flags, None), |(set, cleared)| (set, Some(cleared)));
     if cleared.is_some_and(|cleared| cleared.is_empty() || cleared.contains('-')) {
         return Err(PatternError::UnsupportedSyntax);
     }
+
     match (
         take(rest),
         set.contains('i'),
@@ -260,6 +275,7 @@ fn escaped_class(rest: &mut &str) -> Result<Option<String>, PatternError> {
     else {
         return Ok(None);
     };
+
     take(rest);
     let mut is_negated = letter.is_ascii_uppercase();
     let class = match letter.to_ascii_lowercase() {
@@ -272,9 +288,11 @@ fn escaped_class(rest: &mut &str) -> Result<Option<String>, PatternError> {
                 .unwrap_or_else(|| take(rest).map(String::from))
                 .ok_or(PatternError::InvalidRange)?;
             is_negated ^= name.starts_with('^');
+
             unicode_class(name.strip_prefix('^').unwrap_or(&name))?
         }
     };
+
     Ok(Some(format!(
         "[{}{class}]",
         if is_negated { "^" } else { "" }
@@ -335,9 +353,11 @@ fn escaped_character(rest: &mut &str) -> Result<char, PatternError> {
         other if other.is_ascii_alphanumeric() => return Err(PatternError::InvalidEscape),
         other => return Ok(other),
     };
+
     let code = u32::from_str_radix(&digits, radix)
         .ok()
         .filter(|code| !digits.starts_with('+') && *code <= char::MAX.into());
+
     // The first character after the surrogates stands in for them.
     code.map(|code| char::from_u32(code).unwrap_or('\u{e000}'))
         .ok_or(PatternError::InvalidEscape)
@@ -354,6 +374,7 @@ fn class(rest: &mut &str) -> Result<String, PatternError> {
             if !POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
                 return Err(PatternError::InvalidRange);
             }
+
             let (whole, after) = rest.split_at(name.len() + "[::]".len());
             out.push_str(whole);
             *rest = after;
@@ -369,11 +390,14 @@ fn class(rest: &mut &str) -> Result<String, PatternError> {
             } else {
                 first
             };
+
             if last < first {
                 return Err(PatternError::InvalidRange);
             }
+
             out.push_str(&format!("{}-{}", literal(first), literal(last)));
         }
+
         if skip(rest, "]") {
             return Ok(out + "]");
         }
@@ -456,6 +480,7 @@ mod tests {
             ),
             ("expression too large", &["((a{999}){999}){999}"]),
         ];
+
         for (cause, patterns) in causes {
             for pattern in patterns {
                 let GroupError { code, message } = compile(pattern).unwrap_err();

@@ -38,6 +38,7 @@ pub(crate) fn leave(
                     .find_member(&member_id, instance_id)
                     .map_err(ErrorCode::from),
             };
+
             if let Ok(id) = found {
                 let cause = draft
                     .group
@@ -45,6 +46,7 @@ pub(crate) fn leave(
                     .with_client_reason(reason.as_deref());
                 leaving.push((Arc::clone(id), cause));
             }
+
             MemberResponse {
                 member_id,
                 group_instance_id,
@@ -52,6 +54,7 @@ pub(crate) fn leave(
             }
         },
     );
+
     let responses = responses.collect();
     draft.remove_members(leaving, effects);
     responses
@@ -68,6 +71,7 @@ pub(crate) fn check_deadlines(
     let Some(missed) = manager.missed_deadline(groups, context, group_id, member_id) else {
         return;
     };
+
     let draft = manager.draft(groups, context, group_id);
     let (reason, timeout) = match missed {
         MissedDeadline::Session => (
@@ -76,6 +80,7 @@ pub(crate) fn check_deadlines(
         ),
         MissedDeadline::Step(reason) => (reason, draft.group.rebalance_timeout(member_id)),
     };
+
     let cause = draft
         .group
         .cause_of(reason, member_id)
@@ -93,17 +98,20 @@ impl ConsumerDraft<'_> {
         let Some(first) = members.first().map(|(id, _)| Arc::clone(id)) else {
             return;
         };
+
         for (member_id, cause) in members {
             let reason = cause.reason.summary();
             tracing::info!(group_id = %self.group.id, %member_id, reason, "removing a member");
             cause.warn_of_slow_poll(&self.group.id);
             self.remove_member(&member_id, cause);
         }
+
         if self.may_downgrade() {
             self.downgrade(&first, effects);
         } else {
             self.update_epoch_after_removal();
         }
+
         self.submit(effects);
     }
 }

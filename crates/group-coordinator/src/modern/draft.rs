@@ -73,6 +73,7 @@ impl<G: ModernGroup> Draft<'_, G> {
         {
             return Ok(());
         }
+
         let message = format!(
             "The {} group has reached its maximum capacity of {size_max} members.",
             G::TYPE
@@ -89,6 +90,7 @@ impl<G: ModernGroup> Draft<'_, G> {
                 .admitted_target_size
                 .get_or_insert_with(|| self.group.target_size());
         }
+
         for record in G::member_tombstones(id) {
             self.write(record);
         }
@@ -104,19 +106,24 @@ impl<G: ModernGroup> Draft<'_, G> {
         if self.causes.is_empty() {
             return;
         }
+
         let number = self.group.epoch().number.saturating_add(1);
         let metadata_hash = self.metadata_hash();
         let own = &self.group.epoch().rebalances;
+
         // A new group continues the history of the one that it replaces.
         let mut rebalances = self
             .former
             .filter(|_| own.is_empty())
             .map_or(own, Group::rebalances)
             .clone();
+
         if self.memory.is_scarce() {
             rebalances.clear();
         }
+
         rebalances.start(number, self.now.wall_ms, std::mem::take(&mut self.causes));
+
         let record = record(
             &self.group,
             GroupEpoch {
@@ -125,12 +132,14 @@ impl<G: ModernGroup> Draft<'_, G> {
                 rebalances,
             },
         );
+
         self.write(record);
     }
 
     /// Starts the group epoch that follows the removal of members.
     pub(crate) fn update_epoch_after_removal(&mut self) {
         self.update_epoch();
+
         if self.group.member_count() == 0 {
             // No heartbeat will compute the empty target. Without a timestamp, it does not delay the next member's.
             let epoch = AssignmentEpoch {
@@ -166,6 +175,7 @@ impl<G: ModernGroup> Draft<'_, G> {
         if !memory.is_limited() {
             return true;
         }
+
         let size = size(&self.group);
         let present = self.group.target_size();
         let sessions = self.sessions.get_mut(self.group.id());
@@ -174,6 +184,7 @@ impl<G: ModernGroup> Draft<'_, G> {
             .and_then(|it| it.admitted_target_size)
             .unwrap_or(0)
             .max(present);
+
         // New topics must not use up the last reserve, unless partitions that were being read wait for the same target.
         let growth = if admitted > present {
             Growth::Running
@@ -184,6 +195,7 @@ impl<G: ModernGroup> Draft<'_, G> {
         if fits && let Some(sessions) = sessions {
             sessions.admitted_target_size = Some(size);
         }
+
         fits
     }
 
@@ -197,6 +209,7 @@ impl<G: ModernGroup> Draft<'_, G> {
                 self.write(G::target_record(Arc::clone(id), target));
             }
         }
+
         // The epoch comes last: a target that is only written in part is computed again.
         let epoch = AssignmentEpoch {
             number: self.group.epoch().number,
@@ -232,9 +245,11 @@ impl<G: ModernGroup> Draft<'_, G> {
         let (group, sessions) = self.group_and_sessions();
         let session = sessions.of(id, now);
         session.expires_at = now + timeout;
+
         if session.pending_step.map(|(step, _)| step) != step {
             session.pending_step = step.map(|step| (step, now + group.rebalance_timeout(id)));
         }
+
         session.schedule_timer(group.id(), id, effects);
     }
 
@@ -244,20 +259,26 @@ impl<G: ModernGroup> Draft<'_, G> {
         if self.records.is_empty() && self.metadata != MetadataRefresh::Done {
             return;
         }
+
         let next_target = self.next_target();
         let group_id = Arc::clone(self.group.id());
         self.remember_metadata();
+
         if let Some(sessions) = self.sessions.get_mut(&group_id) {
             sessions.revision += 1;
+
             if let Some(former) = self.former.and_then(G::of) {
                 self.group
                     .wake_affected_members(former, &self.records, sessions);
+
                 if let Some(wait) = next_target {
                     // The wall clock counts whole milliseconds.
                     let due = self.now.instant + wait + Duration::from_millis(1);
+
                     if !former.needs_target() {
                         sessions.wake_ending_before(due + TARGET_DELAY_MAX);
                     }
+
                     effects.set_timer(
                         GroupTimer::AssignmentInterval {
                             group_id: Arc::clone(&group_id),
@@ -267,13 +288,16 @@ impl<G: ModernGroup> Draft<'_, G> {
                 }
             }
         }
+
         if !self.records.is_empty() {
             if self.metadata == MetadataRefresh::Done {
                 effects.when_committed(GroupCompletion::MetadataRefreshed { group_id });
             }
+
             if self.may_be_split {
                 effects.allow_split();
             }
+
             effects.records.append(&mut self.records);
             effects.apply_before_next_input();
         }

@@ -64,6 +64,7 @@ pub(crate) fn validate_member_epoch(
     if sent == known || (sent < known && has_missed_response()) {
         return Ok(());
     }
+
     let message = format!(
         "The {group_type} group member has a {} member epoch ({sent}) than the one known by the group coordinator ({known}). \
          The member must abandon all its partitions and rejoin.",

@@ -115,6 +115,7 @@ pub(crate) trait ModernGroup: Clone + 'static {
                 ))
             });
         };
+
         match self.static_member(instance_id) {
             Some(id) if **id == *member_id => Ok(id),
             Some(id) => Err(GroupError::new(

@@ -70,9 +70,11 @@ impl HeartbeatTiming {
     /// The interval for the response. Never longer than the configured one.
     pub(crate) fn interval(&self) -> Duration {
         let configured = self.settings.heartbeat_interval;
+
         if !self.holds_heartbeats || !self.is_waiting() || self.joins_classic_members() {
             return configured;
         }
+
         configured.min(match self.next_target {
             Some(wait) if self.kind != HeartbeatKind::Recovery && !self.awaits_partitions => {
                 wait.max(MARGIN_MIN)
@@ -98,6 +100,7 @@ impl HeartbeatTiming {
                 announced.saturating_sub(MARGIN_MIN.max(announced / 10))
             }
         };
+
         // Some clients count the interval from the response, and the session must outlast both.
         let mut hold = limit.min(
             self.settings
@@ -105,10 +108,13 @@ impl HeartbeatTiming {
                 .saturating_sub(self.settings.heartbeat_interval)
                 / 2,
         );
+
         let until_change = self.next_target.filter(|_| !self.awaits_partitions);
+
         if self.is_waiting() {
             hold = hold.min(until_change.unwrap_or_default() + WAITING_INTERVAL - MARGIN_MIN);
         }
+
         (hold > until_change.map_or(Duration::ZERO, |wait| wait + TARGET_DELAY_MAX)).then_some(hold)
     }
 }

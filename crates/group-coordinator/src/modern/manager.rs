@@ -67,6 +67,7 @@ impl<G: ModernGroup> ModernGroupManager<G> {
             .sessions
             .get(group_id)
             .and_then(|it| it.metadata.as_ref()?.current_settings());
+
         Draft {
             group: former
                 .and_then(G::of)
@@ -113,10 +114,12 @@ impl<G: ModernGroup> ModernGroupManager<G> {
     ) -> Option<Duration> {
         let sessions = self.sessions.get_mut(group_id)?;
         let settings = sessions.metadata.as_ref()?.current_settings()?;
+
         let session = sessions.members.get_mut(member_id)?;
         if session.settled != Some((member_epoch, sessions.revision)) {
             return None;
         }
+
         session.expires_at = now + settings.session_timeout;
         Some(settings.heartbeat_interval)
     }
@@ -140,11 +143,13 @@ impl<G: ModernGroup> ModernGroupManager<G> {
             }
             return None;
         };
+
         let session = sessions.of(member_id, now);
         session.timer_at = None;
         session.pending_step.take_if(|(step, _)| {
             *step == RebalanceStep::Revoke && !group.has_pending_revocation(member_id)
         });
+
         let missed = match session.pending_step.filter(|(_, at)| *at <= now) {
             Some((RebalanceStep::Revoke, _)) => {
                 MissedDeadline::Step(RebalanceReason::MissedRevocation)
@@ -157,6 +162,7 @@ impl<G: ModernGroup> ModernGroupManager<G> {
                 return None;
             }
         };
+
         let timer = GroupTimer::MemberDeadline {
             group_id: Arc::clone(group_id),
             member_id: Arc::clone(member_id),
@@ -164,6 +170,7 @@ impl<G: ModernGroup> ModernGroupManager<G> {
         context
             .effects
             .set_timer(timer, *session.timer_at.insert(now + REMOVAL_RETRY_AFTER));
+
         Some(missed)
     }
 
@@ -182,6 +189,7 @@ impl<G: ModernGroup> ModernGroupManager<G> {
     /// Notes a change, which each group applies at its next heartbeat.
     pub(crate) fn metadata_changed(&mut self, change: &Arc<MetadataChange>) {
         self.topic_hashes.forget(change);
+
         for sessions in self.sessions.values_mut() {
             if let Some(known) = &mut sessions.metadata {
                 known.note(change);

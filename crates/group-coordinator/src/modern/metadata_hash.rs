@@ -43,6 +43,7 @@ impl TopicHashes {
         if let Some(hash) = self.0.get(name) {
             return Some(*hash);
         }
+
         let topic = cluster.topic(name)?;
         let hash = hash_of(&topic, cluster);
         self.0.insert(topic.name, hash);
@@ -52,10 +53,12 @@ impl TopicHashes {
 
 fn hash_of(topic: &KnownTopic, cluster: &dyn ClusterView) -> u64 {
     const FORMAT: u8 = 0;
+
     let mut bytes = vec![FORMAT];
     bytes.extend(topic.id.0.0.chunks(8).flat_map(|half| half.iter().rev()));
     bytes.extend(text(&topic.name));
     bytes.extend(topic.partition_count.to_le_bytes());
+
     for (partition, mut racks) in (0_i32..).zip(cluster.racks(topic.id)) {
         bytes.extend(partition.to_le_bytes());
         racks.sort_unstable();
@@ -63,6 +66,7 @@ fn hash_of(topic: &KnownTopic, cluster: &dyn ClusterView) -> u64 {
             bytes.extend(length(rack).into_iter().chain(text(rack)));
         }
     }
+
     XxHash3_64::oneshot(&bytes)
 }
 

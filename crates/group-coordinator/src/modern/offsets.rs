@@ -19,18 +19,21 @@ pub(crate) trait CommittingGroup: ModernGroup {
     fn validate_commit(&self, commit: &Commit) -> Result<(), ErrorCode> {
         let epoch = commit.generation_id;
         let is_transactional = commit.transaction.is_some();
+
         // The producer of a transaction may be an old one, which does not know the member.
         let is_anonymous =
             epoch == -1 && commit.member_id.is_empty() && commit.instance_id.is_none();
         if (epoch < 0 && self.member_count() == 0) || (is_transactional && is_anonymous) {
             return Ok(());
         }
+
         let id = self
             .member_id(&commit.member_id)
             .ok_or(ErrorCode::UnknownMemberId)?;
         if !commit.knows_member_epochs && !is_transactional && !self.is_classic(id) {
             return Err(ErrorCode::UnsupportedVersion);
         }
+
         let has_kept = |topic: &CommitTopic| {
             let mut partitions = topic.partitions.iter();
             partitions.all(|it| {
@@ -38,10 +41,12 @@ pub(crate) trait CommittingGroup: ModernGroup {
                     .is_some_and(|since| since <= epoch)
             })
         };
+
         let known = self.member_epoch(id);
         if epoch == known || (epoch < known && commit.topics.iter().all(has_kept)) {
             return Ok(());
         }
+
         let expects_generations = !commit.knows_member_epochs || self.is_classic(id);
         Err(if expects_generations {
             ErrorCode::IllegalGeneration
@@ -57,9 +62,11 @@ pub(crate) trait CommittingGroup: ModernGroup {
             None => return Err(ErrorCode::UnknownMemberId),
             Some(member_id) => self.find_member(member_id, None)?,
         };
+
         if self.member_epoch(id) == fetch.member_epoch {
             return Ok(());
         }
+
         Err(if self.is_classic(id) {
             ErrorCode::IllegalGeneration
         } else {

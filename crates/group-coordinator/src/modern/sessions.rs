@@ -67,6 +67,7 @@ impl Session {
             .map_or(self.expires_at, |(_, at)| at.min(self.expires_at));
         if self.timer_at.is_none_or(|at| at > due) {
             self.timer_at = Some(due);
+
             let timer = GroupTimer::MemberDeadline {
                 group_id: Arc::clone(group_id),
                 member_id: Arc::clone(member_id),
@@ -92,6 +93,7 @@ impl Session {
         if needs || is_missed {
             self.assignment_sent_at = Some(now);
         }
+
         needs || is_missed
     }
 

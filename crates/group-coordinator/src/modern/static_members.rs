@@ -31,6 +31,7 @@ impl StaticMembers {
         {
             self.0.remove_mut(instance_id);
         }
+
         if let Some(instance_id) = current {
             self.0
                 .insert_mut(instance_id.to_owned(), Arc::clone(member_id));

@@ -73,6 +73,7 @@ impl TargetAssignment<Partitions> {
             .members
             .values()
             .filter_map(|target| target.range(all.clone()).next_back());
+
         highest
             .map(|(_, index)| index.0.saturating_add(1))
             .max()

@@ -63,7 +63,9 @@ impl<G: ModernGroup> Draft<'_, G> {
         if self.metadata != MetadataRefresh::Due {
             return;
         }
+
         self.metadata = MetadataRefresh::Done;
+
         let known = self
             .sessions
             .get(self.group.id())
@@ -72,9 +74,11 @@ impl<G: ModernGroup> Draft<'_, G> {
             !(known.has_hidden_matches && known.changes.iter().any(|change| change.acls))
         });
         self.has_hidden_matches |= known.is_some_and(|known| known.has_hidden_matches);
+
         let changes = known.map(|known| known.changes.clone());
         let has_other_topics = update_subscriptions(self, changes.as_deref())
             || self.has_other_hash(changes.as_deref());
+
         // Another subscription changes the hash, too.
         if has_other_topics && self.causes.is_empty() {
             self.causes = self.describe_changes(changes.as_deref().unwrap_or_default());
@@ -91,11 +95,13 @@ impl<G: ModernGroup> Draft<'_, G> {
                 .flatten()
                 .any(|group| group.subscribed_topics().of(name) > 0)
         };
+
         let names = changes
             .iter()
             .flat_map(|change| &change.topics)
             .map(|name| name.as_str());
         let names: BTreeSet<&str> = names.filter(is_subscribed).collect();
+
         let reason = |name: &str| match self.cluster.topic(name) {
             None => RebalanceReason::TopicsDeleted,
             // An outdated target does not tell what the topic was like.
@@ -106,11 +112,13 @@ impl<G: ModernGroup> Draft<'_, G> {
                 _ => RebalanceReason::TopicsChanged,
             },
         };
+
         let changes: Vec<_> = names
             .into_iter()
             .take(EXAMINED_TOPICS_MAX)
             .map(|name| (reason(name), name))
             .collect();
+
         if changes.is_empty() {
             vec![Cause::new(RebalanceReason::TopicsChanged)]
         } else {
@@ -132,8 +140,10 @@ impl<G: ModernGroup> Draft<'_, G> {
         let Some(sessions) = self.sessions.get_mut(self.group.id()) else {
             return;
         };
+
         let settings = self.settings;
         let has_hidden_matches = self.has_hidden_matches;
+
         if self.metadata == MetadataRefresh::Done {
             sessions.metadata = Some(KnownMetadata {
                 settings,

@@ -38,12 +38,15 @@ impl<'a> OffsetAdmission<'a> {
             .and_then(|offsets| offsets.topic(topic))
             .map(|(_, partitions)| partitions);
         let mut first_bytes = 0;
+
         if stored.is_none() {
             first_bytes += first_of_topic_bytes(topic);
         }
+
         if offsets.is_none() {
             first_bytes += first_of_group_bytes(&commit.group_id);
         }
+
         Self {
             commit,
             stored,
@@ -84,14 +87,17 @@ impl<'a> OffsetAdmission<'a> {
                 )
             }
         };
+
         if self.commit.transaction.is_some() {
             // A list that grows has room for up to twice its entries.
             bytes += 2 * size_of::<PendingOffset>() + metadata_bytes;
         }
+
         let fits = memory.try_take(growth, bytes);
         if fits {
             self.first_bytes = 0;
         }
+
         fits
     }
 }

@@ -41,6 +41,7 @@ impl SavedOffsets {
         writer.string(&self.group_id, true);
         writer.string(&self.topic, true);
         writer.array_length(self.partitions.len(), false);
+
         for saved in &self.partitions {
             writer.uuid(saved.topic_id);
             writer.int32(saved.partition);
@@ -59,6 +60,7 @@ impl SavedOffsets {
         while reader.remaining() > 0 {
             let group_id = reader.string(true)?;
             let topic = reader.string(true)?;
+
             let mut partitions = Vec::new();
             for _ in 0..reader.int32()? {
                 let topic_id = reader.uuid()?;
@@ -71,12 +73,14 @@ impl SavedOffsets {
                     metadata: reader.string(true)?,
                 });
             }
+
             all.push(Self {
                 group_id,
                 topic,
                 partitions,
             });
         }
+
         Ok(all)
     }
 
@@ -96,6 +100,7 @@ impl SavedOffsets {
                     topic_id,
                     ..Default::default()
                 });
+
                 let group_id = self.group_id.as_str().into();
                 let topic = self.topic.as_str().into();
                 let mut key = Writer::new();
@@ -107,6 +112,7 @@ impl SavedOffsets {
                     committed,
                 })
                 .encode(&mut key, &mut value);
+
                 (key.into_bytes(), value.into_bytes())
             },
         )
@@ -125,6 +131,7 @@ impl OffsetManager {
                     offset: committed.offset,
                     metadata: committed.metadata.clone(),
                 });
+
                 SavedOffsets {
                     group_id: group_id.to_string(),
                     topic: topic.to_string(),
@@ -133,6 +140,7 @@ impl OffsetManager {
                 .encode(&mut writer);
             }
         }
+
         writer.into_bytes()
     }
 }

@@ -84,15 +84,18 @@ impl OffsetManager {
             None if commit.knows_member_epochs => return Err(ErrorCode::GroupIdNotFound),
             None => return Err(ErrorCode::IllegalGeneration),
         };
+
         let Context {
             config,
             now,
             effects,
             ..
         } = context;
+
         if let Some(producer) = commit.transaction {
             effects.write_in_transaction(producer);
         }
+
         let metadata_length_max = config.offset_metadata_length_max;
         let offsets = self.committed.of_group(&group_id);
         let mut refused = Vec::new();
@@ -112,6 +115,7 @@ impl OffsetManager {
                     ));
                     continue;
                 }
+
                 if admission
                     .as_mut()
                     .is_some_and(|admission| !admission.admit(partition, &mut effects.memory))
@@ -123,6 +127,7 @@ impl OffsetManager {
                     ));
                     continue;
                 }
+
                 effects.append(GroupRecord::Offset(OffsetRecord {
                     group_id: Arc::clone(&group_id),
                     topic: name.clone(),
@@ -142,6 +147,7 @@ impl OffsetManager {
                 }));
             }
         }
+
         Ok(refused)
     }
 }

@@ -35,6 +35,7 @@ impl OffsetManager {
                     .get(&TopicId(it.topic_id))
                     .is_some_and(|since_ms| it.commit_timestamp_ms >= *since_ms)
         };
+
         let mut found = Vec::new();
         for (group_id, offsets) in self.committed.groups() {
             let all = offsets.topics().flat_map(|(_, partitions)| partitions);
@@ -47,6 +48,7 @@ impl OffsetManager {
                 });
             }
         }
+
         for group in groups.iter() {
             let partitions = initialized_partitions(Some(group))
                 .into_iter()
@@ -58,6 +60,7 @@ impl OffsetManager {
                 partition_index: index.0,
             }));
         }
+
         found
     }
 
@@ -79,6 +82,7 @@ impl OffsetManager {
         {
             return ErrorCode::OperationNotAttempted;
         }
+
         // A copy would be the later record, and so void the offsets of an open transaction.
         if groups
             .get(&commit.group_id)
@@ -87,6 +91,7 @@ impl OffsetManager {
         {
             return ErrorCode::NonEmptyGroup;
         }
+
         let age_max_ms =
             i64::try_from(context.config.offsets_retention.as_millis() / 2).unwrap_or(i64::MAX);
         let mut outcome = ErrorCode::None;
@@ -108,6 +113,7 @@ impl OffsetManager {
                     };
                     return false;
                 }
+
                 if copied.offset < 0 {
                     let deletion = |_| {
                         tombstone(
@@ -116,13 +122,16 @@ impl OffsetManager {
                             copied.partition,
                         )
                     };
+
                     context.effects.records.extend(stored.map(deletion));
                     return false;
                 }
+
                 !stored.is_some_and(|stored| {
                     let is_same_copy = stored.is_copied
                         && (stored.topic_id, stored.leader_epoch, &stored.metadata)
                             == (topic.topic_id, copied.leader_epoch, &copied.metadata);
+
                     // As a copy, the offset of a group that has moved and is level would go with that of the source.
                     stored.offset == copied.offset
                         && (is_same_copy || own.is_some())
@@ -135,7 +144,9 @@ impl OffsetManager {
                 })
             });
         }
+
         context.effects.allow_split();
+
         match self.commit_as(groups, context, &commit, true) {
             Ok(refused) => refused.first().map_or(outcome, |(_, _, code)| *code),
             Err(code) => code,

@@ -20,17 +20,20 @@ impl OffsetManager {
         effects: &mut GroupEffects,
     ) {
         effects.allow_split();
+
         for (name, id) in deleted {
             for (group_id, offsets) in self.committed.groups() {
                 let Some((topic, partitions)) = offsets.topic(name) else {
                     continue;
                 };
+
                 for (partition, committed) in partitions {
                     if committed.is_of_topic(*id) {
                         effects.append(tombstone(group_id, topic, *partition));
                     }
                 }
             }
+
             for pending in self.pending.iter() {
                 if pending.topic == *name && pending.committed.is_of_topic(*id) {
                     effects.append(tombstone(
@@ -53,16 +56,20 @@ impl OffsetManager {
         let Some(group) = groups.get(group_id) else {
             return ErrorCode::GroupIdNotFound;
         };
+
         // The state of a share group is deleted first. If it has some now, the group has been used since.
         if !group.is_empty() || group.has_share_state() {
             return ErrorCode::NonEmptyGroup;
         }
+
         effects.allow_split();
+
         for (topic, partitions) in self.committed.topics_of(group_id) {
             for partition in partitions.keys() {
                 effects.append(tombstone(group.id(), topic, *partition));
             }
         }
+
         for pending in self.pending.of_group(group_id) {
             if self
                 .committed
@@ -72,6 +79,7 @@ impl OffsetManager {
                 effects.append(tombstone(group.id(), &pending.topic, pending.partition));
             }
         }
+
         effects.records.extend(group.tombstones());
         ErrorCode::None
     }
@@ -93,9 +101,11 @@ impl OffsetManager {
         else {
             return refuse(ErrorCode::GroupIdNotFound);
         };
+
         if !group.is_empty() && !group.has_known_subscriptions() {
             return refuse(ErrorCode::NonEmptyGroup);
         }
+
         effects.allow_split();
         let group_id = group.id();
         let mut response = OffsetDeleteResponse::default();
@@ -106,6 +116,7 @@ impl OffsetManager {
             } else {
                 ErrorCode::None
             };
+
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let partition_index = partition.partition_index;
@@ -116,19 +127,23 @@ impl OffsetManager {
                     || self
                         .pending
                         .contains(group_id, &topic.name, partition_index);
+
                 if code == ErrorCode::None && exists {
                     effects.append(tombstone(group_id, &name, partition_index));
                 }
+
                 partitions.push(OffsetDeleteResponsePartition {
                     partition_index,
                     error_code: code.code(),
                 });
             }
+
             response.topics.push(OffsetDeleteResponseTopic {
                 name: topic.name,
                 partitions,
             });
         }
+
         response
     }
 }

@@ -37,6 +37,7 @@ impl OffsetManager {
             effects,
             ..
         } = context;
+
         effects.allow_split();
         let retention_ms = i64::try_from(config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
         for group in groups.iter() {
@@ -65,11 +66,13 @@ impl OffsetManager {
                     } else {
                         Some(committed.commit_timestamp_ms)
                     };
+
                     let expired =
                         unused_since.is_some_and(|since| match committed.expire_timestamp_ms {
                             Some(expires_at) => now_ms >= expires_at,
                             None => now_ms.saturating_sub(since) >= retention_ms,
                         });
+
                     if expired && !self.pending.contains(group_id, topic, *partition) {
                         effects.append(tombstone(group_id, topic, *partition));
                     } else {
@@ -77,11 +80,13 @@ impl OffsetManager {
                     }
                 }
             }
+
             let in_use = keeps_offsets
                 || !group.is_empty()
                 || group.is_permanent()
                 || group.awaits_members()
                 || self.has_pending_offsets(group_id);
+
             if !in_use {
                 tracing::info!(%group_id, "removing an unused group");
                 effects.records.extend(group.tombstones());

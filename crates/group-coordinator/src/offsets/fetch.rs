@@ -52,7 +52,9 @@ impl OffsetManager {
                 error_code: code.code(),
             };
         }
+
         let offsets = self.committed.of_group(&fetch.group_id);
+
         let offset_of = |topic: &str, partition: i32, committed: Option<&CommittedOffset>| {
             if fetch.require_stable && self.pending.contains(&fetch.group_id, topic, partition) {
                 partition_without_offset(partition, ErrorCode::UnstableOffsetCommit)
@@ -63,6 +65,7 @@ impl OffsetManager {
                 }
             }
         };
+
         let topics = match fetch.topics {
             Some(topics) => refused_last(topics)
                 .map(|topic| {
@@ -86,6 +89,7 @@ impl OffsetManager {
                                 offset_of(&topic.name, *partition, committed)
                             }
                         });
+
                     let partitions = partitions.collect();
                     OffsetFetchResponseTopics {
                         name: topic.name,
@@ -106,6 +110,7 @@ impl OffsetManager {
                 })
                 .collect(),
         };
+
         OffsetFetchResponseGroup {
             group_id: fetch.group_id,
             topics,

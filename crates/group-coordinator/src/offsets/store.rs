@@ -190,12 +190,14 @@ impl GroupOffsets {
                 + tree_bytes::<i32, CommittedOffset>(partitions.len())
                 + metadata.sum::<usize>()
         };
+
         let group_bytes = |(id, offsets): (&Arc<str>, &Offsets)| {
             entry_bytes::<Arc<str>, Offsets>()
                 + text_bytes(id)
                 + tree_bytes::<TopicName, BTreeMap<i32, CommittedOffset>>(offsets.0.len())
                 + offsets.topics().map(topic_bytes).sum::<usize>()
         };
+
         self.groups().map(group_bytes).sum()
     }
 }

@@ -81,6 +81,7 @@ impl PendingTransactions {
             entry_bytes::<i64, Vec<PendingOffset>>()
                 + block_bytes(pending.capacity() * size_of::<PendingOffset>())
         });
+
         lists
             .chain(
                 self.iter()

@@ -21,12 +21,14 @@ impl OffsetManager {
         if truncations.is_empty() {
             return;
         }
+
         let mut records = Vec::new();
         for (group_id, offsets) in self.committed.groups() {
             for (topic, partitions) in offsets.topics() {
                 let Some(id) = current_id(context.cluster, topic) else {
                     continue;
                 };
+
                 records.extend(partitions.iter().filter_map(|(&partition, stored)| {
                     let truncations = truncations.get(&(TopicId(id), PartitionIndex(partition)))?;
                     let end = Truncation::end_since(truncations, stored.commit_timestamp_ms)?.0;
@@ -36,6 +38,7 @@ impl OffsetManager {
                             leader_epoch: None,
                             ..stored.clone()
                         });
+
                         OffsetRecord {
                             group_id: Arc::clone(group_id),
                             topic: topic.clone(),
@@ -46,6 +49,7 @@ impl OffsetManager {
                 }));
             }
         }
+
         if !records.is_empty() {
             tracing::info!(
                 offsets = records.len(),
@@ -55,6 +59,7 @@ impl OffsetManager {
                 .effects
                 .records
                 .extend(records.into_iter().map(GroupRecord::Offset));
+
             context.effects.allow_split();
             context
                 .effects

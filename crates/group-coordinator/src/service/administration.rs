@@ -34,6 +34,7 @@ impl GroupCoordinator {
                 reports_missing_group,
                 responder,
             };
+
             match self.request(&group_id, describe).await {
                 Ok(group) => group,
                 Err(error) => DescribedGroup {
@@ -43,6 +44,7 @@ impl GroupCoordinator {
                 },
             }
         });
+
         let groups = join_all(described).await;
         DescribeGroupsResponse {
             groups,
@@ -62,6 +64,7 @@ impl GroupCoordinator {
             types: request.types_filter.clone(),
             responder,
         };
+
         match self.list_all(list).await {
             Ok(groups) => ListGroupsResponse {
                 groups,
@@ -88,6 +91,7 @@ impl GroupCoordinator {
                 Err(error) => return Err(error.error_code()),
             }
         }
+
         Ok(all)
     }
 
@@ -174,12 +178,14 @@ impl GroupCoordinator {
                 .delete_group(&group_id, persister)
                 .await
                 .unwrap_or_else(ErrorCode::from);
+
             DeletableGroupResult {
                 group_id,
                 error_code: code.code(),
                 error_message: None,
             }
         });
+
         DeleteGroupsResponse {
             results: join_all(deletions).await,
             ..DeleteGroupsResponse::default()

@@ -53,12 +53,14 @@ impl GroupCoordinator {
                 Err(error) => join_error("", error.error_code()),
             }
         };
+
         // The field is nullable since version 7, which also treats an empty name as null.
         if version >= 7 {
             response.protocol_name = response.protocol_name.filter(|name| !name.is_empty());
         } else {
             response.protocol_name.get_or_insert_default();
         }
+
         response
     }
 
@@ -68,6 +70,7 @@ impl GroupCoordinator {
             name: protocol.name,
             metadata: Bytes::copy_from_slice(&protocol.metadata),
         });
+
         Join {
             protocols: protocols.collect(),
             unique_suffix: if request.member_id.is_empty() {
@@ -115,9 +118,11 @@ impl GroupCoordinator {
         {
             return sync_error(ErrorCode::InconsistentGroupProtocol);
         }
+
         if request.group_id.is_empty() {
             return sync_error(ErrorCode::InvalidGroupId);
         }
+
         let assignments = request
             .assignments
             .into_iter()
@@ -128,6 +133,7 @@ impl GroupCoordinator {
                 )
             })
             .collect();
+
         let group_id = request.group_id.clone();
         let sync = Sync {
             group_id: request.group_id,
@@ -138,6 +144,7 @@ impl GroupCoordinator {
             protocol_name: request.protocol_name,
             assignments,
         };
+
         match self
             .request(&group_id, |responder| {
                 GroupRequest::Sync(Box::new(sync), responder)
@@ -162,6 +169,7 @@ impl GroupCoordinator {
                 GroupRequest::Heartbeat(request, responder)
             })
         });
+
         async move {
             let code = match reply {
                 None => ErrorCode::InvalidGroupId,
@@ -171,6 +179,7 @@ impl GroupCoordinator {
                     Err(error) => error.error_code(),
                 },
             };
+
             HeartbeatResponse {
                 error_code: code.code(),
                 ..HeartbeatResponse::default()
@@ -189,9 +198,11 @@ impl GroupCoordinator {
             error_code: code.code(),
             ..LeaveGroupResponse::default()
         };
+
         if request.group_id.is_empty() {
             return refuse(ErrorCode::InvalidGroupId);
         }
+
         let members = if info.api_version >= 3 {
             request.members
         } else {
@@ -200,6 +211,7 @@ impl GroupCoordinator {
                 ..MemberIdentity::default()
             }]
         };
+
         let leave = |responder| GroupRequest::Leave {
             group_id: request.group_id.clone(),
             members: members.clone(),
@@ -218,6 +230,7 @@ impl GroupCoordinator {
                 .collect(),
             Err(error) => return refuse(error.error_code()),
         };
+
         if info.api_version >= 3 {
             LeaveGroupResponse {
                 members,

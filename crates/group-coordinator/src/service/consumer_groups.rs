@@ -31,9 +31,11 @@ impl GroupCoordinator {
         if let Err(error) = validate(&request, info.api_version, &self.0.config.assignors) {
             return error.into_response();
         }
+
         if request.member_id.is_empty() && request.member_epoch == JOIN_EPOCH {
             request.member_id = self.0.randomness.uuid().to_string();
         }
+
         let partition = self.partition_for(&request.group_id);
         let RequestInfo {
             client_id,
@@ -41,6 +43,7 @@ impl GroupCoordinator {
             visible_topics: visible,
             ..
         } = info;
+
         let mut heartbeat = Box::new(Heartbeat {
             request,
             client_id,
@@ -48,6 +51,7 @@ impl GroupCoordinator {
             visible,
             resumes: None,
         });
+
         let mut interruption = pin!(interruption);
         let mut unsent_assignment = None;
         loop {
@@ -58,11 +62,13 @@ impl GroupCoordinator {
                     GroupRequest::ConsumerHeartbeat(heartbeat, responder)
                 })
                 .await;
+
             let HeartbeatReply { mut response, hold } = match flatten(reply) {
                 Ok(reply) => reply,
                 Err(error) => return error.into_response(),
             };
             response.assignment = response.assignment.or(unsent_assignment);
+
             let Some(Hold {
                 until,
                 wakeup,
@@ -71,6 +77,7 @@ impl GroupCoordinator {
             else {
                 return response;
             };
+
             tokio::select! {
                 biased;
                 // The end of the shard wakes the heartbeat as well.
@@ -85,6 +92,7 @@ impl GroupCoordinator {
     pub async fn consumer_group_describe(&self, mut group_ids: Vec<String>) -> Vec<DescribedGroup> {
         // Kafka reports invalid ids first.
         group_ids.sort_by_key(|id| !id.is_empty());
+
         let described = group_ids.into_iter().map(|group_id| async move {
             let described = if group_id.is_empty() {
                 Err(ErrorCode::InvalidGroupId.into())
@@ -96,6 +104,7 @@ impl GroupCoordinator {
                     .await;
                 flatten(reply)
             };
+
             described.unwrap_or_else(|GroupError { code, message }| DescribedGroup {
                 group_id,
                 error_code: code.code(),
@@ -103,6 +112,7 @@ impl GroupCoordinator {
                 ..DescribedGroup::default()
             })
         });
+
         join_all(described).await
     }
 
@@ -120,6 +130,7 @@ impl GroupCoordinator {
             })
         };
         let reports: Vec<_> = runtime.partitions().into_iter().map(report).collect();
+
         // A shard that is loading or gone has nothing that could be outdated.
         async move { drop(join_all(reports).await) }
     }
@@ -168,9 +179,11 @@ fn validate(
         ),
         (epoch < STATIC_LEAVE_EPOCH, "MemberEpoch is invalid."),
     ];
+
     if let Some((_, message)) = checks.into_iter().find(|(applies, _)| *applies) {
         return Err(GroupError::new(ErrorCode::InvalidRequest, message));
     }
+
     let names = || assignors.iter().map(|assignor| assignor.name());
     match request
         .server_assignor

@@ -54,6 +54,7 @@ impl GroupCoordinator {
                 committed_leader_epoch: partition.committed_leader_epoch,
                 committed_metadata: partition.committed_metadata,
             };
+
         let topics = request
             .topics
             .into_iter()
@@ -62,6 +63,7 @@ impl GroupCoordinator {
                 topic_id: topic.topic_id,
                 partitions: topic.partitions.into_iter().map(partition_of).collect(),
             });
+
         let commit = OffsetCommitRequest {
             group_id: request.group_id,
             generation_id_or_member_epoch: request.generation_id_or_member_epoch,
@@ -70,6 +72,7 @@ impl GroupCoordinator {
             topics: topics.collect(),
             ..OffsetCommitRequest::default()
         };
+
         let equivalent_version = if api_version >= 6 {
             OFFSET_COMMIT_BY_ID
         } else {
@@ -85,6 +88,7 @@ impl GroupCoordinator {
                 check,
             });
         }
+
         let committing = self.commit(response, commit);
         async move {
             let topics =
@@ -104,6 +108,7 @@ impl GroupCoordinator {
                             })
                             .collect(),
                     });
+
             TxnOffsetCommitResponse {
                 topics: topics.collect(),
                 ..TxnOffsetCommitResponse::default()
@@ -147,6 +152,7 @@ impl GroupCoordinator {
                 GroupRequest::Commit(commit, responder)
             })
         });
+
         async move {
             let Some(reply) = reply else { return response };
             let failed = match reply.await {
@@ -159,6 +165,7 @@ impl GroupCoordinator {
                 Ok(Err(code)) => code,
                 Err(error) => error.error_code(),
             };
+
             for partition in response
                 .topics
                 .iter_mut()
@@ -168,6 +175,7 @@ impl GroupCoordinator {
                     partition.error_code = failed.code();
                 }
             }
+
             response
         }
     }
@@ -184,6 +192,7 @@ impl GroupCoordinator {
             topics: Vec::with_capacity(request.topics.len()),
             ..Default::default()
         };
+
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let resolved = if uses_topic_ids {
@@ -197,10 +206,12 @@ impl GroupCoordinator {
                     .topic(&topic.name)
                     .ok_or(ErrorCode::UnknownTopicOrPartition)
             };
+
             // Kafka omits existing topics for which the request has no partitions.
             if resolved.is_ok() && topic.partitions.is_empty() {
                 continue;
             }
+
             let mut answers = Vec::with_capacity(topic.partitions.len());
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for (partition_index, partition) in topic.partitions.into_iter().enumerate() {
@@ -213,10 +224,12 @@ impl GroupCoordinator {
                     }
                     Ok(_) => ErrorCode::None,
                 };
+
                 answers.push(OffsetCommitResponsePartition {
                     partition_index: partition.partition_index,
                     error_code: code.code(),
                 });
+
                 if code == ErrorCode::None {
                     partitions.push(CommitPartition {
                         index: partition_index,
@@ -227,12 +240,14 @@ impl GroupCoordinator {
                     });
                 }
             }
+
             let index = response.topics.len();
             response.topics.push(OffsetCommitResponseTopic {
                 name: topic.name,
                 topic_id: topic.topic_id,
                 partitions: answers,
             });
+
             if let Ok(known) = resolved
                 && !partitions.is_empty()
             {
@@ -244,6 +259,7 @@ impl GroupCoordinator {
                 });
             }
         }
+
         let commit = (!topics.is_empty()).then(|| Commit {
             group_id: request.group_id,
             generation_id: request.generation_id_or_member_epoch,
@@ -254,6 +270,7 @@ impl GroupCoordinator {
             knows_member_epochs: api_version >= 9,
             transaction: None,
         });
+
         (response, commit)
     }
 }

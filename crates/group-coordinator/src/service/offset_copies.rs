@@ -53,11 +53,13 @@ impl GroupCoordinator {
                     .push(commit),
             }
         }
+
         let shards = by_shard
             .into_iter()
             .map(|(partition, commits)| self.copy_to_shard(partition, commits, mirrored));
         let (shards, shares) = join(join_all(shards), join_all(shares)).await;
         codes.extend(shards.into_iter().flatten().chain(shares));
+
         let refused = codes
             .into_iter()
             .filter(|(_, code)| *code != ErrorCode::None);
@@ -92,6 +94,7 @@ impl GroupCoordinator {
             .concat();
         let (shares, mut found): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|own| own.is_share_group);
+
         let reads = shares.into_iter().map(|own| async move {
             let partition = (TopicId(own.topic_id), PartitionIndex(own.partition_index));
             let (start_offset, _) = persister
@@ -99,6 +102,7 @@ impl GroupCoordinator {
                 .await?;
             Ok::<_, GroupError>((start_offset >= 0).then_some(own))
         });
+
         found.extend(
             try_join_all(reads)
                 .await
@@ -106,6 +110,7 @@ impl GroupCoordinator {
                 .into_iter()
                 .flatten(),
         );
+
         Ok(found)
     }
 
@@ -154,6 +159,7 @@ impl GroupCoordinator {
                         metadata: copied.metadata.clone(),
                     })
             });
+
             let partitions = partitions.collect::<Option<_>>()?;
             overrides_before_ms.push(offsets[0].overrides_before_ms);
             topics.push(CommitTopic {
@@ -163,6 +169,7 @@ impl GroupCoordinator {
                 partitions,
             });
         }
+
         let commit = Commit {
             group_id: group.group_id.clone(),
             generation_id: -1,
@@ -173,6 +180,7 @@ impl GroupCoordinator {
             knows_member_epochs: true,
             transaction: None,
         };
+
         Some(CopiedCommit {
             commit,
             overrides_before_ms,
@@ -208,6 +216,7 @@ impl GroupCoordinator {
     ) -> Result<(), GroupError> {
         let group_id = Arc::<str>::from(commit.group_id);
         let initialized = self.initialized_share_partitions(&group_id).await?;
+
         let mut starts = Vec::new();
         let mut overridden = BTreeSet::new();
         for (topic, before_ms) in commit.topics.into_iter().zip(overrides_before_ms) {
@@ -218,6 +227,7 @@ impl GroupCoordinator {
                 offset: copied.offset,
             }));
         }
+
         let reads: Vec<_> = starts
             .iter()
             .map(|start| persister.progress(&group_id, start.partition))
@@ -228,6 +238,7 @@ impl GroupCoordinator {
         for (start, stored) in starts.into_iter().zip(stored) {
             let (stored, complete_count) = stored?;
             let is_initialized = initialized.binary_search(&start.partition).is_ok();
+
             // Acknowledgements do not always move the stored start offset.
             let is_ahead = start.offset >= 0 && (stored, complete_count.max(0)) > (start.offset, 0);
             if is_initialized && is_ahead && !overridden.contains(&start.partition.0) {
@@ -236,9 +247,11 @@ impl GroupCoordinator {
                 changed.push(start);
             }
         }
+
         if changed.is_empty() {
             return outcome;
         }
+
         let start = |reply| {
             ShareRequest::AlterOffsets(
                 group_id.to_string(),
@@ -247,6 +260,7 @@ impl GroupCoordinator {
                 reply,
             )
         };
+
         let initialization = self.start_change(&group_id, start).await?;
         self.set_start_offsets(initialization, persister)
             .await?

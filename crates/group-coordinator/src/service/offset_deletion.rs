@@ -23,6 +23,7 @@ impl GroupCoordinator {
         if topics.is_empty() {
             return;
         }
+
         let topics: Arc<[(TopicName, Uuid)]> = topics
             .iter()
             .map(|(name, id)| (name.clone(), id.0))
@@ -63,13 +64,16 @@ impl GroupCoordinator {
             error_code: code.code(),
             ..OffsetDeleteResponse::default()
         };
+
         if request.group_id.is_empty() {
             return refuse(ErrorCode::InvalidGroupId);
         }
+
         let partition = self.partition_for(&request.group_id);
         let reply = self.0.runtime.request(partition, |responder| {
             GroupRequest::DeleteOffsets(request, responder)
         });
+
         reply
             .await
             .unwrap_or_else(|error| refuse(error.error_code()))

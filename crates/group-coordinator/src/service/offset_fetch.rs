@@ -36,6 +36,7 @@ impl GroupCoordinator {
                 ..OffsetFetchResponse::default()
             };
         }
+
         let topics = request.topics.map(|topics| {
             let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
                 name: topic.name,
@@ -44,6 +45,7 @@ impl GroupCoordinator {
             });
             topics.collect()
         });
+
         let group = OffsetFetchRequestGroup {
             group_id: request.group_id,
             topics,
@@ -69,6 +71,7 @@ impl GroupCoordinator {
                     })
                     .collect(),
             });
+
         OffsetFetchResponse {
             topics: topics.collect(),
             error_code: group.error_code,
@@ -89,6 +92,7 @@ impl GroupCoordinator {
                 .map(|topic| self.fetch_topic(uses_topic_ids, topic))
                 .collect::<Vec<_>>()
         });
+
         // Before version 2, only partitions have an error code.
         let error_topics = if version < 2 { topics.clone() } else { None };
         let group_id = request.group_id.clone();
@@ -99,6 +103,7 @@ impl GroupCoordinator {
             topics,
             require_stable,
         };
+
         match self
             .request(&group_id, |responder| GroupRequest::Fetch(fetch, responder))
             .await
@@ -124,12 +129,14 @@ impl GroupCoordinator {
     fn fetch_topic(&self, uses_topic_ids: bool, topic: OffsetFetchRequestTopics) -> FetchTopic {
         let mut name = topic.name;
         let mut refused = None;
+
         if uses_topic_ids {
             match self.0.cluster.topic_by_id(TopicId(topic.topic_id)) {
                 Some(known) => known.name.as_str().clone_into(&mut name),
                 None => refused = Some(ErrorCode::UnknownTopicId),
             }
         }
+
         FetchTopic {
             name,
             topic_id: topic.topic_id,
@@ -147,6 +154,7 @@ impl GroupCoordinator {
             {
                 topic.topic_id = known.id.0;
             }
+
             !topic.topic_id.is_zero() || topic.name.is_empty()
         });
     }
@@ -165,6 +173,7 @@ fn group_error(
             ..OffsetFetchResponseGroup::default()
         };
     };
+
     let topics = topics.into_iter().map(|topic| OffsetFetchResponseTopics {
         name: topic.name,
         topic_id: topic.topic_id,
@@ -174,6 +183,7 @@ fn group_error(
             .map(|partition| partition_without_offset(partition, code))
             .collect(),
     });
+
     OffsetFetchResponseGroup {
         group_id,
         topics: topics.collect(),

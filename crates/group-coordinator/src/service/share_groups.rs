@@ -41,6 +41,7 @@ impl GroupCoordinator {
     pub async fn share_group_describe(&self, mut group_ids: Vec<String>) -> Vec<DescribedGroup> {
         // Kafka reports invalid ids first.
         group_ids.sort_by_key(|id| !id.is_empty());
+
         let described = group_ids.into_iter().map(|group_id| async move {
             let described = if group_id.is_empty() {
                 Err(ErrorCode::InvalidGroupId.into())
@@ -50,6 +51,7 @@ impl GroupCoordinator {
                     .await
                     .map_err(GroupError::with_default_message)
             };
+
             described.unwrap_or_else(|GroupError { code, message }| DescribedGroup {
                 group_id,
                 error_code: code.code(),
@@ -57,6 +59,7 @@ impl GroupCoordinator {
                 ..DescribedGroup::default()
             })
         });
+
         join_all(described).await
     }
 
@@ -72,11 +75,14 @@ impl GroupCoordinator {
     ) -> Result<ShareGroupHeartbeatResponse, GroupError> {
         validate(&request)?;
         request.subscribed_topic_names = request.subscribed_topic_names.map(sorted);
+
         let partition = self.partition_for(&request.group_id);
+
         if request.member_epoch == JOIN_EPOCH {
             // Boxed, so that the futures of all other heartbeats stay small.
             Box::pin(self.prepare_join(partition, &request, persister)).await?;
         }
+
         let heartbeat = Box::new(Heartbeat {
             request,
             client_id,
@@ -91,13 +97,16 @@ impl GroupCoordinator {
                 ShareRequest::Heartbeat(heartbeat, responder)
             })
             .await?;
+
         if let Some(initialization) = initialization {
             // The task goes on by itself.
             drop(self.initialize_subscribed_topics(initialization, persister));
         }
+
         if let Some(check) = check {
             self.restore_lost_state(check, persister);
         }
+
         Ok(response)
     }
 
@@ -116,6 +125,7 @@ impl GroupCoordinator {
             topics: request.subscribed_topic_names.clone().unwrap_or_default(),
             responder,
         };
+
         while let Some(JoinPreparation { attempt, wait_max }) =
             self.share_request(partition, prepare).await?
         {
@@ -133,6 +143,7 @@ impl GroupCoordinator {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -142,6 +153,7 @@ fn validate(request: &ShareGroupHeartbeatRequest) -> Result<(), GroupError> {
     if !(1..=MEMBER_ID_LENGTH_MAX).contains(&request.member_id.encode_utf16().count()) {
         return Err(ErrorCode::InvalidRequest.into());
     }
+
     let lacks_topics = request
         .subscribed_topic_names
         .as_ref()
@@ -162,6 +174,7 @@ fn validate(request: &ShareGroupHeartbeatRequest) -> Result<(), GroupError> {
             "MemberEpoch is invalid.",
         ),
     ];
+
     match checks.into_iter().find(|(applies, _)| *applies) {
         Some((_, message)) => Err(GroupError::new(ErrorCode::InvalidRequest, message)),
         None => Ok(()),

@@ -82,6 +82,7 @@ impl GroupCoordinator {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());
         }
+
         let mut requested = BTreeMap::<_, Vec<_>>::new();
         for topic in topics {
             requested
@@ -89,6 +90,7 @@ impl GroupCoordinator {
                 .or_default()
                 .extend(topic.partitions);
         }
+
         let mut responses = Vec::new();
         let mut offsets = BTreeMap::new();
         for (topic_name, partitions) in requested {
@@ -98,6 +100,7 @@ impl GroupCoordinator {
                 ..Default::default()
             };
             response.topic_id = topic.as_ref().map(|topic| topic.id.0).unwrap_or_default();
+
             for asked in partitions {
                 let partition_index = asked.partition_index;
                 if let Some(topic) = topic
@@ -115,13 +118,16 @@ impl GroupCoordinator {
                         },
                     );
                 }
+
                 response.partitions.push(AlteredPartition {
                     partition_index,
                     ..Default::default()
                 });
             }
+
             responses.push(response);
         }
+
         let start = |reply| {
             ShareRequest::AlterOffsets(
                 group_id.clone(),
@@ -130,6 +136,7 @@ impl GroupCoordinator {
                 reply,
             )
         };
+
         let initialization = self.start_change(&group_id, start).await?;
         let outcomes = self.set_start_offsets(initialization, persister).await?;
 
@@ -144,6 +151,7 @@ impl GroupCoordinator {
                     error_fields(outcome.unwrap_or(&unknown).as_ref().err());
             }
         }
+
         // Kafka reports unknown topics first.
         responses.sort_by_key(|topic| !topic.topic_id.is_zero());
         Ok(responses)
@@ -157,12 +165,14 @@ impl GroupCoordinator {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());
         }
+
         let mut requested = BTreeMap::new();
         for topic in topics {
             requested
                 .entry(topic.topic_name)
                 .or_insert_with_key(|name| self.0.cluster.topic(name));
         }
+
         let start = |responder| {
             ShareRequest::DeleteOffsets(
                 group_id.clone(),
@@ -170,6 +180,7 @@ impl GroupCoordinator {
                 responder,
             )
         };
+
         let deletion = self.start_change(&group_id, start).await?;
         let mut outcomes = self.delete_topic_state(deletion, persister).await?;
 
@@ -190,9 +201,11 @@ impl GroupCoordinator {
                 )),
                 None => Err(ErrorCode::UnknownTopicOrPartition.into()),
             };
+
             (response.error_code, response.error_message) = error_fields(outcome.as_ref().err());
             responses.push(response);
         }
+
         // Kafka reports failures last.
         responses.sort_by_key(|topic| topic.error_code != ErrorCode::None.code());
         Ok(responses)

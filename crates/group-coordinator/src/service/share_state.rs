@@ -94,6 +94,7 @@ impl GroupCoordinator {
                     );
                 }
             }
+
             let initialized = outcomes.keys().copied().filter(|(topic_id, _)| !failed.contains(topic_id)).collect();
             if let Err(error) = coordinator.record_initialized(initialization.lock, initialized, &outcomes, &persister).await {
                 tracing::info!(%group_id, error = %error.code, "the initialization of share partitions will be repeated");
@@ -112,9 +113,11 @@ impl GroupCoordinator {
                     .map(|partition| while_locked(&check.lock, check.restore(*partition, &persister)))
                     .collect();
                 join_all(calls).await.into_iter().collect::<Result<(), _>>()?;
+
                 let partition = coordinator.partition_for(&group_id);
                 coordinator.share_request(partition, |responder| ShareRequest::Checked(check.lock, responder)).await
             };
+
             if let Err(error) = restored.await {
                 tracing::debug!(%group_id, error = %error.code, "the check of share partitions will be repeated");
             }
@@ -144,6 +147,7 @@ impl GroupCoordinator {
                     &persister,
                 )
                 .await?;
+
             Ok(outcomes)
         })
         .await
@@ -169,6 +173,7 @@ impl GroupCoordinator {
                     ShareRequest::Deleted(deletion.lock, deleted, reply)
                 })
                 .await?;
+
             Ok(outcomes)
         })
         .await
@@ -187,6 +192,7 @@ impl GroupCoordinator {
         let Some(deletion) = self.start_change(group_id, start).await? else {
             return Ok(None);
         };
+
         let coordinator = self.clone();
         let persister = persister.clone();
         self.run_to_end(async move {
@@ -195,6 +201,7 @@ impl GroupCoordinator {
                 .await
                 .into_values()
                 .collect::<Result<(), _>>()?;
+
             Ok(Some(deletion.lock))
         })
         .await
@@ -225,6 +232,7 @@ impl GroupCoordinator {
         if *follows_interruption {
             persister.outlast_leases().await;
         }
+
         let time_max = self.0.config.share_initialize_retry_interval;
         let calls: Vec<_> = (offsets.iter())
             .map(
@@ -240,15 +248,18 @@ impl GroupCoordinator {
                             }
                             Progress::Replaced => UNINITIALIZED_START_OFFSET,
                         };
+
                         let offset = if stored == UNINITIALIZED_START_OFFSET {
                             offset
                         } else {
                             stored
                         };
+
                         persister
                             .initialize_state(&lock.group_id, partition, *state_epoch, offset)
                             .await
                     };
+
                     let outcome = timeout(time_max, while_locked(lock, call)).await;
                     (
                         partition,
@@ -257,6 +268,7 @@ impl GroupCoordinator {
                 },
             )
             .collect();
+
         join_all(calls).await.into_iter().collect()
     }
 
@@ -277,6 +289,7 @@ impl GroupCoordinator {
                 while_locked(&lock, persister.state_epoch(&lock.group_id, *partition))
             })
             .collect();
+
         // An epoch that cannot be read fences the next attempt again.
         let fencing_epoch = join_all(reads).await.into_iter().flatten().max();
         let partition = self.partition_for(&lock.group_id);
@@ -285,6 +298,7 @@ impl GroupCoordinator {
             partitions,
             fencing_epoch,
         });
+
         self.share_request(partition, |responder| {
             ShareRequest::Initialized(outcome, responder)
         })
@@ -305,6 +319,7 @@ impl GroupCoordinator {
                 )
             })
             .collect();
+
         let mut outcomes = Outcomes::new();
         for (topic_id, outcome) in join_all(calls).await {
             let of_topic = outcomes.entry(topic_id).or_insert(Ok(()));
@@ -313,6 +328,7 @@ impl GroupCoordinator {
                 *of_topic = outcome;
             }
         }
+
         outcomes
     }
 }

@@ -36,11 +36,13 @@ impl GroupCoordinator {
                 },
             )
         });
+
         async move {
             let decided = match reply {
                 Ok(reply) => flatten(reply.await),
                 Err(error) => Err(error),
             };
+
             decided.unwrap_or_else(|GroupError { code, message }| StreamsHeartbeatReply {
                 response: StreamsGroupHeartbeatResponse {
                     error_code: code.code(),
@@ -60,6 +62,7 @@ impl GroupCoordinator {
     ) -> Vec<DescribedGroup> {
         // Kafka reports invalid ids first.
         group_ids.sort_by_key(|id| !id.is_empty());
+
         let described = group_ids.into_iter().map(|group_id| async move {
             let described = if group_id.is_empty() {
                 Err(ErrorCode::InvalidGroupId.into())
@@ -69,6 +72,7 @@ impl GroupCoordinator {
                 };
                 flatten(self.request(&group_id, describe).await)
             };
+
             match described {
                 Ok(group) if includes_topology_description => DescribedGroup {
                     topology_description_status: DESCRIPTION_NOT_STORED,
@@ -83,6 +87,7 @@ impl GroupCoordinator {
                 },
             }
         });
+
         join_all(described).await
     }
 }
@@ -97,8 +102,10 @@ impl Heartbeat {
         mut request: StreamsGroupHeartbeatRequest,
     ) -> Result<Self, GroupError> {
         validate(&request)?;
+
         if let Some(tags) = &mut request.client_tags {
             tags.sort_by(|one, other| one.key.cmp(&other.key));
+
             if let Some(pair) = tags.windows(2).find(|pair| pair[0].key == pair[1].key) {
                 return Err(invalid(format!(
                     "ClientTags contain the key {} more than once.",
@@ -106,6 +113,7 @@ impl Heartbeat {
                 )));
             }
         }
+
         let reported = match (
             request.active_tasks.take(),
             request.standby_tasks.take(),
@@ -116,6 +124,7 @@ impl Heartbeat {
             }
             _ => None,
         };
+
         Ok(Self {
             topology: request
                 .topology
@@ -147,6 +156,7 @@ fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupError> {
     ];
     let [has_active, has_standby, has_warmup] =
         tasks.map(|tasks| !tasks.as_ref().is_some_and(Vec::is_empty));
+
     let invalid_epoch = (epoch < STATIC_LEAVE_EPOCH)
         .then(|| format!("MemberEpoch is {epoch}, but must be greater than or equal to -2."));
     let checks = [
@@ -199,9 +209,11 @@ fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupError> {
             "Topology can only be provided when (re-)joining.",
         ),
     ];
+
     if let Some((_, message)) = checks.into_iter().find(|(applies, _)| *applies) {
         return Err(invalid(message));
     }
+
     request.topology.iter().try_for_each(topology::validate)
 }
 
@@ -234,6 +246,7 @@ fn offsets_of(sent: Vec<TaskOffset>) -> Result<TaskOffsets, GroupError> {
             )));
         }
     }
+
     Ok(offsets)
 }
 

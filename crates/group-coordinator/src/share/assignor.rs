@@ -23,6 +23,7 @@ pub(crate) fn assign(group: &ShareGroup, cluster: &dyn ClusterView) -> Vec<Parti
             subscribers.entry(name).or_default().push(index);
         }
     }
+
     let mut pools = Pools::new();
     for (name, subscribers) in subscribers {
         pools
@@ -30,6 +31,7 @@ pub(crate) fn assign(group: &ShareGroup, cluster: &dyn ClusterView) -> Vec<Parti
             .or_default()
             .extend(group.assignable_partitions(name, cluster));
     }
+
     let previous: Vec<_> = group.members.keys().map(|id| group.target(id)).collect();
     assign_pools(&pools, &previous)
 }
@@ -44,6 +46,7 @@ pub(crate) fn assign_pools(pools: &Pools, previous: &[&Partitions]) -> Vec<Parti
         // Those who have least from other pools are first to get an additional partition.
         let mut subscribers = subscribers.clone();
         subscribers.sort_by_key(|index| targets[*index].len());
+
         let shares = assign_pool(
             partitions,
             &subscribers
@@ -51,10 +54,12 @@ pub(crate) fn assign_pools(pools: &Pools, previous: &[&Partitions]) -> Vec<Parti
                 .map(|index| previous[*index])
                 .collect::<Vec<_>>(),
         );
+
         for (index, share) in subscribers.into_iter().zip(shares) {
             targets[index].extend(share);
         }
     }
+
     targets
 }
 
@@ -73,6 +78,7 @@ fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partiti
     for (share, previous) in shares.iter_mut().zip(previous) {
         keep(share, previous, quota, &mut vacancies);
     }
+
     for (share, previous) in shares.iter_mut().zip(previous) {
         if extras > 0 {
             keep(share, previous, quota + 1, &mut vacancies);
@@ -90,6 +96,7 @@ fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partiti
             share.extend(vacant.next());
         }
     }
+
     for partition in vacant {
         let share = shares
             .iter_mut()
@@ -98,6 +105,7 @@ fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partiti
             .expect("more members are at their quota than share one partition")
             .insert(partition);
     }
+
     shares
 }
 
@@ -112,6 +120,7 @@ fn keep(
         if share.len() == size {
             return;
         }
+
         if let Some(count) = vacancies.get_mut(partition).filter(|count| **count > 0)
             && share.insert(*partition)
         {

@@ -39,13 +39,16 @@ impl ShareGroupManager {
     ) -> Result<Attempt<Deletion>, GroupError> {
         let group = ShareGroup::require(group_id, groups.get(group_id))?;
         group.check_empty()?;
+
         Ok(self.locks.attempt(Arc::clone(&group.id), |lock| {
             topics.retain(|topic| group.state_partitions.has_topic(topic.id));
+
             let mut draft = self.sessions.draft(groups, context, group_id);
             draft.update_state_partitions(|state| {
                 topics.iter().for_each(|topic| state.start_deleting(topic))
             });
             draft.submit(context.effects);
+
             Deletion { lock, topics }
         }))
     }
@@ -65,18 +68,21 @@ impl ShareGroupManager {
         else {
             return Attempt::Started(None);
         };
+
         self.locks.attempt(Arc::clone(&group.id), |lock| {
             let ids = group.state_partitions.topic_ids();
             let topics: Vec<_> = ids
                 .into_iter()
                 .filter_map(|id| context.cluster.topic_by_id(id))
                 .collect();
+
             let mut draft = self.sessions.draft(groups, context, group_id);
             draft.update_state_partitions(|state| {
                 *state = StatePartitions::default();
                 topics.iter().for_each(|topic| state.start_deleting(topic));
             });
             draft.submit(context.effects);
+
             Some(Deletion { lock, topics })
         })
     }

@@ -33,6 +33,7 @@ pub(crate) fn describe(
         subscribed_topic_names: member.subscribed_topic_names.clone(),
         assignment: with_names(cluster, &group.current_assignment(id).assigned),
     });
+
     Ok(DescribedGroup {
         group_id,
         group_state: group.state().to_owned(),
@@ -50,6 +51,7 @@ pub(crate) fn initialized_partitions(group: Option<&Group>) -> Vec<Partition> {
         .and_then(ShareGroup::of)
         .into_iter()
         .flat_map(|group| &group.state_partitions.initialized);
+
     topics
         .flat_map(|(id, topic)| {
             topic
@@ -69,6 +71,7 @@ fn with_names(cluster: &dyn ClusterView, partitions: &Partitions) -> Assignment 
             partitions,
         })
     });
+
     Assignment {
         topic_partitions: topics.collect(),
     }

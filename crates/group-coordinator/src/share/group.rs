@@ -182,6 +182,7 @@ impl ModernGroup for ShareGroup {
                         .flat_map(|former| &former.subscribed_topic_names),
                     -1,
                 );
+
                 self.topics.add(
                     member
                         .iter()
@@ -239,6 +240,7 @@ impl ShareGroup {
             .chain(self.current_assignments.keys())
             .chain(self.targets.member_ids())
             .collect();
+
         let ids = || ids.iter().map(|id| Arc::clone(id));
         let mut records: Vec<_> = ids()
             .map(|id| ShareRecord::CurrentAssignment(id, None))
@@ -247,6 +249,7 @@ impl ShareGroup {
         records.push(ShareRecord::TargetAssignmentMetadata(None));
         records.extend(ids().map(|id| ShareRecord::Member(id, None)));
         records.extend([ShareRecord::StatePartitions(None), ShareRecord::Epoch(None)]);
+
         records
     }
 
@@ -269,6 +272,7 @@ impl ShareGroup {
         let Some(topic) = cluster.topic(name) else {
             return Vec::new();
         };
+
         topic
             .partitions()
             .filter(|partition| self.state_partitions.is_initialized(*partition))
@@ -294,6 +298,7 @@ impl ShareGroup {
             member_entry_bytes::<CurrentAssignment>(id)
                 + partitions_bytes::<()>(current.assigned.len())
         });
+
         members.chain(assignments).sum::<usize>()
             + self
                 .targets

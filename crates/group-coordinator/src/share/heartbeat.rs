@@ -54,6 +54,7 @@ impl HeartbeatReply {
             heartbeat_interval_ms: interval_ms(interval),
             ..Default::default()
         };
+
         Self {
             response,
             initialization: None,
@@ -83,6 +84,7 @@ impl ShareGroupManager {
         } else {
             self.join_or_reconcile(groups, context, heartbeat)
         };
+
         let repeats = |reply: &HeartbeatReply| {
             reply.response.member_epoch == epoch && reply.response.assignment.is_none()
         };
@@ -136,6 +138,7 @@ impl ShareGroupManager {
         if request.rack_id.is_some() || request.subscribed_topic_names.is_some() {
             return None;
         }
+
         let now = context.now.instant;
         self.sessions.extend_settled_session(
             &request.group_id,
@@ -157,6 +160,7 @@ impl ShareGroupManager {
         self.sessions
             .draft(groups, context, &group.id)
             .remove_member(id, cause, context.effects);
+
         Ok(HeartbeatReply::new(
             request.member_id,
             LEAVE_EPOCH,
@@ -180,6 +184,7 @@ impl ShareGroupManager {
 
         draft.update_member(&id, heartbeat);
         draft.refresh_metadata_with(|_, _| false);
+
         if !draft.group.needs_target()
             && draft.causes.is_empty()
             && draft.has_unassigned_partitions()
@@ -188,9 +193,11 @@ impl ShareGroupManager {
                 .causes
                 .push(Cause::new(RebalanceReason::PartitionsInitialized));
         }
+
         let has_new_epoch = !draft.causes.is_empty();
         draft.update_epoch();
         draft.update_target(&mut context.effects.memory);
+
         let has_other_assignment = draft.reconcile(&id, has_new_epoch);
         draft.restart_session(&id, context.effects);
 
@@ -200,6 +207,7 @@ impl ShareGroupManager {
             current.epoch,
             draft.settings.heartbeat_interval,
         );
+
         // librdkafka goes on with plain heartbeats after one has timed out, and would never learn of the assignment
         // that it missed.
         if is_complete || has_other_assignment || has_missed_response {
@@ -212,6 +220,7 @@ impl ShareGroupManager {
         let is_settled = offsets.is_empty()
             && !draft.group.needs_target()
             && !self.unchecked.contains(&draft.group.id);
+
         if !offsets.is_empty()
             && !awaits_retry
             && draft
@@ -225,9 +234,11 @@ impl ShareGroupManager {
                 reply.initialization = Some(initialization);
             }
         }
+
         let (_, sessions) = draft.group_and_sessions();
         let settled = is_settled.then_some((reply.response.member_epoch, sessions.revision));
         sessions.of(&id, context.now.instant).settled = settled;
+
         let group = ShareGroup::clone(&draft.group);
         draft.submit(context.effects);
         reply.check = self.start_check(&group, context.cluster);
@@ -243,17 +254,21 @@ impl ShareDraft<'_> {
             let message = format!("Share group {} not found.", request.group_id);
             return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
         }
+
         ShareGroup::check_id(&request.group_id, self.former)?;
         self.check_group_size(&request.member_id, None)?;
+
         if sent == JOIN_EPOCH {
             return Ok(request.member_id.as_str().into());
         }
+
         let id = self.group.find_member(&request.member_id, None)?;
         let CurrentAssignment {
             epoch,
             previous_epoch,
             ..
         } = *self.group.current_assignment(id);
+
         if sent < epoch && sent != previous_epoch {
             let message = format!(
                 "The share group member has a smaller member epoch ({sent}) than the one known by the group coordinator ({epoch}), \
@@ -262,6 +277,7 @@ impl ShareDraft<'_> {
             );
             return Err(GroupError::new(ErrorCode::FencedMemberEpoch, message));
         }
+
         validate_member_epoch(ShareGroup::TYPE, sent, epoch, || sent == previous_epoch)?;
         Ok(Arc::clone(id))
     }
@@ -288,6 +304,7 @@ impl ShareDraft<'_> {
                 .subscribed_topic_names
                 .unwrap_or_else(|| former_topics.to_vec()),
         };
+
         if member.subscribed_topic_names != former_topics {
             let cause = match former {
                 Some(_) => Cause::new(RebalanceReason::SubscriptionChanged)
@@ -297,6 +314,7 @@ impl ShareDraft<'_> {
             self.causes
                 .push(cause.by_member(id, None, &member.client_id, &member.client_host));
         }
+
         if former.as_deref() != Some(&member) {
             self.write(ShareRecord::Member(Arc::clone(id), Some(Arc::new(member))));
         }
@@ -320,6 +338,7 @@ impl ShareDraft<'_> {
             .keys()
             .flat_map(|id| group.target(id))
             .collect();
+
         let mut assignable = group
             .subscribed_topics()
             .names()
@@ -337,9 +356,11 @@ impl ShareDraft<'_> {
                 .map(|name| group.assignable_partitions(name, cluster).len())
                 .sum()
         };
+
         if !self.is_target_due() || !self.admit_target(memory, size) {
             return;
         }
+
         let group = ShareGroup::clone(&self.group);
         self.write_target(
             group
@@ -347,6 +368,7 @@ impl ShareDraft<'_> {
                 .keys()
                 .zip(assignor::assign(&group, self.cluster)),
         );
+
         tracing::info!(
             group_id = %group.id,
             group_epoch = group.epoch.number,
@@ -366,6 +388,7 @@ impl ShareDraft<'_> {
         if current.epoch == epoch && !has_new_epoch {
             return false;
         }
+
         let names = &group.members[id].subscribed_topic_names;
         let subscribed: BTreeSet<TopicId> = names
             .iter()
@@ -385,13 +408,16 @@ impl ShareDraft<'_> {
                 .copied()
                 .collect(),
         };
+
         let has_changed = next.assigned != current.assigned;
+
         if next != *current {
             self.write(ShareRecord::CurrentAssignment(
                 Arc::clone(id),
                 Some(Arc::new(next)),
             ));
         }
+
         has_changed
     }
 
@@ -405,6 +431,7 @@ fn assignment_of(assigned: &Partitions) -> Assignment {
         topic_id,
         partitions,
     });
+
     Assignment {
         topic_partitions: topics.collect(),
     }

@@ -74,10 +74,12 @@ impl ShareGroupManager {
         if self.awaits_retry(context, group_id) {
             return None;
         }
+
         let mut draft = self.sessions.draft(groups, context, group_id);
         ShareGroup::check_id(group_id, draft.former)
             .and_then(|()| draft.check_group_size(member_id, None))
             .ok()?;
+
         let offsets = draft
             .group
             .uninitialized_partitions(topics.iter().map(String::as_str), context.cluster);
@@ -88,12 +90,14 @@ impl ShareGroupManager {
         {
             return None;
         }
+
         // librdkafka gives up on a heartbeat after one interval.
         let wait_max = draft.settings.heartbeat_interval / 2;
         let attempt = self.locks.attempt(Arc::clone(&draft.group.id), |lock| {
             draft.start_initialization(lock, offsets)
         });
         draft.submit(context.effects);
+
         Some(JoinPreparation { attempt, wait_max })
     }
 
@@ -111,10 +115,12 @@ impl ShareGroupManager {
         let mut draft = self.sessions.draft(groups, context, group_id);
         ShareGroup::check_id(group_id, draft.former)?;
         draft.group.check_empty()?;
+
         let attempt = self.locks.attempt(Arc::clone(&draft.group.id), |lock| {
             draft.start_initialization(lock, offsets)
         });
         draft.submit(context.effects);
+
         Ok(attempt)
     }
 
@@ -141,6 +147,7 @@ impl ShareGroupManager {
                 .iter()
                 .for_each(|it| state.finish_initializing(*it))
         });
+
         // Deleting that state instead would let a deposed coordinator destroy the progress under its successor.
         if let Some(number) = fencing_epoch.filter(|number| *number > draft.group.epoch.number) {
             draft.write(ShareRecord::Epoch(Some(GroupEpoch {
@@ -148,18 +155,23 @@ impl ShareGroupManager {
                 ..draft.group.epoch.clone()
             })));
         }
+
         self.retry_times
             .retain(|id, at| *at > now && *id != group_id);
+
         if partitions.is_empty() && !draft.group.state_partitions.initializing.is_empty() {
             self.retry_times
                 .insert(group_id, now + draft.settings.heartbeat_interval);
         }
+
         draft.submit(context.effects);
+
         // If a power cut took this record, a partition that is added to the topic would pass for one of a new
         // subscription, and the reset policy `latest` would skip its first records.
         if !partitions.is_empty() {
             context.effects.flush();
         }
+
         Ok(())
     }
 
@@ -188,6 +200,7 @@ impl ShareGroup {
             } else {
                 UNINITIALIZED_START_OFFSET
             };
+
             let missing = topic
                 .partitions()
                 .filter(|partition| !self.state_partitions.is_initialized(*partition));
@@ -197,6 +210,7 @@ impl ShareGroup {
                 offset,
             }));
         }
+
         offsets
     }
 
@@ -231,6 +245,7 @@ impl ShareDraft<'_> {
             || offsets
                 .iter()
                 .any(|start| state.deleting.contains_key(&start.partition.0));
+
         if is_repeated {
             self.causes
                 .push(Cause::new(RebalanceReason::InitializationRepeated));
@@ -246,11 +261,13 @@ impl ShareDraft<'_> {
                 ..epoch
             })));
         }
+
         self.update_state_partitions(|state| {
             offsets
                 .iter()
                 .for_each(|start| state.start_initializing(start.partition, &start.topic));
         });
+
         Initialization {
             lock,
             state_epoch: self.group.epoch().number,

@@ -37,10 +37,12 @@ impl StateCheck {
         {
             return Ok(());
         }
+
         tracing::warn!(
             %group_id, topic_id = %partition.0, partition = %partition.1,
             "a share partition has lost its state; it starts again by share.auto.offset.reset"
         );
+
         persister
             .initialize_state(
                 group_id,
@@ -73,6 +75,7 @@ impl ShareGroupManager {
                 .filter(|partition| state.is_initialized(*partition))
                 .collect(),
         };
+
         match self.locks.attempt(Arc::clone(group_id), start) {
             Attempt::Started(check) => Some(check),
             Attempt::Blocked(_) => None,

@@ -95,6 +95,7 @@ impl ShareGroupManager {
             } => {
                 let preparation =
                     self.prepare_join(groups, context, &group_id, &member_id, &topics);
+
                 // Without a record, the reply promises nothing: the heartbeat that follows waits for the log.
                 if context.effects.records.is_empty() {
                     context.effects.reply_at_once(responder, Ok(preparation));

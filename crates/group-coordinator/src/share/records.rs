@@ -116,11 +116,14 @@ impl ShareRecord {
                 )
             }
         };
+
         key.int16(kind);
         key.string(group_id, false);
+
         if let Some(member_id) = member_id {
             key.string(member_id, false);
         }
+
         has_value
     }
 
@@ -137,6 +140,7 @@ impl ShareRecord {
                     metadata_hash: value.metadata_hash,
                     ..GroupEpoch::INITIAL
                 };
+
                 (
                     EpochKey::decode(key, 0)?.group_id,
                     Self::Epoch(read(value)?.map(epoch)),
@@ -154,6 +158,7 @@ impl ShareRecord {
                     number: value.assignment_epoch,
                     timestamp_ms: value.assignment_timestamp,
                 };
+
                 (
                     TargetMetadataKey::decode(key, 0)?.group_id,
                     Self::TargetAssignmentMetadata(read(value)?.map(epoch)),
@@ -200,6 +205,7 @@ fn target_value(target: &Partitions) -> TargetValue {
         topic_id,
         partitions,
     });
+
     TargetValue {
         topic_partitions: topics.collect(),
     }
@@ -220,6 +226,7 @@ fn current_assignment_value(current: &CurrentAssignment) -> CurrentAssignmentVal
         topic_id,
         partitions,
     });
+
     CurrentAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
@@ -233,6 +240,7 @@ fn current_assignment_of(value: CurrentAssignmentValue) -> Arc<CurrentAssignment
         .assigned_partitions
         .iter()
         .flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
+
     Arc::new(CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
@@ -249,10 +257,12 @@ fn state_partitions_value(state: &StatePartitions) -> StatePartitionsValue {
         });
         topics.collect()
     };
+
     let deleting = state.deleting.iter().map(|(id, name)| TopicInfo {
         topic_id: id.0,
         topic_name: name.clone(),
     });
+
     StatePartitionsValue {
         initializing_topics: stored(&state.initializing),
         initialized_topics: stored(&state.initialized),
@@ -277,8 +287,10 @@ fn state_partitions_of(value: StatePartitionsValue) -> Arc<StatePartitions> {
                 )
             },
         );
+
         topics.collect()
     };
+
     Arc::new(StatePartitions {
         initializing: topics(value.initializing_topics),
         initialized: topics(value.initialized_topics),

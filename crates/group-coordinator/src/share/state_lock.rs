@@ -58,9 +58,11 @@ impl StateLocks {
         start: impl FnOnce(StateLock) -> T,
     ) -> Attempt<T> {
         self.0.retain(|_, held| held.has_changed().is_ok());
+
         if let Some(held) = self.0.get(&group_id) {
             return Attempt::Blocked(LockWaiter(held.clone()));
         }
+
         let (held, receiver) = watch::channel(());
         self.0.insert(Arc::clone(&group_id), receiver);
         Attempt::Started(start(StateLock { group_id, held }))
@@ -78,6 +80,7 @@ impl StateLocks {
         {
             return Err(ErrorCode::NotCoordinator.into());
         }
+
         self.0.remove(&lock.group_id);
         Ok(lock.group_id)
     }

@@ -88,9 +88,11 @@ impl StatePartitions {
         let Some(topic) = self.initializing.get_mut(&partition.0) else {
             return;
         };
+
         if topic.partitions.remove(&partition.1.0) {
             insert(&mut self.initialized, partition, &topic.name);
         }
+
         if topic.partitions.is_empty() {
             self.initializing.remove(&partition.0);
         }
@@ -116,6 +118,7 @@ impl StatePartitions {
         let topics = (self.initializing.values().chain(self.initialized.values()))
             .map(|topic| text_bytes(&topic.name) + tree_bytes::<i32, ()>(topic.partitions.len()));
         let deleting = self.deleting.values().map(|name| text_bytes(name));
+
         shared_bytes::<Self>()
             + tree_bytes::<TopicId, String>(self.deleting.len())
             + topics.chain(maps).chain(deleting).sum::<usize>()

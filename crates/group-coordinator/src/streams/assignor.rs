@@ -40,6 +40,7 @@ pub(crate) fn assign(
     if members.is_empty() || !topology.is_ready() {
         return members.iter().map(|_| TasksTuple::default()).collect();
     }
+
     let mut tasks = tasks_with_history(members, topology);
     let standby_count = tasks.iter().filter(|task| task.is_stateful).count() * standby_replicas;
     let mut assignment = Assignment {
@@ -48,6 +49,7 @@ pub(crate) fn assign(
         active_quota: Quota::new(tasks.len(), members.len()),
         total_quota: Quota::new(tasks.len() + standby_count, members.len()),
     };
+
     assignment.assign_active(&mut tasks);
     assignment.assign_standbys(&mut tasks, standby_replicas);
     assignment.targets
@@ -62,6 +64,7 @@ pub(crate) fn task_count<'a>(
     if !topology.is_ready() {
         return 0;
     }
+
     let standbys =
         standby_replicas.min(process_ids.collect::<BTreeSet<_>>().len().saturating_sub(1));
     let stateful = topology
@@ -86,12 +89,14 @@ pub(crate) fn missing_standbys(
             .get(&id.subtopology)
             .is_some_and(|it| it.is_stateful())
     };
+
     let needed = targets
         .iter()
         .flat_map(|target| &target.active)
         .filter(is_stateful)
         .count()
         * standby_replicas;
+
     needed.saturating_sub(targets.iter().map(|target| target.standby.len()).sum())
 }
 
@@ -113,6 +118,7 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
     let mut ranges = BTreeMap::new();
     for (id, subtopology) in topology.subtopologies() {
         let start = tasks.len();
+
         tasks.extend((0..subtopology.task_count).map(|partition| Task {
             id: TaskId {
                 subtopology: Arc::clone(id),
@@ -123,14 +129,17 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
             previous_standbys: Vec::new(),
             processes: Vec::new(),
         }));
+
         ranges.insert(&**id, start..tasks.len());
     }
+
     let position = |id: &TaskId| {
         ranges
             .get(&*id.subtopology)?
             .clone()
             .nth(usize::try_from(id.partition).ok()?)
     };
+
     // A running standby task comes before state that was left on a disk. Among equals, the most advanced copy comes
     // first.
     let mut copies = Vec::new();
@@ -144,6 +153,7 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
         for at in current.active.iter().filter_map(position) {
             tasks[at].previous_owner = Some(index);
         }
+
         let running = current
             .standby
             .iter()
@@ -156,10 +166,13 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
             copies.extend(position(id).map(|at| (at, Reverse((is_running, offset)), index)));
         }
     }
+
     copies.sort_unstable();
+
     for (at, _, member) in copies {
         tasks[at].previous_standbys.push(member);
     }
+
     tasks
 }
 
@@ -190,6 +203,7 @@ impl Assignment {
                 self.add_active(task, member);
             }
         }
+
         for task in ordered.into_iter().filter(|task| task.processes.is_empty()) {
             if let Some(member) = self
                 .previous_standby(task)
@@ -198,6 +212,7 @@ impl Assignment {
                 self.add_active(task, member);
             }
         }
+
         // One subtopology after the other, which spreads each over the processes.
         for task in tasks.iter_mut().filter(|task| task.processes.is_empty()) {
             if let Some(member) = self.loads.least_loaded_member(&[]) {
@@ -224,6 +239,7 @@ impl Assignment {
                 self.add_standby(task, member);
             }
         }
+
         for task in tasks.iter_mut().rev() {
             while needs_standby(task) {
                 let Some(member) = self.loads.least_loaded_member(&task.processes) else {
@@ -242,6 +258,7 @@ impl Assignment {
             .iter()
             .copied()
             .filter(|member| self.may_take(task, *member));
+
         members.reduce(|best, other| {
             if self.loads.is_lighter(other, best) {
                 other

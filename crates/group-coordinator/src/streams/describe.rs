@@ -54,6 +54,7 @@ pub(super) fn describe(
         target_assignment: assignment_of(group.target(id)),
         is_classic: false,
     });
+
     let describe_topology = |topology: &Topology| {
         let configured = topology
             .configure(cluster)
@@ -61,6 +62,7 @@ pub(super) fn describe(
             .filter(ConfiguredTopology::is_ready);
         configured.map_or_else(|| topology.describe(), |configured| configured.describe())
     };
+
     Ok(DescribedGroup {
         group_id,
         group_state: group.state().to_owned(),
@@ -82,6 +84,7 @@ fn assignment_of(tasks: &TasksTuple) -> Assignment {
             })
             .collect()
     });
+
     Assignment {
         active_tasks,
         standby_tasks,

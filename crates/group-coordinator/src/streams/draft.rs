@@ -44,10 +44,12 @@ impl StreamsDraft<'_> {
                     == (member.topology_epoch, &member.process_id)
                     && (&former.rack_id, &former.client_tags)
                         == (&member.rack_id, &member.client_tags);
+
                 (member.instance_id.is_none() || !is_same_for_assignors)
                     .then_some(RebalanceReason::MetadataChanged)
             }
         };
+
         self.write(StreamsRecord::Member(
             Arc::clone(id),
             Some(Arc::new(member)),
@@ -65,6 +67,7 @@ impl StreamsDraft<'_> {
             );
             self.erase_member(successor);
         }
+
         let member = Arc::clone(&self.group.members[former]);
         let target = self.group.target(former).clone();
         let current = CurrentAssignment {
@@ -72,6 +75,7 @@ impl StreamsDraft<'_> {
             previous_epoch: JOIN_EPOCH,
             ..self.group.current_assignment(former).clone()
         };
+
         self.erase_member(former);
         self.write(StreamsRecord::Member(Arc::clone(successor), Some(member)));
         self.write(StreamsGroup::target_record(Arc::clone(successor), target));
@@ -124,6 +128,7 @@ impl StreamsDraft<'_> {
         known: Option<&Configuration>,
     ) -> Result<Configuration, GroupError> {
         self.refresh_metadata_with(|_, _| false);
+
         let metadata_hash = self.metadata_hash();
         let is_valid = |it: &&Configuration| {
             it.metadata_hash == metadata_hash && Arc::ptr_eq(&it.topology, &topology)
@@ -152,12 +157,14 @@ impl StreamsDraft<'_> {
             STANDBY_REPLICAS.to_owned(),
             settings.standby_replicas.to_string(),
         )]);
+
         if !settings.rack_aware_tags.is_empty() {
             assignment_configs.insert(
                 RACK_AWARE_TAGS.to_owned(),
                 settings.rack_aware_tags.join(","),
             );
         }
+
         let stored = &self.group.metadata;
         let has_other_topics = stored.epoch.metadata_hash != configuration.metadata_hash
             || stored.validated_topology_epoch != validated_topology_epoch;
@@ -167,9 +174,11 @@ impl StreamsDraft<'_> {
             self.causes
                 .push(Cause::new(RebalanceReason::SettingsChanged));
         }
+
         self.update_epoch_with(|group, mut epoch| {
             // A topic may have appeared since the topology was configured.
             epoch.metadata_hash = configuration.metadata_hash;
+
             let description_epochs = group.metadata.description_epochs;
             let metadata = GroupMetadata {
                 epoch,
@@ -177,6 +186,7 @@ impl StreamsDraft<'_> {
                 assignment_configs,
                 description_epochs,
             };
+
             StreamsRecord::Metadata(Some(Arc::new(metadata)))
         });
     }
@@ -191,11 +201,13 @@ impl StreamsDraft<'_> {
         if !self.is_target_due() {
             return;
         }
+
         let group = StreamsGroup::clone(&self.group);
         let stored_replicas = group.metadata.assignment_configs.get(STANDBY_REPLICAS);
         let standby_replicas = stored_replicas
             .and_then(|count| count.parse().ok())
             .unwrap_or(0);
+
         let processes = group
             .members
             .values()
@@ -205,6 +217,7 @@ impl StreamsDraft<'_> {
         }) {
             return;
         }
+
         let members = group.members.iter().map(|(id, member)| AssignorMember {
             process_id: &member.process_id,
             current: &group.current_assignment(id).assigned,
@@ -215,7 +228,9 @@ impl StreamsDraft<'_> {
         if missing > 0 {
             tracing::warn!(group_id = %group.id, standby_replicas, missing, "too few instances for the standby replicas");
         }
+
         self.write_target(group.members.keys().zip(targets));
+
         tracing::info!(
             group_id = %group.id,
             group_epoch = group.epoch().number,
@@ -240,6 +255,7 @@ impl StreamsDraft<'_> {
                     .contains_key(task)
             })
         };
+
         let is_held_in_process =
             |task: &TaskId| others(task).any(|other| process_of(other) == process_of(id));
         let input = ReconciliationInput {
@@ -249,14 +265,17 @@ impl StreamsDraft<'_> {
             is_active_elsewhere: &is_active_elsewhere,
             is_held_in_process: &is_held_in_process,
         };
+
         let Some(next) = current.reconcile(&input) else {
             return false;
         };
+
         let mut activated = next.assigned.active.difference(&current.assigned.active);
         assert!(
             !activated.any(is_active_elsewhere),
             "a task is active in one member"
         );
+
         let has_changed = next.assigned != current.assigned;
         self.write_current_assignment(id, next);
         has_changed

@@ -27,6 +27,7 @@ pub(crate) fn partitions_by_endpoint<'a>(
         *place = index;
         threads.push(tasks);
     }
+
     let by_place = endpoints
         .into_iter()
         .map(|((host, port), (place, threads))| {
@@ -42,6 +43,7 @@ pub(crate) fn partitions_by_endpoint<'a>(
                 ),
             )
         });
+
     by_place.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
@@ -56,6 +58,7 @@ fn partitions_of(
     let standby = threads
         .iter()
         .flat_map(|tasks| tasks.standby.union(&tasks.warmup));
+
     EndpointToPartitions {
         user_endpoint,
         active_partitions: input_partitions(active, topology),
@@ -73,6 +76,7 @@ fn input_partitions<'a>(
         let Some(subtopology) = topology.subtopologies().get(&task.subtopology) else {
             continue;
         };
+
         for (name, _) in subtopology
             .inputs
             .iter()
@@ -81,6 +85,7 @@ fn input_partitions<'a>(
             topics.entry(name).or_default().insert(task.partition);
         }
     }
+
     let topic = |(name, partitions): (&str, BTreeSet<i32>)| TopicPartition {
         topic: name.to_owned(),
         partitions: partitions.into_iter().collect(),
@@ -98,6 +103,7 @@ mod tests {
         let subtopologies = vec![reading("0", &["large", "small"]), reading("1", &["other"])];
         let topology =
             configure(subtopologies, &[("large", 4), ("small", 2), ("other", 3)]).unwrap();
+
         let tasks = |tasks: &[(&str, i32)]| {
             tasks
                 .iter()
@@ -107,12 +113,14 @@ mod tests {
                 })
                 .collect()
         };
+
         let tasks = TasksTuple {
             active: tasks(&[("0", 1), ("0", 3), ("1", 7), ("gone", 0)]),
             standby: tasks(&[("0", 2), ("1", 2)]),
             warmup: tasks(&[("1", 0)]),
         };
         let found = partitions_of(Endpoint::default(), &[&tasks], &topology);
+
         let topic = |name: &str, partitions: &[i32]| TopicPartition {
             topic: name.into(),
             partitions: partitions.into(),

@@ -153,6 +153,7 @@ impl ModernGroup for StreamsGroup {
                 0
             };
         };
+
         let active = self.members.keys().flat_map(|id| &self.target(id).active);
         active
             .filter(|task| task.subtopology == *reader)
@@ -165,6 +166,7 @@ impl ModernGroup for StreamsGroup {
         let Some(member) = self.members.get(member_id) else {
             return Cause::new(reason);
         };
+
         Cause::new(reason).by_member(
             member_id,
             member.instance_id.as_deref(),
@@ -179,6 +181,7 @@ impl ModernGroup for StreamsGroup {
             metadata_hash: self.metadata.epoch.metadata_hash,
             ..epoch
         };
+
         StreamsRecord::Metadata(Some(Arc::new(GroupMetadata {
             epoch,
             ..GroupMetadata::clone(&self.metadata)
@@ -263,6 +266,7 @@ impl CommittingGroup for StreamsGroup {
             subtopology: Arc::clone(self.reader_of(topic.name.as_str())?),
             partition,
         };
+
         self.current_assignment(member_id)
             .active_since
             .get(&task)
@@ -282,6 +286,7 @@ impl StreamsGroup {
                 self.holders.remove_mut(task);
             }
         }
+
         for task in current.iter().flat_map(|current| current.tasks()) {
             if former.as_ref().is_none_or(|former| !former.holds(task)) {
                 let holders = self.holders(task).chain([id]).cloned().collect();
@@ -298,6 +303,7 @@ impl StreamsGroup {
             .chain(self.current_assignments.keys())
             .chain(self.targets.member_ids())
             .collect();
+
         let mut records: Vec<_> = ids.into_iter().flat_map(Self::member_tombstones).collect();
         records.push(StreamsRecord::TargetAssignmentMetadata(None));
         records.extend([StreamsRecord::Metadata(None), StreamsRecord::Topology(None)]);
@@ -377,6 +383,7 @@ impl StreamsGroup {
                 + current.pending_revocation.memory_bytes()
                 + tree_bytes::<TaskId, i32>(current.active_since.len())
         });
+
         members.chain(assignments).sum::<usize>()
             + shared_bytes::<GroupMetadata>()
             + tree_bytes::<String, String>(self.metadata.assignment_configs.len())

@@ -110,7 +110,9 @@ impl StreamsGroupManager {
                 .or_default()
                 .request_shutdown(&group.id, &request.member_id);
         }
+
         let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
+
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             let mut draft = self.sessions.draft(groups, context, &group.id);
             draft.write_current_assignment(id, group.current_assignment(id).after_static_leave());
@@ -124,12 +126,14 @@ impl StreamsGroupManager {
                 group.cause_of(RebalanceReason::Left, id),
             );
         }
+
         let response = StreamsGroupHeartbeatResponse {
             member_id: request.member_id,
             member_epoch: request.member_epoch,
             status: Some(Vec::new()),
             ..Default::default()
         };
+
         Ok(StreamsHeartbeatReply {
             response,
             missing_topics: Vec::new(),
@@ -149,12 +153,14 @@ impl StreamsGroupManager {
             .sessions
             .draft(groups, context, &heartbeat.request.group_id);
         let group_id = Arc::clone(&draft.group.id);
+
         let id = match heartbeat.request.member_epoch {
             JOIN_EPOCH => draft.admit_member(&heartbeat.request)?,
             _ => draft.validate_member(&heartbeat)?,
         };
         let topology = draft.accept_topology(heartbeat.topology.clone())?;
         let has_other_endpoint = draft.update_member(&id, &mut heartbeat);
+
         let known = self
             .states
             .get(&group_id)
@@ -175,10 +181,13 @@ impl StreamsGroupManager {
             heartbeat.task_offsets.take(),
             heartbeat.task_end_offsets.take(),
         );
+
         if heartbeat.request.shutdown_application {
             state.request_shutdown(&draft.group.id, &id);
         }
+
         draft.update_metadata(&configuration, &settings);
+
         if state.initial_delay_end.is_none() {
             draft.update_target(
                 &configuration.configured,
@@ -186,6 +195,7 @@ impl StreamsGroupManager {
                 &mut context.effects.memory,
             );
         }
+
         let has_other_tasks = draft.reconcile(&id, heartbeat.reported.as_ref());
 
         let outcome = HeartbeatOutcome {
@@ -211,6 +221,7 @@ impl StreamsGroupManager {
             member_id: heartbeat.request.member_id,
             ..Default::default()
         };
+
         draft.submit(context.effects);
         Ok(StreamsHeartbeatReply {
             response,
@@ -236,8 +247,11 @@ impl StreamsDraft<'_> {
             }
             Some(_) => return Err(StreamsGroup::not_found(&request.group_id, self.former)),
         }
+
         self.check_group_size(&request.member_id, request.instance_id.as_deref())?;
+
         let id: Arc<str> = request.member_id.as_str().into();
+
         if let Some(instance_id) = &request.instance_id
             && let Some(holder) = self.group.static_member(instance_id).cloned()
         {
@@ -248,6 +262,7 @@ impl StreamsDraft<'_> {
                 return Err(unreleased_instance_id(&id, instance_id, &holder));
             }
         }
+
         Ok(id)
     }
 
@@ -262,6 +277,7 @@ impl StreamsDraft<'_> {
             let message = format!("Streams group {} not found.", request.group_id);
             return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
         }
+
         let group = StreamsGroup::require(&request.group_id, self.former)?;
         let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
         let current = group.current_assignment(id);
@@ -274,6 +290,7 @@ impl StreamsDraft<'_> {
             };
             sent == current.previous_epoch && reported.as_ref().is_some_and(has_kept)
         };
+
         validate_member_epoch(StreamsGroup::TYPE, sent, current.epoch, has_missed_response)?;
         Ok(Arc::clone(id))
     }
@@ -287,6 +304,7 @@ impl StreamsDraft<'_> {
             user_endpoint: None,
             ..Member::default()
         };
+
         let mut member = self
             .group
             .members
@@ -295,13 +313,16 @@ impl StreamsDraft<'_> {
         member.instance_id = request.instance_id.take().or(member.instance_id);
         member.rack_id = request.rack_id.take().or(member.rack_id);
         member.process_id = request.process_id.take().unwrap_or(member.process_id);
+
         member.topology_epoch = heartbeat
             .topology
             .as_ref()
             .map_or(member.topology_epoch, |it| it.epoch());
+
         if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT {
             member.rebalance_timeout_ms = request.rebalance_timeout_ms;
         }
+
         if let Some(tags) = request.client_tags.take() {
             member.client_tags = tags
                 .into_iter()
@@ -311,19 +332,23 @@ impl StreamsDraft<'_> {
                 })
                 .collect();
         }
+
         let mut endpoint = request.user_endpoint.take().map(|it| stored::Endpoint {
             host: it.host,
             port: it.port,
         });
+
         // A join without an endpoint removes that of a predecessor.
         if endpoint.is_none() && request.member_epoch != JOIN_EPOCH {
             endpoint.clone_from(&member.user_endpoint);
         }
+
         let has_other_endpoint = endpoint != member.user_endpoint;
         member.user_endpoint = endpoint;
         member.client_id = std::mem::take(&mut heartbeat.client_id);
         member.client_host = std::mem::take(&mut heartbeat.client_host);
         self.put_member(id, member);
+
         // The records of a join may have been written only in part.
         if self.causes.is_empty()
             && !self.group.needs_target()
@@ -332,6 +357,7 @@ impl StreamsDraft<'_> {
             self.causes
                 .push(self.group.cause_of(RebalanceReason::Joined, id));
         }
+
         has_other_endpoint
     }
 
@@ -347,6 +373,7 @@ impl StreamsDraft<'_> {
         if former.is_none() {
             *state = TransientState::default();
         }
+
         // Unlike Kafka, this does not wait until the sessions of static members that have left expire. Their successors
         // would have to stop as well, and each attempt would renew the session.
         let have_all_left = |group: &StreamsGroup| {
@@ -355,9 +382,11 @@ impl StreamsDraft<'_> {
                 .keys()
                 .all(|id| group.current_assignment(id).epoch == STATIC_LEAVE_EPOCH)
         };
+
         if state.shutdown_requester.is_some() && former.is_none_or(have_all_left) {
             state.shutdown_requester = None;
         }
+
         let was_empty = former.is_none_or(|former| former.members.is_empty());
         if was_empty
             && state.initial_delay_end.is_none()
@@ -390,22 +419,26 @@ impl StreamsDraft<'_> {
         let group = &*self.group;
         let has_changed =
             *has_other_endpoint || (*has_other_tasks && group.members[id].user_endpoint.is_some());
+
         // A group begins with epoch 0, whatever its first member brings.
         if has_changed && self.former.and_then(StreamsGroup::of).is_some() {
             state.endpoints_changed();
         }
+
         // Each coordinator counts from 0, so the epoch of its predecessor may be equal by chance.
         let is_from_predecessor = request.member_epoch != JOIN_EPOCH
             && self
                 .session(id)
                 .is_none_or(|session| !session.has_heard_from_member)
             && group.has_endpoints();
+
         if request.endpoint_information_epoch == state.endpoint_epoch
             && !has_changed
             && !is_from_predecessor
         {
             return None;
         }
+
         let members = group
             .members
             .keys()
@@ -415,6 +448,7 @@ impl StreamsDraft<'_> {
                 let endpoint = group.members[id].user_endpoint.as_ref()?;
                 Some((endpoint, &group.current_assignment(id).assigned))
             });
+
         Some(partitions_by_endpoint(members, topology))
     }
 
@@ -438,12 +472,15 @@ impl StreamsDraft<'_> {
         let assigned = &group.current_assignment(id).assigned;
         let session = sessions.of(id, now);
         session.has_heard_from_member = true;
+
         session.has_acknowledged = match reported {
             Some(reported) => reported == assigned,
             None => session.has_acknowledged && !has_other_tasks,
         };
+
         // Each revocation has the whole rebalance timeout.
         session.pending_step = session.pending_step.filter(|_| !has_other_tasks);
+
         let needs_tasks = *has_other_tasks || request.member_epoch == JOIN_EPOCH;
         let tasks = session
             .sends_assignment(needs_tasks, interval, now)
@@ -452,10 +489,12 @@ impl StreamsDraft<'_> {
                     subtopology_id,
                     partitions,
                 };
+
                 assigned
                     .roles()
                     .map(|tasks| by_subtopology(tasks).map(task_ids).collect())
             });
+
         self.restart_session(id, effects);
         tasks
     }
@@ -474,6 +513,7 @@ impl StreamsDraft<'_> {
         };
         let member = &self.group.members[heartbeat.request.member_id.as_str()];
         let mut statuses = Vec::new();
+
         let own = member.topology_epoch;
         let known = configuration.topology.epoch();
         if own < known {
@@ -482,6 +522,7 @@ impl StreamsDraft<'_> {
             );
             statuses.push(status(STALE_TOPOLOGY, detail));
         }
+
         if self.group.needs_target() {
             let delay = match state.initial_delay_end {
                 Some(_) => "initial rebalance delay",
@@ -493,7 +534,9 @@ impl StreamsDraft<'_> {
                 format!("Assignment delayed due to the configured {delay}."),
             ));
         }
+
         statuses.extend(configuration.configured.status());
+
         if let Some(requester) = &state.shutdown_requester {
             let detail = format!(
                 "Streams group member {requester} encountered a fatal error and requested a shutdown for the entire \
@@ -501,6 +544,7 @@ impl StreamsDraft<'_> {
             );
             statuses.push(status(SHUTDOWN_APPLICATION, detail));
         }
+
         let is_missing = |key: &&str| !member.client_tags.iter().any(|tag| tag.key == *key);
         let missing: Vec<&str> = settings
             .rack_aware_tags
@@ -508,6 +552,7 @@ impl StreamsDraft<'_> {
             .map(String::as_str)
             .filter(is_missing)
             .collect();
+
         if heartbeat.knows_missing_client_tags && !missing.is_empty() {
             let detail = format!(
                 "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via \
@@ -516,6 +561,7 @@ impl StreamsDraft<'_> {
             );
             statuses.push(status(MISSING_CLIENT_TAGS, detail));
         }
+
         statuses
     }
 }
@@ -545,7 +591,9 @@ fn validate_tasks(
             ),
             None => format!("Subtopology {subtopology} does not exist in the topology."),
         };
+
         return Err(GroupError::new(ErrorCode::InvalidRequest, message));
     }
+
     Ok(())
 }

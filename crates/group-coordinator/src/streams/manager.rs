@@ -96,6 +96,7 @@ impl StreamsGroupManager {
                 ),
                 MissedDeadline::Step(reason) => (reason, group.rebalance_timeout(member_id)),
             };
+
             let cause = group.cause_of(reason, member_id).with_timeout(timeout);
             self.remove_member(groups, context, group, member_id, cause);
         } else if !self.sessions.has_sessions_of(group_id) {
@@ -117,9 +118,12 @@ impl StreamsGroupManager {
         let Some(state) = self.states.get_mut(group_id) else {
             return;
         };
+
         state.initial_delay_end = None;
+
         let mut draft = self.sessions.draft(groups, context, group_id);
         let stored_hash = draft.group.epoch().metadata_hash;
+
         // The records of the heartbeat that has configured the topology may have failed.
         if let Some(configuration) = state
             .configuration
@@ -146,12 +150,14 @@ impl StreamsGroupManager {
     ) {
         tracing::info!(group_id = %group.id, %member_id, reason = cause.reason.summary(), "removing a member");
         cause.warn_of_slow_poll(&group.id);
+
         if group.members[member_id].user_endpoint.is_some() {
             self.states
                 .entry(Arc::clone(&group.id))
                 .or_default()
                 .endpoints_changed();
         }
+
         let mut draft = self.sessions.draft(groups, context, &group.id);
         draft.erase_member(member_id);
         draft.causes.push(cause);
@@ -180,6 +186,7 @@ impl StreamsGroupManager {
                 offsets_bytes(sent).saturating_sub(known.map_or(0, offsets_bytes))
             })
         };
+
         further(
             heartbeat.task_offsets.as_ref(),
             known.map(|known| &known.offsets),

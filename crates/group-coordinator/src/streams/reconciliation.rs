@@ -102,6 +102,7 @@ impl CurrentAssignment {
             }
             MemberState::UnrevokedTasks => return None,
         };
+
         let next = self.next(input, revocation_epoch);
         let is_same = (next.epoch, next.state) == (self.epoch, self.state)
             && (&next.assigned, &next.pending_revocation)
@@ -113,6 +114,7 @@ impl CurrentAssignment {
     fn next(&self, input: &ReconciliationInput<'_>, revocation_epoch: i32) -> Self {
         let held = &self.assigned;
         let target = input.target;
+
         // A standby or warm-up task that only changes its role is not revoked.
         let revoked = TasksTuple {
             active: held.active.difference(&target.active).cloned().collect(),
@@ -128,6 +130,7 @@ impl CurrentAssignment {
             held.active.contains(task)
                 || (!must_revoke && is_granted(task) && !(input.is_active_elsewhere)(task))
         });
+
         // A task that is to become active goes on following its changelog until then.
         let replicas = |held: &Tasks, wanted: &Tasks| {
             let mut tasks = selected(wanted, |task| held.contains(task) || is_granted(task));
@@ -136,8 +139,10 @@ impl CurrentAssignment {
                     .filter(|task| !active.contains(*task))
                     .cloned(),
             );
+
             tasks
         };
+
         let standby = replicas(&held.standby, &target.standby);
         let warmup = replicas(&held.warmup, &target.warmup);
         let assigned = TasksTuple {
@@ -157,12 +162,14 @@ impl CurrentAssignment {
                 TasksTuple::EMPTY,
             )
         };
+
         let since = |task: &TaskId| {
             self.active_since
                 .get(task)
                 .filter(|_| held.active.contains(task))
                 .copied()
         };
+
         let active_since = (assigned.active.iter().chain(&pending_revocation.active))
             .map(|task| (task.clone(), since(task).unwrap_or(input.target_epoch)))
             .collect();

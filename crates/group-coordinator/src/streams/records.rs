@@ -122,11 +122,14 @@ impl StreamsRecord {
                 )
             }
         };
+
         key.int16(kind);
         key.string(group_id, false);
+
         if let Some(member_id) = member_id {
             key.string(member_id, false);
         }
+
         has_value
     }
 
@@ -160,6 +163,7 @@ impl StreamsRecord {
                     number: value.assignment_epoch,
                     timestamp_ms: value.assignment_timestamp,
                 };
+
                 (
                     TargetMetadataKey::decode(key, 0)?.group_id,
                     Self::TargetAssignmentMetadata(read(value)?.map(epoch)),
@@ -193,6 +197,7 @@ fn metadata_value(metadata: &GroupMetadata) -> MetadataValue {
         .clone()
         .into_iter()
         .map(|(key, value)| LastAssignmentConfig { key, value });
+
     MetadataValue {
         epoch: metadata.epoch.number,
         metadata_hash: metadata.epoch.metadata_hash,
@@ -243,6 +248,7 @@ fn target_value(target: &TasksTuple) -> TargetValue {
             })
             .collect()
     });
+
     TargetValue {
         active_tasks,
         standby_tasks,
@@ -257,6 +263,7 @@ fn target_of(value: TargetValue) -> Arc<TasksTuple> {
             .flat_map(|it| of_subtopology(&it.subtopology_id, &it.partitions))
             .collect()
     };
+
     Arc::new(
         [value.active_tasks, value.standby_tasks, value.warmup_tasks]
             .map(tasks)
@@ -274,19 +281,23 @@ fn current_assignment_value(current: &CurrentAssignment) -> CurrentAssignmentVal
             };
             by_subtopology(tasks).map(stored).collect::<Vec<_>>()
         });
+
         let mut epochs = tuple.active.iter().map(|task| current.active_since[task]);
         for active in &mut roles[0] {
             active.assignment_epochs =
                 Some(epochs.by_ref().take(active.partitions.len()).collect());
         }
+
         roles
     };
+
     let [active_tasks, standby_tasks, warmup_tasks] = stored(&current.assigned);
     let [
         active_tasks_pending_revocation,
         standby_tasks_pending_revocation,
         warmup_tasks_pending_revocation,
     ] = stored(&current.pending_revocation);
+
     CurrentAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
@@ -316,17 +327,20 @@ fn current_assignment_of(value: CurrentAssignmentValue) -> Arc<CurrentAssignment
         let epochs = epochs.copied().chain(std::iter::repeat(value.member_epoch));
         active_since.extend(of_subtopology(&stored.subtopology_id, &stored.partitions).zip(epochs));
     }
+
     let tasks = |stored: Vec<AssignedTasks>| -> Tasks {
         stored
             .iter()
             .flat_map(|it| of_subtopology(&it.subtopology_id, &it.partitions))
             .collect()
     };
+
     let pending = [
         value.active_tasks_pending_revocation,
         value.standby_tasks_pending_revocation,
         value.warmup_tasks_pending_revocation,
     ];
+
     Arc::new(CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,

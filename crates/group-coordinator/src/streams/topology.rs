@@ -49,6 +49,7 @@ impl Topology {
             .iter()
             .map(stored_subtopology)
             .collect();
+
         Self::from_record(StreamsGroupTopologyValue {
             epoch: topology.epoch,
             subtopologies,
@@ -62,6 +63,7 @@ impl Topology {
             let id: Arc<str> = subtopology.subtopology_id.as_str().into();
             readers
                 .extend(input_topics(subtopology).map(|name| (name.to_owned(), Arc::clone(&id))));
+
             let changelogs = names(&subtopology.state_changelog_topics);
             required_topics.extend(
                 input_topics(subtopology)
@@ -69,6 +71,7 @@ impl Topology {
                     .map(str::to_owned),
             );
         }
+
         Self {
             record,
             readers,
@@ -132,6 +135,7 @@ impl Topology {
             .by_id()
             .into_values()
             .map(|it| describe_subtopology(it, |topic| topic.partitions));
+
         described::Topology {
             epoch: self.epoch(),
             subtopologies: Some(subtopologies.collect()),
@@ -189,6 +193,7 @@ fn subtopology_bytes(subtopology: &Subtopology) -> usize {
         &subtopology.source_topic_regex,
         &subtopology.repartition_sink_topics,
     ];
+
     let topics = subtopology
         .state_changelog_topics
         .iter()
@@ -200,18 +205,21 @@ fn subtopology_bytes(subtopology: &Subtopology) -> usize {
                 .map(|setting| tag_bytes(&setting.key, &setting.value));
             size_of::<TopicInfo>() + text_bytes(&topic.name) + settings.sum::<usize>()
         });
+
     let copartitions = subtopology.copartition_groups.iter().map(|group| {
         let indexes = [
             &group.source_topics,
             &group.source_topic_regex,
             &group.repartition_source_topics,
         ];
+
         size_of::<CopartitionGroup>()
             + indexes
                 .iter()
                 .map(|it| block_bytes(size_of_val(it.as_slice())))
                 .sum::<usize>()
     });
+
     size_of::<Subtopology>()
         + text_bytes(&subtopology.subtopology_id)
         + topics
@@ -226,6 +234,7 @@ fn stored_subtopology(subtopology: &sent::Subtopology) -> Subtopology {
         source_topic_regex: group.source_topic_regex.clone(),
         repartition_source_topics: group.repartition_source_topics.clone(),
     };
+
     Subtopology {
         subtopology_id: subtopology.subtopology_id.clone(),
         source_topics: subtopology.source_topics.clone(),
@@ -250,6 +259,7 @@ fn stored_topic(topic: &sent::TopicInfo) -> TopicInfo {
         key: config.key.clone(),
         value: config.value.clone(),
     };
+
     TopicInfo {
         name: topic.name.clone(),
         partitions: topic.partitions,
@@ -277,11 +287,13 @@ fn describe_subtopology(
         replication_factor: topic.replication_factor,
         topic_configs: topic.topic_configs.iter().map(config).collect(),
     };
+
     let internal = |topics: &[TopicInfo]| {
         let mut topics: Vec<_> = topics.iter().map(topic).collect();
         topics.sort_by(|one, other| one.name.cmp(&other.name));
         topics
     };
+
     described::Subtopology {
         subtopology_id: subtopology.subtopology_id.clone(),
         source_topics: sorted(&subtopology.source_topics),

@@ -58,9 +58,11 @@ impl TransientState {
                 && former.is_ready()
                 && configuration.configured.is_ready()
         };
+
         if self.configuration.as_ref().is_some_and(is_replaced) && group.has_endpoints() {
             self.endpoints_changed();
         }
+
         self.configuration = Some(configuration);
     }
 
@@ -81,6 +83,7 @@ impl TransientState {
                 .or_default()
                 .offsets = offsets;
         }
+
         if let Some(end_offsets) = end_offsets {
             self.reported_offsets
                 .entry(Arc::clone(member_id))
@@ -117,10 +120,12 @@ impl TransientState {
             };
             it.topology.configured_bytes() + awaited_tasks * TASK_BYTES
         });
+
         let offsets = self
             .reported_offsets
             .values()
             .map(|it| offsets_bytes(&it.offsets) + offsets_bytes(&it.end_offsets));
+
         configuration_bytes
             + optional_texts_bytes([&self.shutdown_requester])
             + tree_bytes::<Arc<str>, ReportedOffsets>(self.reported_offsets.len())

@@ -53,6 +53,7 @@ impl Machine {
             .filter(|name| former.topic(name) != cluster.topic(name))
             .map(Into::into)
             .collect();
+
         *self.shard.cluster_mut() = Arc::new(cluster);
         self.report(MetadataChange {
             topics,
@@ -89,6 +90,7 @@ impl Machine {
                 client.beat(self).unwrap();
             }
         }
+
         assert_eq!(self.consumers().state(), "Stable");
     }
 }
@@ -132,12 +134,14 @@ impl Client {
             topic_partitions: Some(held.collect()),
             ..Default::default()
         };
+
         if !self.is_known {
             request.rebalance_timeout_ms = 20_000;
             request.subscribed_topic_names = Some(self.topics.clone());
             request.subscribed_topic_regex = Some(self.pattern.clone());
             request.server_assignor.clone_from(&self.assignor);
         }
+
         let client_id = "client".to_owned();
         let client_address = Ipv4Addr::LOCALHOST.into();
         Box::new(Heartbeat {
@@ -158,10 +162,12 @@ impl Client {
 
     fn receive(&mut self, reply: Result<HeartbeatReply, ErrorCode>) -> Result<(), ErrorCode> {
         self.is_known = reply.is_ok();
+
         let HeartbeatReply { response, hold } = reply?;
         self.epoch = response.member_epoch;
         self.interval_ms = response.heartbeat_interval_ms;
         self.hold = hold;
+
         if let Some(assignment) = response.assignment {
             self.held = assignment
                 .topic_partitions
@@ -169,6 +175,7 @@ impl Client {
                 .flat_map(|it| of_topic(it.topic_id, &it.partitions))
                 .collect();
         }
+
         Ok(())
     }
 

@@ -51,6 +51,7 @@ impl KafkaLoader {
         let Ok(record) = GroupRecord::decode(key, value) else {
             return Ok(());
         };
+
         let group_id = GroupMetadataKey::decode(&mut Reader::new(&key.slice(2..)), 0)
             .unwrap()
             .group;
@@ -68,9 +69,11 @@ impl KafkaLoader {
                 return Ok(());
             }
         };
+
         if value.is_none() && !self.0.contains_key(&group_id) {
             return Ok(());
         }
+
         let group = self
             .0
             .entry(group_id.clone())
@@ -78,15 +81,19 @@ impl KafkaLoader {
                 group_type,
                 ..Default::default()
             });
+
         if group.group_type == GroupType::Simple && group_type != GroupType::Share {
             group.group_type = group_type;
         }
+
         require(group.group_type == group_type, "the group has another type")?;
+
         let member_id = || {
             ConsumerGroupMemberMetadataKey::decode(&mut Reader::new(&key.slice(2..)), 0)
                 .unwrap()
                 .member_id
         };
+
         // The types of the records of consumer, share and streams groups, in this order.
         match (Reader::new(key).int16().unwrap(), value) {
             (3 | 11 | 17, None) => {
@@ -130,11 +137,13 @@ impl KafkaLoader {
             }
             _ => {}
         }
+
         Ok(())
     }
 
     fn replay_classic(&mut self, group_id: String, value: Option<&GroupMetadataValue>) -> Verdict {
         self.0.remove(&group_id);
+
         let Some(GroupMetadataValue {
             protocol_type,
             protocol,
@@ -144,6 +153,7 @@ impl KafkaLoader {
         else {
             return Ok(());
         };
+
         let group_type = if protocol_type.is_empty() {
             GroupType::Simple
         } else {
@@ -156,14 +166,17 @@ impl KafkaLoader {
                 ..Default::default()
             },
         );
+
         require(
             members.is_empty() || (protocol.is_some() && !protocol_type.is_empty()),
             "members have no protocol",
         )?;
+
         let mut seen = BTreeSet::new();
         let mut instance_ids = members
             .iter()
             .filter_map(|member| member.group_instance_id.as_ref());
+
         require(
             instance_ids.all(|id| seen.insert(id)),
             "two members have the same instance id",
@@ -174,6 +187,7 @@ impl KafkaLoader {
 impl LoadedGroup {
     fn replay_owners(&mut self, member_id: &str, record: &GroupRecord) -> Verdict {
         self.owners.retain(|_, (owner, _)| owner != member_id);
+
         if let GroupRecord::Consumer {
             record: ConsumerRecord::CurrentAssignment(_, Some(current)),
             ..
@@ -189,6 +203,7 @@ impl LoadedGroup {
                 )?;
             }
         }
+
         Ok(())
     }
 }

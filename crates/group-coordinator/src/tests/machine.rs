@@ -56,6 +56,7 @@ impl ClusterView for Topics {
             .get(name)
             .copied()
             .unwrap_or(Some(TOPIC_ID));
+
         id.map(|id| KnownTopic {
             name: name.into(),
             id: TopicId(id),
@@ -140,6 +141,7 @@ impl Machine {
             memory: Allowance::default(),
             next_ticket: 0,
         };
+
         machine.input(Input::Loaded);
         machine
     }
@@ -172,6 +174,7 @@ impl Machine {
                 "Kafka cannot load record {offset}"
             );
         }
+
         let mut machine = Self {
             shard,
             topics: Arc::clone(&self.topics),
@@ -185,6 +188,7 @@ impl Machine {
             memory: Allowance::default(),
             next_ticket: self.next_ticket,
         };
+
         machine.input(Input::Loaded);
         machine
     }
@@ -206,12 +210,14 @@ impl Machine {
             ..Effects::default()
         };
         self.shard.decide(input, self.now, &mut effects);
+
         for change in effects.timers.drain(..) {
             match change {
                 TimerChange::Set(timer, at) => self.timers.insert(timer, at),
                 TimerChange::Cancel(timer) => self.timers.remove(&timer),
             };
         }
+
         effects.immediate_replies.send(Ok(()));
         effects
     }
@@ -226,6 +232,7 @@ impl Machine {
             .replies
             .into_iter()
             .for_each(|reply| reply.send(outcome));
+
         if self.append_result.is_ok() {
             for record in effects.records {
                 let mut key = Writer::new();
@@ -239,7 +246,9 @@ impl Machine {
                     Ok(()),
                     "Kafka cannot load {record:?}"
                 );
+
                 self.log.push((key, value));
+
                 let transactional_producer_id =
                     effects.transaction.map(|producer| producer.producer_id);
                 self.shard.apply(
@@ -251,6 +260,7 @@ impl Machine {
                 );
             }
         }
+
         for completion in effects.completions {
             let result = self.append_result;
             self.append_result = Ok(());
@@ -274,12 +284,15 @@ impl Machine {
             else {
                 break;
             };
+
             self.timers.remove(&timer);
+
             let passed = at.saturating_duration_since(self.now.instant);
             self.now.instant = self.now.instant.max(at);
             self.now.wall_ms += i64::try_from(passed.as_millis()).unwrap();
             self.input(Input::Timer(timer));
         }
+
         self.now = Now {
             instant: end,
             wall_ms,
@@ -315,6 +328,7 @@ impl Machine {
             !waits || reply.now_or_never().is_some(),
             "the request is answered"
         );
+
         waits
     }
 
@@ -345,6 +359,7 @@ impl Machine {
             .join_reply(ticket)
             .expect("an id is assigned immediately");
         assert_eq!(refused.error_code, ErrorCode::MemberIdRequired.code());
+
         let ticket = self.join(join_of(&refused.member_id, ""));
         (refused.member_id, ticket)
     }
@@ -357,6 +372,7 @@ impl Machine {
             .map(|suffix| self.join_dynamic(suffix))
             .collect();
         let ids: Vec<String> = joins.iter().map(|(id, _)| id.clone()).collect();
+
         for (id, ticket) in &joins {
             let response = loop {
                 match self.join_reply(*ticket) {
@@ -364,8 +380,10 @@ impl Machine {
                     None => self.advance(Duration::from_secs(1)),
                 }
             };
+
             assert_eq!((response.error_code, &response.member_id), (0, id));
         }
+
         self.sync_all(&ids);
         ids
     }
@@ -376,6 +394,7 @@ impl Machine {
         let leader = self.group().leader.as_deref().unwrap().to_owned();
         let mut order: Vec<&String> = ids.iter().filter(|id| **id != leader).collect();
         order.push(&leader);
+
         let tickets: BTreeMap<String, Ticket> = order
             .into_iter()
             .map(|id| {
@@ -383,6 +402,7 @@ impl Machine {
                 (id.clone(), self.sync(id, generation_id, assignments))
             })
             .collect();
+
         ids.iter()
             .map(|id| {
                 self.sync_reply(tickets[id])
@@ -411,6 +431,7 @@ impl Machine {
             member_id: member_id.to_owned(),
             group_instance_id: None,
         };
+
         self.reply_now(|responder| GroupRequest::Heartbeat(request, responder))
     }
 
@@ -444,6 +465,7 @@ impl Machine {
             partitions: vec![0],
             refused: None,
         }];
+
         let fetch = Fetch {
             group_id: GROUP.to_owned(),
             member_id: None,
@@ -451,6 +473,7 @@ impl Machine {
             topics: Some(topics),
             require_stable: false,
         };
+
         self.reply_now(|responder| GroupRequest::Fetch(fetch, responder))
             .topics[0]
             .partitions[0]
@@ -499,9 +522,11 @@ pub(crate) fn subscription(topics: &[&str]) -> Bytes {
     let mut writer = Writer::new();
     writer.int16(0);
     writer.array_length(topics.len(), false);
+
     for topic in topics {
         writer.string(topic, false);
     }
+
     writer.null_bytes(false);
     writer.into_bytes()
 }

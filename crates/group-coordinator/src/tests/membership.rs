@@ -26,7 +26,9 @@ fn new_member_must_rejoin_with_its_assigned_id() {
     let mut machine = Machine::new();
     let (id, join) = machine.join_dynamic("1");
     assert_eq!(id, "client-1");
+
     machine.advance(seconds(3));
+
     let response = machine.join_reply(join).unwrap();
     assert_eq!(
         (
@@ -51,15 +53,18 @@ fn waiting_for_absent_static_members_pauses_even_without_rebalance_timeout() {
         rebalance_timeout_ms: 0,
         ..static_join("instance", "1")
     });
+
     let other = machine.join(Join {
         requires_known_member_id: false,
         ..join_of("", "2")
     });
     machine.advance(seconds(1));
+
     let ids = [hasty, other].map(|join| machine.join_reply(join).unwrap().member_id);
     machine.sync_all(&ids);
     machine.leave(&ids[1], None).unwrap();
     assert_eq!(machine.group().state, GroupState::PreparingRebalance);
+
     // Nobody has rejoined. The time must still advance.
     machine.advance(seconds(3));
     assert_eq!(machine.group().members.len(), 1);
@@ -83,6 +88,7 @@ fn unknown_member_id_is_refused() {
         if existing {
             machine.stable_group(&["1"]);
         }
+
         let join = machine.join(join_of("stranger", ""));
         let response = machine.join_reply(join).unwrap();
         assert_eq!(
@@ -101,13 +107,17 @@ fn initial_delay_is_extended_for_new_members_up_to_rebalance_timeout() {
         ..join_of("", suffix)
     };
     let first = machine.join(short("0"));
+
     for suffix in ["1", "2", "3"] {
         machine.advance(Duration::from_millis(2_500));
         machine.join(short(suffix));
     }
+
     // 7.5 s have passed: the delay was 3 s, then another 3 s, then the remaining 2 s.
     assert!(machine.join_reply(first).is_none());
+
     machine.advance(Duration::from_millis(500));
+
     let response = machine.join_reply(first).unwrap();
     assert_eq!((response.generation_id, response.members.len()), (1, 4));
 }
@@ -117,12 +127,14 @@ fn pending_members_keep_join_phase_open_until_their_session_expires() {
     let mut machine = Machine::prompt();
     let ids = machine.stable_group(&["1"]);
     machine.join(join_of("", "2"));
+
     let rejoin = machine.join(join_of(&ids[0], ""));
     machine.advance(seconds(9));
     assert!(
         machine.join_reply(rejoin).is_none(),
         "the group is waiting for client-2"
     );
+
     machine.advance(seconds(1));
     assert_eq!(machine.join_reply(rejoin).unwrap().generation_id, 2);
 }
@@ -132,10 +144,12 @@ fn members_that_do_not_rejoin_in_time_are_removed() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1", "2"]);
     let rejoin = machine.join(join_of(&ids[0], ""));
+
     for _ in 0..12 {
         machine.advance(seconds(5));
         machine.heartbeat(&ids[1], 1);
     }
+
     let response = machine.join_reply(rejoin).unwrap();
     assert_eq!((response.generation_id, response.members.len()), (2, 1));
     assert_eq!(machine.heartbeat(&ids[1], 2), ErrorCode::UnknownMemberId);
@@ -146,6 +160,7 @@ fn leader_remains_leader_when_it_rejoins() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1", "2", "3"]);
     let leader = machine.group().leader.clone().unwrap();
+
     let joins: Vec<_> = ids
         .iter()
         .rev()
@@ -155,6 +170,7 @@ fn leader_remains_leader_when_it_rejoins() {
             })
         })
         .collect();
+
     for join in joins {
         assert_eq!(machine.join_reply(join).unwrap().leader, leader.as_ref());
     }
@@ -174,6 +190,7 @@ fn changed(join: Join) -> Join {
 #[test]
 fn members_vote_among_protocols_that_all_support() {
     let mut machine = Machine::new();
+
     let with = |suffix: &str, names: &[&str]| Join {
         requires_known_member_id: false,
         protocols: names
@@ -186,14 +203,17 @@ fn members_vote_among_protocols_that_all_support() {
         protocol_type: "connect".to_owned(),
         ..join_of("", suffix)
     };
+
     let first = machine.join(with("1", &["c", "a", "b"]));
     machine.join(with("2", &["b", "a"]));
     machine.join(with("3", &["b", "d", "a"]));
+
     let stranger = machine.join(with("4", &["d"]));
     assert_eq!(
         machine.join_reply(stranger).unwrap().error_code,
         code(ErrorCode::InconsistentGroupProtocol)
     );
+
     machine.advance(seconds(60));
     assert_eq!(
         machine.join_reply(first).unwrap().protocol_name.as_deref(),
@@ -214,7 +234,9 @@ fn refusing_a_protocol_type_leaves_no_group_behind() {
         code(ErrorCode::InconsistentGroupProtocol)
     );
     assert!(!machine.has_group());
+
     machine.stable_group(&["1"]);
+
     let join = machine.join(Join {
         protocol_type: "connect".to_owned(),
         ..join_of("", "2")
@@ -232,6 +254,7 @@ fn full_group_refuses_new_members() {
         ..GroupCoordinatorConfig::default()
     });
     machine.stable_group(&["1", "2"]);
+
     let join = machine.join(join_of("", "3"));
     let response = machine.join_reply(join).unwrap();
     assert_eq!(
@@ -260,6 +283,7 @@ fn unchanged_follower_that_rejoins_gets_current_generation() {
         (0, 1, 0)
     );
     assert_eq!(machine.group().state, GroupState::Stable);
+
     let join = machine.join(changed(join_of(&follower, "")));
     assert!(
         machine.join_reply(join).is_none(),
@@ -274,13 +298,16 @@ fn members_get_their_assignments_once_the_leader_submits_them() {
     let (first, _) = machine.join_dynamic("1");
     let (second, _) = machine.join_dynamic("2");
     machine.advance(seconds(6));
+
     let follower = machine.sync(&second, 1, &[]);
     assert!(machine.sync_reply(follower).is_none());
+
     let leader = machine.sync(&first, 1, std::slice::from_ref(&second));
     assert_eq!(
         machine.sync_reply(follower).unwrap().assignment,
         second.as_bytes()
     );
+
     let response = machine.sync_reply(leader).unwrap();
     assert_eq!(
         (response.error_code, response.assignment.len()),
@@ -288,6 +315,7 @@ fn members_get_their_assignments_once_the_leader_submits_them() {
         "the leader assigned nothing to itself"
     );
     assert_eq!(machine.group().state, GroupState::Stable);
+
     let again = machine.sync(&second, 1, &[]);
     assert_eq!(
         machine.sync_reply(again).unwrap().assignment,
@@ -305,7 +333,9 @@ fn invalid_syncs_are_refused() {
     };
     assert_eq!(sync_error("stranger", 1), code(ErrorCode::UnknownMemberId));
     assert_eq!(sync_error(&ids[0], 0), code(ErrorCode::IllegalGeneration));
+
     machine.join(changed(join_of(&ids[1], "")));
+
     let ticket = machine.sync(&ids[0], 1, &[]);
     assert_eq!(
         machine.sync_reply(ticket).unwrap().error_code,
@@ -319,6 +349,7 @@ fn failure_to_store_assignment_fails_all_syncs_and_restarts_rebalance() {
     let (first, _) = machine.join_dynamic("1");
     let (second, _) = machine.join_dynamic("2");
     machine.advance(seconds(6));
+
     let follower = machine.sync(&second, 1, &[]);
     machine.append_result = Err(CoordinatorError::NotAvailable);
     machine.sync(&first, 1, std::slice::from_ref(&second));
@@ -335,6 +366,7 @@ fn rebalance_fails_waiting_syncs() {
     let (first, _) = machine.join_dynamic("1");
     let (second, _) = machine.join_dynamic("2");
     machine.advance(seconds(6));
+
     let follower = machine.sync(&second, 1, &[]);
     machine.join(changed(join_of(&first, "")));
     assert_eq!(
@@ -349,13 +381,16 @@ fn members_that_never_request_their_assignment_are_removed() {
     let (first, _) = machine.join_dynamic("1");
     let (second, _) = machine.join_dynamic("2");
     machine.advance(seconds(6));
+
     let leader = machine.sync(&first, 1, std::slice::from_ref(&first));
     assert_eq!(machine.sync_reply(leader).unwrap().error_code, 0);
+
     for _ in 0..12 {
         machine.advance(seconds(5));
         machine.heartbeat(&first, 1);
         machine.heartbeat(&second, 1);
     }
+
     assert_eq!(machine.group().state, GroupState::PreparingRebalance);
     assert!(machine.group().members.contains_key(first.as_str()));
     assert!(!machine.group().members.contains_key(second.as_str()));
@@ -368,11 +403,13 @@ fn heartbeats_report_join_phase_but_not_pending_assignment() {
     assert_eq!(machine.heartbeat(&ids[0], 1), ErrorCode::None);
     assert_eq!(machine.heartbeat(&ids[0], 0), ErrorCode::IllegalGeneration);
     assert_eq!(machine.heartbeat("stranger", 1), ErrorCode::UnknownMemberId);
+
     machine.join(changed(join_of(&ids[1], "")));
     assert_eq!(
         machine.heartbeat(&ids[0], 1),
         ErrorCode::RebalanceInProgress
     );
+
     machine.join(changed(join_of(&ids[0], "")));
     assert_eq!(machine.group().state, GroupState::CompletingRebalance);
     assert_eq!(machine.heartbeat(&ids[0], 2), ErrorCode::None);
@@ -383,15 +420,19 @@ fn sessions_of_silent_members_expire() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1", "2", "3"]);
     machine.advance(seconds(3));
+
     for _ in 0..10 {
         machine.advance(seconds(4));
+
         let generation_id = machine.group().generation_id;
         assert_ne!(
             machine.heartbeat(&ids[0], generation_id),
             ErrorCode::UnknownMemberId
         );
+
         let _ = machine.commit(commit_of(&ids[1], generation_id, "topic", 1));
     }
+
     assert!(
         machine.group().members.contains_key(ids[0].as_str()),
         "it sent heartbeats"
@@ -411,10 +452,12 @@ fn members_awaiting_a_response_need_no_heartbeats() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1", "2"]);
     let waiting = machine.join(changed(join_of(&ids[0], "")));
+
     for _ in 0..10 {
         machine.advance(seconds(5));
         machine.heartbeat(&ids[1], 1);
     }
+
     assert!(machine.join_reply(waiting).is_none());
     assert_eq!(machine.group().members.len(), 2);
 }
@@ -423,17 +466,22 @@ fn members_awaiting_a_response_need_no_heartbeats() {
 fn new_members_that_wait_too_long_are_considered_dead() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1"]);
+
     // Members may take an hour to rejoin.
     let mut join = changed(join_of(&ids[0], ""));
     join.rebalance_timeout_ms = 3_600_000;
     machine.join(join);
     machine.sync(&ids[0], 2, &ids);
+
     let (id, waiting) = machine.join_dynamic("2");
+
     for _ in 0..59 {
         machine.advance(seconds(5));
         machine.heartbeat(&ids[0], 2);
     }
+
     assert!(machine.join_reply(waiting).is_none());
+
     machine.advance(seconds(5));
     assert_eq!(
         machine.join_reply(waiting).unwrap().error_code,
@@ -447,11 +495,13 @@ fn empty_generation_is_logged_when_last_member_leaves() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1"]);
     assert_eq!(machine.leave(&ids[0], None), Ok(0));
+
     let group = machine.group();
     assert_eq!(
         (group.state, group.generation_id, &group.protocol_name),
         (GroupState::Empty, 2, &None)
     );
+
     let loaded = machine.replayed();
     assert_eq!(
         (loaded.group().state, loaded.group().generation_id),
@@ -488,11 +538,13 @@ fn static_group(machine: &mut Machine) -> Vec<String> {
         machine.join(static_join("b", "1")),
     ];
     machine.advance(seconds(10));
+
     let ids: Vec<String> = joins
         .iter()
         .map(|join| machine.join_reply(*join).unwrap().member_id)
         .collect();
     machine.sync_all(&ids);
+
     ids
 }
 
@@ -512,6 +564,7 @@ fn static_member_returns_without_rebalance() {
     );
     assert_eq!(response.member_id, "b-2");
     assert_eq!(machine.group().state, GroupState::Stable);
+
     let sync = machine.sync("b-2", 1, &[]);
     assert_eq!(
         machine.sync_reply(sync).unwrap().assignment,
@@ -528,6 +581,7 @@ fn static_member_returns_without_rebalance() {
 fn returning_static_leader_skips_assignment() {
     let mut machine = Machine::new();
     static_group(&mut machine);
+
     let back = machine.join(static_join("a", "2"));
     let response = machine.join_reply(back).unwrap();
     assert_eq!(
@@ -538,6 +592,7 @@ fn returning_static_leader_skips_assignment() {
         ),
         ("a-2", true, 2)
     );
+
     let older = machine.join(Join {
         supports_skipping_assignment: false,
         ..static_join("a", "3")
@@ -555,6 +610,7 @@ fn replaced_static_member_is_fenced() {
     let mut machine = Machine::new();
     static_group(&mut machine);
     machine.join(static_join("b", "2"));
+
     let join = machine.join(Join {
         member_id: "b-1".to_owned(),
         ..static_join("b", "")
@@ -567,6 +623,7 @@ fn replaced_static_member_is_fenced() {
         machine.leave("b-1", Some("b")),
         Ok(code(ErrorCode::FencedInstanceId))
     );
+
     let mut commit = commit_of("b-1", 1, "topic", 1);
     commit.instance_id = Some("b".to_owned());
     assert_eq!(machine.commit(commit), Err(ErrorCode::FencedInstanceId));
@@ -591,12 +648,14 @@ fn static_member_returning_before_assignment_triggers_rebalance() {
         machine.join(static_join("a", "1")),
         machine.join(static_join("b", "1")),
     ];
+
     machine.advance(seconds(10));
     assert!(
         joins
             .into_iter()
             .all(|join| machine.join_reply(join).is_some())
     );
+
     let back = machine.join(static_join("b", "2"));
     assert!(machine.join_reply(back).is_none());
     assert_eq!(machine.group().state, GroupState::PreparingRebalance);
@@ -612,6 +671,7 @@ fn only_what_is_in_the_log_waits_for_it() {
         !machine.waits_for_log(join(join_of("", "1"))),
         "the member must learn its id, although the same decision creates the group"
     );
+
     let ids = machine.stable_group(&["2"]);
     assert!(!machine.waits_for_log(|responder| GroupRequest::Sync(
         Box::new(sync_of(&ids[0], 1, &[])),
@@ -626,6 +686,7 @@ fn only_what_is_in_the_log_waits_for_it() {
         machine.waits_for_log(join(static_join("b", "2"))),
         "the log has the new id"
     );
+
     let fenced = Join {
         member_id: "b-1".to_owned(),
         ..static_join("b", "")
@@ -641,6 +702,7 @@ fn late_assignment_of_an_earlier_group_with_the_same_id_is_ignored() {
     let mut machine = Machine::new();
     let (id, join) = machine.join_dynamic("2");
     machine.advance(seconds(3));
+
     let generation_id = machine.join_reply(join).unwrap().generation_id;
     let leader = "client-1".to_owned();
     let assignments = [("client-1".into(), Bytes::from("old"))].into();
@@ -650,6 +712,7 @@ fn late_assignment_of_an_earlier_group_with_the_same_id_is_ignored() {
         leader,
         assignments,
     };
+
     machine.decide(Input::Completed(assigned, Ok(())));
     assert_eq!(machine.group().state, GroupState::CompletingRebalance);
     assert_eq!(
@@ -678,10 +741,12 @@ fn static_members_stay_in_group_after_missing_a_join_phase() {
         member_id: ids[0].clone(),
         ..changed(static_join("a", ""))
     });
+
     for _ in 0..12 {
         machine.advance(seconds(5));
         machine.heartbeat(&ids[1], 1);
     }
+
     assert_eq!(machine.join_reply(waiting).unwrap().members.len(), 2);
 }
 
@@ -692,13 +757,16 @@ fn loaded_group_continues_with_restarted_sessions() {
     let mut loaded = machine.replayed();
     assert_eq!(loaded.group().state, GroupState::Stable);
     assert_eq!(loaded.heartbeat(&ids[0], 1), ErrorCode::None);
+
     let sync = loaded.sync(&ids[1], 1, &[]);
     assert_eq!(
         loaded.sync_reply(sync).unwrap().assignment,
         ids[1].as_bytes()
     );
+
     loaded.advance(seconds(9));
     assert_eq!(loaded.heartbeat(&ids[0], 1), ErrorCode::None);
+
     loaded.advance(seconds(1));
     assert_eq!(
         loaded.group().members.len(),
@@ -722,6 +790,7 @@ fn oversized_group_rebalances_after_loading() {
 fn groups_are_described_and_listed() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1"]);
+
     let mut describe = |id: &str, reports_missing_group| {
         machine.reply_now(|responder| GroupRequest::Describe {
             group_id: id.to_owned(),
@@ -729,6 +798,7 @@ fn groups_are_described_and_listed() {
             responder,
         })
     };
+
     let group = describe(GROUP, true);
     assert_eq!(
         (group.group_state.as_str(), group.protocol_data.as_str()),
@@ -740,11 +810,13 @@ fn groups_are_described_and_listed() {
         describe("none", true).error_code,
         code(ErrorCode::GroupIdNotFound)
     );
+
     let missing = describe("none", false);
     assert_eq!(
         (missing.error_code, missing.group_state.as_str()),
         (0, "Dead")
     );
+
     let mut list = |states: &[&str], types: &[&str]| {
         let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         machine
@@ -755,6 +827,7 @@ fn groups_are_described_and_listed() {
             })
             .len()
     };
+
     assert_eq!(
         [
             list(&[], &[]),

@@ -46,6 +46,7 @@ fn new_group_waits_for_memory() {
         ),
         (false, 0, 0)
     );
+
     machine.use_memory(99);
     machine.stable_group(&["a"]);
 }
@@ -60,8 +61,10 @@ fn existing_group_takes_members_within_its_reserve() {
         Some(REFUSED.code())
     );
     assert!(machine.group().pending_joins.is_empty());
+
     machine.use_memory(124);
     assert_eq!(machine.leave(&ids[0], None), Ok(0));
+
     machine.stable_group(&["b"]);
 }
 
@@ -73,6 +76,7 @@ fn members_go_on_without_any_memory_unless_they_grow() {
         machine.commit(commit_of(&ids[0], 1, "topic", 1)),
         Ok(vec![])
     );
+
     let bytes = machine.shard.memory_bytes();
     machine.use_memory(200);
     assert_eq!(machine.heartbeat(&ids[0], 1), ErrorCode::None);
@@ -82,6 +86,7 @@ fn members_go_on_without_any_memory_unless_they_grow() {
     );
     assert_eq!(error_of_join(&mut machine, join_of(&ids[0], "")), Some(0));
     assert_eq!(machine.sync_all(&ids)[0].error_code, 0);
+
     // The history has not become longer either.
     assert!(machine.shard.memory_bytes() <= bytes);
 
@@ -99,6 +104,7 @@ fn larger_assignment_waits_for_memory() {
     let mut machine = Machine::prompt();
     let (id, _) = machine.join_dynamic("a");
     machine.advance(Duration::from_secs(1));
+
     for (percent, code) in [
         (150, ErrorCode::CoordinatorNotAvailable),
         (149, ErrorCode::None),
@@ -129,7 +135,9 @@ fn only_the_offsets_that_need_memory_are_refused() {
         machine.commit(with_metadata(commit_of("", -1, "topic", 1), 100)),
         Ok(vec![])
     );
+
     machine.use_memory(100);
+
     let mut commit = with_metadata(commit_of("", -1, "topic", 2), 100);
     let further = CommitPartition {
         index: 1,
@@ -149,6 +157,7 @@ fn only_the_offsets_that_need_memory_are_refused() {
 fn offsets_of_members_and_transactions_use_the_reserves() {
     let mut machine = Machine::prompt();
     let ids = machine.stable_group(&["a"]);
+
     let commit = commit_of(&ids[0], 1, "topic", 1);
     let producer = TransactionalProducer {
         producer_id: 1,
@@ -167,6 +176,7 @@ fn offsets_of_members_and_transactions_use_the_reserves() {
         let bytes = machine.shard.memory_bytes();
         machine.use_memory(ceiling);
         assert_eq!(machine.commit(commit.clone()), Ok(vec![(0, 0, REFUSED)]));
+
         machine.use_memory(ceiling - 1);
         assert_eq!(machine.commit(commit), Ok(vec![]));
         assert!(machine.shard.memory_bytes() > bytes);
@@ -181,6 +191,7 @@ fn deletion_frees_all_memory_of_a_group() {
         Ok(vec![])
     );
     assert!((4000..8000).contains(&machine.shard.memory_bytes()));
+
     machine.use_memory(200);
     assert_eq!(
         machine.reply_now(|responder| GroupRequest::DeleteGroup(GROUP.to_owned(), responder)),
@@ -197,6 +208,7 @@ fn pending_offsets_count_what_their_commit_adds() {
         producer_epoch: 0,
         check: TransactionCheck::Nothing,
     };
+
     for index in 0..50 {
         let commit = Commit {
             transaction: Some(producer),
@@ -204,6 +216,7 @@ fn pending_offsets_count_what_their_commit_adds() {
         };
         assert_eq!(machine.commit(commit), Ok(vec![]));
     }
+
     let pending_bytes = machine.shard.memory_bytes();
     machine.shard.end_transaction(1, true);
     assert_eq!(machine.fetch("topic-0"), 1);

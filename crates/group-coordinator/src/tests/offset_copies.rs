@@ -52,8 +52,10 @@ fn only_changes_are_written_and_rewinds_follow() {
     let mut machine = mirror();
     let mut with_epoch = at(3);
     with_epoch.topics[0].partitions[0].leader_epoch = Some(LeaderEpoch(2));
+
     let mut with_metadata = with_epoch.clone();
     with_metadata.topics[0].partitions[0].metadata = "note".to_owned();
+
     for (commit, records) in [
         (at(7), 1),
         (at(7), 1),
@@ -66,6 +68,7 @@ fn only_changes_are_written_and_rewinds_follow() {
             (ErrorCode::None, records)
         );
     }
+
     assert_eq!(machine.replayed().fetch("topic"), 3);
 }
 
@@ -74,6 +77,7 @@ fn later_offset_of_a_client_stays_until_the_source_changes() {
     let mut machine = mirror();
     copy(&mut machine, at(3));
     machine.commit(at(9)).unwrap();
+
     let mut machine = machine.replayed();
     assert_eq!(
         (copy(&mut machine, at(3)), machine.fetch("topic")),
@@ -90,6 +94,7 @@ fn later_offset_of_a_client_stays_until_the_source_changes() {
         ),
         (ErrorCode::None, 4)
     );
+
     let mut machine = machine.replayed();
     assert_eq!(
         (copy(&mut machine, at(2)), machine.fetch("topic")),
@@ -120,6 +125,7 @@ fn stopped_topics_and_groups_with_members_take_no_copies() {
         copy(&mut machine, commit_of("", -1, "stopped", 7)),
         ErrorCode::OperationNotAttempted
     );
+
     machine.stable_group(&["a"]);
     assert_eq!(copy(&mut machine, at(7)), ErrorCode::NonEmptyGroup);
     assert_eq!((machine.fetch("stopped"), machine.fetch("topic")), (-1, -1));
@@ -129,8 +135,10 @@ fn stopped_topics_and_groups_with_members_take_no_copies() {
 fn copy_does_not_void_the_offset_of_an_open_transaction() {
     let mut machine = mirror();
     machine.commit(at(9)).unwrap();
+
     let (key, value) = machine.log.pop().unwrap();
     machine.commit(at(3)).unwrap();
+
     let position = RecordPosition {
         offset: 100,
         transactional_producer_id: Some(3),
@@ -139,10 +147,12 @@ fn copy_does_not_void_the_offset_of_an_open_transaction() {
         .shard
         .replay(position, &key, value.as_ref())
         .unwrap();
+
     assert_eq!(
         (copy(&mut machine, at(3)), machine.log.len()),
         (ErrorCode::NonEmptyGroup, 1)
     );
+
     machine.shard.end_transaction(3, true);
     assert_eq!(machine.fetch("topic"), 9);
 }
@@ -153,12 +163,14 @@ fn a_copy_expires_only_once_the_source_is_known_to_lack_it() {
     // A group that has had members would otherwise count from the time at which they left.
     let members = machine.stable_group(&["a"]);
     machine.leave(&members[0], None).unwrap();
+
     for _ in 0..2 {
         copy(&mut machine, at(7));
         expire(&mut machine);
         machine.advance(8 * DAY);
         assert_eq!(machine.fetch("topic"), 7);
     }
+
     expire(&mut machine);
     assert_eq!(machine.fetch("topic"), -1);
 }
@@ -171,6 +183,7 @@ fn the_retention_begins_anew_at_the_stop() {
     *machine.topics.1.lock().unwrap() = Some(Mirroring::StoppedAt(machine.now.wall_ms));
     machine.advance(6 * DAY);
     assert_eq!(machine.fetch("topic"), 7);
+
     machine.advance(2 * DAY);
     assert_eq!(machine.fetch("topic"), -1);
 }
@@ -193,6 +206,7 @@ fn a_negative_offset_deletes_the_copy() {
 fn offsets_from_before_a_truncation_move_back_despite_a_failed_append_or_another_coordinator() {
     let mut machine = mirror();
     copy(&mut machine, at(100));
+
     let cut = Truncation {
         end: Offset(80),
         at_ms: machine.now.wall_ms,
@@ -203,14 +217,17 @@ fn offsets_from_before_a_truncation_move_back_despite_a_failed_append_or_another
         .lock()
         .unwrap()
         .insert((TopicId(TOPIC_ID), PartitionIndex(0)), vec![cut]);
+
     assert_eq!(machine.replayed().fetch("topic"), 80);
 
     machine.append_result = Err(CoordinatorError::NotAvailable);
+
     let truncations = machine.topics.truncations().into();
     drop(machine.request(|responder| GroupRequest::Truncated(truncations, responder)));
     machine.append_result = Ok(());
     machine.advance(Duration::from_secs(1));
     assert_eq!(machine.fetch("topic"), 80);
+
     copy(&mut machine, at(100));
     assert_eq!(machine.replayed().fetch("topic"), 100);
 }

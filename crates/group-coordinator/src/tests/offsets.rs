@@ -35,6 +35,7 @@ fn commit_with_generation_of_missing_group_is_refused() {
         machine.commit(commit_of("m", 1, "topic", 5)),
         Err(ErrorCode::GroupIdNotFound)
     );
+
     let older = Commit {
         knows_member_epochs: false,
         ..commit_of("m", 1, "topic", 5)
@@ -66,6 +67,7 @@ fn only_members_of_current_generation_commit_for_active_group() {
         machine.commit(commit_of(&ids[0], 1, "topic", 5)),
         Ok(vec![])
     );
+
     machine.leave(&ids[0], None).unwrap();
     assert_eq!(
         machine.commit(commit_of("", -1, "topic", 6)),
@@ -84,11 +86,13 @@ fn commits_are_accepted_during_join_phase_but_not_before_assignment() {
         .unwrap()
         .clone();
     let follower = ids.iter().find(|id| **id != leader).unwrap().clone();
+
     machine.join(join_of(&leader, ""));
     assert_eq!(
         machine.commit(commit_of(&follower, 1, "topic", 5)),
         Ok(vec![])
     );
+
     machine.join(join_of(&follower, ""));
     assert_eq!(
         machine.commit(commit_of(&follower, 2, "topic", 6)),
@@ -103,6 +107,7 @@ fn oversized_metadata_fails_only_its_partition() {
     let mut second = commit.topics[0].partitions[0].clone();
     second.index = 1;
     second.partition = 1;
+
     // 4096 characters of three bytes each fit; one more does not.
     second.metadata = "\u{20ac}".repeat(4097);
     commit.topics[0].partitions[0].metadata = "\u{20ac}".repeat(4096);
@@ -118,6 +123,7 @@ fn oversized_metadata_fails_only_its_partition() {
 fn offset_of_earlier_topic_with_same_name_is_not_returned() {
     let mut machine = Machine::new();
     machine.commit(commit_of("", -1, "topic", 5)).unwrap();
+
     let mut offset_of = |topic_id: Uuid| {
         let topic = FetchTopic {
             name: "topic".to_owned(),
@@ -125,6 +131,7 @@ fn offset_of_earlier_topic_with_same_name_is_not_returned() {
             partitions: vec![0],
             refused: None,
         };
+
         let fetch = Fetch {
             group_id: GROUP.to_owned(),
             member_id: None,
@@ -132,12 +139,14 @@ fn offset_of_earlier_topic_with_same_name_is_not_returned() {
             topics: Some(vec![topic]),
             require_stable: true,
         };
+
         machine
             .reply_now(|responder| GroupRequest::Fetch(fetch, responder))
             .topics[0]
             .partitions[0]
             .committed_offset
     };
+
     assert_eq!(
         [
             offset_of(Uuid([7; 16])),
@@ -153,6 +162,7 @@ fn offset_of_earlier_topic_with_same_name_is_not_returned() {
 fn offsets_of_deleted_topics_do_not_apply_and_expire() {
     let mut machine = Machine::new();
     machine.commit(commit_of("", -1, "topic", 5)).unwrap();
+
     let all = |machine: &mut Machine| {
         let fetch = Fetch {
             group_id: GROUP.to_owned(),
@@ -161,11 +171,13 @@ fn offsets_of_deleted_topics_do_not_apply_and_expire() {
             topics: None,
             require_stable: false,
         };
+
         machine
             .reply_now(|responder| GroupRequest::Fetch(fetch, responder))
             .topics
             .len()
     };
+
     for id in [None, Some(Uuid([8; 16]))] {
         machine
             .topics
@@ -173,15 +185,18 @@ fn offsets_of_deleted_topics_do_not_apply_and_expire() {
             .lock()
             .unwrap()
             .insert("topic".to_owned(), id);
+
         let mut next = machine.replayed();
         assert_eq!((next.fetch("topic"), all(&mut next)), (-1, 0), "{id:?}");
     }
+
     machine.topics.0.lock().unwrap().clear();
     assert_eq!(
         (machine.fetch("topic"), all(&mut machine)),
         (5, 1),
         "the topic is back with its id"
     );
+
     let ids = machine.stable_group(&["1"]);
     machine
         .topics
@@ -189,10 +204,12 @@ fn offsets_of_deleted_topics_do_not_apply_and_expire() {
         .lock()
         .unwrap()
         .insert("topic".to_owned(), Some(Uuid([8; 16])));
+
     for _ in 0..8 * 24 * 60 * 12 {
         machine.advance(Duration::from_secs(5));
         machine.heartbeat(&ids[0], 1);
     }
+
     assert!(
         !machine.shard.offsets().has_offsets(GROUP),
         "the group is subscribed to another topic of that name"
@@ -204,8 +221,10 @@ fn offsets_are_unstable_until_their_transaction_ends() {
     for (commits, expected) in [(true, 9), (false, 5)] {
         let mut machine = Machine::new();
         machine.commit(commit_of("", -1, "topic", 9)).unwrap();
+
         let (key, value) = machine.log.pop().unwrap();
         machine.commit(commit_of("", -1, "topic", 5)).unwrap();
+
         let position = RecordPosition {
             offset: 100,
             transactional_producer_id: Some(3),
@@ -214,6 +233,7 @@ fn offsets_are_unstable_until_their_transaction_ends() {
             .shard
             .replay(position, &key, value.as_ref())
             .unwrap();
+
         let stable = |machine: &mut Machine| {
             let fetch = Fetch {
                 group_id: GROUP.to_owned(),
@@ -222,12 +242,14 @@ fn offsets_are_unstable_until_their_transaction_ends() {
                 topics: None,
                 require_stable: true,
             };
+
             machine
                 .reply_now(|responder| GroupRequest::Fetch(fetch, responder))
                 .topics[0]
                 .partitions[0]
                 .clone()
         };
+
         assert_eq!(
             stable(&mut machine).error_code,
             ErrorCode::UnstableOffsetCommit.code()
@@ -237,6 +259,7 @@ fn offsets_are_unstable_until_their_transaction_ends() {
             5,
             "a fetch that does not require stable offsets returns the old one"
         );
+
         machine.shard.end_transaction(3, commits);
         assert_eq!(stable(&mut machine).committed_offset, expected);
     }
@@ -250,6 +273,7 @@ fn retention_of_simple_groups_starts_at_commit() {
     machine.commit(commit_of("", -1, "new", 5)).unwrap();
     machine.advance(6 * DAY + DAY / 2);
     assert_eq!((machine.fetch("old"), machine.fetch("new")), (-1, 5));
+
     machine.advance(DAY);
     assert!(
         !machine.has_group(),
@@ -263,18 +287,22 @@ fn retention_starts_when_last_member_leaves() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1"]);
     machine.commit(commit_of(&ids[0], 1, "topic", 5)).unwrap();
+
     for _ in 0..8 * 24 * 60 * 12 {
         machine.advance(Duration::from_secs(5));
         assert_eq!(machine.heartbeat(&ids[0], 1), ErrorCode::None);
     }
+
     assert_eq!(
         machine.fetch("topic"),
         5,
         "a member is subscribed to the topic"
     );
+
     machine.leave(&ids[0], None).unwrap();
     machine.advance(7 * DAY - Duration::from_secs(60));
     assert_eq!(machine.fetch("topic"), 5);
+
     machine.advance(DAY);
     assert!(!machine.has_group());
 }
@@ -285,10 +313,12 @@ fn retention_of_unsubscribed_topics_starts_at_commit() {
     let ids = machine.stable_group(&["1"]);
     machine.commit(commit_of(&ids[0], 1, "other", 5)).unwrap();
     machine.commit(commit_of(&ids[0], 1, "topic", 5)).unwrap();
+
     for _ in 0..8 * 24 * 60 * 12 {
         machine.advance(Duration::from_secs(5));
         machine.heartbeat(&ids[0], 1);
     }
+
     assert_eq!((machine.fetch("other"), machine.fetch("topic")), (-1, 5));
 }
 
@@ -301,6 +331,7 @@ fn explicit_retention_overrides_default() {
     };
     machine.commit(commit).unwrap();
     assert_eq!(machine.replayed().fetch("topic"), 5);
+
     machine.advance(DAY);
     assert!(!machine.has_group());
 }
@@ -309,17 +340,20 @@ fn explicit_retention_overrides_default() {
 fn deleting_a_topic_keeps_offsets_of_its_successor() {
     let mut machine = Machine::new();
     machine.commit(commit_of("", -1, "topic", 5)).unwrap();
+
     let deleted = |id: u8| {
         move |responder| {
             GroupRequest::TopicsDeleted(Arc::from([("topic".into(), Uuid([id; 16]))]), responder)
         }
     };
     machine.reply_now(deleted(8));
+
     assert_eq!(
         machine.fetch("topic"),
         5,
         "it was committed for a topic with a different id"
     );
+
     machine.reply_now(deleted(7));
     assert_eq!(machine.fetch("topic"), -1);
     assert_eq!(machine.replayed().fetch("topic"), -1);
@@ -330,12 +364,14 @@ fn only_empty_groups_can_be_deleted() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1"]);
     machine.commit(commit_of(&ids[0], 1, "topic", 5)).unwrap();
+
     let mut delete = |id: &str, leaver: Option<&str>| {
         if let Some(leaver) = leaver {
             machine.leave(leaver, None).unwrap();
         }
         machine.reply_now(|responder| GroupRequest::DeleteGroup(id.to_owned(), responder))
     };
+
     assert_eq!(delete("none", None), ErrorCode::GroupIdNotFound);
     assert_eq!(delete(GROUP, None), ErrorCode::NonEmptyGroup);
     assert_eq!(delete(GROUP, Some(&ids[0])), ErrorCode::None);
@@ -349,6 +385,7 @@ fn offsets_of_subscribed_topics_cannot_be_deleted() {
     let ids = machine.stable_group(&["1"]);
     machine.commit(commit_of(&ids[0], 1, "topic", 5)).unwrap();
     machine.commit(commit_of(&ids[0], 1, "other", 5)).unwrap();
+
     let topics = ["topic", "other"].map(|name| OffsetDeleteRequestTopic {
         name: name.to_owned(),
         partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],

@@ -24,14 +24,17 @@ pub(super) fn lines(history: &RebalanceHistory) -> Vec<String> {
             words.extend((cause.timeout_ms >= 0).then(|| format!("{}ms", cause.timeout_ms)));
             words.extend(cause.topic_names);
             words.extend(cause.client_reason);
+
             words.join(" ")
         });
+
         format!(
             "{}: {}",
             rebalance.epoch,
             causes.collect::<Vec<_>>().join(", ")
         )
     });
+
     lines.collect()
 }
 
@@ -54,6 +57,7 @@ fn members_that_join_together_share_a_rebalance_which_ends_with_the_assignment()
         lines(&machine.history()),
         ["1: Joined client-1, Joined client-2"]
     );
+
     let rebalance = machine.history().describe(0).remove(0);
     assert_eq!(
         (rebalance.started_at_ms, rebalance.duration_ms),
@@ -66,6 +70,7 @@ fn a_member_that_leaves_is_named_with_its_client_and_its_reason() {
     let mut machine = Machine::prompt();
     machine.join(static_join("pod", "1"));
     machine.advance(Duration::ZERO);
+
     let group_instance_id = Some("pod".to_owned());
     let reason = Some("closing".to_owned());
     let members = vec![MemberIdentity {
@@ -80,7 +85,9 @@ fn a_member_that_leaves_is_named_with_its_client_and_its_reason() {
             responder,
         })
         .unwrap();
+
     assert_eq!(machine.latest_rebalance(), "2: Left pod-1 closing");
+
     let cause = machine.history().describe(0).remove(0).causes.remove(0);
     assert_eq!(
         (
@@ -100,6 +107,7 @@ fn a_silent_member_is_named_with_its_session_timeout() {
         machine.heartbeat(&ids[0], 1);
         machine.advance(Duration::from_secs(6));
     }
+
     assert_eq!(
         machine.latest_rebalance(),
         "2: SessionExpired client-2 10000ms"
@@ -118,10 +126,12 @@ fn the_member_that_keeps_the_others_waiting_is_named_after_the_one_that_began() 
         protocols,
         ..join_of(&ids[1], "")
     });
+
     for _ in 0..12 {
         machine.heartbeat(&ids[0], 1);
         machine.advance(Duration::from_secs(5));
     }
+
     assert_eq!(
         machine.latest_rebalance(),
         "2: SubscriptionChanged client-2 other, MissedJoin client-1 60000ms"
@@ -138,6 +148,7 @@ fn a_leader_that_rejoins_is_named_with_what_has_happened_to_the_topics() {
         .lock()
         .unwrap()
         .insert("topic".to_owned(), None);
+
     machine.join(Join {
         reason: Some("new metadata".to_owned()),
         ..join_of(&ids[0], "")

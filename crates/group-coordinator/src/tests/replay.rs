@@ -54,6 +54,7 @@ fn stored_state(group: &ClassicGroup) -> StoredState {
 
 fn check(machine: &Machine, seed: u64) {
     let loaded = machine.replayed();
+
     let ids = |machine: &Machine| {
         machine
             .shard
@@ -62,11 +63,13 @@ fn check(machine: &Machine, seed: u64) {
             .map(|group| group.id().clone())
             .collect::<Vec<_>>()
     };
+
     assert_eq!(
         (ids(machine), machine.shard.offsets()),
         (ids(&loaded), loaded.shard.offsets()),
         "seed {seed}"
     );
+
     // An ongoing rebalance is not in the log.
     if machine.has_group()
         && matches!(
@@ -94,6 +97,7 @@ fn run(seed: u64) -> usize {
     let random = SeededRandomness::new(seed);
     let pick = |bound: usize| usize::try_from(random.next() % bound as u64).unwrap();
     let mut machine = Machine::new();
+
     let mut clients: Vec<Client> = (0..4)
         .map(|index| Client {
             instance: (index < 2).then(|| format!("static{index}")),
@@ -102,9 +106,11 @@ fn run(seed: u64) -> usize {
             waiting: None,
         })
         .collect();
+
     let mut stable_steps = 0;
     for step in 0..300_i64 {
         let client = &mut clients[pick(4)];
+
         match pick(12) {
             0..=2 => {
                 let topics: &[&str] = if pick(4) == 0 {
@@ -112,12 +118,14 @@ fn run(seed: u64) -> usize {
                 } else {
                     &["topic"]
                 };
+
                 let restarts = pick(6) == 0;
                 let id = if restarts {
                     String::new()
                 } else {
                     client.id.clone()
                 };
+
                 let base = match &client.instance {
                     Some(instance) => static_join(instance, &step.to_string()),
                     None => join_of("", &step.to_string()),
@@ -144,6 +152,7 @@ fn run(seed: u64) -> usize {
                 } else {
                     Vec::new()
                 };
+
                 machine.sync(&client.id.clone(), client.generation_id, &all);
             }
             6 | 7 => {
@@ -178,6 +187,7 @@ fn run(seed: u64) -> usize {
                 _ => machine.advance(Duration::from_millis(100)),
             },
         }
+
         for client in &mut clients {
             if let Some(response) = client.waiting.and_then(|ticket| machine.join_reply(ticket)) {
                 client.waiting = None;
@@ -185,10 +195,12 @@ fn run(seed: u64) -> usize {
                 client.generation_id = response.generation_id;
             }
         }
+
         check(&machine, seed);
         stable_steps +=
             usize::from(machine.has_group() && machine.group().state == GroupState::Stable);
     }
+
     stable_steps
 }
 

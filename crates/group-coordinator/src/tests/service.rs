@@ -46,6 +46,7 @@ fn cluster() -> FixedCluster {
         id,
         partition_count,
     };
+
     FixedCluster(vec![
         topic("topic", id_of(1), 3),
         topic("other", id_of(2), 3),
@@ -79,6 +80,7 @@ impl Service {
             batch_bytes_max: 20_000,
             ..GroupCoordinatorConfig::default()
         };
+
         let environment = world(1, SimulatedDisk::new(1));
         let groups = GroupCoordinator::new(
             config,
@@ -86,6 +88,7 @@ impl Service {
             Arc::new(cluster()),
             environment,
         );
+
         Self { logs, groups }
     }
 
@@ -112,11 +115,13 @@ impl Service {
     async fn member(&self) -> JoinGroupResponse {
         let joined = self.join(3, join_request("")).await;
         assert_eq!(joined.error_code, 0);
+
         let sync = sync_request(&joined);
         assert_eq!(
             self.groups.sync_group(&version(3), sync).await.error_code,
             0
         );
+
         joined
     }
 
@@ -126,6 +131,7 @@ impl Service {
             .topics
             .into_iter()
             .flat_map(|topic| topic.partitions);
+
         partitions
             .map(|partition| (partition.partition_index, partition.error_code))
             .collect()
@@ -140,6 +146,7 @@ impl Service {
             groups,
             ..OffsetFetchRequest::default()
         };
+
         self.groups
             .offset_fetch(&version(api_version), request)
             .await
@@ -233,9 +240,11 @@ async fn only_the_leader_of_its_partition_coordinates_a_group() {
         service.join(9, join_request("")).await.error_code,
         is(ErrorCode::NotCoordinator)
     );
+
     let heartbeat = heartbeat_request(&JoinGroupResponse::default());
     let response = service.groups.heartbeat(heartbeat.clone()).await;
     assert_eq!(response.error_code, is(ErrorCode::NotCoordinator));
+
     let listed = service
         .groups
         .list_groups(&version(5), ListGroupsRequest::default())
@@ -253,11 +262,13 @@ async fn only_the_leader_of_its_partition_coordinates_a_group() {
         service.join(9, join_request("")).await.error_code,
         is(ErrorCode::CoordinatorLoadInProgress)
     );
+
     let response = service.groups.heartbeat(heartbeat).await;
     assert_eq!(
         response.error_code, 0,
         "members survive a change of coordinator"
     );
+
     let listed = service
         .groups
         .list_groups(&version(5), ListGroupsRequest::default())
@@ -288,6 +299,7 @@ async fn join_responses_depend_on_version() {
         Some(""),
         "the field is not nullable before version 7"
     );
+
     let refused = service.join(7, join_request("nobody")).await;
     assert_eq!(
         (refused.error_code, refused.protocol_name),
@@ -317,6 +329,7 @@ async fn invalid_joins_are_refused_without_consulting_the_group() {
         service.join(9, nameless).await.error_code,
         is(ErrorCode::InvalidGroupId)
     );
+
     for session_timeout_ms in [-1, 0, 5_999, 1_800_001] {
         let request = JoinGroupRequest {
             session_timeout_ms,
@@ -338,7 +351,9 @@ async fn join_version_0_uses_session_timeout_as_rebalance_timeout() {
         ..join_request(&member.member_id)
     };
     assert_eq!(service.join(0, rejoin).await.generation_id, 2);
+
     let started = tokio::time::Instant::now();
+
     // The existing member does not rejoin, so the new member's join ends after the existing member's rebalance timeout.
     let joined = service
         .join(
@@ -349,6 +364,7 @@ async fn join_version_0_uses_session_timeout_as_rebalance_timeout() {
             },
         )
         .await;
+
     assert_eq!((joined.generation_id, started.elapsed().as_secs()), (3, 10));
 }
 
@@ -375,6 +391,7 @@ async fn syncs_must_name_the_protocol_since_version_5() {
             ..named.clone()
         },
     ];
+
     for request in refused {
         let response = service.groups.sync_group(&version(5), request).await;
         assert_eq!(
@@ -382,12 +399,14 @@ async fn syncs_must_name_the_protocol_since_version_5() {
             is(ErrorCode::InconsistentGroupProtocol)
         );
     }
+
     let nameless = SyncGroupRequest {
         group_id: String::new(),
         ..named.clone()
     };
     let response = service.groups.sync_group(&version(5), nameless).await;
     assert_eq!(response.error_code, is(ErrorCode::InvalidGroupId));
+
     let response = service.groups.sync_group(&version(5), named).await;
     assert_eq!(
         (response.error_code, &response.assignment[..]),
@@ -399,6 +418,7 @@ async fn syncs_must_name_the_protocol_since_version_5() {
 #[tokio::test(start_paused = true)]
 async fn leave_errors_are_top_level_or_per_member_depending_on_version() {
     let service = Service::started().await;
+
     let leave = |member_id: &str| LeaveGroupRequest {
         group_id: GROUP.to_owned(),
         member_id: member_id.to_owned(),
@@ -407,6 +427,7 @@ async fn leave_errors_are_top_level_or_per_member_depending_on_version() {
             ..MemberIdentity::default()
         }],
     };
+
     let unknown = service
         .groups
         .leave_group(&version(2), leave("nobody"))
@@ -415,6 +436,7 @@ async fn leave_errors_are_top_level_or_per_member_depending_on_version() {
         (unknown.error_code, unknown.members.len()),
         (is(ErrorCode::UnknownMemberId), 0)
     );
+
     let unknown = service
         .groups
         .leave_group(&version(5), leave("nobody"))
@@ -423,12 +445,14 @@ async fn leave_errors_are_top_level_or_per_member_depending_on_version() {
         (unknown.error_code, unknown.members[0].error_code),
         (0, is(ErrorCode::UnknownMemberId))
     );
+
     let member = service.member().await;
     let left = service
         .groups
         .leave_group(&version(2), leave(&member.member_id))
         .await;
     assert_eq!(left.error_code, 0);
+
     let member = service.member().await;
     let left = service
         .groups
@@ -443,9 +467,11 @@ async fn commits_to_nonexistent_topics_and_partitions_are_refused_individually()
     let unknown = is(ErrorCode::UnknownTopicOrPartition);
     let committed = service.commit(9, commit_request(&[0, 3, -1, 2])).await;
     assert_eq!(committed, [(0, 0), (3, unknown), (-1, unknown), (2, 0)]);
+
     let mut request = commit_request(&[0]);
     request.topics[0].name = "gone".to_owned();
     assert_eq!(service.commit(9, request).await, [(0, unknown)]);
+
     let mut request = commit_request(&[1]);
     request.topics[0].name = String::new();
     assert_eq!(
@@ -453,6 +479,7 @@ async fn commits_to_nonexistent_topics_and_partitions_are_refused_individually()
         [(1, 0)],
         "identified by id only"
     );
+
     request.topics[0].topic_id = id_of(9).0;
     assert_eq!(
         service.commit(10, request).await,
@@ -470,6 +497,7 @@ async fn commits_to_nonexistent_topics_and_partitions_are_refused_individually()
 #[tokio::test(start_paused = true)]
 async fn topic_without_partitions_is_reported_only_if_it_does_not_exist() {
     let service = Service::started().await;
+
     let topic = |name: &str, partitions: &[i32]| {
         let topic = commit_request(partitions).topics.remove(0);
         OffsetCommitRequestTopic {
@@ -477,12 +505,14 @@ async fn topic_without_partitions_is_reported_only_if_it_does_not_exist() {
             ..topic
         }
     };
+
     let mut request = commit_request(&[]);
     request.topics = vec![
         topic("topic", &[]),
         topic("gone", &[]),
         topic("topic", &[1, 7]),
     ];
+
     let response = service.groups.offset_commit(9, request).await;
     let told = response.topics.iter().map(|topic| {
         let partitions = topic
@@ -491,6 +521,7 @@ async fn topic_without_partitions_is_reported_only_if_it_does_not_exist() {
             .map(|partition| (partition.partition_index, partition.error_code));
         (topic.name.as_str(), partitions.collect())
     });
+
     let unknown = is(ErrorCode::UnknownTopicOrPartition);
     assert_eq!(
         told.collect::<Vec<(&str, Vec<_>)>>(),
@@ -506,6 +537,7 @@ async fn last_of_duplicate_partitions_in_a_commit_wins() {
     request.topics.push(request.topics[0].clone());
     request.topics[1].partitions[1].committed_offset = 9;
     assert_eq!(service.commit(9, request).await, [(0, 0); 4]);
+
     let response = service.fetch_groups(9, vec![fetch_group(None)]).await;
     assert_eq!(
         response.groups[0].topics[0].partitions[0].committed_offset,
@@ -520,6 +552,7 @@ async fn leader_epoch_is_returned_as_committed() {
         let mut request = commit_request(&[0]);
         request.topics[0].partitions[0].committed_leader_epoch = epoch;
         service.commit(9, request).await;
+
         let response = service.fetch_groups(9, vec![fetch_group(None)]).await;
         assert_eq!(
             response.groups[0].topics[0].partitions[0].committed_leader_epoch,
@@ -567,6 +600,7 @@ async fn log_errors_fail_commits() {
             [(0, is(code))]
         );
     }
+
     let mut large = commit_request(&[0, 1, 2]);
     for (topic, partition) in
         (0..20).flat_map(|topic| (0..3).map(move |partition| (topic, partition)))
@@ -576,6 +610,7 @@ async fn log_errors_fail_commits() {
         }
         large.topics[topic].partitions[partition].committed_metadata = Some("x".repeat(1000));
     }
+
     let codes = service.commit(9, large).await;
     assert!(
         codes
@@ -583,6 +618,7 @@ async fn log_errors_fail_commits() {
             .all(|(_, code)| *code == is(ErrorCode::UnknownServerError)),
         "it exceeds the maximum batch size"
     );
+
     service.logs.set_commits_at_once(false);
     assert_eq!(
         service.commit(9, commit_request(&[0])).await,
@@ -594,6 +630,7 @@ async fn log_errors_fail_commits() {
 async fn offset_fetch_response_matches_request_version() {
     let service = Service::started().await;
     service.commit(9, commit_request(&[0])).await;
+
     let topics = |names: &[&str]| {
         let topic = |name: &&str| OffsetFetchRequestTopic {
             name: (*name).to_owned(),
@@ -601,6 +638,7 @@ async fn offset_fetch_response_matches_request_version() {
         };
         Some(names.iter().map(topic).collect::<Vec<_>>())
     };
+
     for api_version in 1..=7 {
         let request = OffsetFetchRequest {
             group_id: GROUP.to_owned(),
@@ -616,12 +654,14 @@ async fn offset_fetch_response_matches_request_version() {
             .iter()
             .map(|topic| topic.partitions[0].committed_offset)
             .collect();
+
         assert_eq!(
             (response.error_code, offsets),
             (0, vec![5, -1, -1]),
             "version {api_version}"
         );
     }
+
     let all = OffsetFetchRequest {
         group_id: GROUP.to_owned(),
         topics: None,
@@ -653,6 +693,7 @@ async fn offset_fetch_response_matches_request_version() {
 async fn offsets_are_fetched_by_topic_id_since_version_10() {
     let service = Service::started().await;
     service.commit(9, commit_request(&[0])).await;
+
     let ids = [id_of(9).0, Uuid::ZERO, id_of(1).0];
     let by_id = fetch_group(Some(ids.map(|id| fetch_topic("", id)).to_vec()));
     let response = service
@@ -661,6 +702,7 @@ async fn offsets_are_fetched_by_topic_id_since_version_10() {
     let [named, all] = &response.groups[..] else {
         panic!("{response:?}")
     };
+
     let told = |topic: &OffsetFetchResponseTopics| {
         (
             topic.topic_id,
@@ -668,6 +710,7 @@ async fn offsets_are_fetched_by_topic_id_since_version_10() {
             topic.partitions[0].error_code,
         )
     };
+
     let unknown = is(ErrorCode::UnknownTopicId);
     let expected = [
         (id_of(1).0, 5, 0),
@@ -690,11 +733,13 @@ async fn offset_fetch_errors_are_reported_where_each_version_expects_them() {
         topics,
         ..OffsetFetchRequest::default()
     };
+
     let topics = Some(vec![OffsetFetchRequestTopic {
         name: "topic".to_owned(),
         partition_indexes: vec![0, 1],
     }]);
     let code = is(ErrorCode::NotCoordinator);
+
     let response = service
         .groups
         .offset_fetch(&version(1), request(topics.clone()))
@@ -705,11 +750,13 @@ async fn offset_fetch_errors_are_reported_where_each_version_expects_them() {
         .map(|partition| partition.error_code)
         .collect();
     assert_eq!(codes, [code, code]);
+
     let response = service
         .groups
         .offset_fetch(&version(2), request(topics))
         .await;
     assert_eq!((response.error_code, response.topics.len()), (code, 0));
+
     let response = service.fetch_groups(8, vec![fetch_group(None)]).await;
     assert_eq!(
         (response.error_code, response.groups[0].error_code),
@@ -719,9 +766,11 @@ async fn offset_fetch_errors_are_reported_where_each_version_expects_them() {
     let service = Service::started().await;
     service.commit(9, commit_request(&[0])).await;
     service.logs.set_commits_at_once(false);
+
     let groups = service.groups.clone();
     tokio::spawn(async move { groups.offset_commit(9, commit_request(&[1])).await });
     tokio::time::sleep(Duration::from_millis(1)).await;
+
     let response = service.fetch_groups(8, vec![fetch_group(None)]).await;
     assert_eq!(
         response.groups[0].error_code, code,
@@ -733,6 +782,7 @@ async fn offset_fetch_errors_are_reported_where_each_version_expects_them() {
 async fn missing_groups_are_dead_and_an_error_since_version_6() {
     let service = Service::started().await;
     service.member().await;
+
     let request = DescribeGroupsRequest {
         groups: vec![GROUP.to_owned(), "missing".to_owned()],
         ..DescribeGroupsRequest::default()
@@ -745,6 +795,7 @@ async fn missing_groups_are_dead_and_an_error_since_version_6() {
         let [group, missing] = &response.groups[..] else {
             panic!("{response:?}")
         };
+
         assert_eq!(
             (
                 group.group_state.as_str(),
@@ -766,6 +817,7 @@ async fn missing_groups_are_dead_and_an_error_since_version_6() {
 async fn groups_of_all_partitions_are_listed() {
     let service = Service::started().await;
     service.member().await;
+
     for number in 0..10 {
         let request = OffsetCommitRequest {
             group_id: format!("simple{number}"),
@@ -773,6 +825,7 @@ async fn groups_of_all_partitions_are_listed() {
         };
         service.commit(9, request).await;
     }
+
     let list = |states: &[&str], types: &[&str]| ListGroupsRequest {
         states_filter: states.iter().map(|state| (*state).to_owned()).collect(),
         types_filter: types.iter().map(|kind| (*kind).to_owned()).collect(),
@@ -792,6 +845,7 @@ async fn groups_of_all_partitions_are_listed() {
 async fn groups_and_offsets_can_be_deleted() {
     let service = Service::started().await;
     service.commit(9, commit_request(&[0, 1])).await;
+
     let delete = OffsetDeleteRequest {
         group_id: GROUP.to_owned(),
         topics: vec![OffsetDeleteRequestTopic {
@@ -799,12 +853,14 @@ async fn groups_and_offsets_can_be_deleted() {
             partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],
         }],
     };
+
     let nameless = OffsetDeleteRequest {
         group_id: String::new(),
         ..delete.clone()
     };
     let response = service.groups.offset_delete(&version(0), nameless).await;
     assert_eq!(response.error_code, is(ErrorCode::InvalidGroupId));
+
     let response = service.groups.offset_delete(&version(0), delete).await;
     assert_eq!(
         (
@@ -813,6 +869,7 @@ async fn groups_and_offsets_can_be_deleted() {
         ),
         (0, 0)
     );
+
     let response = service.fetch_groups(8, vec![fetch_group(None)]).await;
     assert_eq!(response.groups[0].topics[0].partitions.len(), 1);
 
@@ -829,6 +886,7 @@ async fn groups_and_offsets_can_be_deleted() {
         .map(|result| result.error_code)
         .collect();
     assert_eq!(codes, [0, is(ErrorCode::GroupIdNotFound)]);
+
     service.elect(2).await;
     let response = service.fetch_groups(8, vec![fetch_group(None)]).await;
     assert!(
@@ -847,10 +905,12 @@ async fn deleting_a_topic_deletes_its_offsets() {
         };
         service.commit(9, request).await;
     }
+
     service
         .groups
         .on_topics_deleted(&[("topic".into(), id_of(1))])
         .await;
+
     for number in 0..10 {
         let group = OffsetFetchRequestGroup {
             group_id: format!("group{number}"),
@@ -869,8 +929,10 @@ async fn member_continues_with_next_coordinator() {
     let service = Service::started().await;
     let member = service.member().await;
     service.elect(2).await;
+
     let response = service.groups.heartbeat(heartbeat_request(&member)).await;
     assert_eq!(response.error_code, 0);
+
     let request = OffsetCommitRequest {
         generation_id_or_member_epoch: member.generation_id,
         member_id: member.member_id.clone(),
@@ -886,12 +948,14 @@ async fn member_continues_with_next_coordinator() {
 #[tokio::test(start_paused = true)]
 async fn markers_fail_only_with_errors_that_kafkas_coordinator_expects() {
     const RETRIED: Result<(), ErrorCode> = Err(ErrorCode::NotLeaderOrFollower);
+
     let service = Service::unelected();
     let producer = TransactionalProducer {
         producer_id: 7,
         producer_epoch: 0,
         check: TransactionCheck::Nothing,
     };
+
     let marker = TransactionMarker {
         is_commit: true,
         coordinator_epoch: 0,
@@ -902,10 +966,13 @@ async fn markers_fail_only_with_errors_that_kafkas_coordinator_expects() {
             .end_transaction(0, EndedTransaction { producer, marker })
     };
     assert_eq!(end().await, RETRIED, "another broker leads");
+
     service.groups.elected(0, 0);
     assert_eq!(end().await, RETRIED, "the partition is loading");
+
     service.elect(1).await;
     assert_eq!(end().await, Ok(()));
+
     for error in [
         LogAccessError::NotEnoughReplicas,
         LogAccessError::TimedOut,
@@ -914,12 +981,15 @@ async fn markers_fail_only_with_errors_that_kafkas_coordinator_expects() {
         service.logs.fail_next_append(error);
         assert_eq!(end().await, RETRIED);
     }
+
     service.logs.fail_next_append(LogAccessError::Refused(
         ErrorCode::TransactionCoordinatorFenced,
     ));
     assert_eq!(end().await, Err(ErrorCode::TransactionCoordinatorFenced));
+
     service.logs.set_commits_at_once(false);
     assert_eq!(end().await, RETRIED, "a follower has crashed");
+
     service.groups.shutdown().await;
     assert_eq!(end().await, RETRIED, "the broker is shutting down");
 }

@@ -64,6 +64,7 @@ impl MemoryPersister {
             .await
             .map(drop)
             .unwrap();
+
         let fails = self.failing.lock().unwrap().contains(&partition);
         if fails {
             Err(ErrorCode::CoordinatorNotAvailable.into())
@@ -103,6 +104,7 @@ impl SharePersister for MemoryPersister {
         start_offset: i64,
     ) -> Result<(), GroupError> {
         self.reach(partition).await?;
+
         let mut states = self.states.lock().unwrap();
         if states
             .get(&partition)
@@ -110,6 +112,7 @@ impl SharePersister for MemoryPersister {
         {
             return Err(ErrorCode::FencedStateEpoch.into());
         }
+
         states.insert(partition, (state_epoch, start_offset));
         Ok(())
     }
@@ -126,6 +129,7 @@ impl SharePersister for MemoryPersister {
 
     async fn progress(&self, _: &Arc<str>, partition: Partition) -> Result<(i64, i32), GroupError> {
         self.reach(partition).await?;
+
         Ok(self
             .states
             .lock()
@@ -234,6 +238,7 @@ impl Service {
             budget,
             ..Default::default()
         };
+
         let environment = world(1, SimulatedDisk::new(1));
         let groups = GroupCoordinator::new(
             config,
@@ -241,12 +246,14 @@ impl Service {
             Arc::clone(&cluster) as _,
             environment,
         );
+
         let service = Self {
             groups,
             logs,
             cluster,
             persister: MemoryPersister::default(),
         };
+
         service.reload().await;
         service
     }
@@ -271,11 +278,13 @@ impl Service {
             .lock()
             .unwrap()
             .retain(|topic| topic.id != id);
+
         self.cluster.topics.lock().unwrap().push(KnownTopic {
             name: name.into(),
             id,
             partition_count,
         });
+
         self.groups
             .on_metadata_changed(MetadataChange {
                 topics: vec![name.into()],
@@ -290,12 +299,14 @@ impl Service {
             .lock()
             .unwrap()
             .retain(|topic| topic.id != id);
+
         self.groups
             .on_metadata_changed(MetadataChange {
                 topics: vec![name.into()],
                 ..Default::default()
             })
             .await;
+
         self.groups.on_topics_deleted(&[(name.into(), id)]).await;
     }
 
@@ -339,10 +350,12 @@ impl Service {
                     }],
                 },
             );
+
         let request = AlterShareGroupOffsetsRequest {
             group_id: GROUP.to_owned(),
             topics: topics.collect(),
         };
+
         self.groups
             .alter_share_group_offsets(request, &self.persister)
             .await
@@ -358,6 +371,7 @@ impl Service {
             group_id: GROUP.to_owned(),
             topics: topics.collect(),
         };
+
         self.groups
             .delete_share_group_offsets(request, &self.persister)
             .await
@@ -386,6 +400,7 @@ impl Service {
             .into_iter()
             .map(|record| (record.key.unwrap(), record.value))
             .collect();
+
         machine.replayed()
     }
 
@@ -440,15 +455,18 @@ impl Worker {
     async fn beat(&mut self, service: &Service) -> ErrorCode {
         let response = service.send(self.request()).await;
         self.is_known = response.error_code == 0;
+
         if self.is_known {
             self.epoch = response.member_epoch;
         }
+
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
             self.assigned = topics
                 .flat_map(|topic| of_topic(topic.topic_id, &topic.partitions))
                 .collect();
         }
+
         idle().await;
         code(response.error_code)
     }

@@ -53,6 +53,7 @@ fn cluster() -> FixedCluster {
         id,
         partition_count,
     };
+
     FixedCluster(vec![
         topic(TOPIC, TOPIC_ID, PARTITIONS),
         topic("__consumer_offsets", OFFSETS_TOPIC_ID, 1),
@@ -92,6 +93,7 @@ impl Oracle {
                 current.generation_id
             );
         }
+
         self.generation_id = self.generation_id.max(current.generation_id);
         self.current_assignments.insert(consumer, current.clone());
     }
@@ -116,16 +118,19 @@ impl Oracle {
             .values()
             .map(|current| current.generation_id)
             .collect();
+
         let owned: usize = self
             .current_assignments
             .values()
             .map(|current| current.partitions.len())
             .sum();
+
         let distinct: BTreeSet<i32> = self
             .current_assignments
             .values()
             .flat_map(|current| current.partitions.clone())
             .collect();
+
         self.current_assignments.len() == CONSUMERS
             && generations.len() == 1
             && owned == distinct.len()
@@ -164,6 +169,7 @@ impl World {
             offsets_retention_check_interval: Duration::from_secs(3600),
             ..GroupCoordinatorConfig::default()
         };
+
         let brokers = (0..2_u64).map(|broker| {
             let logs = BrokerLogs::new(Arc::clone(&log), usize::try_from(broker).unwrap());
             let environment = world(seed.wrapping_mul(31) + broker, SimulatedDisk::new(seed));
@@ -174,9 +180,11 @@ impl World {
                 environment,
             )
         });
+
         let brokers: Vec<_> = brokers.collect();
         let epoch = log.lead(0);
         brokers[0].elected(0, epoch);
+
         Arc::new(Self {
             seed,
             cooperative: random.next().is_multiple_of(2),
@@ -223,8 +231,10 @@ impl World {
         F: Future<Output = R> + Send + 'static,
     {
         self.travel().await;
+
         let leader = self.log.leader();
         let broker = if self.chance(5) { 1 - leader } else { leader };
+
         // The broker serves the request even if its sender stops waiting.
         let answer = tokio::spawn(ask(self.brokers[broker].clone()));
         let answer = timeout(patience, answer)
@@ -232,6 +242,7 @@ impl World {
             .ok()?
             .expect("handlers do not panic");
         self.travel().await;
+
         (!self.chance(2)).then_some(answer)
     }
 
@@ -242,6 +253,7 @@ impl World {
                 .iter()
                 .map(|partition| (*partition, self.oracle().committed(*partition)))
                 .collect();
+
             let request = OffsetFetchRequest {
                 groups: vec![OffsetFetchRequestGroup {
                     group_id: GROUP.to_owned(),
@@ -254,6 +266,7 @@ impl World {
                 }],
                 ..OffsetFetchRequest::default()
             };
+
             let ask = |groups: GroupCoordinator| async move {
                 groups.offset_fetch(&info(9), request).await
             };
@@ -266,11 +279,14 @@ impl World {
                     .iter()
                     .map(|partition| (partition.partition_index, partition.committed_offset))
                     .collect();
+
                 for (partition, offset) in &found {
                     self.oracle().found(*partition, *offset, known[partition]);
                 }
+
                 return found;
             }
+
             sleep(Duration::from_millis(100)).await;
         }
     }
@@ -290,11 +306,13 @@ impl World {
             if described.groups[0].group_state == "Empty" {
                 return;
             }
+
             assert!(
                 since.elapsed() < RECOVERY_MAX,
                 "seed {}: members that have left are still listed: {described:#?}",
                 self.seed
             );
+
             sleep(Duration::from_millis(500)).await;
         }
     }
@@ -304,6 +322,7 @@ impl World {
         let former = self.log.leader();
         let epoch = self.log.lead(1 - former);
         self.note(&format!("broker {} leads in epoch {epoch}", 1 - former));
+
         let hears_first = if self.chance(50) { former } else { 1 - former };
         for broker in [hears_first, 1 - hears_first] {
             sleep(Duration::from_millis(self.pick(200))).await;
@@ -330,8 +349,10 @@ impl World {
                 self.tell(broker, 1 - leader, between);
             }
         }
+
         let epoch = self.log.lead(leader);
         self.note(&format!("broker {leader} leads again in epoch {epoch}"));
+
         for broker in [leader, 1 - leader] {
             sleep(Duration::from_millis(self.pick(200))).await;
             self.tell(broker, leader, epoch);
@@ -356,6 +377,7 @@ struct Running {
 impl Running {
     fn start(world: &Arc<World>, number: usize) -> Self {
         world.note(&format!("consumer {number} starts"));
+
         let (leave, leaving) = watch::channel(false);
         let instance = (number < STATIC_CONSUMERS).then(|| format!("instance{number}"));
         let consumer = Consumer::new(Arc::clone(world), number, instance, leaving);
@@ -369,16 +391,19 @@ impl Running {
 async fn make_trouble(world: &Arc<World>, consumers: &mut [Option<Running>]) {
     while world.start.elapsed() < TROUBLE {
         sleep(Duration::from_millis(500 + world.pick(6000))).await;
+
         let number = usize::try_from(world.pick(CONSUMERS as u64)).unwrap();
         let running = consumers[number].take_if(|running| running.task.is_finished());
         if let Some(finished) = running {
             finished.task.await.expect("consumers do not fail");
         }
+
         match (world.pick(14), &mut consumers[number]) {
             (0..=4, slot @ None) => *slot = Some(Running::start(world, number)),
             (0..=1, slot @ Some(_)) => {
                 world.note(&format!("consumer {number} is killed"));
                 world.oracle().current_assignments.remove(&number);
+
                 if let Some(killed) = slot.take() {
                     killed.task.abort();
                     // Wait until the task has actually ended.
@@ -410,17 +435,21 @@ async fn run(seed: u64) -> Vec<String> {
     world.note("the faults end");
     world.is_troubled.send_replace(false);
     world.log.heal();
+
     for (number, slot) in consumers.iter_mut().enumerate() {
         if let Some(leaving) =
             slot.take_if(|running| running.task.is_finished() || *running.leave.borrow())
         {
             leaving.task.await.expect("consumers do not fail");
         }
+
         slot.get_or_insert_with(|| Running::start(&world, number));
     }
+
     let healed = Instant::now();
     while !world.oracle().is_whole() {
         sleep(Duration::from_millis(100)).await;
+
         let failed = consumers
             .iter()
             .flatten()
@@ -429,6 +458,7 @@ async fn run(seed: u64) -> Vec<String> {
             failed.is_none(),
             "seed {seed}: a consumer ended prematurely"
         );
+
         if healed.elapsed() > RECOVERY_MAX {
             panic!(
                 "seed {seed}: consumers do not form a complete group: {:#?}",
@@ -436,6 +466,7 @@ async fn run(seed: u64) -> Vec<String> {
             );
         }
     }
+
     world.note("the group is whole");
     assert!(
         world.oracle().commits > 10,
@@ -447,10 +478,12 @@ async fn run(seed: u64) -> Vec<String> {
         consumer.leave.send_replace(true);
         consumer.task.await.expect("consumers do not fail");
     }
+
     let partitions: BTreeSet<i32> = (0..PARTITIONS).collect();
     let before = world.fetch(&partitions).await;
     world.change_leader().await;
     assert_eq!(world.fetch(&partitions).await, before, "seed {seed}");
+
     world.until_empty().await;
     std::mem::take(&mut world.oracle().trace)
 }
@@ -462,6 +495,7 @@ fn simulate(seed: u64) -> Vec<String> {
         .rng_seed(RngSeed::from_bytes(&seed.to_be_bytes()))
         .build()
         .unwrap();
+
     runtime.block_on(run(seed))
 }
 

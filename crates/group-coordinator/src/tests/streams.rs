@@ -93,6 +93,7 @@ impl Shard {
         *shard.machine.shard.cluster_mut() = Arc::clone(&shard.cluster) as _;
         shard.set_topics(&[("input", 4), ("changelog", 4)]);
         shard.configure(|settings| settings.initial_rebalance_delay = Duration::ZERO);
+
         shard
     }
 
@@ -150,10 +151,12 @@ impl Shard {
             api_version,
             visible_topics: TopicFilter::default(),
         };
+
         let heartbeat = Box::new(Heartbeat::parse(info, request)?);
         let reply = self.machine.request(|responder| {
             GroupRequest::Streams(StreamsRequest::Heartbeat(heartbeat, responder))
         });
+
         reply
             .now_or_never()
             .unwrap()
@@ -174,6 +177,7 @@ impl Shard {
                 client.beat(self).unwrap();
             }
         }
+
         assert_eq!(self.group().state(), "Stable");
     }
 }
@@ -189,6 +193,7 @@ fn topology() -> Topology {
         }],
         ..Default::default()
     };
+
     Topology {
         epoch: 0,
         subtopologies: vec![subtopology],
@@ -229,6 +234,7 @@ impl Client {
                     .collect(),
             )
         });
+
         let mut request = StreamsGroupHeartbeatRequest {
             group_id: GROUP.to_owned(),
             member_id: self.id.clone(),
@@ -240,6 +246,7 @@ impl Client {
             warmup_tasks,
             ..Default::default()
         };
+
         if self.epoch == 0 {
             request.rebalance_timeout_ms = 20_000;
             request.topology = Some(topology());
@@ -249,6 +256,7 @@ impl Client {
                 port,
             });
         }
+
         request
     }
 
@@ -270,6 +278,7 @@ impl Client {
         let response = shard.send(request)?.response;
         self.epoch = response.member_epoch;
         self.endpoint_epoch = response.endpoint_information_epoch;
+
         if response.active_tasks.is_some() {
             let roles = [
                 &response.active_tasks,
@@ -283,6 +292,7 @@ impl Client {
                     .collect()
             }));
         }
+
         Ok(response)
     }
 

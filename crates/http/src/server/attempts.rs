@@ -24,6 +24,7 @@ impl LoginAttempts {
     pub fn admit(&mut self, now: Instant, address: IpAddr, user: &str) -> bool {
         self.0
             .retain(|(time, ..)| now.duration_since(*time) < WINDOW);
+
         let of_address = || self.0.iter().filter(|(_, other, _)| *other == address);
         let is_admitted = self.0.len() < TOTAL_MAX
             && of_address().count() < OF_ADDRESS_MAX
@@ -31,6 +32,7 @@ impl LoginAttempts {
         if is_admitted {
             self.0.push_back((now, address, user.to_owned()));
         }
+
         is_admitted
     }
 

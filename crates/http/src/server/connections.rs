@@ -96,7 +96,9 @@ pub async fn serve<F, B>(
             },
         }
     }
+
     drop((listener, stopping));
+
     let _ = timeout(SHUTDOWN_TIME_MAX, connections.count()).await;
 }
 
@@ -116,6 +118,7 @@ where
         local: stream.local_address().ip(),
         peer: stream.peer_address().ip(),
     };
+
     if let Some(tls) = &options.tls {
         stream = tls.accept(stream);
         timeout(
@@ -124,6 +127,7 @@ where
         )
         .await??;
     }
+
     let service = service_fn(|request| respond(addresses, request).map(Ok::<_, Infallible>));
     let mut builder = http1::Builder::new();
     builder
@@ -131,12 +135,14 @@ where
         .header_read_timeout(options.head_time_max)
         .max_buf_size(HEAD_BYTES_MAX);
     builder.keep_alive(options.single_request_time_max.is_none());
+
     let mut connection = pin!(builder.serve_connection(HttpStream::new(stream), service));
     tokio::select! {
         ended = connection.as_mut() => return ended.map_err(io::Error::other),
         () = sleep(options.single_request_time_max.unwrap_or(Duration::MAX)) => return Err(io::ErrorKind::TimedOut.into()),
         _ = stopping.changed() => {}
     }
+
     connection.as_mut().graceful_shutdown();
     connection.await.map_err(io::Error::other)
 }

@@ -32,12 +32,14 @@ impl ListenerAddress {
         let Some((host, port)) = parts.filter(|(host, _)| is_host(host)) else {
             return Err(format!("'{value}' is not HOST:PORT, such as {example}"));
         };
+
         let unnamed = |ip| {
             Ok(Self {
                 name: None,
                 address: SocketAddr::new(ip, port),
             })
         };
+
         let address = match (host.as_str(), ip_address(&host)) {
             (_, Some(ip)) => return unnamed(ip),
             ("", _) => return unnamed(Ipv4Addr::UNSPECIFIED.into()),
@@ -48,6 +50,7 @@ impl ListenerAddress {
                 .next()
                 .ok_or_else(|| format!("{name} has no address"))?,
         };
+
         Ok(Self {
             name: Some(host),
             address,
@@ -85,6 +88,7 @@ pub fn bind(server: &str, address: SocketAddr, is_default: bool) -> io::Result<T
 pub fn server_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<ServerTls>, String> {
     let password = text("ssl.keystore.password");
     let key_password = text("ssl.key.password");
+
     match text(KEY_STORE) {
         Some(path) => {
             let keys = Some(Store::File {
@@ -96,6 +100,7 @@ pub fn server_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<Server
                 key_password,
                 ..TlsOptions::default()
             };
+
             ServerTls::new(&options)
                 .map(Some)
                 .map_err(|error| error.to_string())
@@ -116,10 +121,12 @@ pub fn own_client_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<Cl
     let Some(mut path) = text(KEY_STORE).map(PathBuf::from) else {
         return Ok(None);
     };
+
     if path.is_dir() {
         let [_, certificates] = Store::FILES_IN_FOLDER;
         path.push(certificates);
     }
+
     let trust = Some(Store::File {
         path,
         password: text("ssl.keystore.password"),
@@ -129,6 +136,7 @@ pub fn own_client_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<Cl
         checks_host_name: false,
         ..TlsOptions::default()
     };
+
     ClientTls::new(&options)
         .map(Some)
         .map_err(|error| error.to_string())

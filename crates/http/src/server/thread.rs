@@ -31,6 +31,7 @@ impl ServerThread {
         run: impl FnOnce(TcpListener, LocalBoxFuture<'static, ()>) -> F + Send + 'static,
     ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
+
         let (stop, stop_requested) = oneshot::channel();
         let (report_stop, stopped) = oneshot::channel();
         let (report_start, started) = std::sync::mpsc::channel();
@@ -52,6 +53,7 @@ impl ServerThread {
                                 runtime.block_on(async { TcpListener::from_std(listener) })?;
                             Ok((runtime, listener))
                         });
+
                 let (runtime, listener) = match prepared {
                     Ok(prepared) => prepared,
                     Err(error) => return drop(report_start.send(error)),
@@ -60,10 +62,13 @@ impl ServerThread {
                 LocalSet::new().block_on(&runtime, async {
                     run(listener, stop_requested.map(drop).boxed_local()).await
                 });
+
                 // A name server that does not answer must not delay the end.
                 runtime.shutdown_background();
+
                 let _ = report_stop.send(());
             })?;
+
         match started.recv() {
             Ok(error) => Err(error),
             Err(_) => Ok(Self { stop, stopped }),

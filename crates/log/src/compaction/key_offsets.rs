@@ -45,6 +45,7 @@ impl KeyOffsets {
         let fill = memory.fill_max.clamp(0.01, KeyMemory::FILL_MAX);
         let wanted = (records as f64 / fill) as usize + 2;
         let slots = wanted.min(memory.bytes_max / ENTRY_BYTES).max(1);
+
         Self {
             slots: vec![0; slots],
             count: 0,
@@ -80,6 +81,7 @@ impl KeyOffsets {
                 at + 1
             };
         }
+
         (at, hash & !OFFSET_MASK)
     }
 
@@ -94,6 +96,7 @@ impl KeyOffsets {
                 "a full table has no end for a search"
             );
         }
+
         self.slots[at] = hash | distance;
     }
 
@@ -141,7 +144,9 @@ mod tests {
             keys.set(&key, Offset(1000 + n));
             model.insert(key, Offset(1000 + n));
         }
+
         assert_eq!(keys.count(), 4000);
+
         for n in 0..5000_i64 {
             assert_eq!(
                 keys.latest(&n.to_be_bytes()),
@@ -158,6 +163,7 @@ mod tests {
             assert!(keys.has_room_for(1, Offset(n)));
             keys.set(&n.to_be_bytes(), Offset(n));
         }
+
         assert!(!keys.has_room_for(1, Offset(90)));
         assert!(
             !KeyOffsets::new(Offset(0), Offset(1 << 50), &memory(1600))

@@ -45,6 +45,7 @@ impl SegmentWriter {
             index_bytes(config),
             now_ms,
         )?;
+
         Ok(Self {
             file: folder
                 .disk
@@ -73,11 +74,14 @@ impl SegmentWriter {
         if position + batch.len() as u64 > RELATIVE_MAX.unsigned_abs() {
             return Err(CompactionError::TooLarge(self.segment.base_offset()));
         }
+
         self.batches.push(BatchPosition::new(header, position));
         self.buffer.extend_from_slice(batch);
+
         if self.buffer.len() >= WRITE_BYTES {
             self.write()?;
         }
+
         Ok(())
     }
 
@@ -105,21 +109,26 @@ impl SegmentWriter {
             .append(&self.batches, self.index_interval_bytes);
         self.batches.clear();
         self.segment.publish(self.position);
+
         Ok(())
     }
 
     /// Completes the segment and makes it durable.
     pub(crate) fn finish(mut self) -> io::Result<Segment> {
         self.write()?;
+
         if !self.aborted.is_empty() {
             self.segment.add_aborted(&self.aborted);
         }
+
         self.segment.seal()?;
         self.file.sync()?;
+
         let transactions = (!self.aborted.is_empty()).then_some("txnindex");
         for suffix in ["index", "timeindex"].into_iter().chain(transactions) {
             self.segment.open_file(suffix)?.sync()?;
         }
+
         self.segment.set_durable();
         Ok(self.segment)
     }

@@ -124,9 +124,11 @@ impl SegmentCheck {
                 }
             }
         }
+
         if let Some(derived) = self.derived.as_mut().filter(|_| self.scan.is_at_end()) {
             derived.mend_indexes(&self.segment)?;
         }
+
         Ok(self.scan.position() - start)
     }
 
@@ -141,6 +143,7 @@ impl SegmentCheck {
         {
             report_corrupt(topic_partition, &self.segment, place);
         }
+
         self.segment.set_corrupt_ranges(&self.findings.corrupt);
         self.findings
     }
@@ -160,6 +163,7 @@ impl PartitionLog {
         else {
             return Ok(None);
         };
+
         let segment = &segments[at];
         let epochs = ExpectedEpochs::around(&segments, at, self.reader.leader_epochs());
         let check = SegmentCheck::new(segment, epochs, self.reader.known_damage())?;
@@ -185,6 +189,7 @@ impl PartitionLog {
         else {
             return Ok(RebuiltFiles::default());
         };
+
         let derived = check.derived.take();
         let findings = check.finish(&self.topic_partition);
         self.change_damage(|damage| findings.apply_to(damage))?;
@@ -233,6 +238,7 @@ impl LogReader {
         if offset < local_start {
             return Ok(IntactRecords::Absent { end: local_start });
         }
+
         let known = self.known_damage();
         if let Some(hole) = known.holes().find(|hole| hole.offsets.contains(&offset)) {
             let is_accepted = hole.kind == super::DamageKind::Accepted;
@@ -241,6 +247,7 @@ impl LogReader {
                 is_accepted,
             });
         }
+
         let segments = self.segments.load_full();
         let Some(at) = segments
             .iter()
@@ -250,6 +257,7 @@ impl LogReader {
                 end: Offset(i64::MAX),
             });
         };
+
         let epochs = ExpectedEpochs::around(&segments, at, self.leader_epochs());
         read_intact(&segments[at], epochs, offsets, bytes_max).map_err(ReadError::of(&segments[at]))
     }
@@ -278,20 +286,25 @@ fn read_intact(
                 };
                 break;
             }
+
             continue;
         };
+
         if header.base_offset > wanted.0 {
             lacking = IntactRecords::Gap {
                 end: Offset(header.base_offset),
             };
             break;
         }
+
         if header.last_offset() >= wanted.0 {
             records.extend_from_slice(scan.bytes(&header)?);
             wanted = Offset(header.last_offset() + 1);
         }
+
         scan.advance(&header);
     }
+
     Ok(if records.is_empty() {
         lacking
     } else {
@@ -309,6 +322,7 @@ pub(crate) fn scan_from(segment: &Segment, position: u64) -> io::Result<SegmentS
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
+
     Ok(SegmentScan::new(
         Arc::new(CheckedFile(file)),
         position..size_bytes,
@@ -328,6 +342,7 @@ impl DiskFile for CheckedFile {
             Err(error) if Fault::of(&error) == Fault::Disk => {}
             read => return read,
         }
+
         for (page, at) in buffer
             .chunks_mut(PAGE_BYTES)
             .zip((position..).step_by(PAGE_BYTES))
@@ -335,6 +350,7 @@ impl DiskFile for CheckedFile {
             let count = file.read_past_cache(page, at).unwrap_or(0);
             page[count..].fill(0);
         }
+
         Ok(buffer.len())
     }
 

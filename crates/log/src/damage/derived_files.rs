@@ -53,6 +53,7 @@ impl DerivedFiles {
     pub(super) fn note(&mut self, scan: &SegmentScan, header: &BatchHeader) {
         let position = scan.position();
         self.contradicting_count += usize::from(scan.differs_in_epoch(header));
+
         if self
             .indexes
             .as_mut()
@@ -61,8 +62,10 @@ impl DerivedFiles {
             self.indexes = None;
             self.has_unreadable_index = true;
         }
+
         let epoch = LeaderEpoch(header.partition_leader_epoch);
         let end = Offset(header.last_offset() + 1);
+
         match self.epochs.last_mut() {
             Some(((last, _), last_end)) if *last == epoch => *last_end = end,
             _ if epoch.0 < 0 => {}
@@ -77,12 +80,14 @@ impl DerivedFiles {
                 .finish(true)
                 .is_ok_and(|findings| findings.is_empty())
         };
+
         if self.indexes.take().is_some_and(differs)
             || std::mem::take(&mut self.has_unreadable_index)
         {
             segment.rebuild_index(Waiting::ForDisk)?;
             self.has_rebuilt_index = true;
         }
+
         Ok(())
     }
 }
@@ -96,11 +101,13 @@ fn corrected_epochs(
     let (_, list_start) = *listed.first()?;
     let clip =
         |&((epoch, start), end): &(EpochEntry, Offset)| ((epoch, start.max(list_start)), end);
+
     let found: Vec<_> = found
         .iter()
         .filter(|(_, end)| *end > list_start)
         .map(clip)
         .collect();
+
     let listed_at =
         |offset: Offset| listed[listed.partition_point(|(_, start)| *start <= offset) - 1].0;
     let agrees = |&((epoch, start), end): &(EpochEntry, Offset)| {
@@ -109,11 +116,13 @@ fn corrected_epochs(
     if found.iter().all(agrees) || !found.iter().is_sorted_by(|a, b| a.0.0 < b.0.0) {
         return None;
     }
+
     let ((first_epoch, first_start), _) = found[0];
     let ((last_epoch, _), end) = found[found.len() - 1];
     let before = listed
         .iter()
         .filter(|(epoch, start)| *epoch <= first_epoch && *start < first_start);
+
     let behind = listed
         .iter()
         .filter(|(epoch, start)| *epoch > last_epoch && *start >= end);
@@ -123,6 +132,7 @@ fn corrected_epochs(
         .copied()
         .collect();
     corrected.dedup_by_key(|(epoch, _)| *epoch);
+
     Some(corrected)
 }
 
@@ -138,16 +148,19 @@ impl LogReader {
         let Some(segment) = segments.iter().rfind(|segment| segment.size_bytes() > 0) else {
             return Ok(None);
         };
+
         let last_offset = segment.next_offset().plus(-1);
         let Some((own, base_offset)) = epoch_of_batch(segment, last_offset)? else {
             return Ok(None);
         };
+
         if self
             .leader_epoch_at(last_offset)
             .is_none_or(|listed| listed == own)
         {
             return Ok(None);
         }
+
         let earlier = segments
             .iter()
             .rfind(|segment| segment.base_offset() < base_offset);
@@ -162,6 +175,7 @@ fn epoch_of_batch(segment: &Segment, offset: Offset) -> io::Result<Option<EpochE
     let Some(batch) = segment.find(offset, Waiting::ForDisk)? else {
         return Ok(None);
     };
+
     let header = BatchWalk::new(
         segment.file()?,
         batch.position,
@@ -169,6 +183,7 @@ fn epoch_of_batch(segment: &Segment, offset: Offset) -> io::Result<Option<EpochE
         LOOKUP_BYTES,
     )
     .header()?;
+
     let epoch = header
         .map(|header| header.partition_leader_epoch)
         .filter(|epoch| *epoch >= 0);
@@ -192,6 +207,7 @@ impl PartitionLog {
             rebuilt.has_leader_epochs = self.mend_epochs(derived)?;
             Ok(())
         });
+
         match mended {
             // The next check tries again.
             Err(error) if Fault::of(&error) == Fault::Shortage => Ok(rebuilt),
@@ -209,8 +225,10 @@ impl PartitionLog {
         {
             return Ok(false);
         }
+
         let path = segment.path("txnindex");
         self.look_for_first_snapshot();
+
         let mut producers = match producers::recovery::before_last(segments) {
             // The check after the repair of the earlier segment tries again.
             Err(_)
@@ -222,13 +240,16 @@ impl PartitionLog {
             }
             producers => producers?,
         };
+
         tracing::warn!(path = %path.display(), "an index of aborted transactions is damaged; rebuilding it");
+
         let mut aborted = Vec::new();
         segment.for_each_batch(segment.base_offset(), |header, marker| {
             aborted.extend(producers::recovery::apply(&mut producers, header, marker));
         })?;
         segment.replace_aborted(&aborted)?;
         self.note_synced_segments();
+
         Ok(true)
     }
 
@@ -241,12 +262,14 @@ impl PartitionLog {
         else {
             return Ok(false);
         };
+
         tracing::warn!(
             topic_partition = %self.topic_partition,
             "leader-epoch-checkpoint does not match the batches; taking the leader epochs from them"
         );
         self.reader
             .change_epochs(|epochs| epochs.replace(corrected.into_iter()))?;
+
         Ok(true)
     }
 }
@@ -277,6 +300,7 @@ mod tests {
             None,
             "trimmed to the log start offset"
         );
+
         for wrong in [(5, 31), (5, 22), (4, 30), (7, 30)] {
             assert_eq!(
                 corrected(&[(1, 0), (2, 10), wrong, (8, 40)]).unwrap(),
@@ -284,6 +308,7 @@ mod tests {
                 "{wrong:?}"
             );
         }
+
         assert_eq!(
             corrected(&[(1, 0), (3, 10), (5, 30)]).unwrap(),
             [(1, 0), (2, 20), (5, 30)]

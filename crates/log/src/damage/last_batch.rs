@@ -36,6 +36,7 @@ impl LogReader {
         let Some(active) = segments.last().filter(|active| active.size_bytes() > 0) else {
             return Ok(None);
         };
+
         let end = active.next_offset();
         if is_end_confirmed && self.stored_last_epoch == self.leader_epoch_at(end.plus(-1)) {
             return Ok(None);
@@ -43,6 +44,7 @@ impl LogReader {
         let Some(last) = active.find(end.plus(-1), Waiting::ForDisk)? else {
             return Ok(None);
         };
+
         let previous_end = active.end_before(last.base_offset)?;
         let gap = previous_end..last.base_offset;
         let follows_gap =
@@ -53,6 +55,7 @@ impl LogReader {
                 .map_or(stored, |before| before.max(stored));
             (Some(earlier) < self.leader_epoch_at(last.base_offset)).then_some(earlier)
         });
+
         let is_unconfirmed =
             (follows_gap || earlier_epoch.is_some()) && previous_end >= self.log_start_offset();
         Ok(is_unconfirmed.then_some(UnconfirmedBatch {
@@ -68,6 +71,7 @@ impl LogReader {
         let Some(epoch) = self.unlisted_last_epoch()? else {
             return Ok(None);
         };
+
         let mut start = None;
         let mut before = None;
         for segment in self.segments.load().iter().rev() {
@@ -80,11 +84,14 @@ impl LogReader {
                     before = Some(LeaderEpoch(header.partition_leader_epoch));
                 }
             })?;
+
             start = start_in_segment.or(start);
+
             if before.is_some() {
                 break;
             }
         }
+
         Ok(start
             .filter(|_| before < Some(epoch))
             .map(|start| (epoch, start)))
@@ -101,12 +108,15 @@ impl PartitionLog {
         let Some((epoch, start)) = found.filter(|(epoch, _)| *epoch <= current) else {
             return;
         };
+
         let topic_partition = &self.topic_partition;
         tracing::warn!(%topic_partition, %epoch, %start, "listing the leader epoch of the last batch anew");
+
         let start = start.max(self.reader.log_start_offset());
         let mut entries = self.reader.leader_epochs();
         entries.retain(|entry| entry.0 <= epoch && entry.1 < start);
         entries.push((epoch, start));
+
         if let Err(error) = self
             .reader
             .change_epochs(|epochs| epochs.replace(entries.into_iter()))

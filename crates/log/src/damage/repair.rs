@@ -98,6 +98,7 @@ impl LogReader {
         let Some(known) = self.damage.load_full() else {
             return Vec::new();
         };
+
         let start = self.log_start_offset();
         let mut found = Vec::new();
         for segment in self
@@ -113,6 +114,7 @@ impl LogReader {
                 rest.start = hole.end;
                 unreadable.push(hole);
             }
+
             if !unreadable.is_empty() || !segment.corrupt_ranges().is_empty() {
                 found.push(DamagedSegment {
                     offsets,
@@ -121,6 +123,7 @@ impl LogReader {
                 });
             }
         }
+
         found
     }
 
@@ -144,6 +147,7 @@ impl LogReader {
         batch_headers(records).map_while(move |header| {
             let (batch, rest) = records.split_at(header.size_bytes());
             records = rest;
+
             // The log start offset may be within a batch.
             let may_begin_earlier = wanted == self.log_start_offset();
             let begins_right = header.base_offset == wanted.0
@@ -153,6 +157,7 @@ impl LogReader {
                     .base_offset
                     .saturating_add(header.last_offset_delta.into()),
             );
+
             // Only one leader writes in an epoch, so an offset and an epoch identify a batch.
             let has_same_epoch =
                 self.leader_epoch_at(wanted) == Some(LeaderEpoch(header.partition_leader_epoch));
@@ -161,6 +166,7 @@ impl LogReader {
                 && has_same_epoch
                 && crc_is_right(batch);
             wanted = Offset(last_offset.0.saturating_add(1));
+
             fits.then_some((header, batch))
         })
     }
@@ -213,6 +219,7 @@ impl SegmentRepair {
                 self.findings.corrupt.push(place);
                 continue;
             }
+
             let own_offset = header.map_or(self.plan.old().next_offset(), |header| {
                 Offset(header.base_offset)
             });
@@ -225,13 +232,16 @@ impl SegmentRepair {
                     RepairStep::Lacks(hole)
                 });
             }
+
             let Some(header) = header else {
                 return Ok(RepairStep::Complete);
             };
+
             let batch = self.scan.bytes(&header)?.to_vec();
             self.write(&header, &batch)?;
             self.scan.advance(&header);
         }
+
         Ok(RepairStep::Copied(self.scan.position() - start))
     }
 
@@ -248,9 +258,11 @@ impl SegmentRepair {
             }
             self.write(&header, batch)?;
         }
+
         if self.next_offset <= lacking.start {
             self.leave_out(lacking.end);
         }
+
         Ok(())
     }
 
@@ -266,6 +278,7 @@ impl SegmentRepair {
                 CompactionError::Storage(error) => error,
                 other => io::Error::new(io::ErrorKind::InvalidData, other),
             })?;
+
         let marker = header
             .is_control()
             .then(|| TransactionMarker::decode(batch))
@@ -275,6 +288,7 @@ impl SegmentRepair {
             header,
             marker,
         ));
+
         self.findings.note_intact(header, &self.damage);
         self.written_end = Offset(header.last_offset() + 1);
         self.next_offset = self.written_end;
@@ -288,15 +302,19 @@ impl SegmentRepair {
     pub fn finish(mut self) -> io::Result<RepairedSegment> {
         let old = Arc::clone(self.plan.old());
         self.findings.apply_to(&mut self.damage);
+
         for transaction in with_lost_markers(self.aborted, &old, &self.damage)? {
             self.writer.add_aborted(transaction);
         }
+
         let segment = self.writer.finish()?;
         segment.set_next_offset(old.next_offset());
+
         let knows_start = old.base_offset() == Offset(0)
             || self.plan.segments.len() > 1
             || old.read_snapshot().is_ok();
         let is_whole = !self.damage.has_hole_in(&(Offset(0)..old.next_offset()));
+
         Ok(RepairedSegment {
             plan: self.plan,
             segment: Arc::new(segment),
@@ -335,9 +353,11 @@ fn with_lost_markers(
         Err(error) if Fault::of(&error) != Fault::File => return Err(error),
         _ => {}
     }
+
     if !damage.has_hole_in(&(Offset(0)..old.next_offset())) || former.is_empty() {
         return Ok(aborted);
     }
+
     let is_known = |it: &AbortedTransaction| {
         former
             .binary_search_by_key(&it.last_offset, |it| it.last_offset)
@@ -346,6 +366,7 @@ fn with_lost_markers(
     aborted.retain(|transaction| !is_known(transaction));
     aborted.extend(former);
     aborted.sort_by_key(|transaction| transaction.last_offset);
+
     Ok(aborted)
 }
 
@@ -366,6 +387,7 @@ impl PartitionLog {
             .iter()
             .position(|segment| segment.base_offset() == base_offset)?;
         self.look_for_first_snapshot();
+
         (segments[at].next_offset() <= self.recovery_point()).then(|| RepairPlan {
             folder: Arc::clone(&self.folder),
             reader: Arc::clone(&self.reader),
@@ -394,6 +416,7 @@ impl PartitionLog {
             findings,
             producers,
         } = repaired;
+
         let old = plan.old();
         let mut segments = Vec::clone(&self.reader.segments.load());
         let at = segments
@@ -403,6 +426,7 @@ impl PartitionLog {
         let Some(at) = at.filter(|_| self.truncations == plan.truncations && has_same_start) else {
             return Ok(None);
         };
+
         let former = old.corrupt_ranges();
         for place in findings
             .corrupt
@@ -411,6 +435,7 @@ impl PartitionLog {
         {
             report_corrupt(&self.topic_partition, old, place);
         }
+
         // The new segment has no trace of these.
         self.change_damage(|damage| {
             findings
@@ -418,12 +443,16 @@ impl PartitionLog {
                 .iter()
                 .for_each(|it| damage.add_unreadable(it.offsets.clone()))
         })?;
+
         self.save_damage()?;
         self.forget_synced_segments()?;
+
         if let Some(producers) = producers {
             self.correct_producers(&segments[at + 1..], producers)?;
         }
+
         new.rename(FileRole::Swap)?;
+
         // From here on, the next start completes the replacement.
         self.folder.sync()?;
         let removed = RemovedFiles(old.rename(FileRole::Deleted)?);
@@ -434,6 +463,7 @@ impl PartitionLog {
         self.folder.sync()?;
         self.change_damage(|damage| findings.apply_to(damage))?;
         self.note_synced_segments();
+
         Ok(Some(removed))
     }
 
@@ -451,8 +481,10 @@ impl PartitionLog {
         if stored.is_some_and(|stored| agree(&stored, &producers)) {
             return Ok(());
         }
+
         let Folder { disk, .. } = &*self.folder;
         let first_snapshot = producers::snapshot::encode(&producers);
+
         for offset in self
             .folder
             .offsets_of("snapshot")?
@@ -462,8 +494,10 @@ impl PartitionLog {
             self.folder
                 .remove_if_there(&self.folder.file(offset, "snapshot"))?;
         }
+
         let mut damage = self.reader.known_damage();
         damage.remove_holes(&(Offset(0)..later[0].base_offset()));
+
         for (at, segment) in later.iter().enumerate() {
             if at > 0 {
                 let path = self.folder.file(segment.base_offset(), "snapshot");
@@ -471,6 +505,7 @@ impl PartitionLog {
             }
             derive_aborted(segment, &mut producers, &damage)?;
         }
+
         // Last, so that the next repair begins again after a crash.
         disk.replace_file(
             &self.folder.file(later[0].base_offset(), "snapshot"),
@@ -480,6 +515,7 @@ impl PartitionLog {
         *self.producers = producers;
         self.count_producers();
         self.publish_transactions(&self.active(), &[]);
+
         Ok(())
     }
 }
@@ -493,6 +529,7 @@ fn agree(stored: &ProducerStates, right: &ProducerStates) -> bool {
             (LastBatch::Data(stored), Some(LastBatch::Data(right))) => stored < right,
             _ => false,
         };
+
     stored.open_transactions().eq(right.open_transactions())
         && !stored.last_batches().iter().any(is_outdated)
 }

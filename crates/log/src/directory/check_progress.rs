@@ -31,10 +31,12 @@ impl CheckProgress {
                 .iter()
                 .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
         };
+
         let position = |text: &str| {
             let (partition, offset) = text.split_once(' ')?;
             Some((parse_partition(partition)?, Offset(offset.parse().ok()?)))
         };
+
         Ok(Self {
             began_ms: value("began").and_then(|text| text.parse().ok()),
             completed_ms: value("completed").and_then(|text| text.parse().ok()),
@@ -65,7 +67,9 @@ impl LogDirectory {
                 .as_ref()
                 .map(|(partition, offset)| format!("next {partition} {offset}")),
         ];
+
         *self.check_progress.lock() = progress;
+
         let bytes = checkpoint::encode_checked(lines.into_iter().flatten().collect());
         self.disk.replace_file(&self.path().join(FILE_NAME), &bytes)
     }

@@ -46,6 +46,7 @@ pub(crate) fn lower_to_copy(
     if offsets.is_empty() || disk.facts(&copy)?.is_none_or(|facts| facts.size_bytes == 0) {
         return Ok(());
     }
+
     let copied = match read_offsets(disk, &copy, "none") {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
         other => other?,
@@ -60,9 +61,11 @@ pub(crate) fn lower_to_copy(
                 copy = in_copy.0,
                 "an offset in a checkpoint differs from its copy; using the lower one, so {consequence}"
             );
+
             *offset = in_copy;
         }
     }
+
     Ok(())
 }
 
@@ -82,5 +85,6 @@ pub(crate) fn are_emptied(disk: &dyn Disk, checkpoints: &[PathBuf]) -> io::Resul
         }
         had_entries |= is_empty(&copy_of(path))? == Some(false);
     }
+
     Ok(had_entries)
 }

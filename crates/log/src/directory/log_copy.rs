@@ -102,6 +102,7 @@ impl CopiedSegment {
         is_active: bool,
     ) -> io::Result<Self> {
         folder.remove_if_there(&folder.file(source.base_offset(), "txnindex"))?;
+
         let reserve = reserve_bytes(&from.config).filter(|_| is_active);
         let segment = Segment::create(
             folder,
@@ -110,6 +111,7 @@ impl CopiedSegment {
             reserve,
             from.now_ms,
         )?;
+
         let file = folder
             .disk
             .open(&segment.path("log"), OpenMode::ReadWrite)?;
@@ -136,11 +138,13 @@ impl CopiedSegment {
         let Some(target) = &self.file else {
             return Ok(0);
         };
+
         let position = self.segment.size_bytes();
         let available = usize::try_from(self.missing_bytes()).unwrap_or(usize::MAX);
         if available == 0 {
             return Ok(0);
         }
+
         let file = self.source.file().map_err(CopyError::Source)?;
         let mut bytes = file
             .read_region(position, available.min(wanted_bytes.max(CHUNK_BYTES_MIN)))
@@ -153,6 +157,7 @@ impl CopiedSegment {
                 .read_region(position, size)
                 .map_err(CopyError::Source)?;
         }
+
         let mut batches = Vec::new();
         let mut size = 0;
         while let Ok(Some(header)) = BatchHeader::decode_complete(&bytes[size..]) {
@@ -162,6 +167,7 @@ impl CopiedSegment {
             batches.push(BatchPosition::new(&header, position + size as u64));
             size += header.size_bytes();
         }
+
         if batches.is_empty() {
             let path = self.source.path("log");
             let message = format!(
@@ -173,10 +179,12 @@ impl CopiedSegment {
                 message,
             )));
         }
+
         target
             .write_vectored_at(&[IoSlice::new(&bytes[..size])], position)
             .map_err(CopyError::Copy)?;
         self.segment.append(&batches, index_interval_bytes);
+
         // First, so that another attempt after an error does not add the batches twice.
         self.segment.publish(position + size as u64);
         self.segment.write_index().map_err(CopyError::Copy)?;
@@ -187,6 +195,7 @@ impl CopiedSegment {
     /// transactions may have been aborted until then.
     fn finish_content(&self) -> Result<(), CopyError> {
         self.segment.set_next_offset(self.source.next_offset());
+
         let unknown = self
             .segment
             .last_aborted()
@@ -195,9 +204,11 @@ impl CopiedSegment {
         self.source
             .find_aborted(&unknown, Waiting::ForDisk, &mut aborted)
             .map_err(CopyError::Source)?;
+
         if !aborted.is_empty() {
             self.segment.add_aborted(&aborted);
         }
+
         Ok(())
     }
 
@@ -207,9 +218,11 @@ impl CopiedSegment {
         self.finish_content()?;
         copy_snapshot(from, to, self.source.next_offset())?;
         self.segment.seal().map_err(CopyError::Copy)?;
+
         for file in files_of_sealed(to, &self.segment).map_err(CopyError::Copy)? {
             file.sync().map_err(CopyError::Copy)?;
         }
+
         self.segment.set_durable();
         self.file = None;
         Ok(())
@@ -228,8 +241,10 @@ fn copy_snapshot(from: &Folder, to: &Folder, offset: Offset) -> Result<(), CopyE
             .open(&to.file(offset, "snapshot"), OpenMode::CreateOrOpen)?;
         file.set_size(0)?;
         file.write_vectored_at(&[IoSlice::new(&bytes)], 0)?;
+
         file.sync()
     };
+
     write().map_err(CopyError::Copy)
 }
 
@@ -245,6 +260,7 @@ impl LogCopy {
             path: folder,
             open_files: Arc::clone(open_files),
         };
+
         Self {
             folder: Arc::new(folder),
             segments: BTreeMap::new(),
@@ -270,7 +286,9 @@ impl LogCopy {
                 message,
             )));
         }
+
         self.drop_outdated(source).map_err(CopyError::Copy)?;
+
         let mut copied_bytes = 0;
         let interval = index_interval_bytes(&source.config);
         let last = source.segments.len() - 1;
@@ -282,40 +300,49 @@ impl LogCopy {
                         // The others are copied with the segment before them.
                         copy_snapshot(&source.folder, &self.folder, from.base_offset())?;
                     }
+
                     let created = CopiedSegment::create(from, &self.folder, source, at == last);
                     entry.insert(created.map_err(CopyError::Copy)?)
                 }
             };
+
             if copied.file.is_none() {
                 continue;
             }
+
             while copied_bytes < bytes_max {
                 match copied.copy_some((bytes_max - copied_bytes).min(CHUNK_BYTES), interval)? {
                     0 => break,
                     size => copied_bytes += size,
                 }
             }
+
             if copied.missing_bytes() > 0 {
                 break;
             }
+
             if at < last {
                 copied.complete(&source.folder, &self.folder)?;
             }
+
             if copied_bytes >= bytes_max {
                 break;
             }
         }
+
         let size_of = |segments: &[Arc<Segment>]| {
             segments
                 .iter()
                 .map(|segment| segment.size_bytes())
                 .sum::<u64>()
         };
+
         let size_bytes = self
             .segments
             .values()
             .map(|copied| copied.segment.size_bytes())
             .sum();
+
         Ok(CopyProgress {
             copied_bytes,
             missing_bytes: size_of(&source.segments).saturating_sub(size_bytes),
@@ -333,17 +360,21 @@ impl LogCopy {
         if self.truncations != Some(source.truncations) {
             // Any offset may belong to other records now.
             self.segments.clear();
+
             for base_offset in self.folder.offsets_of("log")? {
                 self.folder.remove_segment(base_offset)?;
             }
+
             for offset in self.folder.offsets_of("snapshot")? {
                 self.folder
                     .remove_if_there(&self.folder.file(offset, "snapshot"))?;
             }
+
             self.prepared = None;
             self.truncations = Some(source.truncations);
             return Ok(());
         }
+
         let position = |base: Offset| {
             source
                 .segments
@@ -358,21 +389,26 @@ impl LogCopy {
             .filter(|(base, copied)| !is_current(**base, copied))
             .map(|(base, _)| *base)
             .collect();
+
         for base in outdated {
             self.prepared = None;
+
             // A segment that was compacted still begins with the same snapshot.
             let suffixes = if position(base).is_ok() {
                 &COMPACTED_SUFFIXES[..]
             } else {
                 &SEGMENT_SUFFIXES
             };
+
             for suffix in suffixes {
                 self.folder
                     .remove_if_there(&self.folder.file(base, suffix))?;
             }
+
             // Last, so that another attempt after an error removes the other files.
             self.segments.remove(&base);
         }
+
         Ok(())
     }
 
@@ -384,16 +420,19 @@ impl LogCopy {
         let Some((base, copied)) = self.segments.last_key_value() else {
             return Ok(());
         };
+
         let end = copied.segment.next_offset();
         let prepared = (|| {
             if let Some(file) = &copied.file {
                 file.sync()?;
             }
+
             let current = source.reader.epochs.read().clone();
             let mut epochs = current.copy_to(&self.folder.path)?;
             if let Some(path) = epochs.file_to_sync()? {
                 self.folder.disk.open(&path, OpenMode::Read)?.sync()?;
             }
+
             self.folder.sync()?;
             Ok(DurablePart {
                 active: *base,
@@ -401,6 +440,7 @@ impl LogCopy {
                 epochs,
             })
         })();
+
         self.prepared = Some(prepared.map_err(CopyError::Copy)?);
         Ok(())
     }
@@ -421,6 +461,7 @@ impl LogCopy {
             let copied = self.segments.get(&segment.base_offset());
             copied.filter(|copied| Arc::ptr_eq(&copied.source, segment))
         };
+
         self.truncations == Some(source.truncations)
             && self.segments.len() == source.segments.len()
             && self
@@ -472,12 +513,14 @@ impl PartitionLog {
         if !copy.is_nearly_complete(&source, missing_max) {
             return Ok(false);
         }
+
         let progress = copy.advance(&source, usize::MAX)?;
         assert_eq!(
             progress.missing_bytes, 0,
             "{}: a locked log has no other writer",
             self.topic_partition
         );
+
         let LogCopy {
             folder,
             segments,
@@ -487,27 +530,33 @@ impl PartitionLog {
         else {
             return Ok(false);
         };
+
         let active = segments
             .values()
             .next_back()
             .expect("a log has a segment at least");
         active.finish_content()?;
+
         if self.reader.was_tiered() {
             write_start(folder, self.reader.log_start_offset()).map_err(CopyError::Copy)?;
         }
+
         let damage = self.reader.known_damage();
         if !damage.is_empty() {
             damage.write(folder).map_err(CopyError::Copy)?;
         }
+
         let epochs = self.reader.epochs.read().clone();
         if !epochs.has_same_entries(&prepared.epochs) {
             prepared.epochs = epochs.copy_to(&folder.path).map_err(CopyError::Copy)?;
         }
+
         if self.recovery_point() > prepared.end
             && let Some(file) = &active.file
         {
             file.sync().map_err(CopyError::Copy)?;
         }
+
         Ok(true)
     }
 
@@ -533,6 +582,7 @@ impl PartitionLog {
                 Arc::new(segment)
             })
             .collect();
+
         let mut epochs = prepared.epochs;
         epochs.set_folder(&folder.path);
         *self.reader.epochs.write() = epochs;

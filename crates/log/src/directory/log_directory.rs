@@ -171,6 +171,7 @@ impl LogDirectory {
                 source,
             })?,
         };
+
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let properties: BTreeMap<&str, &str> = text
             .lines()
@@ -178,10 +179,12 @@ impl LogDirectory {
             .filter_map(|line| line.split_once('='))
             .map(|(key, value)| (key.trim(), value.trim()))
             .collect();
+
         let malformed = |reason: &str| LogDirectoryError::Malformed {
             path: file.clone(),
             reason: reason.to_owned(),
         };
+
         // The file is synced before anything else is written, so this only happens on disks that lose synced data.
         if bytes.iter().all(|byte| *byte == 0) {
             return Err(malformed(
@@ -189,6 +192,7 @@ impl LogDirectory {
                  cluster.id of the other log directories",
             ));
         }
+
         match properties.get("version") {
             Some(&"1") => {}
             Some(&"0") => {
@@ -198,10 +202,12 @@ impl LogDirectory {
             }
             _ => return Err(malformed("the version is not 1")),
         }
+
         let cluster_id = properties
             .get("cluster.id")
             .ok_or_else(|| malformed("cluster.id is missing"))?;
         let node_id = properties.get("node.id").and_then(|id| id.parse().ok());
+
         let directory_id = match properties.get("directory.id") {
             Some(id) => DirectoryId(
                 id.parse()
@@ -214,6 +220,7 @@ impl LogDirectory {
                 ));
             }
         };
+
         Ok(MetaProperties {
             cluster_id: (*cluster_id).to_owned(),
             node_id: node_id.ok_or_else(|| malformed("node.id is missing"))?,
@@ -235,16 +242,19 @@ impl LogDirectory {
             source,
         };
         disk.create_directories(path).map_err(storage)?;
+
         let _lock = lock(disk, path)?;
         let file = path.join(META_PROPERTIES);
         if disk.facts(&file).map_err(storage)?.is_some() {
             return Err(LogDirectoryError::AlreadyFormatted(path.to_owned()));
         }
+
         // `rm -rf FOLDER/*` leaves it behind, with the broker epoch of another cluster.
         match disk.remove_file(&path.join(CLEAN_SHUTDOWN)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(storage(error)),
             _ => {}
         }
+
         // Java's properties format. The values contain no characters that need escaping.
         let text = format!(
             "cluster.id={}\ndirectory.id={}\nnode.id={}\nversion=1\n",
@@ -278,6 +288,7 @@ impl LogDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(storage(error)),
         };
+
         // As in Kafka, a damaged file is treated as empty.
         let read_or_reset = |file: &Path, consequence: &str| match read_offsets(
             &*disk,
@@ -290,6 +301,7 @@ impl LogDirectory {
             }
             other => other.map_err(storage),
         };
+
         let file = path.join(HIGH_WATERMARKS);
         let mut high_watermarks = match read_offsets(
             &*disk,
@@ -305,6 +317,7 @@ impl LogDirectory {
             }
             other => other.map_err(storage)?,
         };
+
         let had_current_segments = high_watermarks.remove(&current_segments_mark()).is_some();
         let files = [RECOVERY_POINTS, LOG_START_OFFSETS].map(|name| path.join(name));
         let copies = match high_watermarks.remove(&checkpoint_copies::mark()) {
@@ -314,6 +327,7 @@ impl LogDirectory {
             }
             Some(_) => Copies::Marked,
         };
+
         let [recovery_points, log_start_offsets] = files.map(|file| {
             if copies == Copies::Needed {
                 copy_of(&file)
@@ -321,14 +335,18 @@ impl LogDirectory {
                 file
             }
         });
+
         let read_lower = |file: &Path, has_current_copy: bool, consequence: &str| {
             let mut offsets = read_or_reset(file, consequence)?;
+
             if has_current_copy {
                 checkpoint_copies::lower_to_copy(&*disk, file, &mut offsets, consequence)
                     .map_err(storage)?;
             }
+
             Ok::<_, LogDirectoryError>(offsets)
         };
+
         let is_marked = copies == Copies::Marked;
         // Release 0.2.0 keeps the mark of the copies, but not this copy. It drops the mark of the segments.
         let has_cleaner_copy = is_marked && had_current_segments;
@@ -337,6 +355,7 @@ impl LogDirectory {
             .iter()
             .filter_map(modified_ms)
             .max();
+
         Ok(Self {
             path: path.to_owned(),
             meta,
@@ -457,6 +476,7 @@ impl LogDirectory {
                 self.disk.remove_directory_all(&path)?;
             }
         }
+
         Ok(())
     }
 
@@ -475,6 +495,7 @@ impl LogDirectory {
                 path: self.path.join(name),
             })
         };
+
         let entries = self.disk.list(&self.path)?;
         Ok(entries
             .iter()
@@ -518,6 +539,7 @@ impl LogDirectory {
         let Some((base_offset, name)) = last else {
             return Ok((Offset(-1), 0));
         };
+
         Ok((
             base_offset,
             self.disk
@@ -730,14 +752,17 @@ impl LogDirectory {
         if *copies == Copies::Maintained {
             return Ok(());
         }
+
         // After a crash between the two, the second is not restored. Missing recovery points only cost time.
         let found = [
             (LOG_START_OFFSETS, &self.log_start_offsets),
             (RECOVERY_POINTS, &self.recovery_points),
             (CLEANED_ENDS, &self.cleaned_ends),
         ];
+
         for (name, offsets) in found {
             let file = self.path.join(name);
+
             if *copies == Copies::Needed && name != CLEANED_ENDS {
                 self.write(&file, &lines(offsets))?;
                 tracing::warn!(path = %file.display(), "restored a checkpoint that a start of Apache Kafka had emptied");
@@ -747,10 +772,12 @@ impl LogDirectory {
                 self.write(&copy_of(&file), &lines(offsets))?;
             }
         }
+
         // A new directory gets the mark with its first high watermarks.
         if *copies == Copies::Unmarked && found.iter().any(|(_, offsets)| !offsets.is_empty()) {
             self.write_marked_high_watermarks(lines(&self.high_watermarks))?;
         }
+
         *copies = Copies::Maintained;
         Ok(())
     }
@@ -799,6 +826,7 @@ impl LogDirectory {
             broker_epoch,
         })
         .map_err(io::Error::other)?;
+
         self.disk
             .replace_file(&self.path.join(CLEAN_SHUTDOWN), &mark)
     }
@@ -857,14 +885,17 @@ pub(crate) fn read_offsets(disk: &dyn Disk, path: &Path, consequence: &str) -> i
             let offset = Offset(words.next()?.parse().ok()?);
             Some((TopicPartition { topic, partition }, offset))
         })();
+
         let (partition, offset) = entry.ok_or_else(|| {
             checkpoint::malformed(
                 path,
                 "an entry does not consist of topic, partition and offset",
             )
         })?;
+
         offsets.insert(partition, offset);
     }
+
     Ok(offsets)
 }
 

@@ -33,6 +33,7 @@ impl MoveRecord {
                 .parse::<Uuid>()
                 .ok()
         };
+
         Some(Self {
             topic_id: TopicId(id("topic_id")?),
             source: DirectoryId(id("source")?),
@@ -90,6 +91,7 @@ mod tests {
         let disk = SimulatedDisk::new(1);
         let folder = Path::new("/a/orders-0");
         disk.create_directories(folder).unwrap();
+
         let id = |number: u8| Uuid([number; 16]);
         let record = MoveRecord {
             topic_id: TopicId(id(6)),
@@ -97,11 +99,14 @@ mod tests {
             target: DirectoryId(id(8)),
         };
         assert_eq!(MoveRecord::read(&*disk, folder).unwrap(), None);
+
         record.write(&*disk, folder).unwrap();
         assert_eq!(MoveRecord::read(&*disk, folder).unwrap(), Some(record));
+
         disk.replace_file(&file_in(folder), b"version: 0\nsource: ")
             .unwrap();
         assert_eq!(MoveRecord::read(&*disk, folder).unwrap(), None, "damaged");
+
         MoveRecord::remove(&*disk, folder).unwrap();
         MoveRecord::remove(&*disk, folder).unwrap();
         assert_eq!(MoveRecord::read(&*disk, folder).unwrap(), None);

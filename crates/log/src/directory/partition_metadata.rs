@@ -52,6 +52,7 @@ impl PartitionMetadata {
 
     fn encode(&self) -> String {
         let mut text = format!("version: 0\ntopic_id: {}\n", self.topic_id);
+
         if let Some(PartitionOrigin {
             cluster_id,
             metadata_offset,
@@ -61,6 +62,7 @@ impl PartitionMetadata {
                 "cluster_id: {cluster_id}\nmetadata_offset: {metadata_offset}\n"
             ));
         }
+
         text
     }
 
@@ -77,6 +79,7 @@ impl PartitionMetadata {
                 metadata_offset: value("metadata_offset")?.parse().ok()?,
             })
         })();
+
         Some(Self {
             topic_id: TopicId(value("topic_id")?.parse().ok()?),
             placed_by,
@@ -95,6 +98,7 @@ pub(crate) fn read(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(LogError::Storage { path, source }),
     };
+
     let reason = "it contains no topic id. Restore the file, or delete it if the folder belongs to the current topic \
                   with this name: it is then written again";
     PartitionMetadata::decode(&text)
@@ -128,6 +132,7 @@ pub(crate) fn check_or_write(
             let path = directory.join(FILE_NAME);
             let found = damaged.topic_id;
             tracing::warn!(path = %path.display(), %found, %topic_id, "a topic id is damaged; writing it again");
+
             write(
                 disk,
                 directory,
@@ -179,8 +184,10 @@ mod tests {
                 Some(metadata)
             );
         }
+
         let kafkas = "version: 0\ntopic_id: Ug8ag8kFRU-2IdRvKQjfjw";
         assert_eq!(PartitionMetadata::decode(kafkas).unwrap().placed_by, None);
+
         for damaged in ["", "\0\0\0\0", "version: 0\n", "version: 0\ntopic_id: Ug8a"] {
             assert_eq!(PartitionMetadata::decode(damaged), None, "{damaged:?}");
         }

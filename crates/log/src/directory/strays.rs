@@ -54,6 +54,7 @@ impl SegmentFiles {
             files.size_bytes += facts.size_bytes;
             files.last_base_offset = files.last_base_offset.max(base_offset);
         }
+
         Ok(files)
     }
 }
@@ -69,6 +70,7 @@ impl LogDirectory {
             let Ok(Some(metadata)) = partition_metadata::read(&*self.disk, &folder.path) else {
                 continue;
             };
+
             let epochs = LeaderEpochs::open(Arc::clone(&self.disk), &folder.path);
             strays.push(StrayPartition {
                 size_bytes: SegmentFiles::of(&*self.disk, &folder.path)?.size_bytes,
@@ -78,6 +80,7 @@ impl LogDirectory {
                 metadata,
             });
         }
+
         Ok(strays)
     }
 
@@ -90,6 +93,7 @@ impl LogDirectory {
         if self.has_current_segments() {
             return Ok(());
         }
+
         for folder in self.folders_with_suffix(STRAY)? {
             match self
                 .disk
@@ -100,6 +104,7 @@ impl LogDirectory {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(())
     }
 

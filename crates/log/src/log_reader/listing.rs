@@ -68,6 +68,7 @@ impl From<&BatchPosition> for ListedBatch {
             has_data,
             ..
         } = *batch;
+
         Self {
             base_offset,
             last_offset,
@@ -98,6 +99,7 @@ impl LogReader {
             marks_aborted: skips_aborted,
             ..
         } = *query;
+
         let wanted = ReadOptions {
             offset,
             max_bytes,
@@ -106,6 +108,7 @@ impl LogReader {
             skips_aborted,
             waiting,
         };
+
         Self::unless_deleted(|| {
             let LocatedRange {
                 slice,
@@ -113,9 +116,11 @@ impl LogReader {
                 place,
                 ..
             } = self.try_read(wanted)?;
+
             if slice.size_bytes == 0 {
                 return Ok((slice, Vec::new()));
             }
+
             let batches = match place {
                 Place::Segment(at) => list(&segments[at..], &slice, query, waiting)
                     .map_err(ReadError::of(&segments[at]))?,
@@ -123,6 +128,7 @@ impl LogReader {
                     .map_err(ReadError::of_chunk)?
                     .marked(|range| self.remote_aborted(&segments, range, waiting))?,
             };
+
             Ok((
                 LogSlice {
                     size_bytes: batches.iter().map(|batch| batch.size_bytes).sum(),
@@ -146,6 +152,7 @@ fn list(
     {
         active.check_unlocked(waiting)?;
     }
+
     let has_aborted = query.marks_aborted
         && segments
             .iter()
@@ -157,10 +164,12 @@ fn list(
         listed.extend(fits.then(|| ListedBatch::from(batch)));
         fits && query.missing_after(&listed) > 0
     };
+
     // The positions in memory do not name the producers.
     if !has_aborted && segments[0].visit_recent_batches(slice.position, &mut add) {
         return Ok(listed);
     }
+
     walk(slice, query, has_aborted, waiting)?.marked(|range| aborted_in(segments, range, waiting))
 }
 
@@ -187,14 +196,18 @@ fn walk(
         if has_aborted && header.is_transactional() && !header.is_control() {
             transactional.push((listed.len(), ProducerId(header.producer_id)));
         }
+
         listed.push(ListedBatch::from(&BatchPosition::new(
             &header,
             walk.position(),
         )));
+
         let Ok(missing @ 1..) = usize::try_from(query.missing_after(&listed)) else {
             break;
         };
+
         walk.advance(&header);
+
         // The following batches are probably like this one.
         let batches_missing =
             missing.div_ceil(header.last_offset_delta.unsigned_abs() as usize + 1);
@@ -205,6 +218,7 @@ fn walk(
             batches_missing.saturating_mul(header.size_bytes())
         });
     }
+
     Ok(Walked {
         listed,
         transactional,
@@ -225,10 +239,12 @@ impl Walked {
         else {
             return Ok(listed);
         };
+
         let range = listed[*first].base_offset..listed[*last].last_offset.plus(1);
         let mut aborted = aborted_in(&range)?;
         aborted
             .sort_unstable_by_key(|transaction| (transaction.producer_id, transaction.last_offset));
+
         for (at, producer) in transactional {
             let batch = &mut listed[at];
             let next = aborted.partition_point(|it| {
@@ -238,6 +254,7 @@ impl Walked {
                 it.producer_id == producer && it.first_offset <= batch.last_offset
             });
         }
+
         Ok(listed)
     }
 }

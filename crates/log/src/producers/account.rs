@@ -113,14 +113,17 @@ impl ProducerAccount {
         let has_room = self.budget.has_room_for_producers();
         self.unnoted_refusal_ms
             .take_if(|at_ms| !is_recent(*at_ms, now_ms));
+
         if has_room && self.refusals.is_empty() && self.unnoted_refusal_ms.is_none() {
             return true;
         }
+
         let producer_id = ProducerId(header.producer_id);
         let sequence = header.base_sequence;
         if sequence < 0 || producers.contains(producer_id) {
             return true;
         }
+
         let earlier = self.refusals.get(&producer_id).copied();
         if !earlier.is_some_and(|refusal| refusal.is_overtaken_by(header, now_ms)) {
             // A producer retries its earliest batch first, so no batch without a note comes before a repeated one.
@@ -129,6 +132,7 @@ impl ProducerAccount {
             if has_room && (sequence == 0 || is_repeated || self.unnoted_refusal_ms.is_none()) {
                 return true;
             }
+
             if earlier.is_some() || self.budget.has_room_for_refusals() {
                 let epoch = ProducerEpoch(header.producer_epoch);
                 self.refusals.insert(
@@ -143,6 +147,7 @@ impl ProducerAccount {
                 self.unnoted_refusal_ms = Some(now_ms);
             }
         }
+
         self.budget.refused.add(1);
         false
     }
@@ -175,6 +180,7 @@ impl ProducerAccount {
 
     fn limit(&mut self, producers: &mut ProducerStates, batches: Batches) {
         self.count(producers, 0);
+
         let is_needed = match batches {
             Batches::Past => self.budget.is_exceeded(),
             Batches::Current => self.budget.bytes_above_ceiling() > 0,
@@ -182,15 +188,19 @@ impl ProducerAccount {
         if !is_needed || producers.entries().len() < self.review_at {
             return;
         }
+
         let earliest = earliest_first(producers);
+
         if batches == Batches::Past {
             for producer_id in idle_by_timestamps(&earliest, self.now_ms) {
                 producers.set(producer_id, None);
                 self.budget.expired.add(1);
             }
         }
+
         let before = producers.entries().len();
         self.count(producers, 0);
+
         for candidate in &earliest {
             if self.budget.bytes_above_ceiling() == 0 {
                 break;
@@ -198,6 +208,7 @@ impl ProducerAccount {
             producers.set(candidate.producer_id, None);
             self.count(producers, 0);
         }
+
         self.budget.dropped.add(before - producers.entries().len());
         self.review_at = next_review(producers.entries().len());
     }
@@ -229,6 +240,7 @@ fn earliest_first(producers: &ProducerStates) -> Vec<Candidate> {
         .collect();
     candidates.sort_unstable();
     candidates.truncate(candidates.len().saturating_sub(LATEST_KEPT));
+
     candidates
 }
 
@@ -263,10 +275,13 @@ impl PartitionLog {
         let Some(account) = &mut self.account else {
             return Ok(());
         };
+
         account.count(&self.producers, self.verifications.count());
+
         if account.admits(header, &self.producers, now_ms) {
             return Ok(());
         }
+
         Err(ProducerStateError::NoRoom(ProducerId(header.producer_id)))
     }
 
@@ -284,6 +299,7 @@ impl PartitionLog {
     /// to retry, so it can expire at once.
     pub(crate) fn limit_marked_producer(&mut self, producer_id: ProducerId) {
         self.count_producers();
+
         if let Some(account) = self
             .account
             .as_ref()
@@ -299,13 +315,16 @@ impl PartitionLog {
     /// may be of any age.
     pub fn limit_followed_producers(&mut self, start: Offset, high_watermark: Offset, now_ms: i64) {
         let is_catching_up = start < high_watermark;
+
         if let Some(account) = &mut self.account {
             account.now_ms = now_ms;
+
             if is_catching_up {
                 account.last_past_offset = Some(Offset(
                     self.reader.log_end_offset().min(high_watermark).0 - 1,
                 ));
             }
+
             account.limit(
                 &mut self.producers,
                 if is_catching_up {
@@ -323,15 +342,19 @@ impl PartitionLog {
         let Some(account) = &mut self.account else {
             return;
         };
+
         account
             .refusals
             .retain(|_, refusal| is_recent(refusal.at_ms, now_ms));
+
         if account.budget.is_short() {
             self.verifications.expire(now_ms, RETRY_MAX_MS);
         }
+
         if account.last_past_offset.is_some() && account.budget.is_nearly_full() {
             account.age_past_producers(&mut self.producers, now_ms);
         }
+
         self.producers.count_idle_round(|rounds| {
             if rounds >= RETRY_MAX_ROUNDS {
                 *idle.0.entry(rounds).or_default() += PRODUCER_BYTES;

@@ -162,12 +162,14 @@ impl ProducerBudget {
             missing_bytes = missing_bytes.saturating_sub(*bytes);
             least = Some(*rounds);
         }
+
         least
     }
 
     /// Warns of the measures that were taken, of each at most once a minute.
     pub fn warn(&self, now_ms: i64) {
         let budget_bytes = self.limit_bytes;
+
         if let Some(producers) = self.expired.take_if_due(now_ms) {
             tracing::warn!(
                 producers,
@@ -176,6 +178,7 @@ impl ProducerBudget {
                  short; let applications reuse their producers, or raise memory.limit.bytes"
             );
         }
+
         if let Some(batches) = self.refused.take_if_due(now_ms) {
             tracing::warn!(
                 batches,
@@ -185,6 +188,7 @@ impl ProducerBudget {
                  enable.idempotence=false, or raise memory.limit.bytes"
             );
         }
+
         if let Some(producers) = self.dropped.take_if_due(now_ms) {
             tracing::warn!(
                 producers,
@@ -228,10 +232,13 @@ mod tests {
     fn warnings_are_a_minute_apart_and_count_everything() {
         let measure = Measure::default();
         assert_eq!(measure.take_if_due(100_000), None);
+
         measure.add(2);
         assert_eq!(measure.take_if_due(100_001), Some(2));
+
         measure.add(3);
         assert_eq!(measure.take_if_due(160_000), None);
+
         measure.add(4);
         assert_eq!(measure.take_if_due(160_001), Some(7));
     }

@@ -40,6 +40,7 @@ impl PartitionLog {
         let Ok(slice) = self.reader.read(offset, 1, end, true, Waiting::ForDisk) else {
             return false;
         };
+
         let stored = slice.file.read_region(slice.position, slice.size_bytes);
         stored.is_ok_and(|stored| have_same_records(&stored.into(), &batch.bytes))
     }
@@ -49,14 +50,17 @@ impl PartitionLog {
         let Some(mut end) = self.producers.forgotten_before(header) else {
             return Ok(None);
         };
+
         let mut step = FIRST_STEP;
         let mut searched_bytes = 0;
         let mut left = BATCHES_REMEMBERED - 1;
         for segment in self.reader.segments.load().iter().rev() {
             end = end.min(segment.next_offset());
+
             while end > segment.base_offset() && left > 0 && searched_bytes < SEARCHED_BYTES_MAX {
                 let start = Offset(end.0.saturating_sub(step)).max(segment.base_offset());
                 let mut own = Vec::new();
+
                 // In the gaps of a compacted log, a step finds nothing, but still has its cost.
                 searched_bytes += SWEEP_BYTES as u64;
                 searched_bytes += segment.for_each_header(start..end, |it| {
@@ -64,6 +68,7 @@ impl PartitionLog {
                         == (header.producer_id, header.producer_epoch);
                     own.extend((is_own && !it.is_control()).then_some(*it));
                 })?;
+
                 for stored in own.into_iter().rev().take(left) {
                     if (stored.base_sequence, stored.last_sequence())
                         == (header.base_sequence, header.last_sequence())
@@ -73,11 +78,14 @@ impl PartitionLog {
                             .may_repeat(header, Offset(stored.base_offset))
                             .then_some(stored));
                     }
+
                     left -= 1;
                 }
+
                 (end, step) = (start, STEP_MAX.min(2 * (end.0 - start.0)));
             }
         }
+
         Ok(None)
     }
 }
@@ -87,12 +95,14 @@ fn have_same_records(one: &Bytes, other: &Bytes) -> bool {
     if one.get(BatchHeader::SIZE_BYTES..) == other.get(BatchHeader::SIZE_BYTES..) {
         return true;
     }
+
     let (Ok(one), Ok(other)) = (
         records_within(one, COMPARED_BYTES_MAX),
         records_within(other, COMPARED_BYTES_MAX),
     ) else {
         return false;
     };
+
     let content = |record: Record| (record.key, record.value, record.headers);
     one.into_iter()
         .map(content)

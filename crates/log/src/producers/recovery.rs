@@ -58,6 +58,7 @@ impl<'a> Snapshots<'a> {
                 .remove_if_there(&self.folder.file(offset, "snapshot"))?;
             self.names_changed = true;
         }
+
         self.offsets.retain(|offset| is_kept(*offset));
         Ok(())
     }
@@ -69,9 +70,11 @@ impl<'a> Snapshots<'a> {
             if let Some(states) = snapshot::decode(&self.folder.disk.read_to_end(&path)?) {
                 return Ok(Some((offset, states)));
             }
+
             tracing::warn!(path = %path.display(), "removed a damaged producer snapshot");
             self.keep(|kept| kept != offset)?;
         }
+
         Ok(None)
     }
 
@@ -88,6 +91,7 @@ impl<'a> Snapshots<'a> {
             }
             other => other?,
         }
+
         self.names_changed = true;
         Ok(())
     }
@@ -105,12 +109,15 @@ pub(crate) fn restore(
 ) -> io::Result<RestoredState> {
     let first = segments[0].base_offset();
     let mut snapshots = Snapshots::list(folder)?;
+
     // If there are none after a clean shutdown, Kafka assumes that no state is needed.
     let is_needed = !clean_shutdown
         || !snapshots.offsets.is_empty()
         || segments.iter().any(|segment| segment.lacks_transactions());
+
     // The batches after an earlier one are incomplete, and those before a later one no longer exist.
     snapshots.keep(|offset| (first..=end).contains(&offset))?;
+
     let newest = snapshots.newest(end)?;
     let snapshot = newest.as_ref().map(|(offset, _)| *offset);
     let begins_segment = |offset: Offset| {
@@ -119,10 +126,13 @@ pub(crate) fn restore(
             .is_ok()
     };
     snapshots.keep(|offset| Some(offset) == snapshot || begins_segment(offset))?;
+
     if let Some(offset) = snapshot {
         rebuild_indexes(&mut snapshots, segments, offset, account.as_deref_mut())?;
     }
+
     let (from, mut producers) = newest.unwrap_or((first, ProducerStates::default()));
+
     if is_needed {
         for segment in segments {
             if segment.base_offset() > from {
@@ -131,6 +141,7 @@ pub(crate) fn restore(
             replay(&mut producers, segment, from, account.as_deref_mut())?;
         }
     }
+
     Ok(RestoredState {
         producers,
         snapshot,
@@ -149,10 +160,12 @@ pub(crate) fn before_last(segments: &[Arc<Segment>]) -> io::Result<ProducerState
             bytes => snapshot::decode(&bytes?),
         };
     }
+
     let mut producers = found.unwrap_or_default();
     for segment in &segments[from..segments.len() - 1] {
         replay(&mut producers, segment, segment.base_offset(), None)?;
     }
+
     Ok(producers)
 }
 
@@ -165,6 +178,7 @@ pub(crate) fn at(segments: &[Arc<Segment>], offset: Offset) -> io::Result<Produc
             apply(&mut producers, header, marker);
         }
     })?;
+
     Ok(producers)
 }
 
@@ -185,6 +199,7 @@ fn rebuild_indexes(
         if !segment.lacks_transactions() {
             continue;
         }
+
         if let Some((offset, states)) = snapshots
             .newest(segment.base_offset())?
             .filter(|(offset, _)| *offset >= from)
@@ -192,11 +207,14 @@ fn rebuild_indexes(
             from = offset;
             producers = states;
         }
+
         for segment in &segments[..=at] {
             replay(&mut producers, segment, from, account.as_deref_mut())?;
         }
+
         from = segment.next_offset();
     }
+
     Ok(())
 }
 
@@ -211,18 +229,22 @@ fn replay(
     if segment.next_offset() <= from {
         return Ok(());
     }
+
     let mut aborted = Vec::new();
     segment.for_each_batch(from, |header, marker| {
         aborted.extend(apply(producers, header, marker));
+
         if let Some(account) = &mut account
             && header.has_producer_id()
         {
             account.limit_replay(producers);
         }
     })?;
+
     if segment.lacks_transactions() {
         segment.add_aborted(&aborted);
     }
+
     Ok(())
 }
 
@@ -235,8 +257,10 @@ pub(crate) fn apply(
     if header.has_producer_id() {
         return producers.update(header, marker).aborted;
     }
+
     if header.is_producer_reset() {
         *producers = ProducerStates::default();
     }
+
     None
 }

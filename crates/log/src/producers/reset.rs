@@ -25,6 +25,7 @@ pub(crate) fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Byte
         };
         marker.encode(id.0, producer.epoch.0, now_ms)
     });
+
     markers.collect()
 }
 
@@ -39,6 +40,7 @@ pub(crate) fn placed(batches: &[Bytes], first: Offset, epoch: LeaderEpoch) -> Ve
         );
         bytes.extend(&batch[BatchHeader::PREFIX_BYTES..]);
     }
+
     bytes
 }
 
@@ -92,16 +94,19 @@ impl PartitionLog {
         {
             return false;
         }
+
         let earlier: Vec<_> = self
             .producers
             .entries()
             .filter(|(_, it)| is_earlier(it))
             .map(|(id, _)| id)
             .collect();
+
         earlier
             .into_iter()
             .for_each(|id| self.producers.set(id, None));
         self.count_producers();
+
         true
     }
 
@@ -139,6 +144,7 @@ impl PartitionLog {
             epoch,
             now_ms,
         )?;
+
         Ok(batches.len() - 1)
     }
 }

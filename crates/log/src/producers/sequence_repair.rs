@@ -35,6 +35,7 @@ pub(crate) fn repair_fetched<'a>(
     if topic_partition.topic.as_str() != CONSUMER_OFFSETS {
         return Cow::Borrowed(records);
     }
+
     let mut copy = None;
     let mut position = 0;
     for header in batch_headers(records) {
@@ -44,6 +45,7 @@ pub(crate) fn repair_fetched<'a>(
         }
         position = end;
     }
+
     copy.map_or(Cow::Borrowed(records), |copy| Cow::Owned(copy.into()))
 }
 
@@ -60,14 +62,17 @@ pub(crate) fn repair_log(topic_partition: &TopicPartition, folder: &Folder) -> i
     {
         return Ok(());
     }
+
     let bases = folder.offsets_of("log")?;
     let repaired = bases
         .iter()
         .try_for_each(|base| repair_segment(folder, *base));
+
     if !bases.is_empty() {
         // Also after a failure: a replaced segment must not return once its successor has taken appends.
         folder.sync()?;
     }
+
     match repaired.and_then(|()| {
         folder
             .disk
@@ -79,6 +84,7 @@ pub(crate) fn repair_log(topic_partition: &TopicPartition, folder: &Folder) -> i
                 %error,
                 "cannot make sure that Apache Kafka can compact this log; the next start tries again"
             );
+
             Ok(())
         }
         other => other.map(drop),
@@ -90,10 +96,12 @@ pub(crate) fn repair_log(topic_partition: &TopicPartition, folder: &Folder) -> i
 fn repair_segment(folder: &Folder, base_offset: Offset) -> io::Result<()> {
     let path = folder.file(base_offset, "log");
     let copy_path = folder.file_as(base_offset, "log", FileRole::Cleaned);
+
     let file = folder.disk.open(&path, OpenMode::Read)?;
     if !needs_repair(&file)? {
         return Ok(());
     }
+
     let copy = folder.disk.open(&copy_path, OpenMode::CreateNew)?;
     if let Err(error) =
         write_repaired(&file, &*copy).and_then(|()| folder.disk.rename(&copy_path, &path))
@@ -101,6 +109,7 @@ fn repair_segment(folder: &Folder, base_offset: Offset) -> io::Result<()> {
         folder.remove_if_there(&copy_path)?;
         return Err(error);
     }
+
     tracing::info!(path = %path.display(), "rewrote batches of an earlier release, so that Apache Kafka can compact them");
     Ok(())
 }
@@ -113,6 +122,7 @@ fn needs_repair(file: &Arc<dyn DiskFile>) -> io::Result<bool> {
         }
         walk.advance(&header);
     }
+
     Ok(false)
 }
 
@@ -128,20 +138,26 @@ fn write_repaired(file: &Arc<dyn DiskFile>, copy: &dyn DiskFile) -> io::Result<(
         {
             let start = bytes.len();
             bytes.extend_from_slice(walk.batch(&header)?.ok_or(io::ErrorKind::UnexpectedEof)?);
+
             if lacks_sequence(&header) {
                 repair_batch(&mut bytes[start..]);
             }
+
             walk.advance(&header);
         }
+
         if bytes.is_empty() {
             bytes = file.read_region(position, SWEEP_BYTES)?;
         }
+
         if bytes.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         copy.write_vectored_at(&[IoSlice::new(&bytes)], position)?;
         position += bytes.len() as u64;
     }
+
     copy.sync()
 }
 

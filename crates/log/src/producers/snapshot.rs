@@ -24,6 +24,7 @@ pub(crate) fn write(
 ) -> io::Result<Option<Arc<dyn DiskFile>>> {
     let path = folder.file(offset, "snapshot");
     let bytes = encode(states);
+
     match folder.disk.open(&path, OpenMode::CreateNew) {
         Ok(file) => {
             file.write_vectored_at(&[IoSlice::new(&bytes)], 0)?;
@@ -46,6 +47,7 @@ pub(crate) fn encode(states: &ProducerStates) -> Bytes {
     bytes.put_i16(VERSION);
     bytes.put_u32(0);
     bytes.put_i32(i32::try_from(entries.len()).expect("producers fit in memory"));
+
     for (producer_id, entry) in entries {
         let last = entry.last();
         bytes.put_i64(producer_id.0);
@@ -57,6 +59,7 @@ pub(crate) fn encode(states: &ProducerStates) -> Bytes {
         bytes.put_i32(entry.coordinator_epoch);
         bytes.put_i64(entry.transaction_start.map_or(-1, |start| start.0));
     }
+
     let crc = crc32c::crc32c(&bytes[CRC_END..]);
     bytes[2..CRC_END].copy_from_slice(&crc.to_be_bytes());
     bytes.freeze()
@@ -70,10 +73,12 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Option<ProducerStates> {
     if bytes.get_u32() != crc32c::crc32c(bytes) {
         return None;
     }
+
     let count = usize::try_from(bytes.get_i32()).ok()?;
     if bytes.len() != count.checked_mul(ENTRY_BYTES)? {
         return None;
     }
+
     let mut states = ProducerStates::default();
     for _ in 0..count {
         let producer_id = ProducerId(bytes.get_i64());
@@ -85,6 +90,7 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Option<ProducerStates> {
         let mut entry = ProducerEntry::new(epoch, timestamp);
         entry.coordinator_epoch = bytes.get_i32();
         entry.transaction_start = Some(Offset(bytes.get_i64())).filter(|start| start.0 >= 0);
+
         if last_offset.0 >= 0 {
             entry.push(BatchMetadata {
                 last_sequence,
@@ -93,8 +99,10 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Option<ProducerStates> {
                 timestamp,
             });
         }
+
         states.set(producer_id, Some(entry));
     }
+
     Some(states)
 }
 
@@ -113,6 +121,7 @@ mod tests {
         ] {
             let mut builder = builder.producer(producer_id, 1, 5);
             builder.record(3, None, Some(b"v"), &[]);
+
             let header = BatchHeader::decode(&builder.build()).unwrap();
             states.update(
                 &BatchHeader {
@@ -122,9 +131,12 @@ mod tests {
                 None,
             );
         }
+
         assert_eq!(states.first_open_transaction(), Some(Offset(48)));
+
         let bytes = encode(&states);
         assert_eq!(decode(&bytes), Some(states));
+
         for position in 0..bytes.len() {
             let mut damaged = bytes.to_vec();
             damaged[position] ^= 1;

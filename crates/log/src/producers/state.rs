@@ -208,6 +208,7 @@ impl ProducerStates {
         let last = header.last_sequence();
         let is_same =
             |batch: &&BatchMetadata| batch.first_sequence() == first && batch.last_sequence == last;
+
         entry
             .batches
             .iter()
@@ -249,6 +250,7 @@ impl ProducerStates {
     pub(crate) fn check_epoch(&self, header: &BatchHeader) -> Result<(), ProducerStateError> {
         let producer_id = ProducerId(header.producer_id);
         let sent = ProducerEpoch(header.producer_epoch);
+
         match self.producers.get(&producer_id) {
             Some(entry) if sent < entry.epoch => Err(ProducerStateError::InvalidEpoch {
                 producer_id,
@@ -263,10 +265,12 @@ impl ProducerStates {
     /// its state may have expired. A batch without sequence, which only coordinators write, needs no predecessor.
     pub(crate) fn check(&self, header: &BatchHeader) -> Result<(), ProducerStateError> {
         self.check_epoch(header)?;
+
         let producer_id = ProducerId(header.producer_id);
         let Some(entry) = self.producers.get(&producer_id) else {
             return Ok(());
         };
+
         let sent = ProducerEpoch(header.producer_epoch);
         let first = header.base_sequence;
         let (last, expected) = if sent > entry.epoch {
@@ -275,6 +279,7 @@ impl ProducerStates {
             let last = entry.last_sequence();
             (last, if last == i32::MAX { 0 } else { last + 1 })
         };
+
         if first >= 0 && first != expected {
             return Err(ProducerStateError::OutOfOrder {
                 producer_id,
@@ -282,9 +287,11 @@ impl ProducerStates {
                 last,
             });
         }
+
         if entry.transaction_start.is_some() && !header.is_transactional() {
             return Err(ProducerStateError::TransactionState(producer_id));
         }
+
         Ok(())
     }
 
@@ -309,13 +316,16 @@ impl ProducerStates {
                 let current = NO_COORDINATOR;
                 return Err(ProducerStateError::CoordinatorFenced { sent, current });
             }
+
             return Ok(true);
         };
+
         let sent = ProducerEpoch(header.producer_epoch);
         let current = entry.epoch;
         if has_new_epoch && sent == current && entry.transaction_start.is_none() {
             return Ok(false);
         }
+
         // A producer without further epochs continues with another id.
         let is_last = sent.0 == i16::MAX;
         if sent < current || (has_new_epoch && sent == current && !is_last) {
@@ -325,11 +335,13 @@ impl ProducerStates {
                 current,
             });
         }
+
         if marker.coordinator_epoch < entry.coordinator_epoch {
             let sent = marker.coordinator_epoch;
             let current = entry.coordinator_epoch;
             return Err(ProducerStateError::CoordinatorFenced { sent, current });
         }
+
         Ok(true)
     }
 
@@ -346,18 +358,23 @@ impl ProducerStates {
                 aborted: None,
             };
         }
+
         let producer_id = ProducerId(header.producer_id);
         let epoch = ProducerEpoch(header.producer_epoch);
         let base_offset = Offset(header.base_offset);
         let before = self.producers.get(&producer_id).map(|entry| **entry);
         let mut entry = before.unwrap_or_else(|| ProducerEntry::new(epoch, header.max_timestamp));
         let mut aborted = None;
+
         if header.is_control() {
             entry.set_epoch(epoch);
+
             let first_offset = entry.transaction_start.take();
+
             if let Some(marker) = marker {
                 entry.coordinator_epoch = marker.coordinator_epoch;
             }
+
             // Compaction removes the record of a marker after all records of its transaction.
             if let Some(first_offset) =
                 first_offset.filter(|_| marker.is_some_and(|marker| !marker.is_commit))
@@ -375,6 +392,7 @@ impl ProducerStates {
             }
         } else {
             entry.set_epoch(epoch);
+
             entry.push(BatchMetadata {
                 // A coordinator's batch is checked without a sequence, but followers and the next start find 0 in it.
                 last_sequence: if header.base_sequence < 0 {
@@ -386,10 +404,12 @@ impl ProducerStates {
                 offset_delta: header.last_offset_delta,
                 timestamp: header.max_timestamp,
             });
+
             if header.is_transactional() {
                 entry.transaction_start.get_or_insert(base_offset);
             }
         }
+
         entry.last_timestamp = header.max_timestamp;
         entry.idle_rounds = 0;
         self.set(producer_id, Some(entry));
@@ -400,6 +420,7 @@ impl ProducerStates {
     /// written.
     pub(crate) fn set(&mut self, producer_id: ProducerId, entry: Option<ProducerEntry>) {
         let after = entry.as_ref().and_then(|entry| entry.transaction_start);
+
         let before = match (self.producers.entry(producer_id), entry) {
             (Entry::Occupied(mut known), Some(entry)) => {
                 std::mem::replace(&mut **known.get_mut(), entry).transaction_start
@@ -411,6 +432,7 @@ impl ProducerStates {
             }
             (Entry::Vacant(_), None) => None,
         };
+
         if before != after {
             let mut open = self.open_transactions.take().unwrap_or_default();
             before.and_then(|start| open.remove(&start));
@@ -523,6 +545,7 @@ impl ProducerStates {
             coordinator_epoch: entry.coordinator_epoch,
             transaction_start: entry.transaction_start,
         };
+
         self.entries().map(state).collect()
     }
 
@@ -535,6 +558,7 @@ impl ProducerStates {
                     LastBatch::Data(batch.last_offset)
                 })
         };
+
         self.entries()
             .map(|(id, entry)| (id, last(entry)))
             .collect()
@@ -574,17 +598,21 @@ mod tests {
                 (states.duplicate_of(&sent), states.check(&sent)),
                 (None, Ok(()))
             );
+
             states.update(&sent, None);
         }
+
         assert_eq!(states.duplicate_of(&header(0, 0, 2)), None);
         assert!(matches!(
             states.check(&header(0, 0, 2)),
             Err(ProducerStateError::OutOfOrder { .. })
         ));
+
         for n in 1..6 {
             let known = states.duplicate_of(&header(0, n * 2, 2)).unwrap();
             assert_eq!(known.first_offset(), Offset(i64::from(n) * 10));
         }
+
         assert!(states.check(&header(0, 13, 1)).is_err(), "a gap");
     }
 
@@ -616,6 +644,7 @@ mod tests {
             is_commit: true,
             coordinator_epoch: 0,
         };
+
         BatchHeader {
             base_offset: offset,
             ..BatchHeader::decode(&marker.encode(producer_id, epoch, offset)).unwrap()
@@ -628,6 +657,7 @@ mod tests {
         let [first, second] = [0, 1].map(|n| at(i64::from(n) * 10, data(0, n, 1).transactional()));
         states.update(&first, None);
         assert!(states.duplicate_of(&first).is_some());
+
         states.update(
             &marker(7, 0, 1),
             Some(TransactionMarker {
@@ -635,7 +665,9 @@ mod tests {
                 coordinator_epoch: 0,
             }),
         );
+
         assert_eq!(states.duplicate_of(&first), None);
+
         states.update(&second, None);
         assert_eq!(states.duplicate_of(&first), None);
         assert!(matches!(
@@ -652,6 +684,7 @@ mod tests {
         send(&mut states, 2, 11);
         send(&mut states, 1, 12);
         assert_eq!(states.first_open_transaction(), Some(Offset(10)));
+
         let outside = BatchHeader {
             producer_id: 1,
             ..header(0, -1, 1)
@@ -660,31 +693,37 @@ mod tests {
             states.check(&outside),
             Err(ProducerStateError::TransactionState(ProducerId(1)))
         );
+
         states.expire(i64::MAX, 1);
         assert_eq!(
             states.entries().len(),
             2,
             "an open transaction does not expire"
         );
+
         let abort = TransactionMarker {
             is_commit: false,
             coordinator_epoch: 4,
         };
         let ended = states.update(&marker(1, 0, 13), Some(abort));
+
         let expected = AbortedTransaction {
             producer_id: ProducerId(1),
             first_offset: Offset(10),
             last_offset: Offset(13),
             last_stable_offset: Offset(11),
         };
+
         assert_eq!(ended.aborted, Some(expected));
         assert_eq!(states.first_open_transaction(), Some(Offset(11)));
+
         states.set(ProducerId(1), ended.before);
         assert_eq!(
             states.first_open_transaction(),
             Some(Offset(10)),
             "the marker was not written"
         );
+
         let commit = TransactionMarker {
             is_commit: true,
             coordinator_epoch: 4,
@@ -713,6 +752,7 @@ mod tests {
             coordinator_epoch,
         };
         send(&mut states, 1, 10);
+
         let invalid_epoch = |result| matches!(result, Err(ProducerStateError::InvalidEpoch { .. }));
         assert!(
             invalid_epoch(states.check_marker(&marker(1, 0, 0), of(4), true)),
@@ -722,6 +762,7 @@ mod tests {
             states.check_marker(&marker(1, 0, 0), of(4), false),
             Ok(true)
         );
+
         states.update(&marker(1, 1, 11), Some(of(4)));
         assert_eq!(
             states.check_marker(&marker(1, 1, 0), of(4), true),
@@ -733,6 +774,7 @@ mod tests {
             of(4),
             false
         )));
+
         let fenced = ProducerStateError::CoordinatorFenced {
             sent: 3,
             current: 4,

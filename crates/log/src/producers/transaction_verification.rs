@@ -54,6 +54,7 @@ impl VerificationStates {
             .entry(ProducerId(header.producer_id))
             .or_insert_with(|| {
                 *count = count.checked_add(1).unwrap_or(REFUSED + 1);
+
                 VerificationStateEntry {
                     number: *count,
                     asked_ms: now_ms,
@@ -62,12 +63,14 @@ impl VerificationStates {
                     bumps_epochs,
                 }
             });
+
         if epoch > verification.epoch
             || (epoch == verification.epoch && precedes(sequence, verification.lowest_sequence))
         {
             verification.epoch = epoch;
             verification.lowest_sequence = sequence;
         }
+
         verification.asked_ms = now_ms;
         verification.number
     }
@@ -89,7 +92,9 @@ impl VerificationStates {
         if !header.is_transactional() {
             return Ok(());
         }
+
         producers.check_epoch(header)?;
+
         let producer_id = ProducerId(header.producer_id);
         let verification = self
             .0
@@ -104,12 +109,14 @@ impl VerificationStates {
             | TransactionCheck::IsOpenAndAdded
             | TransactionCheck::HasNewEpoch => false,
         };
+
         if !may_begin && !producers.has_open_transaction(header) {
             if batch.transaction == TransactionCheck::Verified(REFUSED) {
                 return Err(ProducerStateError::NoRoom(producer_id));
             }
             return Err(ProducerStateError::TransactionState(producer_id));
         }
+
         let sent = header.base_sequence;
         let skips = |verification: &VerificationStateEntry| {
             precedes(verification.lowest_sequence, sent)
@@ -122,6 +129,7 @@ impl VerificationStates {
                 last: -1,
             });
         }
+
         Ok(())
     }
 
@@ -131,6 +139,7 @@ impl VerificationStates {
     pub(crate) fn end(&mut self, header: &BatchHeader) {
         let producer_id = ProducerId(header.producer_id);
         let epoch = ProducerEpoch(header.producer_epoch);
+
         if let Some(verifications) = &mut self.0
             && let Entry::Occupied(open) = verifications.open.entry(producer_id)
         {
@@ -182,6 +191,7 @@ mod tests {
         let refused = Err(ProducerStateError::TransactionState(ProducerId(7)));
         let first = batch(0, 0, TransactionCheck::IsOpen);
         assert_eq!(verifications.check(&first, &producers), refused);
+
         let number = verifications.begin(&first.header, false, 0);
         assert_eq!(
             verifications.begin(&batch(0, 1, TransactionCheck::IsOpen).header, false, 0),
@@ -191,12 +201,14 @@ mod tests {
             verifications.check(&batch(0, 0, TransactionCheck::Verified(number)), &producers),
             Ok(())
         );
+
         let later =
             verifications.check(&batch(0, 1, TransactionCheck::Verified(number)), &producers);
         assert!(
             matches!(later, Err(ProducerStateError::OutOfOrder { .. })),
             "the first batch is on its way"
         );
+
         producers.update(&first.header, None);
         verifications.end(&first.header);
         assert_eq!(
@@ -204,18 +216,21 @@ mod tests {
             Ok(()),
             "it is open"
         );
+
         let abort = TransactionMarker {
             is_commit: false,
             coordinator_epoch: 0,
         };
         let marker = ValidatedBatch::own(abort.encode(7, 0, 2), TransactionCheck::Nothing).unwrap();
         producers.update(&marker.header, Some(abort));
+
         let late = batch(0, 1, TransactionCheck::Verified(number));
         assert_eq!(
             verifications.check(&late, &producers),
             refused,
             "confirmed before the marker"
         );
+
         verifications.begin(&late.header, false, 0);
         assert_eq!(
             verifications.check(&late, &producers),
@@ -234,6 +249,7 @@ mod tests {
             0,
         );
         verifications.begin(&batch(0, 0, TransactionCheck::IsOpen).header, false, 0);
+
         let is_next = |sequence| {
             verifications
                 .check(
@@ -242,6 +258,7 @@ mod tests {
                 )
                 .is_ok()
         };
+
         assert!(is_next(i32::MAX) && !is_next(0));
     }
 
@@ -250,6 +267,7 @@ mod tests {
         let mut verifications = VerificationStates::default();
         let mut producers = ProducerStates::default();
         producers.update(&batch(1, 0, TransactionCheck::IsOpen).header, None);
+
         let next = batch(2, 0, TransactionCheck::IsOpen);
         let number = verifications.begin(&next.header, true, 0);
         let commit = TransactionMarker {
@@ -262,6 +280,7 @@ mod tests {
                     .unwrap();
             producers.update(&marker.header, Some(commit));
             verifications.end(&marker.header);
+
             verifications
                 .check(
                     &batch(epoch, 0, TransactionCheck::Verified(number)),
@@ -269,6 +288,7 @@ mod tests {
                 )
                 .is_ok()
         };
+
         assert!(end(2), "it has the epoch of the next transaction");
         assert!(!end(3), "it ends the transaction that was asked about");
     }
@@ -281,6 +301,7 @@ mod tests {
         let result =
             verifications.check(&batch(1, 4, TransactionCheck::Verified(number)), &producers);
         assert!(matches!(result, Err(ProducerStateError::OutOfOrder { .. })));
+
         verifications.expire(100, 100);
         assert_ne!(
             verifications.begin(&batch(1, 4, TransactionCheck::IsOpen).header, true, 0),

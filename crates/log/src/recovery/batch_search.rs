@@ -74,6 +74,7 @@ impl BatchSearch {
             .end
             .saturating_sub(bytes.start)
             .saturating_mul(CANDIDATE_FACTOR);
+
         Self {
             file,
             position: bytes.start,
@@ -97,24 +98,31 @@ impl BatchSearch {
                     .min(usize::try_from(self.end - self.position).unwrap_or(usize::MAX));
                 self.chunk = self.file.read_region(self.position, wanted)?;
                 self.chunk_start = self.position;
+
                 if self.chunk.len() < BatchHeader::SIZE_BYTES {
                     break;
                 }
+
                 continue;
             }
+
             let mut magics = self.chunk[at + MAGIC_POSITION..starts + MAGIC_POSITION].iter();
             let Some(skipped) = magics.position(|byte| *byte == MAGIC) else {
                 self.position = self.chunk_start + starts as u64;
                 continue;
             };
+
             self.position += skipped as u64;
+
             if let Some(found) = self.check(at + skipped)? {
                 self.position = found.end();
                 self.offsets.start = Offset(found.header.last_offset() + 1);
                 return Ok(Some(found));
             }
+
             self.position += 1;
         }
+
         self.position = self.end;
         Ok(None)
     }
@@ -124,20 +132,25 @@ impl BatchSearch {
         let Ok(header) = BatchHeader::decode(&self.chunk[at..at + BatchHeader::SIZE_BYTES]) else {
             return Ok(None);
         };
+
         let size = header.size_bytes();
         if !is_plausible(&header, &self.offsets) || size as u64 > self.end - self.position {
             return Ok(None);
         }
+
         let Some(left) = self.budget.checked_sub(size as u64) else {
             // Give up.
             self.end = self.position;
             return Ok(None);
         };
+
         self.budget = left;
+
         let is_right = match self.chunk.get(at..at + size) {
             Some(batch) => crc_is_right(batch),
             None => has_right_crc(&*self.file, self.position, &header)?,
         };
+
         Ok(is_right.then_some(FoundBatch {
             position: self.position,
             header,
@@ -167,6 +180,7 @@ pub(crate) fn has_right_crc(
         let batch = file.read_region(position, size)?;
         return Ok(batch.len() == size && crc_is_right(&batch));
     }
+
     let mut crc = 0;
     let mut at = COVERED_FROM;
     let mut buffer = vec![0; SWEEP_BYTES];
@@ -176,9 +190,11 @@ pub(crate) fn has_right_crc(
         if read < wanted {
             return Ok(false);
         }
+
         crc = crc32c::crc32c_append(crc, &buffer[..wanted]);
         at += wanted;
     }
+
     Ok(crc == header.crc)
 }
 
@@ -214,6 +230,7 @@ mod tests {
         let valid = batch(7, 100);
         let mut broken = batch(6, 50);
         broken[70] ^= 1;
+
         // Around the borders of the reads, too.
         for before in [
             0,
@@ -227,6 +244,7 @@ mod tests {
             let bytes = [vec![1; before], valid.clone(), broken.clone(), batch(8, 10)].concat();
             let file = file(&bytes);
             let size = bytes.len() as u64;
+
             let find = |from: usize, end: u64, offsets: Range<i64>| {
                 let offsets = Offset(offsets.start)..Offset(offsets.end);
                 let found = find_valid_batch(&file, from as u64..end, &offsets).unwrap();
@@ -237,6 +255,7 @@ mod tests {
                     )
                 })
             };
+
             let next = before + valid.len() + broken.len();
             assert_eq!(
                 find(0, size, 0..100),
@@ -255,6 +274,7 @@ mod tests {
                 None,
                 "the last batch extends beyond the end"
             );
+
             let mut search = BatchSearch::new(file, 0..size, Offset(0)..Offset(100));
             let all: Vec<_> = std::iter::from_fn(|| search.next_batch().unwrap())
                 .map(|found| found.header.base_offset)

@@ -93,10 +93,13 @@ pub(crate) fn load(
             .unwrap_or(Offset(0)),
         damage: stored_damage.clone(),
     };
+
     loading.tidy()?;
     sequence_repair::repair_log(&options.topic_partition, folder)?;
+
     let mut segments = loading.open_segments()?;
     let mut created = false;
+
     let start = loading.stored_start(&segments)?;
     if segments
         .last()
@@ -110,9 +113,11 @@ pub(crate) fn load(
             }
             loading.remove_segment(segment.base_offset())?;
         }
+
         if std::mem::take(&mut loading.has_start_file) {
             loading.remove_named(START_FILE)?;
         }
+
         let reserve = options.reserve_bytes();
         let fresh = Segment::create(
             folder,
@@ -121,9 +126,11 @@ pub(crate) fn load(
             reserve,
             options.now_ms,
         )?;
+
         segments.push(Arc::new(fresh));
         created = true;
     }
+
     let log_start_offset = if loading.has_start_file {
         start
     } else {
@@ -133,13 +140,17 @@ pub(crate) fn load(
     let mut epochs = loading.read_epochs()?;
     let stored_last_epoch = epochs.at(log_end_offset.plus(-1));
     loading.complete_epochs(&mut epochs, &segments, log_start_offset..log_end_offset)?;
+
     if created && !epochs.is_empty() {
         epochs.clear()?;
     }
+
     loading.note_lost_end(log_end_offset);
+
     if !loading.damage.is_empty() {
         loading.confirm_holes(&segments, &epochs, log_start_offset..log_end_offset)?;
     }
+
     let restored = producers::recovery::restore(
         folder,
         &segments,
@@ -147,6 +158,7 @@ pub(crate) fn load(
         options.clean_shutdown,
         account.as_deref_mut(),
     )?;
+
     // The next start trusts these again, also after a power loss.
     let (_, sealed) = segments.split_last().expect("there is one at least");
     for segment in sealed
@@ -159,24 +171,31 @@ pub(crate) fn load(
         segment.set_durable();
         loading.removed = true;
     }
+
     let mut producers = restored.producers;
     producers.expire(options.now_ms, options.producer_id_expiration_ms);
+
     if let Some(account) = account {
         account.finish_replay(&mut producers);
     }
+
     loading.removed |= restored.names_changed;
+
     if loading.removed {
         folder.sync()?;
     }
+
     let has_new_damage = !loading.damage.has_same_entries(&stored_damage);
     let lists_first = loading
         .synced
         .first()
         .is_some_and(|first| first.base_offset == segments[0].base_offset());
+
     let lists_beyond_end = loading
         .synced
         .last()
         .is_some_and(|last| last.next_offset > log_end_offset);
+
     Ok(LoadedLog {
         has_stale_segments: !lists_first
             || lists_beyond_end
@@ -228,12 +247,14 @@ impl LogLoader<'_> {
         let entries = self.folder.disk.list(&self.folder.path)?;
         self.has_start_file = entries.iter().any(|entry| entry.name == START_FILE);
         self.is_half_restored = entries.iter().any(|entry| entry.name == RESTORING_FILE);
+
         let mut swaps = Vec::new();
         let mut with_log = Vec::new();
         self.with_aborted = entries
             .iter()
             .filter_map(|entry| base_offset_of(&entry.name, "txnindex"))
             .collect();
+
         for entry in entries
             .iter()
             .filter(|entry| entry.name != sequence_repair::REPAIRED_FILE)
@@ -250,12 +271,15 @@ impl LogLoader<'_> {
                 with_log.push(base);
             }
         }
+
         if !swaps.is_empty() {
             self.finish_swap(&swaps)?;
             with_log = self.folder.offsets_of("log")?;
             self.with_aborted = self.folder.offsets_of("txnindex")?.into_iter().collect();
         }
+
         self.replace_missing_segments(&entries, &mut with_log)?;
+
         for entry in &entries {
             let index = ["index", "timeindex", "txnindex"]
                 .iter()
@@ -264,6 +288,7 @@ impl LogLoader<'_> {
                 self.remove_named(&entry.name)?;
             }
         }
+
         Ok(())
     }
 
@@ -276,6 +301,7 @@ impl LogLoader<'_> {
             self.has_start_file =
                 self.has_start_file || rebuild_start(self.folder, first.base_offset())?;
         }
+
         let checkpoint = self.options.log_start_offset;
         if self.options.clean_shutdown
             && let Some(log_end_offset) = segments.last().map(|last| last.next_offset())
@@ -289,15 +315,18 @@ impl LogLoader<'_> {
                 %log_end_offset,
                 "ignored a damaged log start offset; records that were deleted on request may be readable again"
             );
+
             return if self.has_start_file {
                 read_start(self.folder)
             } else {
                 Ok(Offset(0))
             };
         }
+
         if !self.has_start_file {
             return Ok(checkpoint);
         }
+
         // A checkpoint beyond the end may be damaged, and would make a leader delete all remote records.
         let is_credible = segments
             .last()
@@ -312,8 +341,10 @@ impl LogLoader<'_> {
             let Some(base) = base_offset_of(name, "log") else {
                 continue;
             };
+
             let path = self.folder.path.join(format!("{name}{SWAP_SUFFIX}"));
             let file = self.folder.disk.open(&path, OpenMode::Read)?;
+
             let size = file.size_bytes()?;
             let mut walk = BatchWalk::new(file, 0, size, SWEEP_BYTES);
             let mut end = base;
@@ -321,9 +352,11 @@ impl LogLoader<'_> {
                 end = Offset(header.last_offset() + 1);
                 walk.advance(&header);
             }
+
             let (start, before) = replaced.unwrap_or((base, end));
             replaced = Some((start.min(base), before.max(end)));
         }
+
         if let Some((start, end)) = replaced {
             for base in self.folder.offsets_of("log")? {
                 if start <= base && base < end {
@@ -334,12 +367,14 @@ impl LogLoader<'_> {
                 }
             }
         }
+
         for name in names {
             let from = self.folder.path.join(format!("{name}{SWAP_SUFFIX}"));
             self.folder
                 .disk
                 .rename(&from, &self.folder.path.join(name))?;
         }
+
         self.removed = true;
         Ok(())
     }
@@ -362,6 +397,7 @@ impl LogLoader<'_> {
         let mut cut = false;
         for (at, base) in bases.iter().copied().enumerate() {
             let next_base = bases.get(at + 1).copied();
+
             if cut
                 || segments
                     .last()
@@ -372,12 +408,15 @@ impl LogLoader<'_> {
                     segment = base.0,
                     "removed a segment that does not continue the previous one"
                 );
+
                 if let Some(kept) = damaged_tails::rename_segment(self.folder, base)? {
                     kept.report(&self.options.topic_partition);
                 }
+
                 self.remove_segment(base)?;
                 continue;
             }
+
             // A flush includes the indexes of sealed segments, but not those of the active one. If the recovery point
             // is inside the next segment, and not just at its base, the flush took place after this segment was sealed.
             let trusted = self.options.clean_shutdown
@@ -387,21 +426,26 @@ impl LogLoader<'_> {
             } else {
                 None
             };
+
             if let Some(segment) =
                 opened.filter(|it| !self.contradicts_checkpoint(it, next_base.is_none()))
             {
                 segments.push(Arc::new(segment));
                 continue;
             }
+
             let base = self.rename_if_overflowed(base, next_base)?;
+
             if let Some(before) = segments.last() {
                 before.set_next_offset(base);
             }
+
             let indexed_end = if next_base.is_some() {
                 self.indexed_end(base)?
             } else {
                 None
             };
+
             let (
                 segment,
                 RecoveryResult {
@@ -410,6 +454,7 @@ impl LogLoader<'_> {
                     ..
                 },
             ) = self.recover(base, next_base, trusted)?;
+
             let end = segment.next_offset();
             // Damage to data that was once durable does not affect later segments.
             let next_after_gap =
@@ -422,8 +467,10 @@ impl LogLoader<'_> {
                     indexed_end,
                     has_gaps,
                 };
+
                 cut_bytes > 0 || !gap.is_legitimate(self.options.cleaned_end)
             });
+
             if let Some(next_base) = next_base.filter(|_| !cut) {
                 let is_shorter = self
                     .synced(base)
@@ -431,11 +478,14 @@ impl LogLoader<'_> {
                 if is_shorter || cut_bytes > 0 || self.emptied.contains(&base) {
                     self.note_shortened(&segment, end, next_base);
                 }
+
                 segment.set_next_offset(next_base);
                 segment.seal()?;
             }
+
             segments.push(Arc::new(segment));
         }
+
         if bases.len() > segments.len()
             && !cut
             && let Some(last) = segments.pop()
@@ -447,6 +497,7 @@ impl LogLoader<'_> {
                 None => Arc::new(self.recover(last.base_offset(), None, true)?.0),
             });
         }
+
         Ok(segments)
     }
 
@@ -473,8 +524,10 @@ impl LogLoader<'_> {
         let Some(header) = walk.header()? else {
             return Ok(base);
         };
+
         let first = Offset(header.base_offset);
         let last = Offset(header.last_offset());
+
         // The checksum does not cover the offset, which may be damaged instead. It is, if no earlier release has used
         // the log since the last start.
         let may_be_last =
@@ -485,6 +538,7 @@ impl LogLoader<'_> {
         if !(is_overflowed && is_plausible && walk.batch(&header)?.is_some_and(crc_is_right)) {
             return Ok(base);
         }
+
         // Under its new name, a short gap after the segment would look like a loss. So it ends as compaction would
         // leave it.
         if let Some(next) =
@@ -499,6 +553,7 @@ impl LogLoader<'_> {
                 base_sequence: -1,
                 ..header
             };
+
             let file = self.folder.disk.open(&path, OpenMode::ReadWrite)?;
             file.write_vectored_at(
                 &[io::IoSlice::new(&without_records(&empty))],
@@ -506,16 +561,20 @@ impl LogLoader<'_> {
             )?;
             file.sync()?;
         }
+
         self.folder
             .disk
             .rename(&path, &self.folder.file(first, "log"))?;
+
         let snapshot = self.folder.file(base, "snapshot");
         if self.folder.disk.facts(&snapshot)?.is_some() {
             self.folder
                 .disk
                 .rename(&snapshot, &self.folder.file(first, "snapshot"))?;
         }
+
         self.remove_segment(base)?;
+
         let topic_partition = &self.options.topic_partition;
         tracing::info!(%topic_partition, from = base.0, to = first.0, "renamed a segment whose offsets overflow its index");
         Ok(first)
@@ -525,6 +584,7 @@ impl LogLoader<'_> {
         if self.emptied.contains(&base) {
             return Ok(None);
         }
+
         let has_aborted = self.with_aborted.contains(&base);
         let opened = Segment::open_sealed(
             self.folder,
@@ -533,14 +593,17 @@ impl LogLoader<'_> {
             has_aborted,
             self.options.now_ms,
         )?;
+
         let Some(segment) = opened else {
             return Ok(None);
         };
+
         if next_base.is_some() {
             segment.set_durable();
         } else if segment.unseal(self.options.index_bytes())?.is_none() {
             return Ok(None);
         }
+
         Ok(Some(segment))
     }
 
@@ -554,11 +617,13 @@ impl LogLoader<'_> {
         if trusted {
             self.repaired.insert(base);
         }
+
         let trusted_below = if trusted {
             Offset(i64::MAX)
         } else {
             self.durable_end()
         };
+
         let size_bytes = self
             .folder
             .disk
@@ -578,13 +643,16 @@ impl LogLoader<'_> {
             self.options.index_interval_bytes(),
             self.options.now_ms,
         )?;
+
         for place in &recovered.damaged {
             report_corrupt(&self.options.topic_partition, &segment, place);
             self.damage.add_unreadable(place.offsets.clone());
         }
+
         if let Some(kept) = &recovered.kept {
             kept.report(&self.options.topic_partition);
         }
+
         if recovered.cut_bytes > 0 {
             tracing::warn!(
                 topic_partition = %self.options.topic_partition,
@@ -594,6 +662,7 @@ impl LogLoader<'_> {
                 "truncated a segment after its last valid batch"
             );
         }
+
         self.recovered_epochs.extend(&recovered.epochs);
         Ok((segment, recovered))
     }
@@ -608,6 +677,7 @@ impl LogLoader<'_> {
             .skip(1)
             .map(move |(next, _)| current.min(*next))
             .chain([current]);
+
         found
             .iter()
             .zip(bounds)
@@ -634,6 +704,7 @@ impl LogLoader<'_> {
         Range { start, end }: Range<Offset>,
     ) -> io::Result<()> {
         let mut found = Vec::new();
+
         if epochs.is_empty() {
             let mut latest = -1;
             for segment in segments {
@@ -649,9 +720,11 @@ impl LogLoader<'_> {
             epochs.truncate_to(end)?;
             found.extend(self.credible_epochs());
         }
+
         for (epoch, offset) in found {
             epochs.assign(LeaderEpoch(epoch), Offset(offset))?;
         }
+
         epochs.truncate_to(end)?;
         epochs.trim_to(start)
     }

@@ -31,12 +31,14 @@ pub fn first_old_segment(disk: &dyn Disk, partition_folder: &Path) -> io::Result
         let Some(base_offset) = base_offset_of(&entry.name, "log") else {
             continue;
         };
+
         let segment = partition_folder.join(&entry.name);
         let is_suspect = epochs_start.is_none_or(|start| base_offset.0 < start);
         if unless_deleted(has_old_message(disk, &segment, is_suspect))? {
             return Ok(Some(segment));
         }
     }
+
     Ok(None)
 }
 
@@ -58,6 +60,7 @@ fn has_old_message(disk: &dyn Disk, segment: &Path, is_suspect: bool) -> io::Res
         if is_suspect { file_size } else { 0 },
         LOOKUP_BYTES,
     );
+
     loop {
         match walk.header() {
             Ok(Some(header)) => walk.advance(&header),
@@ -66,6 +69,7 @@ fn has_old_message(disk: &dyn Disk, segment: &Path, is_suspect: bool) -> io::Res
             Ok(None) | Err(_) => break,
         }
     }
+
     let position = walk.position();
     // Unused space and damaged batches may have the same magic, but not a matching CRC.
     match old_message_size(&file.read_region(position, BatchHeader::SIZE_BYTES)?) {

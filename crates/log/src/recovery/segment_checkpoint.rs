@@ -74,6 +74,7 @@ fn write(folder: &Folder, segments: Vec<SyncedSegment>) -> io::Result<()> {
     let file = folder.disk.open(&temporary, OpenMode::CreateOrOpen)?;
     file.set_size(0)?;
     file.write_vectored_at(&[IoSlice::new(&bytes)], 0)?;
+
     // ext4 writes a file out at once if it is renamed over another one.
     folder.remove_if_there(&path)?;
     folder.disk.rename(&temporary, &path)
@@ -92,14 +93,17 @@ impl PartitionLog {
         if end == active.next_offset() {
             return (active.size_bytes() > 0).then(|| SyncedSegment::of(active));
         }
+
         // After a crash, the checkpoint of the recovery point may be older than a truncation.
         if !self.has_flushed || end <= active.base_offset() {
             return None;
         }
+
         let unsynced = active
             .find(end, Waiting::ForDisk)
             .ok()?
             .filter(|batch| batch.base_offset == end)?;
+
         Some(SyncedSegment {
             next_offset: end,
             size_bytes: unsynced.position,
@@ -120,6 +124,7 @@ impl PartitionLog {
         if listed.is_empty() {
             return;
         }
+
         // The former file may be the only evidence of that damage.
         let written = self
             .save_damage()

@@ -35,6 +35,7 @@ impl Chunk {
             next_offset: Offset(0),
             index: Vec::new(),
         };
+
         for header in batch_headers(batches) {
             if chunk
                 .index
@@ -45,9 +46,11 @@ impl Chunk {
                     .index
                     .push((Offset(header.base_offset), chunk.size_bytes));
             }
+
             chunk.size_bytes += header.size_bytes() as u64;
             chunk.next_offset = Offset(header.last_offset().saturating_add(1));
         }
+
         chunk
     }
 
@@ -61,6 +64,7 @@ impl Chunk {
         if offset >= self.next_offset {
             return Ok(None);
         }
+
         let before = &self.index[..self.index.partition_point(|(base, _)| *base <= offset)];
         let position = before.last().map_or(0, |(_, position)| *position);
         let mut walk = BatchWalk::new(
@@ -70,12 +74,14 @@ impl Chunk {
             LOOKUP_BYTES,
         )
         .waiting(waiting);
+
         while let Some(header) = walk.header()? {
             if header.last_offset() >= offset.0 && header.max_timestamp >= timestamp {
                 return Ok(Some(BatchPosition::new(&header, walk.position())));
             }
             walk.advance(&header);
         }
+
         if walk.position() < self.size_bytes {
             Err(io::ErrorKind::InvalidData.into())
         } else {

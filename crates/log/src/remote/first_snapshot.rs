@@ -31,6 +31,7 @@ impl LogState {
         for header in batch_headers(batches) {
             let (batch, rest) = batches.split_at(header.size_bytes());
             batches = rest;
+
             if (self.offset.0..end.0).contains(&header.last_offset()) {
                 let marker = header
                     .is_control()
@@ -39,6 +40,7 @@ impl LogState {
                 producers::recovery::apply(&mut producers, &header, marker);
             }
         }
+
         self.offset = end;
         self.producer_snapshot = producers::snapshot::encode(&producers);
     }
@@ -71,32 +73,39 @@ impl PartitionLog {
         if first.base_offset() != state.offset {
             return Ok(());
         }
+
         let mut producers = state.producers().ok_or(io::ErrorKind::InvalidData)?;
         let snapshot = producers::snapshot::encode(&producers);
+
         if segments.len() == 1 {
             self.correct_producers(&segments, producers)?;
         } else {
             let damage = self.reader.known_damage();
             derive_aborted(first, &mut producers, &damage)?;
+
             // Otherwise, its repair corrects the later segments.
             if !damage.has_hole_in(&(first.base_offset()..first.next_offset())) {
                 self.correct_producers(&segments[1..], producers)?;
             }
+
             // Last, so that the next start notices the loss again after a crash.
             self.folder
                 .disk
                 .replace_file(&self.folder.file(state.offset, "snapshot"), &snapshot)?;
         }
+
         self.note_synced_segments();
         self.reader
             .remote
             .lacks_first_snapshot
             .store(false, Ordering::Release);
+
         tracing::info!(
             topic_partition = %self.topic_partition,
             offset = state.offset.0,
             "restored a lost producer snapshot from the bucket"
         );
+
         Ok(())
     }
 }

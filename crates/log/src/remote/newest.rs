@@ -28,6 +28,7 @@ impl NewestRemote {
     pub(crate) fn read(folder: &Folder) -> io::Result<Option<Self>> {
         let lines = checkpoint::read_checked(&*folder.disk, &folder.path.join(NEWEST_FILE))?
             .unwrap_or_default();
+
         let parse = |line: &String| {
             let (end, timestamp) = line.split_once(' ')?;
             Some(Self {
@@ -35,6 +36,7 @@ impl NewestRemote {
                 timestamp: timestamp.parse().ok()?,
             })
         };
+
         Ok(lines.first().and_then(parse))
     }
 }
@@ -45,6 +47,7 @@ impl LogReader {
         if !self.was_tiered() || self.log_start_offset() >= local_base {
             return Some(-1);
         }
+
         self.remote
             .newest
             .lock()
@@ -68,6 +71,7 @@ impl PartitionLog {
     /// The disk's error, unless it is only full.
     pub fn note_newest_remote(&mut self, end: Offset, timestamp: i64) -> io::Result<()> {
         *self.reader.remote.newest.lock() = Some(Box::new(NewestRemote { end, timestamp }));
+
         let bytes = checkpoint::encode_checked(vec![format!("{end} {timestamp}")]);
         match self
             .folder
@@ -84,6 +88,7 @@ impl PartitionLog {
         let Some((first, last)) = leaving.first().zip(leaving.last()) else {
             return Ok(());
         };
+
         // The timestamps in a hole are unknown.
         let has_hole = self
             .reader
@@ -96,6 +101,7 @@ impl PartitionLog {
         else {
             return Ok(());
         };
+
         let timestamp = leaving
             .iter()
             .map(|segment| segment.max_timestamp().0)

@@ -48,6 +48,7 @@ impl LogReader {
                     .find(at, i64::MIN, wanted.waiting)
                     .map_err(|error| self.chunk_error(&chunk, error))
             };
+
             if let Some(batch) = find(offset)?.filter(|batch| batch.base_offset < end) {
                 let limit = find(end)?.map_or(chunk.size_bytes, |bound| bound.position);
                 let slice = LogSlice {
@@ -57,10 +58,13 @@ impl LogReader {
                     more_follows: end < wanted.upper_bound,
                     is_recent: false,
                 };
+
                 return Ok(ControlFlow::Break((slice, end)));
             }
+
             offset = end;
         }
+
         Ok(ControlFlow::Continue(offset))
     }
 
@@ -78,6 +82,7 @@ impl LogReader {
         else {
             return Ok(Bytes::new());
         };
+
         let failed = |error| self.chunk_error(&chunk, error);
         let Some(batch) = chunk
             .find(offset, i64::MIN, Waiting::ForDisk)
@@ -85,6 +90,7 @@ impl LogReader {
         else {
             return Ok(Bytes::new());
         };
+
         let left = usize::try_from(chunk.size_bytes - batch.position).unwrap_or(usize::MAX);
         let size_bytes = max_bytes.max(batch.size_bytes()).min(left);
         Ok(chunk
@@ -112,12 +118,14 @@ impl LogReader {
                 )
                 .into());
             }
+
             let active = &segments[segments.len() - 1];
             active
                 .check_unlocked(waiting)
                 .map_err(ReadError::of(active))?;
             found.extend(read_aborted(segments, range, waiting)?);
         }
+
         Ok(found)
     }
 
@@ -133,6 +141,7 @@ impl LogReader {
             let (chunk, end) = remote.chunk(offset, offsets.end)?;
             let failed = |error| self.chunk_error(&chunk, error);
             from = end;
+
             let batch = chunk
                 .find(offset, timestamp, Waiting::ForDisk)
                 .map_err(failed)?;
@@ -146,9 +155,11 @@ impl LogReader {
                 if found.is_some() {
                     return Ok(found);
                 }
+
                 from = batch.last_offset.plus(1);
             }
         }
+
         Ok(None)
     }
 

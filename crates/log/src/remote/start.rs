@@ -104,6 +104,7 @@ impl PartitionLog {
                 .has_start_file
                 .store(true, Ordering::Release);
         }
+
         Ok(())
     }
 
@@ -117,6 +118,7 @@ impl PartitionLog {
             .partition_point(|segment| segment.base_offset() <= offset)
             .max(1)];
         let offset = segments[segments.len() - 1].base_offset();
+
         Ok(LogState {
             log_start_offset: self.reader.log_start_offset().min(offset),
             offset,
@@ -139,6 +141,7 @@ impl PartitionLog {
             .remote
             .is_half_restored
             .store(true, Ordering::Release);
+
         Ok(())
     }
 
@@ -156,6 +159,7 @@ impl PartitionLog {
                 .is_half_restored
                 .store(false, Ordering::Release);
         }
+
         Ok(())
     }
 
@@ -199,8 +203,10 @@ impl PartitionLog {
     ) -> io::Result<()> {
         let offset = state.offset;
         self.remove_content()?;
+
         // An old segment must not reappear beside the new epochs.
         self.folder.sync()?;
+
         let earlier = state
             .epochs
             .iter()
@@ -213,6 +219,7 @@ impl PartitionLog {
         let epochs = epochs
             .map(|path| self.folder.disk.open(&path, OpenMode::Read))
             .transpose()?;
+
         let snapshot = producers
             .map(|it| producers::snapshot::write(&self.folder, offset, it))
             .transpose()?
@@ -222,10 +229,12 @@ impl PartitionLog {
             .chain(&snapshot)
             .try_for_each(|file| file.sync())?;
         write_start(&self.folder, state.log_start_offset)?;
+
         // This decides: a start that finds no segment discards the other files.
         self.folder
             .disk
             .replace_file(&self.folder.file(offset, "log"), &[])?;
+
         let offsets = offset..Offset(i64::MAX);
         let (segment, _) = Segment::recover(
             &self.folder,
@@ -235,12 +244,14 @@ impl PartitionLog {
             self.index_interval_bytes(),
             now_ms,
         )?;
+
         self.forget_content(offset);
         self.names_changed = true;
         self.reader.cleaned_end.store(0, Ordering::Release);
         self.reader
             .first_open_transaction
             .store(0, Ordering::Release);
+
         self.reader
             .remote
             .has_start_file
@@ -249,6 +260,7 @@ impl PartitionLog {
             .remote
             .lacks_first_snapshot
             .store(producers.is_none(), Ordering::Release);
+
         self.reader.confirm();
         self.reader
             .segments
@@ -256,6 +268,7 @@ impl PartitionLog {
         self.reader
             .log_start_offset
             .store(state.log_start_offset.0, Ordering::Release);
+
         self.reader
             .log_end_offset
             .store(offset.0, Ordering::Release);

@@ -126,6 +126,7 @@ impl LogReader {
                 .get(at + 1)
                 .map_or(end, |next| next.base_offset().min(end));
         let is_damaged = self.has_unreadable_in(&offsets);
+
         (!offsets.is_empty()).then_some(SegmentPart {
             segments,
             at,
@@ -182,6 +183,7 @@ impl LogReader {
             if end <= offset {
                 break;
             }
+
             let count_from = |first: Offset| u128::from(end.0.abs_diff(first.0));
             let part = u128::from(segment.size_bytes()) * count_from(offset.max(base))
                 / count_from(base).max(1);
@@ -190,6 +192,7 @@ impl LogReader {
             tail.sealed_segments = newer_count;
             tail.sealed_bytes += if newer_count > 0 { size_bytes } else { 0 };
         }
+
         tail
     }
 
@@ -244,12 +247,14 @@ impl SegmentPart {
 
     fn read_chunk(&self, offset: Offset, max_bytes: usize) -> io::Result<ChunkContent> {
         let segment = self.segment();
+
         if self.is_damaged {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "the segment is damaged, and awaits its repair",
             ));
         }
+
         // In this order, because the segment may grow.
         let size_bytes = segment.size_bytes();
         let behind = segment.find(self.offsets.end, Waiting::ForDisk)?;
@@ -259,6 +264,7 @@ impl SegmentPart {
                 "a batch reaches beyond the end of the upload",
             ));
         }
+
         let end_position = behind.map_or(size_bytes, |batch| batch.position);
         let Some(first) = segment
             .find(offset, Waiting::ForDisk)?
@@ -272,6 +278,7 @@ impl SegmentPart {
                 has_gap: true,
             });
         };
+
         let left = usize::try_from(end_position - first.position).unwrap_or(usize::MAX);
         let bytes = segment
             .file()?
@@ -279,6 +286,7 @@ impl SegmentPart {
         let mut size = 0;
         let mut end = segment.base_offset();
         let mut max_timestamp = -1;
+
         let damaged = |size: usize| {
             let position = first.position + size as u64;
             io::Error::new(
@@ -286,6 +294,7 @@ impl SegmentPart {
                 format!("the batch at byte {position} is damaged"),
             )
         };
+
         // The checksum does not cover the base offset.
         let continues = |header: &BatchHeader, end: Offset| {
             (end.0..self.offsets.end.0).contains(&header.base_offset)
@@ -295,11 +304,14 @@ impl SegmentPart {
             if !continues(&header, end) || !crc_is_right(&bytes[size..size + header.size_bytes()]) {
                 return Err(damaged(size));
             }
+
             size += header.size_bytes();
             end = Offset(header.last_offset() + 1);
             max_timestamp = max_timestamp.max(header.max_timestamp);
         }
+
         let has_gap = has_gap(&bytes[..size], offset) || (size == left && end < self.offsets.end);
+
         if size == left {
             end = self.offsets.end;
         } else {
@@ -312,6 +324,7 @@ impl SegmentPart {
                 return Err(damaged(size));
             }
         }
+
         let data_end = self.data_end(&bytes[..size], offset..end)?;
         Ok(ChunkContent {
             bytes: Bytes::from(bytes).slice(..size),
@@ -324,10 +337,12 @@ impl SegmentPart {
 
     fn data_end(&self, batches: &[u8], offsets: Range<Offset>) -> io::Result<Offset> {
         let mut aborted = Vec::new();
+
         if batch_headers(batches).any(|header| header.is_transactional()) {
             aborted = aborted_in(&self.segments[self.at..], &offsets, Waiting::ForDisk)?;
             aborted.sort_unstable_by_key(|it| (it.producer_id, it.last_offset));
         }
+
         let is_aborted = |header: &BatchHeader| {
             let next = aborted.partition_point(|it| {
                 (it.producer_id.0, it.last_offset.0) < (header.producer_id, header.base_offset)
@@ -336,6 +351,7 @@ impl SegmentPart {
                 it.producer_id.0 == header.producer_id && it.first_offset.0 <= header.base_offset
             })
         };
+
         let data = batch_headers(batches)
             .filter(|it| !it.is_control() && it.record_count > 0 && !is_aborted(it));
         Ok(data
@@ -355,6 +371,7 @@ impl SegmentPart {
             .find_aborted(&markers, Waiting::ForDisk, &mut aborted)
             .map_err(&failed)?;
         aborted.retain(|transaction| transaction.last_offset < self.offsets.end);
+
         if let Some(LogCut {
             last_stable_offset,
             producer_snapshot,
@@ -367,6 +384,7 @@ impl SegmentPart {
                 producer_snapshot,
             });
         }
+
         let producers = match self
             .segments
             .get(self.at + 1)
@@ -375,6 +393,7 @@ impl SegmentPart {
             Some(_) => producers::recovery::before_last(&self.segments[..=self.at + 1]),
             None => producers::recovery::at(&self.segments[..=self.at], self.offsets.end),
         };
+
         let producers = producers.map_err(&failed)?;
         Ok(SegmentEnd {
             aborted,

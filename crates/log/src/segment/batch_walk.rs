@@ -86,6 +86,7 @@ impl BatchWalk {
         if left < size as u64 {
             return Ok(None);
         }
+
         let buffered_end = self.buffer_start + self.buffer.len() as u64;
         if self.position < self.buffer_start || self.position + size as u64 > buffered_end {
             let wanted = size.max(
@@ -93,16 +94,19 @@ impl BatchWalk {
                     .min(usize::try_from(left).unwrap_or(usize::MAX)),
             );
             self.buffer.resize(wanted, 0);
+
             let read = self
                 .waiting
                 .read_at(&*self.file, &mut self.buffer, self.position)?;
             self.buffer.truncate(read);
             self.buffer_start = self.position;
             self.chunk_bytes = (self.chunk_bytes * READ_GROWTH).min(SWEEP_BYTES);
+
             if read < size {
                 return Ok(None);
             }
         }
+
         let at = usize::try_from(self.position - self.buffer_start).expect("within the buffer");
         Ok(Some(&self.buffer[at..at + size]))
     }
@@ -114,10 +118,12 @@ impl BatchWalk {
                 self.position = place.bytes.end;
             }
         }
+
         let left = self.end.saturating_sub(self.position);
         let Some(bytes) = self.bytes(BatchHeader::SIZE_BYTES)? else {
             return Ok(None);
         };
+
         match BatchHeader::decode(bytes) {
             Ok(header) => {
                 let in_bounds = header.size_bytes() as u64 <= left
@@ -134,12 +140,14 @@ impl BatchWalk {
                     }
                     _ => false,
                 };
+
                 if is_old {
                     return Err(io::Error::new(
                         io::ErrorKind::Unsupported,
                         "the message formats 0 and 1 are not supported",
                     ));
                 }
+
                 Ok(None)
             }
             Err(_) => Ok(None),
@@ -184,6 +192,7 @@ mod tests {
             bytes[..8].copy_from_slice(&i64::from(n).to_be_bytes());
             bytes
         };
+
         (0..count).flat_map(batch).collect()
     }
 
@@ -197,6 +206,7 @@ mod tests {
             offsets.push(header.base_offset);
             walk.advance(&header);
         }
+
         (offsets, walk.position())
     }
 
@@ -211,6 +221,7 @@ mod tests {
                 ((0..30).collect(), size),
                 "{chunk_bytes} at a time"
             );
+
             let (offsets, position) = walk(&file, size - 1, chunk_bytes);
             assert_eq!(offsets.len(), 29, "the last batch extends beyond the end");
             assert!(position < size - 1);
@@ -240,12 +251,15 @@ mod tests {
                 "magic {magic}"
             );
         }
+
         // The value "v" with timestamp 5.
         let mut message =
             b"\0\0\0\0\0\0\0\x07\0\0\0\x17\x52\x48\x8c\x6a\x01\0\0\0\0\0\0\0\0\x05\xff\xff\xff\xff\0\0\0\x01v".to_vec();
         message.extend_from_slice(&batches(2));
+
         let mut old = BatchWalk::new(file(&message), 0, message.len() as u64, 4096);
         assert_eq!(old.header().unwrap_err().kind(), io::ErrorKind::Unsupported);
+
         for offset in [-1, i64::MAX] {
             bytes[16] = 2;
             bytes[..8].copy_from_slice(&offset.to_be_bytes());

@@ -66,12 +66,14 @@ impl SegmentIndex {
             written_offsets: 0,
             written_times: 0,
         };
+
         let index = Self {
             folder: Arc::clone(folder),
             base_offset,
             role,
             entries,
         };
+
         index.set_sizes(0, 0)?;
         index.preallocate(size_bytes)?;
         Ok(index)
@@ -94,19 +96,23 @@ impl SegmentIndex {
                 last_time: None,
             },
         };
+
         let (Some(offset_bytes), Some(time_bytes)) = (
             size_of(folder, &index.offset_path())?,
             size_of(folder, &index.time_path())?,
         ) else {
             return Ok(None);
         };
+
         if !offset_bytes.is_multiple_of(OFFSET_ENTRY_BYTES)
             || !time_bytes.is_multiple_of(TIME_ENTRY_BYTES)
         {
             return Ok(None);
         }
+
         let offset_count = offset_bytes / OFFSET_ENTRY_BYTES;
         let time_count = time_bytes / TIME_ENTRY_BYTES;
+
         if offset_count > 0 {
             let file = index.open(&index.offset_path())?;
             let (offset, position) = offset_entry(&entry_at::<OFFSET_ENTRY_BYTES>(
@@ -114,11 +120,14 @@ impl SegmentIndex {
                 Waiting::ForDisk,
                 offset_count - 1,
             )?);
+
             if offset == 0 || position == 0 || u64::from(position) >= log_size_bytes {
                 return Ok(None);
             }
         }
+
         let mut last_time = None;
+
         if time_count > 0 {
             let file = index.open(&index.time_path())?;
             let first = time_entry(&entry_at::<TIME_ENTRY_BYTES>(&*file, Waiting::ForDisk, 0)?);
@@ -127,16 +136,20 @@ impl SegmentIndex {
                 Waiting::ForDisk,
                 time_count - 1,
             )?);
+
             if time_count > 1 && last <= first {
                 return Ok(None);
             }
+
             last_time = Some(last);
         }
+
         index.entries = Entries::Files {
             offset_count,
             time_count,
             last_time,
         };
+
         Ok(Some(index))
     }
 
@@ -211,6 +224,7 @@ impl SegmentIndex {
                 .open(&self.offset_path())?
                 .read_region(0, offset_count * OFFSET_ENTRY_BYTES)?;
             let offsets: Vec<_> = bytes.as_chunks().0.iter().map(offset_entry).collect();
+
             let bytes = self
                 .open(&self.time_path())?
                 .read_region(0, time_count * TIME_ENTRY_BYTES)?;
@@ -220,6 +234,7 @@ impl SegmentIndex {
             if !grows || offsets.len() < offset_count || times.len() < time_count {
                 return Ok(None);
             }
+
             self.entries = Entries::Memory {
                 written_offsets: offsets.len(),
                 written_times: times.len(),
@@ -227,6 +242,7 @@ impl SegmentIndex {
                 times,
             };
         }
+
         self.preallocate(size_bytes)?;
         Ok(Some(()))
     }
@@ -289,6 +305,7 @@ impl SegmentIndex {
                 )?
             }
         };
+
         Ok((
             before.map_or(0, |(_, position)| position),
             behind.map(|(_, position)| position),
@@ -314,6 +331,7 @@ impl SegmentIndex {
                 around(&*file, waiting, *offset_count, offset_entry, is_before)?.1
             }
         };
+
         Ok(behind.filter(|entry| !is_before(entry)))
     }
 
@@ -338,6 +356,7 @@ impl SegmentIndex {
                 .0
             }
         };
+
         let position = entry.map_or(Ok(0), |(_, offset)| {
             Ok(self.positions_around(offset, Waiting::ForDisk)?.0)
         });
@@ -402,8 +421,10 @@ impl SegmentIndex {
         if !all && self.unwritten_offsets() < UNWRITTEN_MAX {
             return Ok(());
         }
+
         let offset_path = self.offset_path();
         let time_path = self.time_path();
+
         let Entries::Memory {
             offsets,
             times,
@@ -413,12 +434,14 @@ impl SegmentIndex {
         else {
             return Ok(());
         };
+
         let disk = &self.folder.disk;
         let mut bytes = Vec::new();
         for (offset, position) in &offsets[*written_offsets..] {
             bytes.extend_from_slice(&offset.to_be_bytes());
             bytes.extend_from_slice(&position.to_be_bytes());
         }
+
         if !bytes.is_empty() {
             disk.open(&offset_path, OpenMode::CreateOrOpen)?
                 .write_vectored_at(
@@ -427,11 +450,14 @@ impl SegmentIndex {
                 )?;
             *written_offsets = offsets.len();
         }
+
         bytes.clear();
+
         for (timestamp, offset) in &times[*written_times..] {
             bytes.extend_from_slice(&timestamp.to_be_bytes());
             bytes.extend_from_slice(&offset.to_be_bytes());
         }
+
         if !bytes.is_empty() {
             disk.open(&time_path, OpenMode::CreateOrOpen)?
                 .write_vectored_at(
@@ -440,6 +466,7 @@ impl SegmentIndex {
                 )?;
             *written_times = times.len();
         }
+
         Ok(())
     }
 
@@ -458,16 +485,19 @@ impl SegmentIndex {
                 written_times: 0,
             },
         );
+
         let sealed = self.seal();
         if sealed.is_err() {
             self.entries = before;
         }
+
         sealed
     }
 
     /// Writes all entries and truncates the files to their final size.
     pub(crate) fn seal(&mut self) -> io::Result<()> {
         self.write(true)?;
+
         if let Entries::Memory { offsets, times, .. } = &self.entries {
             let offset_count = offsets.len();
             let time_count = times.len();
@@ -475,12 +505,14 @@ impl SegmentIndex {
                 offset_count * OFFSET_ENTRY_BYTES,
                 time_count * TIME_ENTRY_BYTES,
             )?;
+
             self.entries = Entries::Files {
                 offset_count,
                 time_count,
                 last_time: times.last().copied(),
             };
         }
+
         Ok(())
     }
 }
@@ -539,10 +571,12 @@ fn around<const N: usize, E: Copy>(
             high = middle;
         }
     }
+
     let first = low.saturating_sub(1);
     let mut bytes = vec![0; (count.min(high + 1) - first) * N];
     let read = waiting.read_at(file, &mut bytes, (first * N) as u64)?;
     bytes.truncate(read);
+
     let entries: Vec<E> = bytes.as_chunks().0.iter().map(parse).collect();
     let behind = entries.partition_point(holds);
     Ok((
@@ -564,6 +598,7 @@ mod tests {
     fn lookups_in_memory_and_in_files_return_the_same() {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/p")).unwrap();
+
         let folder = Arc::new(Folder {
             open_files: OpenFiles::of(&*disk),
             disk,
@@ -576,6 +611,7 @@ mod tests {
             index.maybe_add_time(i64::from(n / 2) * 7, n * 3);
             index.write(false).unwrap();
         }
+
         let answers = |index: &SegmentIndex| {
             let offsets: Vec<_> = (0..9100)
                 .map(|offset| index.positions_around(offset, Waiting::Never).unwrap())
@@ -585,20 +621,24 @@ mod tests {
                 .collect();
             (offsets, times, index.last_time())
         };
+
         let before = answers(&index);
         assert_eq!(
             before.0[2..5],
             [(0, Some(10)), (10, Some(20)), (10, Some(20))]
         );
         assert_eq!(before.0[8996..8998], [(29980, Some(29990)), (29990, None)]);
+
         index.seal().unwrap();
         assert_eq!(answers(&index), before);
+
         let mut again = SegmentIndex::open_sealed(&folder, Offset(100), 1 << 20)
             .unwrap()
             .unwrap();
         assert_eq!(answers(&again), before);
         assert!(again.unseal(1 << 20).unwrap().is_some());
         assert_eq!(answers(&again), before);
+
         again.truncate(3000, 5000);
         again.seal().unwrap();
         assert_eq!(

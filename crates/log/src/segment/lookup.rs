@@ -72,6 +72,7 @@ impl Segment {
         if offset >= self.next_offset() {
             return Ok(None);
         }
+
         let (before, behind, is_intact) = {
             let inner = self.inner.read();
             if inner
@@ -84,6 +85,7 @@ impl Segment {
                     .partition_point(|batch| batch.last_offset < offset);
                 return Ok(inner.tail.get(at).copied());
             }
+
             let relative = offset
                 .0
                 .saturating_sub(self.base_offset.0)
@@ -93,6 +95,7 @@ impl Segment {
                 .positions_around(u32::try_from(relative).expect("31 bits fit"), waiting)?;
             (before, behind, inner.corrupt.is_none())
         };
+
         // Large batches are all indexed, so `offset` is often in the batch of the next index entry. For a reader that
         // continues where it stopped, a single read is enough.
         if let Some(behind) =
@@ -102,12 +105,14 @@ impl Segment {
         {
             return Ok(Some(batch));
         }
+
         let mut is_first = true;
         let mut last_passed = None;
         let wanted = |batch: &BatchPosition| {
             if batch.last_offset < offset {
                 last_passed = Some(*batch);
             }
+
             // An entry points to the batch with its offset, unless that has been skipped.
             if std::mem::take(&mut is_first)
                 && before > 0
@@ -116,8 +121,10 @@ impl Segment {
             {
                 return Err(IndexDamage);
             }
+
             Ok(batch.last_offset >= offset)
         };
+
         let mut found = self.scan(u64::from(before), offset, waiting, wanted);
         let is_gap = found
             .as_ref()
@@ -127,12 +134,14 @@ impl Segment {
                 Ok(batch.last_offset >= offset)
             })
         };
+
         // Whether the batch before a gap has a lowered offset shows only beside its own predecessor.
         if let Some(first) =
             last_passed.filter(|batch| is_gap && before > 0 && batch.position == u64::from(before))
         {
             found = scan_from(self.indexed_before(first.base_offset, waiting)?);
         }
+
         match found {
             Err(ScanError::Index) => {
                 self.rebuild_index(waiting)?;
@@ -167,6 +176,7 @@ impl Segment {
             .unwrap_or_default()
             .iter()
             .map(|place| place.bytes.start);
+
         starts.find(|start| *start >= position).unwrap_or(u64::MAX)
     }
 
@@ -184,6 +194,7 @@ impl Segment {
         else {
             return false;
         };
+
         inner.tail.range(first..).all(visit);
         true
     }
@@ -207,8 +218,10 @@ impl Segment {
                 }
                 entry = None;
             }
+
             Ok(matches(batch))
         };
+
         let skip_all = Offset(i64::MAX);
         match self.scan(u64::from(start), skip_all, Waiting::ForDisk, wanted) {
             Err(ScanError::Index) => {
@@ -245,6 +258,7 @@ impl Segment {
             .waiting(waiting)
             .skipping(corrupt);
         let mut previous = (position, self.base_offset);
+
         // No checksum covers the offset of a batch. One that has become lower would pass for a gap of compaction.
         let mut next_offset = self.base_offset;
         let mut has_passed_overlap = false;
@@ -254,6 +268,7 @@ impl Segment {
                 if position > 0 && walk.position() == position {
                     return Err(ScanError::Index);
                 }
+
                 if walk.position() >= end {
                     return if has_passed_overlap && offset < self.next_offset() {
                         Err(overlap())
@@ -261,16 +276,20 @@ impl Segment {
                         Ok(None)
                     };
                 }
+
                 if waiting == Waiting::Never {
                     return Err(io::Error::from(io::ErrorKind::WouldBlock).into());
                 }
+
                 // The damage may be in the length of the batch before.
                 match damage_at(&file, previous.0..end, previous.1, self.base_offset)? {
                     Some(place) if place.offsets.end <= offset => walk.seek(place.bytes.end),
                     _ => return Err(invalid_batch("no batch found where one is expected").into()),
                 }
+
                 continue;
             };
+
             let batch = BatchPosition::new(&header, walk.position());
             if wanted(&batch).map_err(|IndexDamage| ScanError::Index)? {
                 return if has_passed_overlap && batch.base_offset > offset {
@@ -279,6 +298,7 @@ impl Segment {
                     Ok(Some(batch))
                 };
             }
+
             has_passed_overlap |= batch.base_offset < next_offset;
             next_offset = batch.last_offset.plus(1);
             previous = (batch.position, batch.base_offset);
@@ -307,16 +327,19 @@ impl Segment {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => 0,
             Err(error) => return Err(error),
         };
+
         self.sweep(position..self.size_bytes(), |header, walk| {
             if header.last_offset() < offset.0 {
                 return Ok(());
             }
+
             let marker = if header.is_control() {
                 walk.batch(header)?.and_then(TransactionMarker::decode)
             } else {
                 None
             };
             see(header, marker);
+
             Ok(())
         })
     }
@@ -339,10 +362,12 @@ impl Segment {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(0),
             bytes => bytes?,
         };
+
         self.sweep(bytes.clone(), |header, _| {
             see(header);
             Ok(())
         })?;
+
         Ok(bytes.end - bytes.start)
     }
 
@@ -377,6 +402,7 @@ impl Segment {
         let Some(transactions) = &inner.transactions else {
             return Ok(false);
         };
+
         transactions.find(
             &*self.folder.disk,
             &self.path("txnindex"),
@@ -392,11 +418,13 @@ impl Segment {
         let Some((relative, behind)) = entry else {
             return Ok(self.next_offset());
         };
+
         // The index has no checksum, and an offset that is too low would reveal aborted records.
         let offset = self.base_offset.plus(i64::from(relative));
         let is_confirmed = self
             .batch_at(behind.into(), waiting)?
             .is_some_and(|batch| batch.last_offset <= offset);
+
         Ok(if is_confirmed {
             offset
         } else {

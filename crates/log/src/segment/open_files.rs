@@ -75,12 +75,14 @@ impl OpenFiles {
             });
             state.sweep_at = 2 * state.files.len() + CANDIDATES_MAX;
         }
+
         // The file opened before this one has had its first append by now: only later ones show that it is in use.
         if let Some(last) = state.files.back_mut()
             && let Some(segment) = last.segment.upgrade()
         {
             last.size_bytes = segment.size_bytes();
         }
+
         let excess = (state.files.len() + 1).saturating_sub(self.appends_max());
         let released: Vec<_> = (0..excess)
             .filter_map(|_| state.release_one(self.process_max))
@@ -115,10 +117,13 @@ impl State {
                          open files (ulimit -n) is raised"
                     );
                 }
+
                 return Some(released);
             }
+
             self.files.push_back(OpenFile { size_bytes, ..file });
         }
+
         None
     }
 }

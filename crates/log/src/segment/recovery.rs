@@ -71,6 +71,7 @@ impl Segment {
         let Some(index) = SegmentIndex::open_sealed(folder, base_offset, size)? else {
             return Ok(None);
         };
+
         let last_time = index.last_time();
         // A power loss can leave an empty file, or one with zeros. Searches by time would skip the segment.
         if size > 0 && last_time.is_none_or(|(timestamp, _)| timestamp == 0) {
@@ -82,22 +83,28 @@ impl Segment {
                 return Ok(None);
             }
         }
+
         let segment = Self::new(folder, base_offset, index, now_ms);
+
         if let Some((timestamp, offset)) = last_time {
             segment.inner.write().max_timestamp = (timestamp, base_offset.plus(i64::from(offset)));
         }
+
         if has_aborted {
             let offsets = base_offset..next_base.unwrap_or(Offset(i64::MAX));
             let opened = TransactionIndex::open(&*folder.disk, &segment.path("txnindex"), offsets)?;
             if opened.is_none() {
                 return Ok(None);
             }
+
             segment.inner.write().transactions = opened;
         }
+
         segment
             .next_offset
             .store(next_base.unwrap_or(base_offset).0, Ordering::Release);
         segment.publish(size);
+
         Ok(Some(segment))
     }
 
@@ -106,15 +113,18 @@ impl Segment {
     pub(crate) fn unseal(&self, index_size_bytes: usize) -> io::Result<Option<()>> {
         let file = self.file()?;
         let size = self.size_bytes();
+
         let mut inner = self.inner.write();
         if inner.index.unseal(index_size_bytes)?.is_none() {
             return Ok(None);
         }
+
         inner.first_timestamp = BatchWalk::new(Arc::clone(&file), 0, size, LOOKUP_BYTES)
             .header()?
             .map(|header| header.max_timestamp);
         inner.tail.clear();
         inner.bytes_since_index_entry = 0;
+
         let indexed = inner.index.last_offset();
         let position = indexed.map_or(0, |(_, position)| position.into());
         let mut walk =
@@ -130,13 +140,16 @@ impl Segment {
             {
                 return Ok(None);
             }
+
             next_offset = batch.last_offset.0 + 1;
             inner.note(batch);
             walk.advance(&header);
         }
+
         if walk.position() < size {
             return Ok(None);
         }
+
         let corrupt_end = inner
             .corrupt
             .as_deref()
@@ -145,6 +158,7 @@ impl Segment {
         self.next_offset
             .store(next_offset.max(corrupt_end), Ordering::Release);
         self.durable.store(false, Ordering::Release);
+
         Ok(Some(()))
     }
 
@@ -167,6 +181,7 @@ impl Segment {
         let size = file.size_bytes()?;
         let index = SegmentIndex::create(folder, base_offset, index_size_bytes, FileRole::Current)?;
         folder.remove_if_there(&folder.file(base_offset, "txnindex"))?;
+
         let segment = Self::new(folder, base_offset, index, now_ms);
         let mut recovered = RecoveryResult::default();
         let mut scan = SegmentScan::new(Arc::clone(&file), 0..size, offsets);
@@ -178,18 +193,22 @@ impl Segment {
                 let Some(place) = scan.skip_to_next_batch()? else {
                     break;
                 };
+
                 recovered.damaged.push(place);
                 continue;
             };
+
             segment.append(
                 &[BatchPosition::new(&header, scan.position())],
                 index_interval_bytes,
             );
             recovered.has_gaps |= follows_gap(&header, scan.next_offset());
+
             if header.is_control() && header.has_producer_id() {
                 // Which transaction the marker ends depends on the batches before this segment.
                 segment.inner.write().transactions = None;
             }
+
             let epoch = header.partition_leader_epoch;
             if epoch >= 0
                 && recovered
@@ -199,17 +218,21 @@ impl Segment {
             {
                 recovered.epochs.push((epoch, header.base_offset));
             }
+
             scan.advance(&header);
         }
+
         let end = scan.position();
         if end < size {
             recovered.cut_bytes = size - end;
             recovered.kept =
                 damaged_tails::copy_end(folder, &file, end, base_offset, scan.next_offset())?;
             file.set_size(end)?;
+
             // Otherwise the truncated data might reappear after later writes.
             file.sync()?;
         }
+
         segment.set_corrupt_ranges(&recovered.damaged);
         segment.inner.write().index.write(true)?;
         segment.publish(end);
@@ -239,7 +262,9 @@ impl Segment {
         if !self.inner.read().index.is_sealed() {
             return Ok(());
         }
+
         tracing::warn!(path = %self.path("index").display(), "an index does not match its segment; rebuilding it");
+
         let size_bytes = self.size_bytes();
         let mut offsets = Vec::new();
         let mut times = Vec::new();
@@ -249,9 +274,11 @@ impl Segment {
             let Some(relative) = self.relative(batch.last_offset) else {
                 return;
             };
+
             if batch.max_timestamp > max_timestamp.0 {
                 max_timestamp = (batch.max_timestamp, relative);
             }
+
             if bytes_since_entry > REBUILT_INTERVAL_BYTES
                 && let Ok(position) = u32::try_from(batch.position)
             {
@@ -261,25 +288,31 @@ impl Segment {
                 }
                 bytes_since_entry = 0;
             }
+
             bytes_since_entry += batch.size_bytes();
         })?;
+
         if max_timestamp.0 >= 0 && times.last().is_none_or(|(last, _)| *last < max_timestamp.0) {
             times.push(max_timestamp);
         }
+
         let mut inner = self.inner.write();
         if !inner.index.is_sealed() || self.size_bytes() != size_bytes {
             // The log has been truncated meanwhile.
             return Ok(());
         }
+
         if let Err(error) = inner.index.replace(offsets, times) {
             // The segment can still be read from its start.
             tracing::warn!(path = %self.path("index").display(), %error, "cannot write an index");
         }
+
         self.durable.store(false, Ordering::Release);
         inner.max_timestamp = (
             max_timestamp.0,
             self.base_offset.plus(i64::from(max_timestamp.1)),
         );
+
         Ok(())
     }
 
@@ -287,6 +320,7 @@ impl Segment {
     /// segment, whose indexes are in memory.
     pub(crate) fn open_indexes(&self) -> io::Result<Option<Indexes>> {
         let inner = self.inner.read();
+
         let open = || {
             Indexes::open(
                 &*self.folder.disk,
@@ -295,6 +329,7 @@ impl Segment {
                 false,
             )
         };
+
         inner.index.is_sealed().then(open).transpose()
     }
 
@@ -324,9 +359,11 @@ impl Segment {
                 walk.advance(&header);
                 continue;
             }
+
             if walk.position() >= end {
                 return Ok(());
             }
+
             let place = damage_at(&file, walk.position()..end, next_offset, self.base_offset)?;
             tracing::warn!(
                 path = %self.path("log").display(),
@@ -334,6 +371,7 @@ impl Segment {
                 next_offset = next_offset.0,
                 "skipped damaged batches"
             );
+
             let Some(place) = place else { return Ok(()) };
             walk.seek(place.bytes.end);
         }
@@ -347,6 +385,7 @@ impl Segment {
         } else {
             0
         };
+
         let to = self
             .find(offset, Waiting::ForDisk)?
             .map_or(self.size_bytes(), |batch| batch.position);
@@ -355,6 +394,7 @@ impl Segment {
             end = Offset(header.last_offset() + 1);
             Ok(())
         })?;
+
         Ok(end)
     }
 
@@ -373,29 +413,35 @@ impl Segment {
         let Some((end, first_offset)) = first_batch.into_iter().chain(first_corrupt).min() else {
             return Ok(());
         };
+
         let (Some(relative), Ok(position)) = (self.relative(first_offset), u32::try_from(end))
         else {
             return Err(invalid_batch(
                 "an offset or position exceeds the limits of the segment",
             ));
         };
+
         let file = self.open_for_writing()?;
+
         // First hide the data from readers.
         self.publish(end);
         self.next_offset.store(offset.0, Ordering::Release);
         self.set_corrupt_ranges(&kept);
+
         let mut inner = self.inner.write();
         file.set_size(end)?;
         inner.tail.retain(|kept| kept.position < end);
         inner.index.truncate(relative, position);
         inner.index.write(true)?;
         inner.bytes_since_index_entry = 0;
+
         inner.max_timestamp = inner
             .index
             .last_time()
             .map_or((-1, self.base_offset), |(timestamp, offset)| {
                 (timestamp, self.base_offset.plus(i64::from(offset)))
             });
+
         // After the last index entry, read the batches.
         let from = inner
             .index
@@ -408,12 +454,15 @@ impl Segment {
             inner.bytes_since_index_entry += kept.size_bytes();
             walk.advance(&header);
         }
+
         if end == 0 {
             inner.first_timestamp = None;
         }
+
         if let Some(transactions) = &mut inner.transactions {
             transactions.truncate(&*self.folder.disk, &self.path("txnindex"), first_offset)?;
         }
+
         Ok(())
     }
 }

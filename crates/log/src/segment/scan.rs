@@ -54,10 +54,12 @@ impl ExpectedEpochs {
                 segment.size_bytes(),
                 LOOKUP_BYTES,
             );
+
             let header = walk.header().ok()??;
             Some(header.partition_leader_epoch)
                 .filter(|epoch| Some(*epoch) == epochs.at(header.base_offset))
         };
+
         let before = segments[..at]
             .last()
             .and_then(|previous| agreed_epoch(previous, previous.next_offset().plus(-1)));
@@ -66,6 +68,7 @@ impl ExpectedEpochs {
             .and_then(|next| agreed_epoch(next, next.base_offset()));
         epochs.before = before;
         epochs.behind = behind;
+
         epochs
     }
 
@@ -143,6 +146,7 @@ impl SegmentScan {
         let Some(header) = self.walk.header()? else {
             return Ok(None);
         };
+
         let position = self.walk.position();
         let is_in_order = header.base_offset >= self.next_offset.0;
         let fits_index = header.last_offset() - self.base_offset.0 <= RELATIVE_MAX
@@ -150,12 +154,14 @@ impl SegmentScan {
         if !is_in_order || !fits_index {
             return Ok(None);
         }
+
         let has_right_crc = if header.size_bytes() <= SMALL_BYTES {
             self.walk.batch(&header)?.is_some_and(crc_is_right)
         } else {
             // A damaged length must not decide how much memory is taken.
             has_right_crc(&*self.file, position, &header)?
         };
+
         let is_intact = has_right_crc
             && !self.has_raised_offset(&header)?
             && !self.has_damaged_epoch(&header)?;
@@ -205,6 +211,7 @@ impl SegmentScan {
         };
         self.walk.seek(position);
         self.next_offset = offset;
+
         skipped
     }
 
@@ -213,6 +220,7 @@ impl SegmentScan {
         if header.base_offset == self.next_offset.0 {
             return Ok(false);
         }
+
         let following = self
             .header_after(header)?
             .map_or(self.end_offset.0, |next| next.base_offset);
@@ -226,10 +234,12 @@ impl SegmentScan {
         if self.doubts_epochs || !self.differs_in_epoch(header) {
             return Ok(false);
         }
+
         let next = self.header_after(header)?;
         if next.is_some_and(|next| self.differs_in_epoch(&next)) {
             return Ok(false);
         }
+
         // Entries of the list stand for the neighbours that are unknown.
         let begun = self.epochs.begun_count(header.base_offset);
         let listed = |at: usize| self.epochs.listed[at.min(self.epochs.listed.len() - 1)].0.0;
@@ -237,6 +247,7 @@ impl SegmentScan {
         let next_epoch = next
             .map(|next| next.partition_leader_epoch)
             .or(self.epochs.behind.filter(|_| is_last));
+
         let lowest = self
             .last_epoch
             .unwrap_or_else(|| listed(begun.saturating_sub(2)));

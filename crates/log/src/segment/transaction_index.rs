@@ -47,6 +47,7 @@ impl AbortedTransaction {
         if bytes.get_i16() != VERSION {
             return Err(invalid());
         }
+
         let producer_id = ProducerId(bytes.get_i64());
         let mut offset = || Offset(bytes.get_i64());
         Ok(Self {
@@ -94,12 +95,14 @@ impl TransactionIndex {
         if !size.is_multiple_of(ENTRY_BYTES) {
             return Ok(None);
         }
+
         let written = size / ENTRY_BYTES;
         let mut index = Self {
             written,
             checksum: checksum_of(&*file, written)?,
             ..Self::default()
         };
+
         if let Some(last) = index.written.checked_sub(1) {
             match read(&*file, Waiting::ForDisk, last, 1) {
                 Ok(entries) if offsets.contains(&entries[0].last_offset) => {
@@ -109,6 +112,7 @@ impl TransactionIndex {
                 _ => return Ok(None),
             }
         }
+
         Ok(Some(index))
     }
 
@@ -120,11 +124,13 @@ impl TransactionIndex {
     ) -> io::Result<Self> {
         let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
         entries.iter().for_each(|entry| entry.encode(&mut bytes));
+
         if entries.is_empty() {
             folder.remove_if_there(path)?;
         } else {
             folder.disk.replace_file(path, &bytes)?;
         }
+
         let last_offset = entries.last().map(|last| last.last_offset);
         Ok(Self {
             written: entries.len(),
@@ -144,6 +150,7 @@ impl TransactionIndex {
         if self.written == 0 {
             return Ok(true);
         }
+
         match disk
             .open(path, OpenMode::Read)
             .and_then(|file| checksum_of(&*file, self.written))
@@ -165,15 +172,18 @@ impl TransactionIndex {
         if self.unwritten.is_empty() {
             return Ok(());
         }
+
         let mut bytes = Vec::with_capacity(self.unwritten.len() * ENTRY_BYTES);
         self.unwritten
             .iter()
             .for_each(|entry| entry.encode(&mut bytes));
+
         let file = disk.open(path, OpenMode::CreateOrOpen)?;
         file.write_vectored_at(&[IoSlice::new(&bytes)], (self.written * ENTRY_BYTES) as u64)?;
         self.written += self.unwritten.len();
         self.checksum = crc32c::crc32c_append(self.checksum, &bytes);
         self.unwritten.clear();
+
         Ok(())
     }
 
@@ -182,22 +192,28 @@ impl TransactionIndex {
         if self.last_offset.is_none_or(|last| last < end) {
             return Ok(());
         }
+
         self.unwritten.retain(|entry| entry.last_offset < end);
+
         let mut last_written = None;
+
         if self.written > 0 {
             let file = disk.open(path, OpenMode::ReadWrite)?;
             self.written = self.first_from(&*file, Waiting::ForDisk, end)?;
             file.set_size((self.written * ENTRY_BYTES) as u64)?;
             self.checksum = checksum_of(&*file, self.written)?;
+
             if let Some(last) = self.written.checked_sub(1) {
                 last_written = Some(read(&*file, Waiting::ForDisk, last, 1)?[0].last_offset);
             }
         }
+
         self.last_offset = self
             .unwritten
             .last()
             .map(|entry| entry.last_offset)
             .or(last_written);
+
         Ok(())
     }
 
@@ -224,12 +240,14 @@ impl TransactionIndex {
         if !self.reaches(range.start) {
             return Ok(false);
         }
+
         let mut take = |entry: &AbortedTransaction| {
             if entry.overlaps(range) {
                 found.push(*entry);
             }
             entry.last_stable_offset >= range.end
         };
+
         if self.written > 0 {
             let file = disk.open(path, OpenMode::Read)?;
             let mut at = self.first_from(&*file, waiting, range.start)?;
@@ -241,6 +259,7 @@ impl TransactionIndex {
                 at += entries.len();
             }
         }
+
         Ok(self.unwritten.iter().any(take))
     }
 
@@ -261,6 +280,7 @@ impl TransactionIndex {
                 high = middle;
             }
         }
+
         Ok(low)
     }
 }
@@ -268,12 +288,14 @@ impl TransactionIndex {
 /// Returns the checksum of the first `count` entries, as far as the file has them.
 fn checksum_of(file: &dyn DiskFile, count: usize) -> io::Result<u32> {
     const STEP_BYTES: usize = 256 * 1024;
+
     let size_bytes = count * ENTRY_BYTES;
     let mut checksum = 0;
     for position in (0..size_bytes).step_by(STEP_BYTES) {
         let bytes = file.read_region(position as u64, STEP_BYTES.min(size_bytes - position))?;
         checksum = crc32c::crc32c_append(checksum, &bytes);
     }
+
     Ok(checksum)
 }
 
@@ -288,6 +310,7 @@ fn read(
     if waiting.read_at(file, &mut bytes, (at * ENTRY_BYTES) as u64)? < bytes.len() {
         return Err(invalid());
     }
+
     bytes
         .chunks_exact(ENTRY_BYTES)
         .map(AbortedTransaction::decode)
@@ -313,8 +336,10 @@ mod tests {
     fn exactly_the_transactions_in_a_range_are_found() {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/p")).unwrap();
+
         let path = Path::new("/p/index");
         let mut index = TransactionIndex::default();
+
         // Each transaction takes ten offsets and ends after the next one has begun.
         let all: Vec<_> = (0..500)
             .map(|n| transaction(n * 10, n * 10 + 12, n * 10 + 10))
@@ -325,6 +350,7 @@ mod tests {
                 index.write(&*disk, path).unwrap();
             }
         }
+
         let find = |index: &TransactionIndex, start: i64, end: i64| {
             let mut found = Vec::new();
             let range = Offset(start)..Offset(end);
@@ -333,6 +359,7 @@ mod tests {
                 .unwrap();
             (is_complete, found)
         };
+
         for (start, end) in [
             (0, 1),
             (2, 12),
@@ -353,9 +380,12 @@ mod tests {
                 "{start} to {end}"
             );
         }
+
         assert_eq!(find(&index, 5003, 9000), (false, vec![]));
+
         index.truncate(&*disk, path, Offset(102)).unwrap();
         assert_eq!(find(&index, 0, 9000), (false, all[..9].to_vec()));
+
         let reopened = TransactionIndex::open(&*disk, path, Offset(0)..Offset(102))
             .unwrap()
             .unwrap();
@@ -367,6 +397,7 @@ mod tests {
                 .is_none(),
             "beyond the segment"
         );
+
         disk.open(path, OpenMode::ReadWrite)
             .unwrap()
             .set_size(50)

@@ -69,21 +69,26 @@ pub(crate) fn copy_end(
     let Some(mut kept) = look_for_batches(file, position, size, base_offset)? else {
         return Ok(None);
     };
+
     kept.path = unused_path(folder, offset)?;
+
     let copied =
         copy_region(&*folder.disk, file, position..size, &kept.path).and_then(|()| folder.sync());
     if let Err(error) = copied {
         // An incomplete copy is of no use, and the next attempt would choose another name.
         let _ = folder.remove_if_there(&kept.path);
+
         if kept.may_be_discarded_after(&error) {
             return Ok(None);
         }
+
         let message = format!(
             "cannot keep {} bytes that follow damage at byte {position}: {error}",
             size - position
         );
         return Err(io::Error::new(error.kind(), message));
     }
+
     Ok(Some(kept))
 }
 
@@ -106,9 +111,11 @@ pub(crate) fn copy_region(
         if bytes.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         target.write_vectored_at(&[IoSlice::new(&bytes)], position - from)?;
         position += bytes.len() as u64;
     }
+
     target.sync()
 }
 
@@ -123,7 +130,9 @@ pub(crate) fn rename_segment(
     let Some(mut kept) = look_for_batches(&file, 0, file.size_bytes()?, base_offset)? else {
         return Ok(None);
     };
+
     kept.path = unused_path(folder, base_offset)?;
+
     match folder.disk.rename(&path, &kept.path) {
         Err(error) if kept.may_be_discarded_after(&error) => Ok(None),
         renamed => renamed.map(|()| Some(kept)),
@@ -143,6 +152,7 @@ fn look_for_batches(
         batch_count: 0,
         offsets: None,
     };
+
     while let Some(found) = search.next_batch()? {
         let first = kept
             .offsets
@@ -150,6 +160,7 @@ fn look_for_batches(
         kept.offsets = Some((first, found.header.last_offset()));
         kept.batch_count += 1;
     }
+
     // Zeros are space that was reserved, or never written.
     for position in (from..to).step_by(SWEEP_BYTES) {
         if file
@@ -160,6 +171,7 @@ fn look_for_batches(
             return Ok(Some(kept));
         }
     }
+
     Ok(None)
 }
 
@@ -171,5 +183,6 @@ fn unused_path(folder: &Folder, offset: Offset) -> io::Result<PathBuf> {
         number += 1;
         path = folder.file(offset, &format!("log.{number}{DAMAGED_SUFFIX}"));
     }
+
     Ok(path)
 }

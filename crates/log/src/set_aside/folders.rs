@@ -116,6 +116,7 @@ impl LogDirectory {
             kept_bytes: 0,
             discarded_bytes: 0,
         };
+
         TruncationKeeper {
             disk: Arc::clone(&self.disk),
             room_bytes: 0,
@@ -134,6 +135,7 @@ impl LogDirectory {
                 let rest = folder.unique.strip_prefix(cause.mark())?;
                 Some((cause, i64::from_str_radix(&rest[..DIGITS], 16).ok()?))
             });
+
             // The random name of a whole partition may begin with the mark, too.
             if let Some((cause, truncated_at_ms)) = marked
                 && self
@@ -151,6 +153,7 @@ impl LogDirectory {
                 });
             }
         }
+
         found.sort();
         Ok(found)
     }
@@ -205,6 +208,7 @@ impl TruncationKeeper {
                 .map(|batch| (active, batch)),
             None => None,
         };
+
         let tail_bytes = first.map_or(0, |(active, batch)| active.size_bytes() - batch.position);
         let total_bytes = tail_bytes
             + whole
@@ -212,17 +216,22 @@ impl TruncationKeeper {
                 .map(|segment| segment.size_bytes())
                 .sum::<u64>();
         self.kept.discarded_bytes = total_bytes;
+
         let disk = Arc::clone(&self.disk);
         let path = self.kept.path.clone();
+
         if total_bytes == 0 {
             return Ok(());
         }
         if room_for(disk.create_directories(&path))? == Room::Lacking {
             return Ok(());
         }
+
         path.parent()
             .map_or(Ok(()), |directory| disk.sync_directory(directory))?;
+
         let target = |base_offset: Offset| path.join(format!("{:020}.log", base_offset.0));
+
         if let Some((active, batch)) = first.filter(|_| tail_bytes <= self.room_bytes) {
             let copy = target(batch.base_offset);
             let copied = copy_region(
@@ -231,11 +240,13 @@ impl TruncationKeeper {
                 batch.position..active.size_bytes(),
                 &copy,
             );
+
             match room_for(copied)? {
                 Room::Enough => self.count(tail_bytes),
                 Room::Lacking => folder.remove_if_there(&copy)?,
             }
         }
+
         for segment in whole.filter(|segment| segment.size_bytes() > 0) {
             let file = segment.path("log");
             let opened = match disk.open(&file, OpenMode::ReadWrite) {
@@ -246,14 +257,17 @@ impl TruncationKeeper {
                 }
                 opened => opened?,
             };
+
             // A preallocated file ends with zeros.
             opened.set_size(segment.size_bytes())?;
             opened.sync()?;
+
             let moved = disk.rename(&file, &target(segment.base_offset()));
             if room_for(moved)? == Room::Enough {
                 self.count(segment.size_bytes());
             }
         }
+
         if self.kept.kept_bytes == 0 {
             disk.remove_directory_all(&path)
         } else {

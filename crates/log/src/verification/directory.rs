@@ -32,6 +32,7 @@ pub(super) fn find(disk: &Arc<dyn Disk>, folder: &Path) -> Result<StoredLogs, Lo
         path: folder.to_owned(),
         source,
     };
+
     // So that the parent of a relative path is known.
     let folder = disk.absolute(folder).map_err(storage)?;
     let folder = folder.as_path();
@@ -41,6 +42,7 @@ pub(super) fn find(disk: &Arc<dyn Disk>, folder: &Path) -> Result<StoredLogs, Lo
             .map_err(storage)?
             .is_some())
     };
+
     let names: Vec<String> = disk
         .list(folder)
         .map_err(storage)?
@@ -48,12 +50,14 @@ pub(super) fn find(disk: &Arc<dyn Disk>, folder: &Path) -> Result<StoredLogs, Lo
         .filter(|entry| entry.is_directory && is_of_partition(&entry.name))
         .map(|entry| entry.name)
         .collect();
+
     if !has_meta(folder)? && is_partition_folder(&**disk, folder).map_err(storage)? {
         let directory = match folder.parent() {
             Some(parent) if has_meta(parent)? => Directory::read(&**disk, parent)?,
             _ => Directory::default(),
         };
         let log = directory.log(disk, folder)?;
+
         // Damage of the log directory is not that of this partition.
         return Ok(StoredLogs {
             logs: vec![log],
@@ -61,12 +65,14 @@ pub(super) fn find(disk: &Arc<dyn Disk>, folder: &Path) -> Result<StoredLogs, Lo
             findings: Vec::new(),
         });
     }
+
     if names.is_empty() && !has_meta(folder)? {
         return Err(LogDirectoryError::Malformed {
             path: folder.to_owned(),
             reason: "neither a log directory nor the folder of a partition".to_owned(),
         });
     }
+
     let mut directory = Directory::read(&**disk, folder)?;
     let mut logs = Vec::new();
     for name in names {
@@ -79,6 +85,7 @@ pub(super) fn find(disk: &Arc<dyn Disk>, folder: &Path) -> Result<StoredLogs, Lo
             Err(error) => directory.findings.push(unreadable(&path, &error)),
         }
     }
+
     Ok(StoredLogs {
         logs,
         is_running: directory.is_running,
@@ -110,6 +117,7 @@ impl Directory {
             is_running: is_in_use(disk, path),
             ..Self::default()
         };
+
         match LogDirectory::read_meta(disk, path) {
             Ok(_) => {}
             Err(
@@ -128,6 +136,7 @@ impl Directory {
             }
             Err(error) => return Err(error),
         }
+
         directory.read_clean_shutdown(disk, path);
         directory.recovery_points = directory.read_checkpoint(
             disk,
@@ -135,12 +144,15 @@ impl Directory {
             RECOVERY_POINTS,
             "after a crash, all batches are verified",
         );
+
         let restored = "records that were deleted with DeleteRecords may be readable again after the next start";
         directory.log_start_offsets =
             directory.read_checkpoint(disk, path, LOG_START_OFFSETS, restored);
+
         let refused = "a node does not start with this log directory. Restore the file, or delete it: high watermarks are then \
                        determined again";
         directory.high_watermarks = directory.read_checkpoint(disk, path, HIGH_WATERMARKS, refused);
+
         let again = "compacted logs are compacted from their start again";
         directory.cleaned_ends = directory.read_checkpoint(disk, path, CLEANED_ENDS, again);
         Ok(directory)
@@ -173,12 +185,14 @@ impl Directory {
         consequence: &str,
     ) -> Offsets {
         let file = path.join(name);
+
         // Kafka creates empty files, and writes these two at each clean shutdown.
         let is_written = self.is_clean && [RECOVERY_POINTS, HIGH_WATERMARKS].contains(&name);
         let is_empty = is_written
             && disk
                 .facts(&file)
                 .is_ok_and(|facts| facts.is_some_and(|facts| facts.size_bytes == 0));
+
         match read_offsets(disk, &file, consequence) {
             Ok(_) if is_empty => {
                 self.findings
@@ -196,6 +210,7 @@ impl Directory {
             }
             Err(error) => self.findings.push(unreadable(&file, &error)),
         }
+
         Offsets::new()
     }
 
@@ -211,6 +226,7 @@ impl Directory {
                 size_bytes += facts.map_or(0, |facts| facts.size_bytes);
             }
         }
+
         let partition = folder
             .file_name()
             .and_then(|name| parse_partition(name.to_str()?));
@@ -221,6 +237,7 @@ impl Directory {
                 .copied()
                 .unwrap_or_default()
         };
+
         let circumstances = CheckContext {
             is_running: self.is_running,
             is_clean: self.is_clean && !self.is_running,
@@ -229,6 +246,7 @@ impl Directory {
             log_start_offset: offset(&self.log_start_offsets),
             cleaned_end: offset(&self.cleaned_ends),
         };
+
         Ok(StoredLog {
             disk: Arc::clone(disk),
             folder: folder.to_owned(),
@@ -243,6 +261,7 @@ fn is_in_use(disk: &dyn Disk, path: &Path) -> bool {
     if !matches!(disk.facts(&path.join(".lock")), Ok(Some(_))) {
         return false;
     }
+
     match lock(disk, path) {
         // Released at once, so that a node can start meanwhile.
         Ok(_lock) => false,

@@ -40,6 +40,7 @@ impl<const N: usize> Entries<N> {
             }
             Err(error) => return Err(error),
         };
+
         let left = file.as_ref().map_or(Ok(0), |file| file.size_bytes())?;
         let position = 0;
         let buffer = Vec::new();
@@ -54,9 +55,11 @@ impl<const N: usize> Entries<N> {
             may_have_space,
             problem,
         };
+
         if !left.is_multiple_of(N as u64) {
             entries.fail(left - left % N as u64, "the last entry is incomplete");
         }
+
         Ok(entries)
     }
 
@@ -85,20 +88,24 @@ impl<const N: usize> Entries<N> {
             let Some(file) = self.file.as_ref().filter(|_| self.left >= N as u64) else {
                 return Ok(None);
             };
+
             let wanted = CHUNK_BYTES.min(usize::try_from(self.left).unwrap_or(CHUNK_BYTES) / N * N);
             self.buffer = file.read_region(self.position, wanted)?;
             self.buffer.truncate(self.buffer.len() / N * N);
             self.at = 0;
             self.position += self.buffer.len() as u64;
+
             self.left = if self.buffer.is_empty() {
                 0
             } else {
                 self.left - self.buffer.len() as u64
             };
         }
+
         let Some(entry) = self.buffer[self.at..].first_chunk::<N>().copied() else {
             return Ok(None);
         };
+
         if entry == [0; N]
             && self.may_have_space
             && self.buffer[self.at..].iter().all(|byte| *byte == 0)
@@ -106,6 +113,7 @@ impl<const N: usize> Entries<N> {
             self.stop();
             return Ok(None);
         }
+
         Ok(Some(entry))
     }
 
@@ -168,10 +176,12 @@ impl Indexes {
 
     fn note_offset(&mut self, position: u64, batch_end: i64) -> io::Result<()> {
         let relative = batch_end - self.base.0;
+
         // Earlier releases of Kafka write one entry for several batches: the position of the first, and the offset of
         // the last.
         if let Some((offset, is_found)) = &mut self.last_offset {
             *is_found |= *offset == relative;
+
             if !*is_found && *offset < relative {
                 let at = self.offsets.entry_position();
                 self.offsets.fail(
@@ -180,14 +190,18 @@ impl Indexes {
                 );
             }
         }
+
         let Some(entry) = self.offsets.current()? else {
             return Ok(());
         };
+
         let (offset, indexed) = offset_entry(&entry);
         if u64::from(indexed) > position {
             return Ok(());
         }
+
         let at = self.offsets.entry_position();
+
         if u64::from(indexed) < position {
             self.offsets.fail(
                 at,
@@ -209,6 +223,7 @@ impl Indexes {
             self.last_offset = Some((i64::from(offset), i64::from(offset) == relative));
             self.offsets.advance();
         }
+
         Ok(())
     }
 
@@ -218,7 +233,9 @@ impl Indexes {
             if self.base.0 + i64::from(offset) > batch_end {
                 break;
             }
+
             let at = self.times.entry_position();
+
             if self
                 .last_time
                 .is_some_and(|last| timestamp <= last.0 || offset < last.1)
@@ -235,6 +252,7 @@ impl Indexes {
                 self.times.advance();
             }
         }
+
         Ok(())
     }
 
@@ -252,6 +270,7 @@ impl Indexes {
             self.offsets
                 .fail(at, "no batch ends at the offset of the entry");
         }
+
         if self.times.current()?.is_some() {
             let at = self.times.entry_position();
             self.times
@@ -266,6 +285,7 @@ impl Indexes {
                 format!("the latest timestamp, {}, has no entry", self.max_timestamp),
             );
         }
+
         Ok([self.offsets.finding(), self.times.finding()]
             .into_iter()
             .flatten()

@@ -42,6 +42,7 @@ pub(super) fn verify(
         folder: &log.folder,
         circumstances: log.circumstances,
     };
+
     match check.run(report, progress) {
         Ok(verified) => verified,
         // Deleted meanwhile.
@@ -100,7 +101,9 @@ impl LogCheck<'_> {
                 .filter_map(|entry| base_offset_of(&entry.name, suffix))
                 .collect()
         };
+
         self.check_metadata(report);
+
         let epochs = self.epochs(report)?;
         let bases = offsets_of("log");
         for base in offsets_of("index")
@@ -114,9 +117,11 @@ impl LogCheck<'_> {
                 "its records cannot be read",
             ));
         }
+
         for snapshot in offsets_of("snapshot") {
             self.check_snapshot(snapshot, report);
         }
+
         let start = bases.first().copied().unwrap_or_default();
         let mut sofar = ScanState {
             verified: CheckedAmount {
@@ -133,11 +138,14 @@ impl LogCheck<'_> {
             gap_between: None,
             has_wrong_epoch: false,
         };
+
         for (at, base) in bases.iter().copied().enumerate() {
             let next_base = bases.get(at + 1).copied();
             self.check_segment(base, next_base, &epochs, &mut sofar, report, progress);
         }
+
         sofar.transactions.finish(sofar.has_gaps, report);
+
         if !sofar.has_gaps
             && let Some((path, missing)) = &sofar.gap_between
             && missing.start >= self.circumstances.cleaned_end
@@ -148,14 +156,17 @@ impl LogCheck<'_> {
             );
             report(Finding::new(path, problem, cannot_be_read(missing)).starting_at(missing.start));
         }
+
         if !self.circumstances.is_running && !bases.is_empty() {
             self.check_end(sofar.next_offset, report);
         }
+
         Ok(sofar.verified)
     }
 
     fn check_metadata(&self, report: &mut dyn FnMut(Finding)) {
         let path = self.folder.join(partition_metadata::FILE_NAME);
+
         match partition_metadata::read(&**self.disk, self.folder) {
             Ok(Some(_)) => {}
             Ok(None) => report(Finding::new(
@@ -185,6 +196,7 @@ impl LogCheck<'_> {
                     problem,
                     "the next start takes the leader epochs from the batches",
                 ));
+
                 Ok(Vec::new())
             }
             Err(error) => Err(error),
@@ -218,7 +230,9 @@ impl LogCheck<'_> {
             log_start_offset,
             ..
         } = self.circumstances;
+
         let durable = recovery_point.max(high_watermark);
+
         if log_start_offset > end {
             let problem = format!(
                 "the log ends at offset {end}, but its first readable offset is {log_start_offset}"
@@ -265,7 +279,9 @@ impl LogCheck<'_> {
                 }
                 return;
             };
+
             let is_unchanged = facts_before == Some(facts());
+
             match checked {
                 Ok(findings) if findings.is_empty() => return,
                 // Deleted meanwhile.
@@ -323,6 +339,7 @@ impl LogCheck<'_> {
             sofar,
             findings: Vec::new(),
         };
+
         if base < reading.sofar.next_offset {
             let previous = reading.sofar.next_offset;
             let problem = format!(
@@ -333,9 +350,11 @@ impl LogCheck<'_> {
                     .starting_at(base),
             );
         }
+
         reading.sofar.next_offset = base;
         reading.sofar.verified.segments += 1;
         reading.sofar.verified.bytes += size;
+
         let mut epochs = EpochCheck::new(epochs, self.circumstances);
         let mut walk = BatchWalk::new(file, 0, size, SWEEP_BYTES);
         let mut reported = 0;
@@ -344,6 +363,7 @@ impl LogCheck<'_> {
                 progress(walk.position() - reported);
                 reported = walk.position();
             }
+
             let header = match walk.header() {
                 Ok(Some(header)) => Some(header),
                 Ok(None) if walk.position() == size => break,
@@ -356,6 +376,7 @@ impl LogCheck<'_> {
                 }
                 Err(error) => return Err(error),
             };
+
             let is_right = match &header {
                 None => false,
                 Some(header) if header.size_bytes() <= SMALL_BYTES => {
@@ -363,17 +384,22 @@ impl LogCheck<'_> {
                 }
                 Some(header) => has_right_crc(&*reading.file, walk.position(), header)?,
             };
+
             let Some(header) = header.filter(|_| is_right) else {
                 indexes.ignore();
+
                 match reading.skip_damage(walk.position(), header, &self.circumstances)? {
                     Some(next) => walk.seek(next),
                     None => break,
                 }
+
                 continue;
             };
+
             let position = walk.position();
             let batch = walk.batch(&header)?.unwrap_or_default();
             reading.check_batch(position, &header, batch);
+
             let marker = if header.is_control() {
                 TransactionMarker::decode(batch)
             } else {
@@ -381,23 +407,29 @@ impl LogCheck<'_> {
             };
             reading.sofar.transactions.note(&header, marker);
             indexes.note(position, &header)?;
+
             if !reading.sofar.has_wrong_epoch
                 && let Some(finding) = epochs.check(&header, self.folder)
             {
                 reading.sofar.has_wrong_epoch = true;
                 reading.report(finding);
             }
+
             walk.advance(&header);
         }
+
         progress(size.saturating_sub(reported));
+
         let is_sealed = next_base.is_some() || self.circumstances.is_clean;
         reading.findings.extend(indexes.finish(is_sealed)?);
         reading.note_end(next_base);
+
         let findings = reading.findings;
         let mut findings = limited(findings, path);
         sofar
             .transactions
             .leave_segment(&**self.disk, path, &mut |finding| findings.push(finding))?;
+
         Ok(findings)
     }
 }
@@ -416,6 +448,7 @@ fn limited(mut findings: Vec<Finding>, path: &Path) -> Vec<Finding> {
             "they are not listed",
         ));
     }
+
     findings
 }
 
@@ -446,6 +479,7 @@ impl SegmentScan<'_> {
                 .at(position)
                 .starting_at(first)
         };
+
         if first < expected || last >= self.offsets.end {
             let problem = format!(
                 "the batch does not fit between offset {expected} and {}",
@@ -460,6 +494,7 @@ impl SegmentScan<'_> {
             let finding = found(error.to_string(), cannot_be_read(&(first..last.plus(1))));
             self.report(finding);
         }
+
         self.sofar.has_gaps |= follows_gap(header, expected);
         self.sofar.next_offset = last.plus(1).min(self.offsets.end).max(self.offsets.start);
         self.sofar.verified.batches += 1;
@@ -480,11 +515,14 @@ impl SegmentScan<'_> {
             position + 1..self.size,
             &(expected..self.offsets.end),
         )?;
+
         if next.is_none() && self.is_last && circumstances.is_running {
             // The node is writing here.
             return Ok(None);
         }
+
         self.sofar.transactions.forget();
+
         let end = next.map_or(self.size, |next| next.position);
         let is_one_batch =
             header.is_some_and(|header| position + header.size_bytes() as u64 == end);
@@ -500,6 +538,7 @@ impl SegmentScan<'_> {
         } else {
             format!("{} bytes contain no valid batch", end - position)
         };
+
         let will_be_cut = !circumstances.is_clean
             && !circumstances.is_running
             && expected >= circumstances.recovery_point;
@@ -513,17 +552,20 @@ impl SegmentScan<'_> {
                 if lost.is_empty() { "no record is affected".to_owned() } else { cannot_be_read(&lost) }
             }
         };
+
         self.report(
             Finding::new(&self.path, problem, consequence)
                 .at(position)
                 .starting_at(expected),
         );
+
         if let Some(FoundBatch { header, .. }) = next {
             // This gap is not one of compaction.
             self.sofar.next_offset = Offset(header.base_offset);
         } else if !self.is_last {
             self.sofar.next_offset = self.offsets.end;
         }
+
         Ok(next.map(|next| next.position))
     }
 
@@ -539,6 +581,7 @@ impl SegmentScan<'_> {
             if !is_old_message(&message) {
                 break;
             }
+
             let offset = i64::from_be_bytes(*message.first_chunk().expect("checked"));
             self.sofar.next_offset = Offset(offset)
                 .max(self.offsets.start)
@@ -547,6 +590,7 @@ impl SegmentScan<'_> {
             at = at + size as u64;
             count = count + 1;
         }
+
         let problem = format!("{count} messages have format 0 or 1, which is not supported");
         let consequence = "the partition cannot be read. Copy the topic with an Apache Kafka that still knows the format";
         self.report(
@@ -555,6 +599,7 @@ impl SegmentScan<'_> {
                 .starting_at(first),
         );
         self.sofar.transactions.forget();
+
         Ok(at)
     }
 
@@ -583,8 +628,10 @@ fn is_zero(file: &dyn DiskFile, bytes: Range<u64>) -> io::Result<bool> {
         if buffer[..read].iter().any(|byte| *byte != 0) {
             return Ok(false);
         }
+
         at += read as u64;
     }
+
     Ok(true)
 }
 
@@ -612,14 +659,17 @@ impl<'a> EpochCheck<'a> {
         {
             self.entries = &self.entries[1..];
         }
+
         let expected = self
             .entries
             .first()
             .filter(|(_, start)| *start <= offset)
             .map(|(epoch, _)| *epoch);
+
         if epoch.0 < 0 || expected == Some(epoch) {
             return None;
         }
+
         let CheckContext {
             is_running,
             is_clean,
@@ -627,16 +677,19 @@ impl<'a> EpochCheck<'a> {
             log_start_offset,
             ..
         } = self.circumstances;
+
         let latest = self.entries.last().map(|(epoch, _)| *epoch);
         // The checkpoint may lack the epochs of the newest batches. The next start adds them.
         let is_new = latest.is_none_or(|latest| latest < epoch)
             && (is_running || (!is_clean && offset >= recovery_point));
+
         // Epochs begin at the first readable offset, which may be in the middle of a batch.
         let is_deleted = expected.is_none()
             && (offset < log_start_offset || latest.is_some_and(|latest| latest >= epoch));
         if is_new || is_deleted {
             return None;
         }
+
         let path = folder.join("leader-epoch-checkpoint");
         Some(match expected {
             None if latest.is_none() => {

@@ -52,6 +52,7 @@ impl Transactions {
             .open_transactions()
             .map(|(offset, producer)| (producer, offset))
             .collect();
+
         Self {
             open,
             ..Self::default()
@@ -68,13 +69,16 @@ impl Transactions {
         if !header.is_transactional() {
             return;
         }
+
         let producer_id = ProducerId(header.producer_id);
         let offset = Offset(header.base_offset);
+
         if !header.is_control() {
             self.open.entry(producer_id).or_insert(offset);
             return;
         }
         let Some(marker) = marker else { return };
+
         match self.open.remove(&producer_id) {
             _ if marker.is_commit => {}
             None => {
@@ -105,15 +109,18 @@ impl Transactions {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other?,
         };
+
         let mut expected: MarkerKey<AbortedTransaction> = self
             .aborted
             .drain(..)
             .map(|entry| ((entry.producer_id, entry.last_offset), entry))
             .collect();
+
         let mut last = None;
         for (at, entry) in bytes.chunks(ENTRY_BYTES).enumerate() {
             let position = (at * ENTRY_BYTES) as u64;
             let damaged = |problem: &str| Finding::new(&path, problem, REBUILT).at(position);
+
             if entry.len() < ENTRY_BYTES {
                 report(damaged("the last entry is incomplete"));
                 break;
@@ -122,13 +129,16 @@ impl Transactions {
                 report(damaged("the entry has an unknown version"));
                 break;
             };
+
             if entry.first_offset > entry.last_offset
                 || last.is_some_and(|last| last >= entry.last_offset)
             {
                 report(damaged("the entries are not in order"));
                 break;
             }
+
             last = Some(entry.last_offset);
+
             let key = (entry.producer_id, entry.last_offset);
             match expected.remove(&key) {
                 Some(own) if !is_covered(&own, &entry) && !self.is_uncertain => {
@@ -143,6 +153,7 @@ impl Transactions {
                 }
             }
         }
+
         if !self.is_uncertain {
             self.missing.extend(
                 expected
@@ -150,6 +161,7 @@ impl Transactions {
                     .map(|(key, entry)| (key, (entry, path.clone()))),
             );
         }
+
         Ok(())
     }
 
@@ -164,9 +176,11 @@ impl Transactions {
                 ),
             }
         }
+
         if is_compacted || self.is_uncertain {
             return;
         }
+
         for (key, (entry, path, position)) in self.surplus {
             if !self.without_records.contains_key(&key) {
                 let finding =

@@ -12,12 +12,15 @@ use crate::support::*;
 fn batches_of_one_call_are_appended_in_order_across_segments() {
     let disk = disk(1);
     let mut log = open(&disk);
+
     let batches: Vec<_> = (0..40).map(|tag| Sent::plain(3, 70).batch(tag)).collect();
     let results = append_all(&mut log, &batches);
     for (at, result) in results.into_iter().enumerate() {
         assert_eq!(result.unwrap().base_offset, Offset(3 * at as i64));
     }
+
     assert!(log.take_rolled() && !log.take_rolled());
+
     let expected: Vec<_> = (0..120)
         .map(|offset| (offset, u32::try_from(offset / 3).unwrap(), NOW))
         .collect();
@@ -44,6 +47,7 @@ fn segments_roll_based_on_the_age_of_their_records() {
     for timestamp in [NOW, NOW + 1000, NOW + 1001, NOW + 500, NOW + 2002] {
         append(&mut log, &Sent::at(&[timestamp]), 0).unwrap();
     }
+
     let logs: Vec<_> = names(&disk)
         .into_iter()
         .filter(|name| name.ends_with(".log"))
@@ -67,17 +71,22 @@ fn segments_roll_when_an_index_is_full_even_within_one_write() {
         index_interval_bytes: 0,
         ..config()
     };
+
     let mut log = PartitionLog::open(options(&disk, config)).unwrap();
+
     // The time index holds five entries of 12 bytes, one of which is reserved.
     let batches: Vec<_> = (0..30)
         .map(|n| Sent::at(&[NOW + i64::from(n)]).batch(n))
         .collect();
     assert!(append_all(&mut log, &batches).iter().all(Result::is_ok));
     assert_eq!(all_records(&log).len(), 30);
+
     flush(&mut log);
+
     for name in names(&disk).iter().filter(|name| name.ends_with("index")) {
         assert!(disk.facts(&path(name)).unwrap().unwrap().size_bytes <= 64);
     }
+
     assert!(
         names(&disk)
             .iter()
@@ -93,12 +102,14 @@ fn retried_batch_is_a_duplicate_and_a_gap_is_rejected() {
     let mut log = open(&disk);
     let first = append(&mut log, &Sent::by(9, 0, 3), 1).unwrap();
     append(&mut log, &Sent::by(9, 3, 2), 2).unwrap();
+
     let again = append(&mut log, &Sent::by(9, 0, 3), 1).unwrap();
     assert!(
         again.duplicate
             && again.base_offset == first.base_offset
             && again.last_offset == first.last_offset
     );
+
     let gap = append(&mut log, &Sent::by(9, 6, 1), 3).unwrap_err();
     assert!(matches!(
         gap,
@@ -109,6 +120,7 @@ fn retried_batch_is_a_duplicate_and_a_gap_is_rejected() {
         })
     ));
     assert_eq!(gap.error_code(), ErrorCode::OutOfOrderSequenceNumber);
+
     // The same within one call.
     let batches = [
         Sent::by(9, 5, 1).batch(4),
@@ -133,12 +145,15 @@ fn batches_in_flight_are_duplicates_although_a_snapshot_has_only_the_last() {
         let mut log = open(&disk);
         let sent = |index: i32, count| Sent::by(9, first.wrapping_add(3 * index) & i32::MAX, count);
         append(&mut log, &sent(-1, 3), 1).unwrap();
+
         let mut offsets = Vec::new();
         for index in 0..5 {
             offsets.push(append(&mut log, &sent(index, 3), 1).unwrap().base_offset);
             fill(&mut log, between);
         }
+
         let end = log.reader().log_end_offset();
+
         if is_truncated {
             log.roll(NOW).unwrap();
             fill(&mut log, 1);
@@ -147,6 +162,7 @@ fn batches_in_flight_are_duplicates_although_a_snapshot_has_only_the_last() {
             log.close().unwrap();
             log = reopen_cleanly(&disk, end);
         }
+
         for (index, offset) in (0..).zip(offsets) {
             let again = append(&mut log, &sent(index, 3), 1).unwrap();
             assert_eq!(
@@ -154,6 +170,7 @@ fn batches_in_flight_are_duplicates_although_a_snapshot_has_only_the_last() {
                 (true, offset, offset.plus(2))
             );
         }
+
         // One was never sent, and the other is the sixth from the end.
         for other in [sent(0, 2), sent(-1, 3)] {
             assert_eq!(
@@ -161,6 +178,7 @@ fn batches_in_flight_are_duplicates_although_a_snapshot_has_only_the_last() {
                 ErrorCode::OutOfOrderSequenceNumber
             );
         }
+
         assert_eq!(append(&mut log, &sent(5, 3), 1).unwrap().base_offset, end);
     }
 }
@@ -172,6 +190,7 @@ fn failed_write_on_a_full_disk_changes_nothing() {
         let mut log = open(&disk);
         append(&mut log, &Sent::by(9, 0, 1), 1).unwrap();
         disk.set_capacity_bytes(Some(1000 + capacity));
+
         let batches: Vec<_> = (0..60)
             .map(|n| Sent::by(9, 1 + n, 1).batch(n.unsigned_abs()))
             .collect();
@@ -182,22 +201,28 @@ fn failed_write_on_a_full_disk_changes_nothing() {
             let good = results.iter().filter(|result| result.is_ok()).count();
             refused |= good < pair.len();
             written += good;
+
             if refused {
                 break;
             }
         }
+
         assert!(refused, "capacity {capacity}");
         assert_eq!(log.reader().log_end_offset(), Offset(written as i64));
         assert_eq!(log.producers()[0].last_sequence, written as i32 - 1);
         assert_eq!(all_records(&log).len(), written);
+
         // Once there is space again, the producer can continue.
         disk.set_capacity_bytes(None);
+
         let rest: Vec<_> = batches[written - 1..].to_vec();
         for result in append_all(&mut log, &rest) {
             assert!(!result.unwrap().duplicate);
         }
+
         assert_eq!(all_records(&log).len(), 61);
         drop(log);
+
         let log = PartitionLog::open(OpenOptions {
             ..options(&disk, config())
         })
@@ -211,6 +236,7 @@ fn nothing_is_written_after_a_failed_write() {
     let disk = disk(1);
     let mut log = open(&disk);
     append(&mut log, &Sent::plain(1, 1000), 1).unwrap();
+
     // The next two fit into the segment but not on the disk. The last needs a new segment and fits on the disk.
     let batch = |sequence: i32, value_bytes: usize| {
         Sent {
@@ -219,8 +245,10 @@ fn nothing_is_written_after_a_failed_write() {
         }
         .batch(sequence.unsigned_abs())
     };
+
     let batches = [batch(0, 1200), batch(1, 1200), batch(2, 500)];
     disk.set_capacity_bytes(Some(1100 + 1500));
+
     let results = append_all(&mut log, &batches);
     assert!(
         results
@@ -229,10 +257,13 @@ fn nothing_is_written_after_a_failed_write() {
         "{results:?}"
     );
     assert_eq!(log.reader().log_end_offset(), Offset(1));
+
     disk.set_capacity_bytes(None);
+
     for result in append_all(&mut log, &batches) {
         result.unwrap();
     }
+
     assert_eq!(all_records(&log).len(), 4);
 }
 
@@ -246,11 +277,14 @@ fn flushes_are_triggered_by_count_and_by_time() {
     let mut log = PartitionLog::open(options(&disk, by_count)).unwrap();
     append(&mut log, &Sent::plain(3, 10), 0).unwrap();
     assert!(!log.needs_flush(NOW + 1_000_000));
+
     append(&mut log, &Sent::plain(1, 10), 0).unwrap();
     assert!(log.needs_flush(NOW));
+
     flush(&mut log);
     assert!(!log.needs_flush(NOW));
     assert_eq!(log.recovery_point(), Offset(4));
+
     log.update_config(
         TopicConfig {
             flush_ms: 50,
@@ -258,7 +292,9 @@ fn flushes_are_triggered_by_count_and_by_time() {
         }
         .into(),
     );
+
     assert!(!log.needs_flush(NOW + 50), "nothing to flush");
+
     append(&mut log, &Sent::plain(1, 10), 0).unwrap();
     assert!(!log.needs_flush(NOW + 49) && log.needs_flush(NOW + 50));
 }

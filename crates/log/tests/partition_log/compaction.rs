@@ -40,13 +40,16 @@ type Keyed = (u8, Option<u32>);
 
 fn batch(written: &[Keyed], codec: Compression, producer: Option<(i64, i32)>) -> ValidatedBatch {
     let mut builder = BatchBuilder::new(codec);
+
     if let Some((producer_id, sequence)) = producer {
         builder = builder.producer(producer_id, 0, sequence);
     }
+
     for (key, value) in written {
         let value = value.map(|value| value.to_be_bytes().repeat(10));
         builder.record(NOW, Some(&[*key]), value.as_deref(), &[]);
     }
+
     validated(builder)
 }
 
@@ -62,6 +65,7 @@ fn content(log: &PartitionLog) -> (Vec<BatchHeader>, Vec<(i64, Keyed)>) {
             .unwrap();
         let batches = batches_of(bytes_of(&slice));
         assert!(!batches.is_empty(), "no batch at {offset}");
+
         for batch in batches {
             let header = BatchHeader::decode(&batch).unwrap();
             assert!(
@@ -69,16 +73,19 @@ fn content(log: &PartitionLog) -> (Vec<BatchHeader>, Vec<(i64, Keyed)>) {
                 "{offset} is behind the batch at {}",
                 header.base_offset
             );
+
             for record in records(&batch).unwrap() {
                 let value = record
                     .value
                     .map(|value| u32::from_be_bytes(value[..4].try_into().unwrap()));
                 found.push((record.offset, (record.key.unwrap()[0], value)));
             }
+
             offset = Offset(header.last_offset() + 1);
             headers.push(header);
         }
     }
+
     (headers, found)
 }
 
@@ -91,6 +98,7 @@ fn view(records: impl IntoIterator<Item = Keyed>) -> BTreeMap<u8, u32> {
             None => view.remove(&key),
         };
     }
+
     view
 }
 
@@ -112,6 +120,7 @@ pub(crate) fn compact(
     let Some(compaction) = log.compaction(end, now)? else {
         return Ok(());
     };
+
     let keys = compaction.read_keys(&memory(buffer_bytes), &|_| true)?;
     let mut transactions = CompactedTransactions::default();
     for group in compaction.groups(&keys) {
@@ -119,6 +128,7 @@ pub(crate) fn compact(
         let removed = log
             .replace_segments(&segment)?
             .expect("the log has not changed in the meantime");
+
         if now % 2 == 0 {
             removed
                 .0
@@ -126,6 +136,7 @@ pub(crate) fn compact(
                 .try_for_each(|path| disk.remove_file(path))?;
         }
     }
+
     log.on_compacted(&compaction, &keys);
     Ok(())
 }
@@ -179,6 +190,7 @@ impl Life {
             ..options(&self.disk, compacted())
         })
         .unwrap();
+
         let left = names(&self.disk);
         assert!(
             left.iter()
@@ -197,12 +209,14 @@ impl Life {
             self.end(),
             self.flushed
         );
+
         self.history.truncate(self.end());
         self.committed = self.committed.min(self.end());
     }
 
     fn take(&mut self, step: &Step) {
         self.now += 30;
+
         match step {
             Step::Append(written, codec) => {
                 let tag = u32::try_from(self.history.len()).unwrap();
@@ -210,6 +224,7 @@ impl Life {
                     .iter()
                     .map(|(key, is_tombstone)| (*key, (!is_tombstone).then_some(tag)))
                     .collect();
+
                 let producer = (4, i32::try_from(self.end()).unwrap());
                 let batch = batch(
                     &written,
@@ -227,8 +242,10 @@ impl Life {
             Step::Compact(keys, fails_after) => {
                 self.committed = self.end();
                 self.disk.fail_after(*fails_after);
+
                 let result = compact(&mut self.log, &self.disk, keys * 18, self.now);
                 self.disk.fail_after(None);
+
                 match result {
                     Ok(()) => self.check_uniqueness(),
                     Err(CompactionError::Storage(_)) => self.lose_power(),
@@ -265,6 +282,7 @@ impl Life {
     fn check(&self) {
         let (_, found) = content(&self.log);
         assert_eq!(self.history.len(), self.end());
+
         for (offset, record) in &found {
             assert_eq!(
                 *record,
@@ -272,11 +290,13 @@ impl Life {
                 "offset {offset}"
             );
         }
+
         assert!(found.is_sorted_by(|(a, _), (b, _)| a < b), "offsets repeat");
         assert_eq!(
             view(found.into_iter().map(|(_, record)| record)),
             view(self.history.iter().copied())
         );
+
         let producer = self
             .log
             .producers()
@@ -315,8 +335,10 @@ fn segments(config: TopicConfig, segments: &[&[&[Keyed]]]) -> (Arc<SimulatedDisk
                 .remove(0)
                 .unwrap();
         }
+
         log.roll(NOW).unwrap();
     }
+
     flush(&mut log);
     (disk, log)
 }
@@ -333,7 +355,9 @@ fn need_follows_the_dirty_ratio_and_the_lags() {
             None,
             "nothing is committed"
         );
+
         compact(&mut log, &disk, BUFFER_BYTES, now).unwrap();
+
         if before.is_some() {
             assert_eq!(
                 log.compaction_need(all, now).unwrap(),
@@ -341,20 +365,24 @@ fn need_follows_the_dirty_ratio_and_the_lags() {
                 "everything is compacted"
             );
         }
+
         before
     };
+
     assert_eq!(need(compacted(), NOW), Some(1.0));
     assert_eq!(
         need(config(), NOW),
         None,
         "only topics with cleanup.policy=compact"
     );
+
     let patient = TopicConfig {
         min_compaction_lag_ms: 50,
         ..compacted()
     };
     assert_eq!(need(patient.clone(), NOW + 49), None);
     assert_eq!(need(patient, NOW + 50), Some(1.0));
+
     let strict = TopicConfig {
         min_cleanable_dirty_ratio: 1.0,
         max_compaction_lag_ms: 50,
@@ -381,6 +409,7 @@ fn segments_are_merged_and_old_files_stay_until_deleted() {
         .read(Offset(0), 3000, Offset(4), true, Waiting::ForDisk)
         .unwrap();
     let before = bytes_of(&slice);
+
     compact(&mut log, &disk, BUFFER_BYTES, NOW + 1).unwrap();
     assert_eq!(
         bytes_of(&slice),
@@ -417,12 +446,15 @@ fn snapshots_of_merged_segments_are_deleted_with_them() {
             .filter(|name| name.ends_with(".snapshot"))
             .collect()
     };
+
     let (disk, mut log) = segments(compacted(), &written);
     let stray = path("00000000000000000001.snapshot");
     let old = disk.read_to_end(&stray).unwrap();
     assert_eq!(snapshots(&disk).len(), 3);
+
     compact(&mut log, &disk, BUFFER_BYTES, NOW).unwrap();
     assert_eq!(snapshots(&disk), ["00000000000000000003.snapshot"]);
+
     // Earlier releases left them.
     disk.replace_file(&stray, &old).unwrap();
     PartitionLog::open(OpenOptions {
@@ -438,12 +470,14 @@ fn tombstones_stay_for_their_retention() {
     let written: [&[&[Keyed]]; 1] = [&[&[(1, Some(1))], &[(1, None), (2, Some(2))]]];
     let (disk, mut log) = segments(compacted(), &written);
     compact(&mut log, &disk, BUFFER_BYTES, NOW).unwrap();
+
     let (headers, found) = content(&log);
     assert_eq!(found, [(1, (1, None)), (2, (2, Some(2)))]);
     assert_eq!(
         headers.last().unwrap().delete_horizon_ms(),
         Some(NOW + DELETE_RETENTION_MS)
     );
+
     let mut again = |now, value| {
         append_all(
             &mut log,
@@ -451,6 +485,7 @@ fn tombstones_stay_for_their_retention() {
         )
         .remove(0)
         .unwrap();
+
         log.roll(NOW).unwrap();
         flush(&mut log);
         compact(&mut log, &disk, BUFFER_BYTES, now).unwrap();
@@ -459,6 +494,7 @@ fn tombstones_stay_for_their_retention() {
             .iter()
             .any(|(_, record)| *record == (1, None))
     };
+
     assert!(
         again(NOW + DELETE_RETENTION_MS - 1, 7),
         "a consumer may not have seen the tombstone yet"
@@ -482,11 +518,14 @@ fn last_batch_of_a_producer_stays_without_records() {
         .remove(0)
         .unwrap();
     }
+
     log.roll(NOW).unwrap();
     flush(&mut log);
     compact(&mut log, &disk, BUFFER_BYTES, NOW).unwrap();
+
     let (headers, found) = content(&log);
     assert_eq!(found, [(3, (1, Some(4)))]);
+
     let kept: Vec<_> = headers
         .iter()
         .map(|header| (header.producer_id, header.last_sequence()))
@@ -503,6 +542,7 @@ fn last_batch_of_a_producer_that_expired_early_stays_for_the_other_replicas() {
         ..options(&disk, compacted())
     })
     .unwrap();
+
     for (key, producer) in [(0, Some((4, 0))), (1, Some((4, 1))), (1, None), (1, None)] {
         append_all(
             &mut log,
@@ -511,11 +551,14 @@ fn last_batch_of_a_producer_that_expired_early_stays_for_the_other_replicas() {
         .remove(0)
         .unwrap();
     }
+
     log.roll(NOW).unwrap();
     flush(&mut log);
     log.expire_producers_early(0);
     assert_eq!(log.producers(), []);
+
     compact(&mut log, &disk, BUFFER_BYTES, NOW).unwrap();
+
     assert_eq!(
         content(&log)
             .0
@@ -532,6 +575,7 @@ fn damage_stops_compaction_and_changes_nothing() {
     let (disk, mut log) = segments(compacted(), &written);
     let before = content(&log);
     disk.flip_bit(&path("00000000000000000002.log"), 80);
+
     let error = compact(&mut log, &disk, BUFFER_BYTES, NOW).unwrap_err();
     assert!(
         matches!(
@@ -543,6 +587,7 @@ fn damage_stops_compaction_and_changes_nothing() {
         ),
         "{error}"
     );
+
     disk.flip_bit(&path("00000000000000000002.log"), 80);
     assert_eq!(content(&log), before);
     assert!(names(&disk).iter().all(|name| !name.ends_with(".cleaned")));
@@ -574,6 +619,7 @@ fn truncation_in_the_meantime_discards_the_new_segment() {
         .unwrap();
     log.truncate_to(Offset(1)).unwrap();
     assert!(log.replace_segments(&segment).unwrap().is_none());
+
     log.on_compacted(&compaction, &keys);
     assert_eq!(content(&log).1, [(0, (1, Some(1)))]);
     assert_eq!(log.reader().cleaned_end(), Offset(0));
@@ -586,6 +632,7 @@ fn overtaken_compaction_leaves_no_files() {
     append_all(&mut log, &[batch(&[(1, Some(1))], Compression::None, None)]);
     log.roll(NOW).unwrap();
     flush(&mut log);
+
     let before = names(&disk);
     let compaction = log.compaction(Offset(1), NOW).unwrap().unwrap();
     let keys = compaction
@@ -596,6 +643,7 @@ fn overtaken_compaction_leaves_no_files() {
             true
         })
         .unwrap();
+
     log.forget_compaction();
     assert_eq!(log.replace_segments(&segment).unwrap(), None);
     assert_eq!(names(&disk), before);

@@ -62,12 +62,14 @@ fn epochs_are_truncated_with_the_log() {
             .remove(0)
             .unwrap();
     }
+
     let end = |log: &PartitionLog, epoch| log.reader().end_offset_for_epoch(LeaderEpoch(epoch));
     assert_eq!(end(&log, 2), Some((LeaderEpoch(2), Offset(30))));
     assert_eq!(
         log.reader().leader_epoch_at(Offset(25)),
         Some(LeaderEpoch(2))
     );
+
     log.truncate_to(Offset(25)).unwrap();
     assert_eq!(
         end(&log, 2),
@@ -76,6 +78,7 @@ fn epochs_are_truncated_with_the_log() {
     );
     assert_eq!(end(&log, 1), Some((LeaderEpoch(1), Offset(20))));
     drop(log);
+
     let log = open(&disk);
     assert_eq!(log.reader().latest_epoch(), Some(LeaderEpoch(1)));
 }
@@ -85,6 +88,7 @@ fn truncation_to_the_end_removes_an_epoch_without_records() {
     let disk = disk(1);
     let mut log = open(&disk);
     fill(&mut log, 10);
+
     let before = log.reader().latest_epoch();
     let end = log.reader().log_end_offset();
     log.assign_leader_epoch(LeaderEpoch(9), end);
@@ -102,6 +106,7 @@ fn log_may_start_within_a_batch() {
     fill(&mut log, 40);
     log.raise_log_start_offset(Offset(40)).unwrap();
     log.raise_log_start_offset(Offset(7)).unwrap();
+
     let reader = log.reader();
     assert_eq!(reader.log_start_offset(), Offset(40));
     assert!(matches!(
@@ -113,10 +118,13 @@ fn log_may_start_within_a_batch() {
         reader.offset_for_timestamp(0, Offset(120)).unwrap(),
         Some((Offset(40), NOW, LeaderEpoch(3)))
     );
+
     let removed = log.delete_old_segments(Offset(120), NOW).unwrap();
     assert!(!removed.0.is_empty());
+
     let log_start_offset = Offset(40);
     drop(log);
+
     let log = PartitionLog::open(OpenOptions {
         log_start_offset,
         ..options(&disk, config())
@@ -146,6 +154,7 @@ fn start_beyond_the_end_empties_a_log_only_if_it_may_have_lost_records() {
         fill(&mut log, 10);
         log.close().unwrap();
         drop(log);
+
         let recovery_point = Offset(recovery_point);
         let log_start_offset = Offset(75);
         let options = OpenOptions {
@@ -154,6 +163,7 @@ fn start_beyond_the_end_empties_a_log_only_if_it_may_have_lost_records() {
             log_start_offset,
             ..options(&disk, config())
         };
+
         let log = PartitionLog::open(options).unwrap();
         assert_eq!(
             log.reader().log_start_offset().0..log.reader().log_end_offset().0,
@@ -167,11 +177,13 @@ fn flush_does_not_cover_records_appended_after_a_truncation() {
     let disk = disk(1);
     let mut log = open(&disk);
     fill(&mut log, 10);
+
     let work = log.flush_work();
     log.truncate_to(Offset(6)).unwrap();
     fill(&mut log, 10);
     log.on_flushed(work.run().unwrap());
     assert_eq!(log.recovery_point(), Offset(0));
+
     flush(&mut log);
     assert_eq!(log.recovery_point(), Offset(36));
 }

@@ -39,12 +39,14 @@ enum Damage {
 impl Damage {
     fn apply(self, bytes: &[u8]) -> Option<Vec<u8>> {
         let mut bytes = bytes.to_vec();
+
         match self {
             Self::Cut(at) => bytes.truncate(at),
             Self::Zeros(at) => bytes[at..].fill(0),
             Self::Flip(at, bits) => bytes[at] ^= bits,
             Self::Deleted => return None,
         }
+
         Some(bytes)
     }
 
@@ -106,8 +108,10 @@ fn view(log: &PartitionLog) -> View {
             }
             Err(error) => panic!("{error} at {offset}"),
         };
+
         let mut bytes = bytes_of(&slice);
         let before = offset;
+
         while let Ok(header) = BatchHeader::decode(&bytes)
             && header.size_bytes() <= bytes.len()
         {
@@ -115,6 +119,7 @@ fn view(log: &PartitionLog) -> View {
             if !crc_is_right(&batch) {
                 break;
             }
+
             for record in records(&batch)
                 .unwrap()
                 .into_iter()
@@ -122,16 +127,20 @@ fn view(log: &PartitionLog) -> View {
             {
                 found.insert(record.offset, (record.timestamp, record.value));
             }
+
             offset = offset.max(Offset(header.last_offset() + 1));
         }
+
         if offset == before {
             offset = offset.plus(1);
         }
     }
+
     let by_time = (0..20).map(|time| {
         let found = reader.offset_for_timestamp(NOW + time * 10, end);
         found.ok().flatten().map(|(offset, ..)| offset.0)
     });
+
     View {
         records: found,
         end: end.0,
@@ -152,21 +161,26 @@ fn write(log: &mut PartitionLog, rounds: Range<i32>) {
         Compression::Lz4,
         Compression::Zstd,
     ];
+
     let mut append = |batch: ValidatedBatch, epoch: i32| {
         log.append_as_leader(&[&batch], LeaderEpoch(epoch), NOW)
             .remove(0)
             .unwrap();
     };
+
     for round in rounds {
         let build = |codec: usize, producer: Option<i64>, count: i32, tag: u8| {
             let mut builder = BatchBuilder::new(codecs[codec]);
+
             if let Some(producer) = producer {
                 builder = builder.producer(producer, 0, round * count);
             }
+
             let is_transactional = producer.is_some_and(|producer| producer < 5);
             if is_transactional {
                 builder = builder.transactional();
             }
+
             for n in 0..count {
                 let time = NOW + i64::from(round * 30 + n * 10 + i32::from(tag % 3));
                 builder.record(
@@ -176,6 +190,7 @@ fn write(log: &mut PartitionLog, rounds: Range<i32>) {
                     &[],
                 );
             }
+
             let transaction = if is_transactional {
                 TransactionCheck::Nothing
             } else {
@@ -183,9 +198,11 @@ fn write(log: &mut PartitionLog, rounds: Range<i32>) {
             };
             ValidatedBatch::own(builder.build(), transaction).unwrap()
         };
+
         append(build(round as usize % 5, None, 3, 1), round / 2);
         append(build(0, Some(1), 2, 2), round / 2);
         append(build((round as usize + 1) % 5, Some(9), 2, 3), round / 2);
+
         let marker = TransactionMarker {
             is_commit: round % 2 == 0,
             coordinator_epoch: 1,
@@ -205,6 +222,7 @@ fn original() -> Original {
         segment_index_bytes: 240,
         ..config()
     };
+
     let disk = disk(1);
     let meta = MetaProperties {
         cluster_id: "c".to_owned(),
@@ -212,24 +230,30 @@ fn original() -> Original {
         directory_id: DirectoryId(Uuid([1; 16])),
     };
     LogDirectory::format(&*disk, Path::new(LOGS), &meta).unwrap();
+
     let mut log = PartitionLog::open(options(&disk, config.clone())).unwrap();
     write(&mut log, 0..4);
     flush(&mut log);
+
     let recovery_point = log.recovery_point();
     write(&mut log, 4..8);
+
     let view = view(&log);
     log.close().unwrap();
+
     let directory =
         LogDirectory::open(Arc::clone(&disk) as Arc<dyn Disk>, Path::new(LOGS)).unwrap();
     let partition = options(&disk, config.clone()).topic_partition;
     directory
         .write_recovery_points(&[(partition.clone(), recovery_point)])
         .unwrap();
+
     directory
         .write_high_watermarks(&[(partition, log.recovery_point())])
         .unwrap();
     directory.write_log_start_offsets(&[]).unwrap();
     directory.write_cleaned_ends(&[]).unwrap();
+
     let mut files = BTreeMap::new();
     for folder in [LOGS, FOLDER] {
         for entry in disk
@@ -242,6 +266,7 @@ fn original() -> Original {
             files.insert(path.clone(), disk.read_to_end(&path).unwrap());
         }
     }
+
     let mut batches = Vec::new();
     for (path, bytes) in files
         .iter()
@@ -257,9 +282,11 @@ fn original() -> Original {
                 offsets,
                 content: bytes[at..end].to_vec(),
             });
+
             at = end;
         }
     }
+
     Original {
         files,
         batches,
@@ -279,18 +306,21 @@ impl Original {
     fn damaged(&self, damaged: &Path, damage: Damage, is_clean: bool) -> Arc<SimulatedDisk> {
         let disk = disk(1);
         disk.create_directories(Path::new(FOLDER)).unwrap();
+
         for (path, bytes) in &self.files {
             let bytes = if path == damaged {
                 damage.apply(bytes)
             } else {
                 Some(bytes.clone())
             };
+
             if let Some(bytes) = bytes {
                 let file = disk.open(path, OpenMode::CreateNew).unwrap();
                 file.write_vectored_at(&[std::io::IoSlice::new(&bytes)], 0)
                     .unwrap();
             }
         }
+
         if is_clean {
             disk.replace_file(
                 &Path::new(LOGS).join(".kafka_cleanshutdown"),
@@ -298,6 +328,7 @@ impl Original {
             )
             .unwrap();
         }
+
         disk
     }
 
@@ -314,6 +345,7 @@ impl Original {
             ..options
         })
         .map_err(OpenError::Log)?;
+
         directory.forget_clean_shutdown().unwrap();
         Ok((directory, log))
     }
@@ -331,11 +363,13 @@ impl Original {
         ensure(appended.base_offset == end, || {
             format!("an append at {end} returned {}", appended.base_offset)
         })?;
+
         let found = view(&log).records.range(end.0..).count();
         ensure(found == 2, || {
             format!("{found} of 2 records were read after an append")
         })?;
         log.close().unwrap();
+
         let partition = options(disk, self.config.clone()).topic_partition;
         directory
             .write_recovery_points(&[(partition.clone(), log.recovery_point())])
@@ -343,10 +377,12 @@ impl Original {
         directory
             .write_high_watermarks(&[(partition, log.recovery_point())])
             .unwrap();
+
         directory.write_log_start_offsets(&[]).unwrap();
         directory.write_cleaned_ends(&[]).unwrap();
         directory.mark_clean_shutdown(1).unwrap();
         drop(directory);
+
         for finding in verify(disk, LOGS).1 {
             // The damage itself remains, and files of trusted segments that no start has read.
             let is_unread = finding.path.extension().is_some_and(|end| end != "log");
@@ -355,6 +391,7 @@ impl Original {
                 format!("still wrong after a clean shutdown: {finding}")
             })?;
         }
+
         Ok(())
     }
 
@@ -378,6 +415,7 @@ fn damages(size: usize, step: usize) -> Vec<Damage> {
     damages.extend(
         positions(size, step).map(|at| Damage::Flip(at, if at % 2 == 0 { 0x01 } else { 0x82 })),
     );
+
     damages
 }
 
@@ -407,6 +445,7 @@ fn sweep(
             }
         }
     }
+
     problems
 }
 
@@ -415,6 +454,7 @@ fn only_records_whose_own_bytes_are_damaged_are_lost() {
     let original = original();
     let segments = original.paths(".log");
     assert!(segments.len() >= 5, "the recovery point is in the middle");
+
     let problems: Vec<_> = segments
         .iter()
         .flat_map(|path| sweep(&original, path, 61, damage_segment))
@@ -435,11 +475,13 @@ fn damage_segment(
 ) -> Result<(), String> {
     let is_of = |batch: &Stored| batch.path == *path && damage.affects(&batch.bytes);
     let first = original.batches.iter().find(|batch| is_of(batch));
+
     // The CRC covers neither the base offset nor the leader epoch.
     let is_uncovered = matches!(damage, Damage::Flip(at, _) if first.is_some_and(|first| {
         let within = at - first.bytes.start;
         within < 8 || (12..16).contains(&within)
     }));
+
     // Fetches do not verify CRCs, so a damaged last offset hides the records after the batch that it seems to include.
     let hides_others = matches!(damage, Damage::Flip(at, _) if first.is_some_and(|first| {
         (23..27).contains(&(at - first.bytes.start))
@@ -450,26 +492,32 @@ fn damage_segment(
         first.is_none() || is_uncovered || !findings.is_empty(),
         || "nothing was found".to_owned(),
     )?;
+
     let opened = original.open(&disk).map_err(|error| format!("{error:?}"))?;
+
     if is_uncovered {
         // The log may now contain another offset.
         return Ok(());
     }
+
     let end = opened.1.reader().log_end_offset().0;
     ensure(end <= original.view.end, || {
         format!("the log ends at {end}")
     })?;
+
     let found = view(&opened.1);
     for (offset, record) in &found.records {
         ensure(Some(record) == original.view.records.get(offset), || {
             format!("another record at {offset}")
         })?;
     }
+
     let kept: Vec<Vec<u8>> = names(&disk)
         .iter()
         .filter(|name| name.ends_with(".damaged"))
         .map(|name| disk.read_to_end(&crate::support::path(name)).unwrap())
         .collect();
+
     for batch in original.batches.iter().filter(|batch| !is_of(batch)) {
         let is_there = batch
             .offsets
@@ -482,10 +530,12 @@ fn damage_segment(
             || format!("{:?} is lost", batch.offsets),
         )?;
     }
+
     ensure(
         kept.iter().all(|kept| kept.iter().any(|byte| *byte != 0)),
         || "only zeros were kept".to_owned(),
     )?;
+
     original.continue_after(&disk, opened)
 }
 
@@ -539,6 +589,7 @@ fn damage_other(
         }
         Err(error) => return Err(format!("{error:?}")),
     };
+
     let found = view(&opened.1);
     ensure(found.records == original.view.records, || {
         "records differ".to_owned()
@@ -546,18 +597,21 @@ fn damage_other(
     ensure(found.producers == original.view.producers, || {
         format!("producers differ: {:?}", found.producers)
     })?;
+
     // The largest timestamp of a trusted segment is taken from its time index.
     let is_trusted_time = path.extension().is_some_and(|end| end == "timeindex");
     ensure(
         is_trusted_time || found.by_time == original.view.by_time,
         || format!("by time: {:?}", found.by_time),
     )?;
+
     // Damage that leaves these two files well-formed is only found by the check of stored logs.
     if path.ends_with("leader-epoch-checkpoint")
         || path.extension().is_some_and(|end| end == "txnindex")
     {
         return Ok(());
     }
+
     ensure(found.epochs == original.view.epochs, || {
         "leader epochs differ".to_owned()
     })?;

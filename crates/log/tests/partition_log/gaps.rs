@@ -26,6 +26,7 @@ fn reopen(disk: &Arc<SimulatedDisk>, clean_shutdown: bool) -> PartitionLog {
         segment_ms: i64::MAX,
         ..compacted()
     };
+
     PartitionLog::open(OpenOptions {
         clean_shutdown,
         ..options(disk, config)
@@ -51,11 +52,13 @@ fn follow(log: &mut PartitionLog, offsets: &[i64]) {
 fn stored(segments: &[(i64, &[i64])]) -> Arc<SimulatedDisk> {
     let disk = disk(1);
     disk.create_directories(FOLDER.as_ref()).unwrap();
+
     for (base, offsets) in segments {
         let batches: Vec<Bytes> = offsets.iter().map(|offset| batch_at(*offset)).collect();
         disk.replace_file(&path(&format!("{base:020}.log")), &batches.concat())
             .unwrap();
     }
+
     disk
 }
 
@@ -120,6 +123,7 @@ proptest! {
 #[test]
 fn gaps_that_earlier_releases_have_left_cost_no_record() {
     const FAR: i64 = 5_000_000_000;
+
     let layouts: [&[(i64, &[i64])]; 4] = [
         &[(0, &[0, 1]), (FAR, &[FAR, FAR + 1])],
         // After a full segment, the batch went into one whose index cannot reach it.
@@ -127,6 +131,7 @@ fn gaps_that_earlier_releases_have_left_cost_no_record() {
         &[(0, &[0, 1]), (2, &[FAR]), (FAR + 5, &[FAR + 5])],
         &[(0, &[0, 1]), (2, &[FAR])],
     ];
+
     for (layout, is_clean) in layouts
         .into_iter()
         .flat_map(|layout| [(layout, false), (layout, true)])
@@ -151,6 +156,7 @@ fn time_index_tells_the_gap_of_a_kafka_follower_from_lost_batches() {
         for (sealed_after, is_whole) in [(7, true), (9, false)] {
             let disk = stored(&[(0, &[0, 7]), (next, &[next])]);
             seal_first_segment(&disk, sealed_after);
+
             let expected = if is_whole {
                 vec![0, 7, next]
             } else {
@@ -178,6 +184,7 @@ fn damaged_last_batch_is_set_aside_unless_the_disk_is_full() {
         .unwrap();
         disk.set_capacity_bytes(is_full.then(|| disk.used_bytes()));
         assert_eq!(offsets(&reopen(&disk, false)), [0]);
+
         let kept = disk
             .read_to_end(&path(&format!("{:020}.log.damaged", 1)))
             .ok();

@@ -10,8 +10,10 @@ use crate::support::{batches_of, bytes_of, disk, fill, open};
 fn listing_ends_with_the_first_of_its_limits() {
     let mut log = open(&disk(1));
     fill(&mut log, 20);
+
     let reader = log.reader();
     let end = reader.log_end_offset();
+
     // The first segment is sealed. The last one has the positions of its batches in memory.
     for first in [0, end.0 - 12] {
         let all = BatchQuery {
@@ -22,6 +24,7 @@ fn listing_ends_with_the_first_of_its_limits() {
             at_least_one_batch: true,
             marks_aborted: false,
         };
+
         let batch_bytes = reader.list_batches(&all, Waiting::ForDisk).unwrap().1[0].size_bytes;
         for (query, count) in [
             (all, 4),
@@ -67,6 +70,7 @@ fn listing_ends_with_the_first_of_its_limits() {
                 expected,
                 "{query:?}"
             );
+
             let stored = batches_of(bytes_of(&slice));
             let stored: Vec<_> = stored
                 .iter()

@@ -52,10 +52,12 @@ fn settings() -> impl Strategy<Value = Settings> {
         prop::sample::select(vec![0, 1, 200, 4096]),
         prop::sample::select(vec![60, 200, 100_000]),
     );
+
     let times = (
         prop::sample::select(vec![1, 20, i64::MAX]),
         prop::sample::select(vec![0, 100]),
     );
+
     (any::<bool>(), any::<bool>(), sizes, times).prop_map(
         |(
             compacts,
@@ -194,6 +196,7 @@ impl Life {
                     } else {
                         outcomes.get(producer)
                     };
+
                     match outcome {
                         Some(true) => visible.push((offset as i64, *keyed)),
                         Some(false) => {}
@@ -202,10 +205,12 @@ impl Life {
                 }
             }
         }
+
         visible.reverse();
         visible.retain(|(offset, _)| {
             (self.start..stable.max(self.start)).contains(&(*offset as usize))
         });
+
         (visible, stable.max(self.start))
     }
 
@@ -221,6 +226,7 @@ impl Life {
                 Err(other) => panic!("{other}"),
             }
         }
+
         Ok(())
     }
 
@@ -229,13 +235,16 @@ impl Life {
         for (producer, keys) in sent {
             let (epoch, sequence) = standing(&self.history, *producer);
             let mut builder = BatchBuilder::new(Compression::from_code(codec).unwrap());
+
             // Producer 0 is not idempotent.
             if *producer > 0 {
                 builder = builder.producer(*producer, epoch, sequence);
             }
+
             if *producer >= FIRST_TRANSACTIONAL {
                 builder = builder.transactional();
             }
+
             for key in keys {
                 let tag = u32::try_from(self.history.len()).unwrap();
                 builder.record(
@@ -244,21 +253,26 @@ impl Life {
                     Some(&tag.to_be_bytes().repeat(6)),
                     &[],
                 );
+
                 self.history.push(Entry::Record(*producer, (*key, tag)));
             }
+
             batches.push(ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap());
         }
+
         self.append(&batches)
     }
 
     fn end_transaction(&mut self, producer: i64, is_commit: bool) -> Result<(), Failed> {
         self.history.push(Entry::Marker(producer, is_commit));
+
         let (epoch, _) = standing(&self.history, producer);
         let check = if epoch > 0 {
             TransactionCheck::HasNewEpoch
         } else {
             TransactionCheck::Nothing
         };
+
         let marker = TransactionMarker {
             is_commit,
             coordinator_epoch: 2,
@@ -277,6 +291,7 @@ impl Life {
     fn compact(&mut self) -> Result<(), Failed> {
         self.flush()?;
         self.committed = self.end();
+
         match compact(
             &mut self.log,
             &self.disk,
@@ -294,6 +309,7 @@ impl Life {
         self.committed = self.end();
         self.start = (self.start + count).min(self.end());
         self.log.raise_log_start_offset(Offset(self.start as i64))?;
+
         let removed = self
             .log
             .delete_old_segments(Offset(self.end() as i64), self.now)?;
@@ -312,6 +328,7 @@ impl Life {
             LogCopy::new(&source, COPY.into())
         });
         copy.advance(&source, bytes)?;
+
         if is_prepared {
             copy.prepare(&source)
         } else {
@@ -323,6 +340,7 @@ impl Life {
     fn move_log(&mut self, failures: &[u64]) -> Result<(), Failed> {
         for fails_after in failures {
             self.disk.fail_after(Some(*fails_after));
+
             let copied = self.copy(usize::MAX, true);
             if copied.is_ok() {
                 let completed =
@@ -333,11 +351,14 @@ impl Life {
                     "only changes fail"
                 );
             }
+
             self.disk.fail_after(None);
+
             for producer in FIRST_TRANSACTIONAL..6 {
                 self.end_transaction(producer, false)?;
             }
         }
+
         while self.copy.is_none()
             || !self
                 .log
@@ -346,6 +367,7 @@ impl Life {
         {
             self.copy(1000, true).unwrap();
         }
+
         let old = Path::new("/logs/old");
         self.disk.rename(Path::new(FOLDER), old)?;
         self.disk.rename(Path::new(COPY), Path::new(FOLDER))?;
@@ -353,6 +375,7 @@ impl Life {
             .continue_in(&mut self.copy.take().unwrap(), FOLDER.into());
         self.disk.remove_directory_all(old)?;
         self.flush()?;
+
         Ok(())
     }
 
@@ -376,14 +399,17 @@ impl Life {
             Step::Restart(lost) => {
                 self.log.close()?;
                 self.flushed = self.end();
+
                 if let Some(lost) = lost {
                     self.lose_index(lost);
                 }
+
                 self.reopen(true);
             }
             Step::Crash => self.reopen(false),
             Step::LosePower => self.lose_power(),
         }
+
         Ok(())
     }
 
@@ -417,6 +443,7 @@ impl Life {
 
     fn reopen(&mut self, clean_shutdown: bool) {
         self.copy = None;
+
         self.log = PartitionLog::open(OpenOptions {
             recovery_point: self.log.recovery_point(),
             log_start_offset: self.log.reader().log_start_offset(),
@@ -425,12 +452,14 @@ impl Life {
             ..options(&self.disk, self.settings.config())
         })
         .unwrap();
+
         assert!(
             self.end() >= self.flushed,
             "{} is before {}, which was flushed",
             self.end(),
             self.flushed
         );
+
         self.forget_from(self.end());
     }
 
@@ -447,6 +476,7 @@ impl Life {
         assert_eq!(self.history.len(), end);
         assert_eq!(reader.log_start_offset(), Offset(self.start as i64));
         assert_eq!(reader.local_log_start_offset(), reader.log_start_offset());
+
         let producers = self.log.producers();
         let known = self
             .producers
@@ -456,31 +486,38 @@ impl Life {
             producers, *known,
             "the state of the producers at {end} has changed"
         );
+
         let (visible, stable) = self.expected();
         assert_eq!(
             reader.last_stable_offset(reader.log_end_offset()),
             Offset(stable as i64)
         );
+
         for start in (self.start..stable).step_by(5) {
             let found = committed(&self.log, start as i64, read_bytes);
             let expected =
                 &visible[visible.partition_point(|(offset, _)| *offset < start as i64)..];
+
             if !self.settings.compacts {
                 assert_eq!(found, expected, "from {start}");
                 continue;
             }
+
             assert!(
                 found.iter().all(|record| expected.contains(record)),
                 "aborted records from {start}: {found:?}"
             );
+
             let view = |records: &[(i64, Keyed)]| {
                 records
                     .iter()
                     .map(|(_, keyed)| *keyed)
                     .collect::<BTreeMap<_, _>>()
             };
+
             assert_eq!(view(&found), view(expected), "from {start}");
         }
+
         self.check_times(read_bytes);
         self.check_snapshots();
     }
@@ -497,12 +534,14 @@ impl Life {
                 .unwrap();
             let mut bytes = crate::support::bytes_of(&slice);
             let before = offset;
+
             while let Some(header) = BatchHeader::decode_complete(&bytes).unwrap() {
                 assert!(
                     header.last_offset() >= offset.0,
                     "{offset} is behind the batch at {}",
                     header.base_offset
                 );
+
                 let found = records(&bytes.split_to(header.size_bytes())).unwrap();
                 times.extend(
                     found
@@ -510,13 +549,17 @@ impl Life {
                         .filter(|it| it.offset >= offset.0)
                         .map(|it| (it.offset, it.timestamp)),
                 );
+
                 offset = Offset(header.last_offset() + 1);
             }
+
             if slice.size_bytes == 0 {
                 break;
             }
+
             assert!(offset > before, "no batch at {offset}");
         }
+
         for wanted in (NOW..=self.now + 10).step_by(37) {
             let expected = times.iter().find(|(_, timestamp)| *timestamp >= wanted);
             let found = reader.offset_for_timestamp(wanted, end).unwrap();
@@ -538,6 +581,7 @@ impl Life {
         let start = reader.log_start_offset();
         let end = reader.log_end_offset();
         follower.restart_at(start, self.now).unwrap();
+
         while follower.reader().log_end_offset() < end {
             let from = follower.reader().log_end_offset();
             let fetched = crate::support::bytes_of(
@@ -548,14 +592,17 @@ impl Life {
             follower
                 .append_as_follower(&fetched, LeaderEpoch(3), self.now)
                 .unwrap();
+
             assert!(
                 follower.reader().log_end_offset() > from,
                 "no batch at {from}"
             );
+
             if from.0 % 3 == 0 {
                 follower.roll(self.now).unwrap();
             }
         }
+
         // It does not know of open transactions whose records were all deleted, and shows more then.
         let found = committed(&follower, start.0, read_bytes);
         let expected = committed(&self.log, start.0, read_bytes);
@@ -575,6 +622,7 @@ impl Life {
                 .map(str::to_owned)
                 .collect()
         };
+
         let segments = with(".log");
         let strays: Vec<_> = with(".snapshot")
             .into_iter()

@@ -33,6 +33,7 @@ fn open(disk: &Arc<SimulatedDisk>, producer_budget: Option<Arc<ProducerBudget>>)
         segment_bytes: 1 << 20,
         ..config()
     };
+
     PartitionLog::open(OpenOptions {
         producer_budget,
         ..options(disk, config)
@@ -66,6 +67,7 @@ fn marker(producer_id: i64) -> ValidatedBatch {
         is_commit: false,
         coordinator_epoch: 0,
     };
+
     ValidatedBatch::own(
         marker.encode(producer_id, 0, NOW),
         TransactionCheck::Nothing,
@@ -88,6 +90,7 @@ impl Node {
             .log
             .append_as_leader(&[batch], LeaderEpoch(0), self.now_ms)
             .remove(0);
+
         result
             .map(|appended| appended.duplicate)
             .map_err(|error| error.error_code())
@@ -110,6 +113,7 @@ impl Node {
             self.log
                 .append_as_follower(&Bytes::from(bytes), LeaderEpoch(0), self.now_ms)
                 .unwrap();
+
             self.log.limit_followed_producers(
                 start,
                 Offset(start.0 + i64::from(is_catching_up)),
@@ -121,8 +125,10 @@ impl Node {
     fn rounds(&mut self, count: u32) {
         for _ in 0..count {
             self.now_ms += 10_000;
+
             let mut idle = IdleProducers::default();
             self.log.age_producers(&mut idle, self.now_ms);
+
             if let Some(rounds) = self.budget.rounds_to_expire(&idle) {
                 self.log.expire_producers_early(rounds);
             }
@@ -157,9 +163,11 @@ fn only_new_producers_are_refused() {
         WRITTEN,
         "of a coordinator"
     );
+
     for producer_id in 2000..3000 {
         assert_eq!(node.append(&marker(producer_id)), WRITTEN);
     }
+
     assert!(node.budget.used_bytes() <= BUDGET_BYTES * 5 / 4);
     drop(node.log);
     assert_eq!(node.budget.used_bytes(), 0);
@@ -170,12 +178,14 @@ fn longest_idle_producers_expire_once_they_no_longer_retry() {
     let mut node = Node::on(&disk(1));
     assert_eq!(node.append(&transactional(0, 0)), WRITTEN);
     assert_eq!(node.append(&batch(1, 0, NOW + 3_600_000)), WRITTEN);
+
     node.flood(2..30);
     node.rounds(1);
     node.flood(30..50);
     node.send(2, 1).unwrap();
     node.rounds(29);
     assert_eq!(node.ids().len(), 50, "whatever their timestamps say");
+
     node.rounds(100);
     assert_eq!(
         node.ids(),
@@ -192,8 +202,10 @@ fn batch_does_not_overtake_a_refused_one() {
         node.flood(0..57);
         node.rounds(30);
         node.flood(100..100 + others);
+
         let second = first.checked_add(1).unwrap_or(0);
         assert_eq!(node.send(99, first), REFUSED);
+
         node.rounds(1);
         assert_eq!(node.send(98, 0), WRITTEN, "there is room again");
         assert_eq!(node.send(99, second), REFUSED);
@@ -202,6 +214,7 @@ fn batch_does_not_overtake_a_refused_one() {
             (WRITTEN, WRITTEN)
         );
         assert_eq!(node.send(0, 1), if others == 0 { WRITTEN } else { REFUSED });
+
         node.rounds(6);
         assert_eq!(
             node.send(1, 1),
@@ -220,12 +233,16 @@ fn verifications_count_and_their_refusal_can_be_retried() {
             .log
             .begin_verification(&batch.header, true, node.now_ms)
             .unwrap();
+
         batch
     };
+
     for producer_id in 0..1000 {
         verify(&mut node, producer_id);
     }
+
     assert_eq!(node.budget.used_bytes(), BUDGET_BYTES + 64);
+
     let refused = verify(&mut node, 1000);
     node.rounds(30);
     assert_eq!(node.budget.used_bytes(), 0);
@@ -234,6 +251,7 @@ fn verifications_count_and_their_refusal_can_be_retried() {
         REFUSED,
         "there is room, but no verification"
     );
+
     let again = verify(&mut node, 1000);
     assert_eq!(node.append(&again), WRITTEN);
 }
@@ -242,12 +260,14 @@ fn verifications_count_and_their_refusal_can_be_retried() {
 fn start_keeps_all_producers_that_fit() {
     let disk = disk(1);
     Node::on(&disk).follow(0..57, NOW, false);
+
     let mut node = Node::on(&disk);
     node.rounds(30);
     assert_eq!(
         (node.ids().len(), node.send(0, 0), node.send(99, 0)),
         (57, DUPLICATE, REFUSED)
     );
+
     node.rounds(1);
     assert_eq!(
         node.send(99, 0),
@@ -270,13 +290,16 @@ fn past_producers_with_old_timestamps_make_room_unless_they_retry_in_time() {
     };
     let mut caught_up = Node::on(&disk(1));
     caught_up.follow(0..57, HOUR_AGO, true);
+
     for mut node in [restarted(), caught_up] {
         assert_eq!(node.send(1, 1), WRITTEN);
+
         node.rounds(7);
         assert_eq!(
             (node.ids().len(), node.send(0, 0), node.send(99, 0)),
             (57, DUPLICATE, REFUSED)
         );
+
         node.rounds(1);
         assert_eq!(node.send(99, 0), WRITTEN);
         assert_eq!(
@@ -293,12 +316,14 @@ fn expired_producer_continues_after_a_transaction_that_wrote_nothing_here() {
         (node.append(&transactional(0, 0)), node.append(&marker(0))),
         (WRITTEN, WRITTEN)
     );
+
     node.append(&marker(1)).unwrap();
     assert_eq!(
         node.append(&transactional(1, 1)),
         Err(ErrorCode::OutOfOrderSequenceNumber),
         "nothing has expired"
     );
+
     node.flood(2..50);
     node.rounds(31);
     assert_eq!(node.ids(), [0; 0]);
@@ -316,12 +341,15 @@ fn expired_producer_continues_after_a_transaction_that_wrote_nothing_here() {
 fn replay_keeps_recent_producers_and_open_transactions() {
     let disk = disk(1);
     let mut batches = vec![transactional(0, 0)];
+
     // Those behind a recent batch are recent, too.
     batches.extend((1..1040).map(|id| batch(id, 0, if id == 1000 { NOW } else { HOUR_AGO })));
     open(&disk, None).append_as_leader(&batches.iter().collect::<Vec<_>>(), LeaderEpoch(0), NOW);
+
     let mut node = Node::on(&disk);
     for end in [1040, 1030] {
         node.log.truncate_to(Offset(end)).unwrap();
+
         let ids = node.ids();
         assert!(
             ids.len() <= 80 && ids[0] == 0 && ids.ends_with(&(1000..end).collect::<Vec<_>>()),
@@ -336,7 +364,9 @@ fn followers_take_everything_and_forget_only_far_beyond_the_budget() {
     let mut node = Node::on(&disk(1));
     node.follow(0..160, HOUR_AGO, false);
     assert_eq!(node.ids().len(), 160);
+
     node.follow(160..1000, NOW, false);
+
     let ids = node.ids();
     assert!(
         ids.len() <= 208 && ids.ends_with(&(840..1000).collect::<Vec<_>>()),

@@ -49,6 +49,7 @@ fn build(log: &mut PartitionLog, all: &[Sent]) -> Model {
             .extend((base..).zip(sent.timestamps.iter().copied()));
         append_all(log, &[batch]).remove(0).unwrap();
     }
+
     model
 }
 
@@ -75,8 +76,10 @@ fn check(
                 Waiting::ForDisk,
             )
             .unwrap();
+
         let first = model.batches.partition_point(|(base, _)| *base <= start) - 1;
         let bytes = bytes_of(&slice);
+
         if start >= bound {
             prop_assert_eq!(slice.size_bytes, 0);
             0
@@ -87,16 +90,20 @@ fn check(
                 model.batches[first].0,
                 "starts with the batch that contains the offset"
             );
+
             let batches = batches_of(bytes);
             prop_assert!(batches.len() == 1 || slice.size_bytes <= max_bytes);
+
             for (batch, (base, size)) in batches.iter().zip(&model.batches[first..]) {
                 prop_assert_eq!(BatchHeader::decode(batch).unwrap().base_offset, *base);
                 prop_assert_eq!(batch.len(), *size);
                 prop_assert!(*base < bound, "nothing at or above the bound");
             }
+
             batches.len()
         }
     };
+
     let without = reader
         .read(
             Offset(start),
@@ -106,10 +113,12 @@ fn check(
             Waiting::ForDisk,
         )
         .unwrap();
+
     prop_assert_eq!(
         batches_of(bytes_of(&without)).len() == whole,
         whole != 1 || without.size_bytes > 0
     );
+
     Ok(())
 }
 
@@ -154,6 +163,7 @@ fn offsets_outside_the_log_are_rejected() {
     let disk = disk(1);
     let mut log = open(&disk);
     fill(&mut log, 2);
+
     let reader = log.reader();
     assert_eq!(
         reader
@@ -163,6 +173,7 @@ fn offsets_outside_the_log_are_rejected() {
         0,
         "reading at the end is valid"
     );
+
     for offset in [-1, 7] {
         let error = reader
             .read(Offset(offset), 100, Offset(6), true, Waiting::ForDisk)
@@ -193,6 +204,7 @@ fn concurrent_readers_see_consistent_data() {
                             std::thread::yield_now();
                             continue;
                         }
+
                         let slice = reader
                             .read(Offset(next), 2000, end, true, Waiting::ForDisk)
                             .unwrap();
@@ -207,6 +219,7 @@ fn concurrent_readers_see_consistent_data() {
                 })
             })
             .collect();
+
         fill(&mut log, 1000);
         readers
             .into_iter()
@@ -225,7 +238,9 @@ fn max_timestamp_may_be_before_the_log_start() {
         };
         append(&mut log, &sent, u8::try_from(tag).unwrap().into()).unwrap();
     }
+
     log.raise_log_start_offset(Offset(1)).unwrap();
+
     let found = |largest: Option<(Offset, i64, LeaderEpoch)>| {
         largest.map(|(offset, timestamp, _)| (offset.0, timestamp - NOW))
     };
@@ -248,6 +263,7 @@ fn max_timestamp_may_be_before_the_log_start() {
 #[test]
 fn unreadable_segment_is_named_and_the_others_stay_readable() {
     type Damage<'a> = &'a dyn Fn(&SimulatedDisk, &Path);
+
     let damages: [(Fault, Damage<'_>); 4] = [
         (Fault::File, &|disk, path| disk.remove_file(path).unwrap()),
         (Fault::File, &|disk, path| {
@@ -261,24 +277,30 @@ fn unreadable_segment_is_named_and_the_others_stay_readable() {
         }),
         (Fault::Disk, &|disk, path| disk.break_file(path)),
     ];
+
     for (number, (fault, damage)) in damages.into_iter().enumerate() {
         let disk = disk(1);
         let mut log = open(&disk);
         fill(&mut log, 40);
+
         let reader = log.reader();
         let file = path("00000000000000000036.log");
         damage(&disk, &file);
+
         let end = reader.log_end_offset();
         let read = |offset| reader.read(Offset(offset), 1000, end, true, Waiting::ForDisk);
+
         let check = |error: ReadError| {
             let ReadError::Storage { path, source } = &error else {
                 panic!("damage {number}: {error}")
             };
+
             assert_eq!(
                 (path, Fault::of(source)),
                 (&file, fault),
                 "damage {number}: {error}"
             );
+
             let code = if fault == Fault::File {
                 ErrorCode::CorruptMessage
             } else {
@@ -286,13 +308,16 @@ fn unreadable_segment_is_named_and_the_others_stay_readable() {
             };
             assert_eq!(error.error_code(), code);
         };
+
         check(read(40).unwrap_err());
+
         for offset in [0, 35, 72, 119] {
             assert!(
                 read(offset).unwrap().size_bytes > 0,
                 "damage {number}: offset {offset}"
             );
         }
+
         log.raise_log_start_offset(Offset(36)).unwrap();
         check(reader.offset_for_timestamp(NOW, end).unwrap_err());
         log.raise_log_start_offset(Offset(72)).unwrap();

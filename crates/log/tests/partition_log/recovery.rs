@@ -51,6 +51,7 @@ impl Life {
             ..config()
         };
         let disk = disk(seed);
+
         // Opening the log makes its folder durable.
         let log = PartitionLog::open(options(&disk, config.clone())).unwrap();
         Self {
@@ -75,6 +76,7 @@ impl Life {
                 let mut batches = Vec::new();
                 for (count, value_bytes) in sizes {
                     self.tag += 1;
+
                     // The producer's sequences equal the offsets, so its state must always match the log.
                     let sent = Sent {
                         value_bytes: *value_bytes,
@@ -85,6 +87,7 @@ impl Life {
                         .extend((0..*count as i64).map(|n| (i64::from(sequence) + n, self.tag)));
                     sequence += *count as i32;
                 }
+
                 let results = self.log.append_as_leader(
                     &batches.iter().collect::<Vec<_>>(),
                     LeaderEpoch(self.epoch),
@@ -110,6 +113,7 @@ impl Life {
                     .unwrap();
                 let start = self.log.reader().log_start_offset().0;
                 self.written.retain(|(offset, _)| *offset >= start);
+
                 if removed.0.len().is_multiple_of(2) {
                     removed
                         .0
@@ -121,6 +125,7 @@ impl Life {
                 let start = self.log.reader().log_start_offset().0;
                 let to = (self.end() - *back as i64).max(start);
                 self.log.truncate_to(Offset(to)).unwrap();
+
                 let end = self.end();
                 self.written.retain(|(offset, _)| *offset < end);
                 self.flushed = self.flushed.min(end);
@@ -131,11 +136,13 @@ impl Life {
 
     fn lose_power(&mut self) {
         self.disk.power_loss();
+
         let options = OpenOptions {
             recovery_point: self.log.recovery_point(),
             ..options(&self.disk, self.config.clone())
         };
         self.log = PartitionLog::open(options).unwrap();
+
         let start = self.log.reader().log_start_offset().0;
         let end = self.end();
         assert!(
@@ -143,6 +150,7 @@ impl Life {
             "{end} is before {}, which was flushed",
             self.flushed
         );
+
         // Unsynced deletions by retention may be reverted.
         let found: Vec<_> = all_records(&self.log)
             .into_iter()
@@ -153,12 +161,15 @@ impl Life {
             start <= first || self.written.is_empty(),
             "{start} is after {first}"
         );
+
         let kept: Vec<_> = found
             .into_iter()
             .filter(|(offset, _)| *offset >= first)
             .collect();
         assert_eq!(kept[..], self.written[..kept.len()], "a prefix, in order");
+
         self.written.truncate(kept.len());
+
         // Producers whose records were all deleted by retention may be unknown.
         let remembered = self
             .log
@@ -169,6 +180,7 @@ impl Life {
             remembered == Some(end - 1) || (remembered.is_none() && start == end),
             "{remembered:?} at {end}"
         );
+
         self.check_epochs();
         self.epoch += 1;
     }
@@ -185,8 +197,10 @@ impl Life {
                 dohle_protocol::record_batch::BatchHeader::decode(&bytes_of(&slice)).unwrap();
             let epoch = LeaderEpoch(header.partition_leader_epoch);
             assert_eq!(reader.leader_epoch_at(offset), Some(epoch), "at {offset}");
+
             let (found, end) = reader.end_offset_for_epoch(epoch).unwrap();
             assert!(found == epoch && end.0 > header.last_offset());
+
             offset = Offset(header.last_offset() + 1);
         }
     }
@@ -216,6 +230,7 @@ fn log_torn_at_any_byte_is_truncated() {
         fill(&mut log, 3);
         disk
     };
+
     let name = path("00000000000000000000.log");
     let size = build().facts(&name).unwrap().unwrap().size_bytes;
     let batch = size / 3;
@@ -225,6 +240,7 @@ fn log_torn_at_any_byte_is_truncated() {
             .unwrap()
             .set_size(kept)
             .unwrap();
+
         let mut log = open(&disk);
         assert_eq!(
             log.reader().log_end_offset(),
@@ -235,6 +251,7 @@ fn log_torn_at_any_byte_is_truncated() {
             disk.facts(&name).unwrap().unwrap().size_bytes,
             kept / batch * batch
         );
+
         append(&mut log, &Sent::plain(1, 1), 99).unwrap();
         assert_eq!(all_records(&log).last().unwrap().1, 99);
     }
@@ -248,6 +265,7 @@ fn log_is_truncated_at_any_flipped_bit_after_the_recovery_point() {
         fill(&mut log, 3);
         disk
     };
+
     let name = path("00000000000000000000.log");
     let size = usize::try_from(build().facts(&name).unwrap().unwrap().size_bytes).unwrap();
     for position in 0..size {
@@ -256,12 +274,15 @@ fn log_is_truncated_at_any_flipped_bit_after_the_recovery_point() {
         if within < 8 || (12..16).contains(&within) {
             continue;
         }
+
         let disk = build();
         disk.flip_bit(&name, position);
+
         let Ok(log) = PartitionLog::open(options(&disk, config())) else {
             assert_eq!(within, 16, "only old message formats are rejected");
             continue;
         };
+
         let good = position / (size / 3);
         assert_eq!(
             log.reader().log_end_offset(),
@@ -279,11 +300,14 @@ fn segments_after_a_truncated_one_are_removed() {
     fill(&mut log, 60);
     drop(log);
     disk.flip_bit(&path("00000000000000000036.log"), 700);
+
     let mut log = open(&disk);
     let end = log.reader().log_end_offset();
     assert!(end > Offset(36) && end < Offset(72));
+
     fill(&mut log, 60);
     drop(log);
+
     let log = open(&disk);
     assert_eq!(log.reader().log_end_offset(), end.plus(180));
     assert_eq!(all_records(&log).len() as i64, end.0 + 180);
@@ -293,6 +317,7 @@ fn segments_after_a_truncated_one_are_removed() {
 fn log_ends_at_a_missing_segment_after_the_recovery_point_unless_compacted() {
     for compact in [false, true] {
         let disk = disk(1);
+
         let config = TopicConfig {
             cleanup_policy: CleanupPolicy {
                 delete: !compact,
@@ -300,10 +325,12 @@ fn log_ends_at_a_missing_segment_after_the_recovery_point_unless_compacted() {
             },
             ..config()
         };
+
         let mut log = PartitionLog::open(options(&disk, config.clone())).unwrap();
         fill(&mut log, 60);
         drop(log);
         disk.remove_file(&path("00000000000000000036.log")).unwrap();
+
         let cleaned_end = Offset(if compact { 72 } else { 0 });
         let log = PartitionLog::open(OpenOptions {
             cleaned_end,
@@ -325,13 +352,16 @@ fn recovery_reads_only_what_was_written_since_the_recovery_point() {
     fill(&mut log, 240);
     flush(&mut log);
     fill(&mut log, 12);
+
     let recovery_point = log.recovery_point();
     assert_eq!(recovery_point, Offset(720));
     drop(log);
+
     // Segments before the recovery point are not read, so damage there is not detected.
     for base in (0..720 - 36).step_by(36) {
         disk.flip_bit(&path(&format!("{base:020}.log")), 100);
     }
+
     let log = PartitionLog::open(OpenOptions {
         recovery_point,
         ..options(&disk, config())
@@ -354,10 +384,12 @@ fn recovery_skips_the_segments_that_were_synced_since_the_last_checkpoint() {
     flush(&mut log);
     fill(&mut log, 12);
     drop(log);
+
     // A recovery that read these segments would report their damage.
     for base in (0..720 - 36).step_by(36) {
         disk.flip_bit(&path(&format!("{base:020}.log")), 100);
     }
+
     let log = PartitionLog::open(OpenOptions {
         has_current_segments: true,
         ..options(&disk, config())
@@ -378,18 +410,24 @@ fn index_of_a_segment_sealed_after_the_last_flush_is_not_trusted() {
     for seed in 0..100 {
         let disk = disk(seed);
         let mut log = open(&disk);
+
         // A once durable index of batches that no longer exist.
         fill(&mut log, 13);
         flush(&mut log);
         log.truncate_to(Offset(3)).unwrap();
+
         for tag in 0..9 {
             append(&mut log, &Sent::plain(3, 90), tag).unwrap();
         }
+
         flush(&mut log);
         log.roll(NOW).unwrap();
+
         let recovery_point = log.recovery_point();
         assert_eq!(recovery_point, log.reader().log_end_offset());
+
         disk.power_loss();
+
         let log = PartitionLog::open(OpenOptions {
             recovery_point,
             ..options(&disk, config())
@@ -415,6 +453,7 @@ fn log_that_ends_before_its_start_offset_is_emptied() {
     let mut log = open(&disk);
     fill(&mut log, 5);
     drop(log);
+
     let beyond = OpenOptions {
         log_start_offset: Offset(100),
         recovery_point: Offset(100),
@@ -432,6 +471,7 @@ fn log_that_ends_before_its_start_offset_is_emptied() {
         (log.recovery_point(), log.reader().latest_epoch()),
         (Offset(100), None)
     );
+
     append(&mut log, &Sent::plain(2, 5), 8).unwrap();
     assert_eq!(all_records(&log), [(100, 8, NOW), (101, 8, NOW)]);
 }
@@ -445,21 +485,26 @@ fn producer_state_survives_a_crash_and_a_clean_shutdown() {
             for n in 0..100 {
                 append(&mut log, &Sent::by(9, n, 1), 0).unwrap();
             }
+
             if clean {
                 log.close().unwrap();
             }
+
             let newest = names(&disk)
                 .into_iter()
                 .rfind(|name| name.ends_with(".snapshot"))
                 .unwrap();
+
             if damaged {
                 disk.flip_bit(&path(&newest), 20);
             }
+
             let log = PartitionLog::open(OpenOptions {
                 clean_shutdown: clean,
                 ..options(&disk, config())
             });
             let mut log = log.unwrap();
+
             // A damaged one is removed, and written anew if a segment begins there.
             assert_eq!(names(&disk).contains(&newest), !(damaged && clean));
             assert!(append(&mut log, &Sent::by(9, 99, 1), 0).unwrap().duplicate);
@@ -479,13 +524,16 @@ fn epochs_are_taken_from_the_batches_if_their_file_is_lost() {
                 .remove(0)
                 .unwrap();
         }
+
         log.close().unwrap();
         let file = path("leader-epoch-checkpoint");
         let good = disk.read_to_end(&file).unwrap();
+
         match torn {
             None => disk.remove_file(&file).unwrap(),
             Some(bytes) => disk.replace_file(&file, bytes).unwrap(),
         }
+
         let log = reopen_cleanly(&disk, Offset(120));
         assert_eq!(disk.read_to_end(&file).unwrap(), good);
         assert_eq!(

@@ -30,6 +30,7 @@ fn filled() -> (Arc<SimulatedDisk>, PartitionLog) {
         directory_id: DirectoryId(Uuid([1; 16])),
     };
     LogDirectory::format(&*disk, "/logs".as_ref(), &meta).unwrap();
+
     let mut log = open(&disk);
     fill(&mut log, BATCHES);
     flush(&mut log);
@@ -48,6 +49,7 @@ fn reopen(disk: &Arc<SimulatedDisk>, clean_shutdown: bool) -> PartitionLog {
         has_other_replicas: true,
         ..options(disk, config())
     };
+
     // After a crash, the checkpoint may be older than all records.
     let recovery_point = if clean_shutdown { END } else { Offset(0) };
     PartitionLog::open(OpenOptions {
@@ -93,6 +95,7 @@ fn check(log: &mut PartitionLog) -> bool {
         offset = check.end_offset();
         has_rebuilt |= log.on_checked(check).unwrap() != RebuiltFiles::default();
     }
+
     has_rebuilt
 }
 
@@ -104,6 +107,7 @@ fn assert_only_holes_fail(log: &PartitionLog) {
             .damage()
             .iter()
             .any(|it| it.kind == DamageKind::Unreadable && it.offsets.contains(&offset));
+
         match reader.read(
             offset,
             100_000,
@@ -138,8 +142,10 @@ fn repair(
         .map_err(std::io::Error::other)?;
     for segment in log.reader().damaged_segments() {
         log.roll(NOW)?;
+
         let flushed = log.flush_work().run()?;
         log.on_flushed(flushed);
+
         let mut repair = log
             .plan_repair(segment.offsets.start, NOW)
             .unwrap()
@@ -157,10 +163,12 @@ fn repair(
                 }
             }
         }
+
         let name = &options(disk, config()).topic_partition;
         let mut keeper = directory.truncation_keeper(name, TruncationCause::Replacement, NOW, 0);
         log.replace_damaged(repair.finish()?, &mut keeper)?.unwrap();
     }
+
     Ok(())
 }
 
@@ -169,6 +177,7 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
     let (_, healthy) = filled();
     let batch_bytes = usize::try_from(healthy.reader().size_bytes()).unwrap() / BATCHES as usize;
     let (disk, _) = filled();
+
     let segments = segment_names(&disk);
     let per_segment = usize::try_from(base_of(&segments[1]) / 3).unwrap();
     let last = BATCHES as usize - 1;
@@ -180,6 +189,7 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
                 batch % per_segment * batch_bytes + at,
             );
             check(&mut log);
+
             let first = i64::try_from(batch).unwrap() * 3;
             assert_eq!(
                 damage(&log),
@@ -187,6 +197,7 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
                 "byte {at} of batch {batch}"
             );
             assert_only_holes_fail(&log);
+
             repair(&disk, &mut log, &healthy).unwrap();
             assert_eq!(
                 (damage(&log), all_records(&log)),
@@ -202,8 +213,10 @@ fn lowered_offset_is_not_taken_for_a_gap_before_any_check() {
     let disk = closed();
     let batch_bytes =
         usize::try_from(reopen(&disk, true).reader().size_bytes()).unwrap() / BATCHES as usize;
+
     // The batch with the offsets 3 to 5 now claims 2 to 4.
     disk.flip_bit(&path(&segment_names(&disk)[0]), batch_bytes + 7);
+
     let log = reopen(&disk, true);
     let is_read = |offset| {
         log.reader()
@@ -224,11 +237,13 @@ fn damaged_leader_epochs_condemn_no_batch_and_are_corrected() {
                 .remove(0)
                 .unwrap();
         }
+
         log.close().unwrap();
         let file = path("leader-epoch-checkpoint");
         let intact = disk.read_to_end(&file).unwrap();
         disk.replace_file(&file, format!("0\n2\n1 0\n{entry}\n").as_bytes())
             .unwrap();
+
         let options = OpenOptions {
             clean_shutdown: true,
             recovery_point: Offset(60),
@@ -239,8 +254,10 @@ fn damaged_leader_epochs_condemn_no_batch_and_are_corrected() {
             log.reader().unlisted_last_epoch().unwrap().is_some(),
             entry == "6 30"
         );
+
         check(&mut log);
         assert_eq!(damage(&log), [], "{entry}");
+
         let is_ambiguous = ["2 27", "2 33"].contains(&entry);
         assert_eq!(
             disk.read_to_end(&file).unwrap() == intact,
@@ -261,12 +278,14 @@ fn recovery_lists_no_epoch_that_is_above_the_next_one_or_the_partitions() {
                 .remove(0)
                 .unwrap();
         }
+
         drop(log);
         let file = path(&segment_names(&disk)[0]);
         disk.flip_bit(
             &file,
             disk.read_to_end(&file).unwrap().len() / 6 * damaged + byte,
         );
+
         let log = PartitionLog::open(OpenOptions {
             leader_epoch: Some(LeaderEpoch(7)),
             ..options(&disk, config())
@@ -296,16 +315,19 @@ fn with_aborted_transactions(disk: &Arc<SimulatedDisk>) -> PartitionLog {
         if sequence == 3 {
             log.roll(NOW).unwrap();
         }
+
         let timestamp = NOW + i64::from(sequence);
         let mut batch = BatchBuilder::new(Compression::None)
             .producer(7, 0, sequence)
             .transactional();
         batch.record(timestamp, None, Some(b"value"), &[]);
+
         let marker = TransactionMarker {
             is_commit: false,
             coordinator_epoch: 1,
         }
         .encode(7, 0, timestamp);
+
         for bytes in [batch.build(), marker] {
             let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).unwrap();
             log.append_as_leader(&[&batch], LeaderEpoch(3), NOW)
@@ -313,6 +335,7 @@ fn with_aborted_transactions(disk: &Arc<SimulatedDisk>) -> PartitionLog {
                 .unwrap();
         }
     }
+
     log
 }
 
@@ -324,6 +347,7 @@ fn check_rebuilds_each_index_that_is_missing_or_has_a_flipped_bit() {
         (0, "txnindex"),
         (6, "txnindex"),
     ];
+
     for name in names.map(|(base, suffix)| format!("{base:020}.{suffix}")) {
         let file = path(&name);
         let healthy = disk(1);
@@ -331,14 +355,17 @@ fn check_rebuilds_each_index_that_is_missing_or_has_a_flipped_bit() {
             !check(&mut with_aborted_transactions(&healthy)),
             "nothing is damaged"
         );
+
         let intact = healthy.read_to_end(&file).unwrap();
         for byte in (0..intact.len()).map(Some).chain([None]) {
             let disk = disk(1);
             let mut log = with_aborted_transactions(&disk);
+
             match byte {
                 Some(byte) => disk.flip_bit(&file, byte),
                 None => disk.remove_file(&file).unwrap(),
             }
+
             // A timestamp is also right for the marker that follows its record.
             let is_harmless =
                 name.ends_with("timeindex") && byte.is_some_and(|byte| byte % 12 == 11);
@@ -358,8 +385,10 @@ fn start_rebuilds_an_index_of_aborted_transactions_with_a_flipped_bit() {
         for byte in 0..34 {
             let disk = disk(1);
             with_aborted_transactions(&disk).close().unwrap();
+
             let intact = disk.read_to_end(&file).unwrap();
             disk.flip_bit(&file, byte);
+
             let options = OpenOptions {
                 clean_shutdown: true,
                 has_current_segments: true,
@@ -386,8 +415,10 @@ fn start_notices_each_missing_or_shortened_segment_and_remembers_it() {
         } else {
             DamageKind::Unreadable
         };
+
         for (is_clean, is_removed) in [(true, true), (true, false), (false, true), (false, false)] {
             let disk = closed();
+
             if is_removed {
                 remove_segment(&disk, name);
             } else {
@@ -396,12 +427,14 @@ fn start_notices_each_missing_or_shortened_segment_and_remembers_it() {
                     .set_size(400)
                     .unwrap();
             }
+
             let expected = [(kind, base_of(name) + if is_removed { 0 } else { 3 }..end)];
             assert_eq!(
                 damage(&reopen(&disk, is_clean)),
                 expected,
                 "{name} {is_clean} {is_removed}"
             );
+
             disk.power_loss();
             let mut log = reopen(&disk, false);
             assert_eq!(
@@ -410,6 +443,7 @@ fn start_notices_each_missing_or_shortened_segment_and_remembers_it() {
                 "{name} {is_clean} {is_removed}, after another crash"
             );
             assert_only_holes_fail(&log);
+
             if kind == DamageKind::Unreadable {
                 repair(&disk, &mut log, &healthy).unwrap();
                 assert_eq!(
@@ -428,9 +462,11 @@ fn gap_of_unknown_history_is_no_damage_but_an_orphaned_index_is_evidence() {
     remove_segment(&disk, &segments[0]);
     remove_segment(&disk, &segments[2]);
     disk.remove_file(&path(&segments[3])).unwrap();
+
     // Another program has used the files, so the list of segments does not count.
     let mut log = reopen_cleanly(&disk, END);
     check(&mut log);
+
     assert_eq!(
         damage(&log),
         [(
@@ -438,6 +474,7 @@ fn gap_of_unknown_history_is_no_damage_but_an_orphaned_index_is_evidence() {
             base_of(&segments[3])..base_of(&segments[4])
         )]
     );
+
     let gap = Offset(base_of(&segments[2]));
     let found = log.reader().read_intact(&(gap..END), 1000).unwrap();
     assert_eq!(
@@ -457,13 +494,16 @@ fn removals_and_power_cuts_raise_no_false_alarm() {
             ..config()
         }));
         disk.fail_after(Some(changes));
+
         let _ = log
             .delete_old_segments(END, NOW)
             .and_then(|_| log.truncate_to(Offset(130)));
         disk.fail_after(None);
+
         if changes % 2 == 0 {
             disk.power_loss();
         }
+
         assert_eq!(damage(&reopen(&disk, false)), [], "after {changes} changes");
     }
 }
@@ -476,9 +516,11 @@ fn repair_survives_a_power_cut_at_any_point() {
         disk.flip_bit(&path(&segment_names(&disk)[1]), 1000);
         check(&mut log);
         disk.fail_after(Some(changes));
+
         let is_done = repair(&disk, &mut log, &healthy).is_ok();
         disk.fail_after(None);
         disk.power_loss();
+
         let options = OpenOptions {
             recovery_point: END,
             has_current_segments: true,
@@ -486,12 +528,14 @@ fn repair_survives_a_power_cut_at_any_point() {
         };
         let mut log = PartitionLog::open(options).unwrap();
         assert_only_holes_fail(&log);
+
         repair(&disk, &mut log, &healthy).unwrap();
         assert_eq!(
             (damage(&log), all_records(&log)),
             (vec![], all_records(&healthy)),
             "after {changes} changes"
         );
+
         if is_done {
             break;
         }
@@ -505,15 +549,19 @@ fn unreadable_sectors_and_truncations_leave_the_log_usable() {
     disk.break_file(&path(&segments[1]));
     disk.flip_bit(&path(&segments[3]), 1000);
     check(&mut log);
+
     let [(_, broken), (_, flipped)] = &damage(&log)[..] else {
         panic!("{:?}", damage(&log))
     };
+
     assert_eq!(*broken, base_of(&segments[1])..base_of(&segments[2]));
+
     log.truncate_to(Offset(flipped.end)).unwrap();
     assert_eq!(
         (log.reader().log_end_offset().0, damage(&log).len()),
         (flipped.start, 1)
     );
+
     fill(&mut log, 3);
     assert_only_holes_fail(&log);
 }
@@ -527,11 +575,13 @@ fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
                 .producer(7, 0, sequence)
                 .transactional();
             batch.record(NOW, None, Some(b"value"), &[]);
+
             let marker = TransactionMarker {
                 is_commit,
                 coordinator_epoch: 1,
             }
             .encode(7, 0, NOW);
+
             for bytes in [batch.build(), marker] {
                 let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).unwrap();
                 log.append_as_leader(&[&batch], LeaderEpoch(3), NOW)
@@ -540,9 +590,11 @@ fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
                 log.roll(NOW).unwrap();
             }
         }
+
         log.close().unwrap();
         log
     };
+
     let aborted = |log: &PartitionLog| {
         let read = log
             .reader()
@@ -555,10 +607,12 @@ fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
         })
         .ok()
     };
+
     let healthy = write(&disk(1));
     let (disk, _) = filled();
     disk.remove_directory_all(FOLDER.as_ref()).unwrap();
     write(&disk);
+
     let reopen = |clean_shutdown| {
         let options = OpenOptions {
             clean_shutdown,
@@ -567,6 +621,7 @@ fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
         };
         PartitionLog::open(options).unwrap()
     };
+
     disk.remove_file(&path("00000000000000000001.txnindex"))
         .unwrap();
     assert_eq!(aborted(&reopen(true)), Some(vec![0]));
@@ -577,8 +632,10 @@ fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
         .iter()
         .filter(|it| it.ends_with(".snapshot"))
         .for_each(|it| disk.remove_file(&path(it)).unwrap());
+
     let mut log = reopen(false);
     assert_eq!(aborted(&log), None);
+
     repair(&disk, &mut log, &healthy).unwrap();
     assert_eq!(
         (aborted(&log), log.producers()),
@@ -593,10 +650,12 @@ fn flipped_bit_in_the_offset_index_reveals_no_aborted_record() {
     let index = path("00000000000000000000.index");
     let intact = disk.read_to_end(&index).unwrap();
     assert!(intact.len() >= 40);
+
     for bit in 0..intact.len() * 8 {
         let mut bytes = intact.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
         disk.replace_file(&index, &bytes).unwrap();
+
         let (slice, aborted) = log
             .reader()
             .read_committed(Offset(0), 400, Offset(8), true, Waiting::ForDisk)

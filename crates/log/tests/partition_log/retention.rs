@@ -24,8 +24,10 @@ fn aged(
             };
             append(&mut log, &sent, tag).unwrap();
         }
+
         log.roll(NOW).unwrap();
     }
+
     (disk, log)
 }
 
@@ -52,12 +54,14 @@ fn segments_are_deleted_by_age_up_to_the_high_watermark() {
         "the first has no snapshot"
     );
     assert_eq!(start(&log), 72);
+
     log.delete_old_segments(Offset(143), NOW + 9999).unwrap();
     assert_eq!(
         start(&log),
         108,
         "the fourth segment ends above the high watermark"
     );
+
     log.delete_old_segments(all, NOW + 9999).unwrap();
     assert_eq!((start(&log), log.reader().log_end_offset()), (360, all));
 }
@@ -70,6 +74,7 @@ fn segments_are_deleted_by_size() {
     });
     let segment = log.reader().size_bytes() / 10;
     log.delete_old_segments(Offset(360), NOW).unwrap();
+
     let size = log.reader().size_bytes();
     assert!(
         size >= 9000 && size < 9000 + segment,
@@ -88,6 +93,7 @@ fn expired_active_segment_is_rolled_and_deleted() {
         },
     ))
     .unwrap();
+
     fill(&mut log, 3);
     let removed = log.delete_old_segments(Offset(9), NOW + 11).unwrap();
     assert_eq!((start(&log), log.reader().log_end_offset()), (9, Offset(9)));
@@ -97,9 +103,11 @@ fn expired_active_segment_is_rolled_and_deleted() {
             .iter()
             .all(|path| path.to_str().unwrap().ends_with(".deleted"))
     );
+
     for path in removed.0 {
         disk.remove_file(&path).unwrap();
     }
+
     append(&mut log, &Sent::plain(1, 1), 77).unwrap();
     assert_eq!(all_records(&log), [(9, 77, NOW)]);
     assert!(
@@ -123,15 +131,18 @@ fn compacted_topic_keeps_old_segments() {
         retention_bytes: 1,
         ..config()
     });
+
     assert!(
         log.delete_old_segments(Offset(360), NOW + 99_999)
             .unwrap()
             .0
             .is_empty()
     );
+
     log.raise_log_start_offset(Offset(80)).unwrap();
     log.delete_old_segments(Offset(360), NOW).unwrap();
     assert_eq!((start(&log), all_records(&log)[0].0), (80, 80));
+
     log.raise_log_start_offset(Offset(360)).unwrap();
     log.delete_old_segments(Offset(360), NOW).unwrap();
     assert_eq!(start(&log), 360, "an empty active segment stays");
@@ -148,10 +159,13 @@ fn reader_can_continue_with_a_deleted_file() {
         .read(Offset(0), 3000, Offset(360), true, Waiting::ForDisk)
         .unwrap();
     let before = bytes_of(&slice);
+
     for path in log.delete_old_segments(Offset(360), NOW + 1003).unwrap().0 {
         disk.remove_file(&path).unwrap();
     }
+
     assert_eq!(bytes_of(&slice), before);
+
     let refused = reader.read(Offset(0), 3000, Offset(360), true, Waiting::ForDisk);
     assert!(matches!(
         refused,
@@ -169,7 +183,9 @@ fn log_is_unchanged_by_a_restart_after_retention() {
         ..config()
     });
     log.delete_old_segments(Offset(360), NOW + 1003).unwrap();
+
     let expected = all_records(&log);
+
     // The files are renamed but not deleted yet. The next start deletes them.
     drop(log);
     let log = open(&disk);

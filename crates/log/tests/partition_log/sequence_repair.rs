@@ -29,8 +29,10 @@ fn write_transactions(mut log: PartitionLog, sequence: i32) {
             .producer(7, 0, sequence)
             .transactional();
         builder.record(NOW, Some(b"key"), Some(&[number; 100]), &[]);
+
         let mut batch = ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap();
         batch.header.base_sequence = -1;
+
         let marker = TransactionMarker {
             is_commit: number % 2 == 0,
             coordinator_epoch: 0,
@@ -43,6 +45,7 @@ fn write_transactions(mut log: PartitionLog, sequence: i32) {
                 .all(Result::is_ok)
         );
     }
+
     log.close().unwrap();
 }
 
@@ -67,16 +70,19 @@ fn all_segments_are_repaired_wherever_the_power_fails() {
     for changes in 0..100 {
         let disk = written_with(-1, changes);
         disk.fail_after(Some(changes));
+
         let is_done = open_offsets(&disk, true).is_ok();
         disk.power_loss();
         disk.fail_after(None);
         open_offsets(&disk, false).unwrap().close().unwrap();
         assert!(content(&disk) == expected, "after {changes} changes");
         assert_eq!(verify(&disk, FOLDER).1, []);
+
         if is_done {
             return;
         }
     }
+
     panic!("the log is never opened");
 }
 
@@ -86,6 +92,7 @@ fn log_is_read_again_only_after_another_program_has_opened_it() {
     write_transactions(open_offsets(&disk, true).unwrap(), -1);
     open_offsets(&disk, true).unwrap().close().unwrap();
     assert!(content(&disk) == content(&written_with(-1, 1)));
+
     // Kafka and earlier releases do this when they open a log.
     for name in names(&disk)
         .iter()
@@ -93,6 +100,7 @@ fn log_is_read_again_only_after_another_program_has_opened_it() {
     {
         disk.remove_file(&path(name)).unwrap();
     }
+
     open_offsets(&disk, true).unwrap().close().unwrap();
     assert!(content(&disk) == content(&written_with(0, 1)));
 }
@@ -104,6 +112,7 @@ fn full_disk_postpones_the_repair() {
     open_offsets(&disk, true).unwrap().close().unwrap();
     assert!(content(&disk) == content(&written_with(-1, 1)));
     assert!(!names(&disk).iter().any(|name| name.ends_with(".cleaned")));
+
     disk.set_capacity_bytes(None);
     open_offsets(&disk, true).unwrap().close().unwrap();
     assert!(content(&disk) == content(&written_with(0, 1)));
@@ -118,6 +127,7 @@ fn damage_is_neither_hidden_nor_cut_off() {
     bytes.extend(b"not a batch");
     disk.replace_file(&segment, &bytes).unwrap();
     open_offsets(&disk, true).unwrap().close().unwrap();
+
     let repaired = disk.read_to_end(&segment).unwrap();
     assert!(
         repaired != bytes
@@ -137,6 +147,7 @@ fn follower_repairs_what_it_copies() {
         log.append_as_follower(&damaged.into(), LeaderEpoch(3), NOW),
         Err(FollowError::Corrupt(_))
     ));
+
     let with_partial_batch = [&fetched, &fetched[..100]].concat();
     log.append_as_follower(&with_partial_batch.into(), LeaderEpoch(3), NOW)
         .unwrap();

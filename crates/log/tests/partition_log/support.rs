@@ -122,14 +122,18 @@ impl Sent {
     /// Builds the batch. Record values start with `tag`, which makes every batch unique.
     pub(crate) fn batch(&self, tag: u32) -> ValidatedBatch {
         let mut builder = BatchBuilder::new(self.codec);
+
         if let Some((producer_id, sequence)) = self.producer {
             builder = builder.producer(producer_id, 0, sequence);
         }
+
         let mut value = tag.to_be_bytes().to_vec();
         value.resize(4 + self.value_bytes, tag.to_be_bytes()[3]);
+
         for timestamp in &self.timestamps {
             builder.record(*timestamp, None, Some(&value), &[]);
         }
+
         validated(builder)
     }
 }
@@ -151,6 +155,7 @@ pub(crate) fn validated(batch: BatchBuilder) -> ValidatedBatch {
         target_compression: None,
         produce_version: 13,
     };
+
     validate(batch.build(), &rules, NOW).unwrap()
 }
 
@@ -197,14 +202,17 @@ pub(crate) fn batches_of(mut bytes: Bytes) -> Vec<Bytes> {
         if header.size_bytes() > bytes.len() {
             break;
         }
+
         let batch = bytes.split_to(header.size_bytes());
         assert!(
             crc_is_right(&batch),
             "a batch at {} is damaged",
             header.base_offset
         );
+
         batches.push(batch);
     }
+
     batches
 }
 
@@ -223,8 +231,10 @@ pub(crate) fn all_records(log: &PartitionLog) -> Vec<(i64, u32, i64)> {
                 Waiting::ForDisk,
             )
             .unwrap();
+
         let batches = batches_of(bytes_of(&slice));
         assert!(!batches.is_empty(), "no records at {offset}");
+
         for batch in batches {
             for record in records(&batch).unwrap() {
                 if record.offset >= offset.0 {
@@ -236,8 +246,10 @@ pub(crate) fn all_records(log: &PartitionLog) -> Vec<(i64, u32, i64)> {
                     ));
                 }
             }
+
             offset = Offset(BatchHeader::decode(&batch).unwrap().last_offset() + 1);
         }
     }
+
     found
 }

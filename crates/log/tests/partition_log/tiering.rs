@@ -25,6 +25,7 @@ fn tiered(disk: &Arc<SimulatedDisk>) -> PartitionLog {
     log.assign_leader_epoch(LeaderEpoch(3), Offset(0));
     log.reader().confirm();
     log.begin_tiering().unwrap();
+
     let mut batch = BatchBuilder::new(Compression::None)
         .producer(9, 0, 0)
         .transactional();
@@ -33,6 +34,7 @@ fn tiered(disk: &Arc<SimulatedDisk>) -> PartitionLog {
         .unwrap();
     fill(&mut log, 45);
     flush(&mut log);
+
     log
 }
 
@@ -55,10 +57,12 @@ fn only_uploaded_segments_are_deleted_and_the_start_survives_the_loss_of_small_f
             .is_empty()
     );
     assert!(log.locally_expired_end(Offset(136), NOW + 10).unwrap() > second);
+
     log.remove_uploaded_segments(second.plus(5)).unwrap();
     flush(&mut log);
     disk.power_loss();
     disk.remove_file(&path("remote-log-start")).unwrap();
+
     let with_wrong_checkpoint = OpenOptions {
         log_start_offset: Offset(999),
         ..options(
@@ -69,13 +73,16 @@ fn only_uploaded_segments_are_deleted_and_the_start_survives_the_loss_of_small_f
             },
         )
     };
+
     assert_eq!(
         starts(&PartitionLog::open(with_wrong_checkpoint).unwrap()),
         (Offset(0), second)
     );
+
     disk.remove_file(&path("leader-epoch-checkpoint")).unwrap();
     disk.replace_file(&path("remote-log-start"), b"0\n2\n8\n0\n")
         .unwrap();
+
     // Its settings may be those from before the topic was tiered.
     let mut log = PartitionLog::open(options(
         &disk,
@@ -85,6 +92,7 @@ fn only_uploaded_segments_are_deleted_and_the_start_survives_the_loss_of_small_f
         },
     ))
     .unwrap();
+
     log.delete_old_segments(Offset(136), NOW + 10).unwrap();
     assert_eq!(starts(&log), (Offset(0), second));
     assert!(matches!(
@@ -101,17 +109,21 @@ fn copy_in_another_directory_has_both_starts() {
     let mut log = tiered(&disk);
     log.remove_uploaded_segments(Offset(100)).unwrap();
     log.raise_log_start_offset(Offset(7)).unwrap();
+
     assert_eq!(
         log.reader().leader_epoch_at(Offset(0)),
         Some(LeaderEpoch(3)),
         "the new start is not durable yet"
     );
+
     disk.create_directories(folder.as_ref()).unwrap();
+
     let source = log.copy_source(NOW);
     let mut copy = LogCopy::new(&source, folder.into());
     copy.advance(&source, usize::MAX).unwrap();
     copy.prepare(&source).unwrap();
     assert!(log.complete_copy(&mut copy, 0, NOW).unwrap());
+
     let moved = PartitionLog::open(OpenOptions {
         directory: folder.into(),
         ..options(&disk, config())
@@ -133,12 +145,14 @@ fn interrupted_restart_neither_raises_the_start_nor_passes_for_a_finished_one() 
         log.remove_uploaded_segments(Offset(100)).unwrap();
         flush(&mut log);
         disk.fail_after(Some(seed / 3));
+
         let is_done = log
             .begin_restoring()
             .and_then(|()| log.restart_after(&state, NOW))
             .is_ok();
         disk.power_loss();
         disk.fail_after(None);
+
         let reader = open(&disk).reader();
         assert_eq!(reader.log_start_offset(), Offset(0), "seed {seed}");
         assert_eq!(
@@ -146,6 +160,7 @@ fn interrupted_restart_neither_raises_the_start_nor_passes_for_a_finished_one() 
             reader.log_end_offset() == Offset(0),
             "seed {seed}"
         );
+
         if is_done || reader.log_end_offset() >= state.offset {
             assert!(reader.is_half_restored(), "seed {seed}");
             assert!(
@@ -154,6 +169,7 @@ fn interrupted_restart_neither_raises_the_start_nor_passes_for_a_finished_one() 
             );
             assert_eq!(reader.leader_epochs(), [(LeaderEpoch(3), Offset(0))]);
         }
+
         if is_done {
             break;
         }
@@ -169,6 +185,7 @@ fn uploaded(log: &PartitionLog, mut offset: Offset) -> Result<Vec<u8>, ReadError
         bytes.extend(chunk.bytes);
         offset = chunk.end_offset;
     }
+
     Ok(bytes)
 }
 
@@ -181,9 +198,11 @@ fn upload_has_the_bytes_of_the_segment_and_refuses_damaged_ones() {
     let first_size = batches_of(bytes.clone().into())[0].len();
     assert_eq!(uploaded(&log, Offset(0)).unwrap(), bytes);
     assert_eq!(uploaded(&log, Offset(1)).unwrap(), bytes[first_size..]);
+
     let in_batches = batches_of(bytes.clone().into())
         .into_iter()
         .flat_map(|batch| 0..batch.len());
+
     // Nothing guards the leader epoch of a batch.
     for (position, _) in in_batches
         .enumerate()
@@ -202,6 +221,7 @@ fn missing_snapshot_is_rebuilt_for_the_upload() {
     let stored = sealed.end().unwrap();
     disk.remove_file(&path(&format!("{:020}.snapshot", sealed.offsets.end.0)))
         .unwrap();
+
     assert_eq!(
         sealed.end().unwrap().producer_snapshot,
         stored.producer_snapshot
@@ -217,6 +237,7 @@ fn record_from_the_future_does_not_keep_its_segment_local() {
         log.locally_expired_end(Offset(137), 2 * NOW).unwrap(),
         log.state_before(Offset(137)).unwrap().offset
     );
+
     log.roll(NOW).unwrap();
     assert_eq!(
         log.locally_expired_end(Offset(137), 2 * NOW).unwrap(),

@@ -39,10 +39,12 @@ pub(crate) fn committed(log: &PartitionLog, start: i64, read_bytes: usize) -> Ve
             .read_committed(offset, read_bytes, bound, true, Waiting::ForDisk)
             .unwrap();
         aborted.sort_by_key(|transaction| transaction.first_offset);
+
         let mut aborted = aborted.into_iter().peekable();
         let mut aborted_producers = BTreeSet::new();
         let batches = batches_of(bytes_of(&slice));
         assert!(!batches.is_empty(), "no batch at {offset}");
+
         let query = BatchQuery {
             offset,
             count: i64::MAX,
@@ -51,15 +53,19 @@ pub(crate) fn committed(log: &PartitionLog, start: i64, read_bytes: usize) -> Ve
             at_least_one_batch: true,
             marks_aborted: true,
         };
+
         let (_, listed) = reader.list_batches(&query, Waiting::ForDisk).unwrap();
         assert_eq!(listed.len(), batches.len());
+
         for (batch, listed) in batches.into_iter().zip(listed) {
             let header = BatchHeader::decode(&batch).unwrap();
             while let Some(begun) = aborted.next_if(|it| it.first_offset.0 <= header.last_offset())
             {
                 aborted_producers.insert(begun.producer_id);
             }
+
             offset = Offset(header.last_offset() + 1);
+
             let producer_id = ProducerId(header.producer_id);
             let is_aborted = header.is_transactional()
                 && !header.is_control()
@@ -68,6 +74,7 @@ pub(crate) fn committed(log: &PartitionLog, start: i64, read_bytes: usize) -> Ve
                 (listed.base_offset.0, listed.is_aborted),
                 (header.base_offset, is_aborted)
             );
+
             if header.is_control() {
                 if TransactionMarker::decode(&batch).is_some_and(|marker| !marker.is_commit) {
                     aborted_producers.remove(&producer_id);
@@ -84,6 +91,7 @@ pub(crate) fn committed(log: &PartitionLog, start: i64, read_bytes: usize) -> Ve
             }
         }
     }
+
     found
 }
 
@@ -139,6 +147,7 @@ pub(crate) fn standing(history: &[Entry], producer: i64) -> (i16, i32) {
             _ => {}
         }
     }
+
     (epoch, sequence)
 }
 
@@ -170,6 +179,7 @@ impl Life {
                 _ => {}
             }
         }
+
         open
     }
 
@@ -184,6 +194,7 @@ impl Life {
             let Entry::Record(producer, keyed) = entry else {
                 continue;
             };
+
             let end = self.history[offset..].iter().find_map(|later| match later {
                 Entry::Marker(by, is_commit) if by == producer => Some(*is_commit),
                 _ => None,
@@ -192,6 +203,7 @@ impl Life {
                 visible.push((offset as i64, *keyed));
             }
         }
+
         (visible, stable as i64)
     }
 
@@ -213,6 +225,7 @@ impl Life {
             LogCopy::new(&source, COPY.into())
         });
         copy.advance(&source, bytes).unwrap();
+
         if is_prepared {
             copy.prepare(&source).unwrap();
         }
@@ -221,6 +234,7 @@ impl Life {
     /// Lets the log continue in its copy, whatever is missing there.
     fn move_log(&mut self) {
         self.copy(1, false);
+
         while !self
             .log
             .complete_copy(self.copy.as_mut().unwrap(), 500, NOW)
@@ -228,6 +242,7 @@ impl Life {
         {
             self.copy(1000, true);
         }
+
         let old = Path::new("/logs/old");
         self.disk.rename(Path::new(FOLDER), old).unwrap();
         self.disk
@@ -240,6 +255,7 @@ impl Life {
 
     fn reopen(&mut self, clean_shutdown: bool) {
         self.copy = None;
+
         self.log = PartitionLog::open(OpenOptions {
             recovery_point: self.log.recovery_point(),
             cleaned_end: self.log.reader().cleaned_end(),
@@ -251,18 +267,22 @@ impl Life {
 
     fn take(&mut self, step: &Step) {
         self.now += 30;
+
         match step {
             Step::Send(producer, keys) => {
                 let (epoch, sequence) = standing(&self.history, *producer);
                 let mut builder = BatchBuilder::default().producer(*producer, epoch, sequence);
+
                 if *producer > 0 {
                     builder = builder.transactional();
                 }
+
                 for key in keys {
                     let tag = u32::try_from(self.history.len()).unwrap();
                     builder.record(NOW, Some(&[*key]), Some(&tag.to_be_bytes().repeat(6)), &[]);
                     self.history.push(Entry::Record(*producer, (*key, tag)));
                 }
+
                 self.append(
                     ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap(),
                 );
@@ -273,6 +293,7 @@ impl Life {
                     coordinator_epoch: 2,
                 };
                 self.history.push(Entry::Marker(*producer, *is_commit));
+
                 let (epoch, _) = standing(&self.history, *producer);
                 let check = if epoch > 0 {
                     TransactionCheck::HasNewEpoch
@@ -322,25 +343,31 @@ impl Life {
             reader.last_stable_offset(reader.log_end_offset()),
             Offset(stable)
         );
+
         for start in (0..stable).step_by(3) {
             let found = committed(&self.log, start, 600);
             let expected = &visible[visible.partition_point(|(offset, _)| *offset < start)..];
+
             if !self.config.cleanup_policy.compact {
                 assert_eq!(found, expected, "from {start}");
                 continue;
             }
+
             assert!(
                 found.iter().all(|record| expected.contains(record)),
                 "aborted records from {start}: {found:?}"
             );
+
             let view = |records: &[(i64, Keyed)]| {
                 records
                     .iter()
                     .map(|(_, keyed)| *keyed)
                     .collect::<BTreeMap<_, _>>()
             };
+
             assert_eq!(view(&found), view(expected), "from {start}");
         }
+
         for producer in self.log.producers() {
             let start = self
                 .open_since(producer.producer_id.0)
@@ -365,6 +392,7 @@ impl Life {
                 .append_as_follower(&fetched, LeaderEpoch(3), NOW)
                 .unwrap();
         }
+
         assert_eq!(committed(&follower, 0, 600), committed(&self.log, 0, 600));
     }
 }
@@ -424,17 +452,21 @@ fn confirmation_of_a_transaction_ends_with_the_leadership() {
     let mut log = PartitionLog::open(options(&disk, config())).unwrap();
     let mut builder = BatchBuilder::default().producer(7, 0, 0).transactional();
     builder.record(NOW, Some(b"k"), Some(b"late"), &[]);
+
     let mut late = ValidatedBatch::own(builder.build(), TransactionCheck::IsOpen).unwrap();
     late.transaction = log.begin_verification(&late.header, true, NOW).unwrap();
+
     let mut other = BatchBuilder::default();
     other.record(NOW, Some(b"k"), Some(b"of another leader"), &[]);
     log.append_as_follower(&other.build(), LeaderEpoch(4), NOW)
         .unwrap();
+
     let refused = append_all(&mut log, std::slice::from_ref(&late)).remove(0);
     assert!(
         matches!(refused, Err(AppendError::Producer(_))),
         "{refused:?}"
     );
+
     late.transaction = log.begin_verification(&late.header, true, NOW).unwrap();
     append_all(&mut log, &[late]).remove(0).unwrap();
 }
@@ -445,6 +477,7 @@ fn markers_stay_until_compaction_has_removed_their_records_and_their_retention_h
     let mut log = PartitionLog::open(options(&disk, compacted())).unwrap();
     send(&mut log, 1, 0);
     end(&mut log, 1, false);
+
     let markers = |log: &mut PartitionLog, now: i64| {
         // The last batch of each producer stays, so another one follows in its own segment.
         log.roll(NOW).unwrap();
@@ -453,6 +486,7 @@ fn markers_stay_until_compaction_has_removed_their_records_and_their_retention_h
         log.roll(NOW).unwrap();
         flush(log);
         compact(log, &disk, BUFFER_BYTES, now).unwrap();
+
         let slice = log
             .reader()
             .read(Offset(0), 1 << 20, Offset(1000), true, Waiting::ForDisk)
@@ -462,6 +496,7 @@ fn markers_stay_until_compaction_has_removed_their_records_and_their_retention_h
             .filter_map(|batch| TransactionMarker::decode(&batch));
         aborts.filter(|marker| !marker.is_commit).count()
     };
+
     assert_eq!(markers(&mut log, NOW), 1, "it has just lost its records");
     assert_eq!(markers(&mut log, NOW + 1), 1, "its retention begins");
     assert_eq!(markers(&mut log, NOW + 100), 1);
@@ -475,14 +510,18 @@ fn damaged_transaction_index_is_rebuilt() {
     for producer in 1..4 {
         send(&mut log, producer, 0);
     }
+
     log.roll(NOW).unwrap();
     (1..4).for_each(|producer| end(&mut log, producer, producer == 2));
     log.roll(NOW).unwrap();
     send(&mut log, 1, 6);
     end(&mut log, 1, true);
+
     let before = committed(&log, 0, 600);
     assert_eq!(before.len(), 2);
+
     log.close().unwrap();
+
     assert_eq!(
         names(&disk)
             .iter()
@@ -490,11 +529,13 @@ fn damaged_transaction_index_is_rebuilt() {
             .count(),
         1
     );
+
     let index = path("00000000000000000003.txnindex");
     disk.open(&index, dohle_seams::OpenMode::ReadWrite)
         .unwrap()
         .set_size(40)
         .unwrap();
+
     let reopened = crate::support::reopen_cleanly(&disk, Offset(8));
     assert_eq!(committed(&reopened, 0, 600), before);
     assert_eq!(disk.facts(&index).unwrap().unwrap().size_bytes, 68);
@@ -511,11 +552,13 @@ fn transaction_stays_ended_if_an_index_is_lost_after_compaction_has_removed_its_
     let disk = disk(1);
     let mut log = PartitionLog::open(options(&disk, compacted())).unwrap();
     send(&mut log, 1, 0);
+
     // The last batch of a segment stays, so this is another one.
     let mut other = BatchBuilder::default();
     other.record(NOW, Some(b"other"), Some(b"v"), &[]);
     append_all(&mut log, &[validated(other)]).remove(0).unwrap();
     log.roll(NOW).unwrap();
+
     let marker = TransactionMarker {
         is_commit: true,
         coordinator_epoch: 0,
@@ -527,15 +570,18 @@ fn transaction_stays_ended_if_an_index_is_lost_after_compaction_has_removed_its_
     )
     .remove(0)
     .unwrap();
+
     // Replaces the record of the first one.
     send(&mut log, 2, 3);
     end(&mut log, 2, true);
     log.roll(NOW).unwrap();
+
     for now in [NOW, NOW + 1, NOW + 200] {
         send(&mut log, 3, 5);
         end(&mut log, 3, true);
         log.roll(NOW).unwrap();
         flush(&mut log);
+
         // With these limits, no segments are merged.
         let narrow = TopicConfig {
             segment_bytes: 1,
@@ -545,6 +591,7 @@ fn transaction_stays_ended_if_an_index_is_lost_after_compaction_has_removed_its_
         compact(&mut log, &disk, BUFFER_BYTES, now).unwrap();
         log.update_config(Arc::new(compacted()));
     }
+
     let slice = log
         .reader()
         .read(Offset(2), 1, Offset(11), true, Waiting::ForDisk)
@@ -554,15 +601,18 @@ fn transaction_stays_ended_if_an_index_is_lost_after_compaction_has_removed_its_
         marker.is_control() && marker.record_count == 0,
         "the marker has lost its record"
     );
+
     let before = log.producers();
     assert!(
         before
             .iter()
             .all(|producer| producer.transaction_start.is_none())
     );
+
     log.close().unwrap();
     disk.remove_file(&path("00000000000000000002.index"))
         .unwrap();
+
     let reopened = PartitionLog::open(OpenOptions {
         clean_shutdown: true,
         recovery_point: log.recovery_point(),
@@ -570,6 +620,7 @@ fn transaction_stays_ended_if_an_index_is_lost_after_compaction_has_removed_its_
         ..options(&disk, compacted())
     })
     .unwrap();
+
     assert_eq!(reopened.producers(), before);
     assert_eq!(reopened.reader().last_stable_offset(Offset(11)), Offset(11));
 }
@@ -581,6 +632,7 @@ fn copy_knows_the_transactions_that_were_aborted_after_a_failed_attempt_to_compl
     (1..4).for_each(|producer| send(&mut log, producer, 0));
     end(&mut log, 1, false);
     disk.create_directories(Path::new(COPY)).unwrap();
+
     let source = log.copy_source(NOW);
     let mut copy = LogCopy::new(&source, COPY.into());
     copy.advance(&source, usize::MAX).unwrap();
@@ -588,20 +640,27 @@ fn copy_knows_the_transactions_that_were_aborted_after_a_failed_attempt_to_compl
     flush(&mut log);
     end(&mut log, 2, false);
     flush(&mut log);
+
     // Only the last sync fails.
     let changes = (0..).find(|changes| {
         disk.fail_after(Some(*changes));
+
         let completed = log.complete_copy(&mut copy, 100_000, NOW);
         disk.fail_after(None);
         end(&mut log, 3, false);
         send(&mut log, 3, 0);
+
         completed.is_ok()
     });
+
     assert!(changes > Some(0), "the first attempts fail");
+
     end(&mut log, 3, false);
+
     let before = committed(&log, 0, 600);
     assert!(before.is_empty());
     assert!(log.complete_copy(&mut copy, 100_000, NOW).unwrap());
+
     disk.rename(Path::new(FOLDER), Path::new("/logs/old"))
         .unwrap();
     disk.rename(Path::new(COPY), Path::new(FOLDER)).unwrap();

@@ -22,12 +22,14 @@ pub(crate) fn verify(disk: &Arc<SimulatedDisk>, folder: &str) -> (CheckedAmount,
     for log in &logs {
         verified.add(&log.verify(&progress, &mut |finding| findings.push(finding)));
     }
+
     assert_eq!(
         progress.into_inner(),
         logs.iter()
             .map(dohle_log::StoredLog::size_bytes)
             .sum::<u64>()
     );
+
     (verified, findings)
 }
 
@@ -40,9 +42,11 @@ fn closed_log(with_mark: bool) -> Arc<SimulatedDisk> {
         directory_id: DirectoryId(Uuid([1; 16])),
     };
     LogDirectory::format(&*disk, Path::new("/logs"), &meta).unwrap();
+
     let mut log = open(&disk);
     fill(&mut log, 40);
     log.close().unwrap();
+
     if with_mark {
         let directory =
             LogDirectory::open(Arc::clone(&disk) as Arc<dyn Disk>, Path::new("/logs")).unwrap();
@@ -50,11 +54,13 @@ fn closed_log(with_mark: bool) -> Arc<SimulatedDisk> {
         directory
             .write_recovery_points(&[(partition.clone(), log.recovery_point())])
             .unwrap();
+
         directory
             .write_high_watermarks(&[(partition, log.recovery_point())])
             .unwrap();
         directory.mark_clean_shutdown(1).unwrap();
     }
+
     disk
 }
 
@@ -76,11 +82,14 @@ fn node_that_is_running_may_be_writing() {
     let disk = closed_log(true);
     // Locking creates the file on a real disk.
     disk.replace_file(Path::new("/logs/.lock"), b"").unwrap();
+
     let directory =
         LogDirectory::open(Arc::clone(&disk) as Arc<dyn Disk>, Path::new("/logs")).unwrap();
     directory.forget_clean_shutdown().unwrap();
+
     let mut log = open(&disk);
     fill(&mut log, 5);
+
     let last = names(&disk)
         .into_iter()
         .rfind(|name| name.ends_with(".log"))
@@ -90,12 +99,14 @@ fn node_that_is_running_may_be_writing() {
         .unwrap()
         .set_size(size - 10)
         .unwrap();
+
     assert_eq!(
         verify(&disk, "/logs").1,
         [],
         "the last batch is not complete yet"
     );
     drop(directory);
+
     let findings = verify(&disk, "/logs").1;
     assert!(
         findings.iter().any(|finding| finding.path == path(&last)),
@@ -111,8 +122,10 @@ fn damage_is_reported_with_its_place_and_consequence() {
         usize::try_from(disk.facts(&first).unwrap().unwrap().size_bytes).unwrap() / 12;
     disk.flip_bit(&first, batch_bytes * 5 + 100);
     disk.flip_bit(&path("00000000000000000036.index"), 12);
+
     let (verified, findings) = verify(&disk, "/logs");
     assert_eq!(verified.batches, 39);
+
     let lines: Vec<_> = findings.iter().map(ToString::to_string).collect();
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert_eq!(

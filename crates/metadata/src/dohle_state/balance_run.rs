@@ -128,6 +128,7 @@ impl BalanceRun {
             total_moves: number(run.preview.total),
             waiting_moves: number(run.planned),
         };
+
         let running_moves = changes(&before.moves, &self.moves).map(|((topic, index), running)| {
             let (from, to) = Move::fields(running);
             RunningMove {
@@ -137,6 +138,7 @@ impl BalanceRun {
                 to,
             }
         });
+
         let next_moves =
             changes(&before.preview.next, &self.preview.next).map(|((topic, index), next)| {
                 let (from, to) = Move::fields(next.map(|(_, planned)| planned));
@@ -149,12 +151,14 @@ impl BalanceRun {
                     to,
                 }
             });
+
         let throttled_rates =
             changes(&before.rates, &self.rates).map(|((broker, property), rate)| ThrottledRate {
                 broker_id: broker.0,
                 property: property.clone(),
                 bytes_per_second: rate.map_or(NO_RATE, |rate| rate.cast_signed()),
             });
+
         DohleStateRecord {
             balance_plan: Some(plan(self)).filter(|new| *new != plan(before)),
             running_moves: running_moves.collect(),
@@ -166,20 +170,25 @@ impl BalanceRun {
 
     pub(super) fn apply(&mut self, record: &DohleStateRecord) -> Result<(), ReplayError> {
         let count = |number: i64, field| usize::try_from(number).map_err(|_| impossible(field));
+
         if let Some(plan) = &record.balance_plan {
             self.trigger = Trigger::ALL
                 .into_iter()
                 .find(|trigger| *trigger as i8 == plan.trigger);
+
             if self.trigger.is_none() && plan.trigger != NO_TRIGGER {
                 return Err(impossible("BalancePlan.Trigger"));
             }
+
             self.preview.total = count(plan.total_moves, "BalancePlan.TotalMoves")?;
             self.planned = count(plan.waiting_moves, "BalancePlan.WaitingMoves")?;
         }
+
         for it in &record.running_moves {
             let key = (TopicId(it.topic_id), PartitionIndex(it.partition_index));
             set(&mut self.moves, key, Move::of_fields(&it.from, &it.to));
         }
+
         for it in &record.next_moves {
             let key = (TopicId(it.topic_id), PartitionIndex(it.partition_index));
             let position = count(it.position, "NextMoves.Position")?;
@@ -189,6 +198,7 @@ impl BalanceRun {
                 Move::of_fields(&it.from, &it.to).map(|planned| (position, planned)),
             );
         }
+
         for it in &record.throttled_rates {
             set(
                 &mut self.rates,
@@ -196,6 +206,7 @@ impl BalanceRun {
                 u64::try_from(it.bytes_per_second).ok(),
             );
         }
+
         Ok(())
     }
 }

@@ -67,6 +67,7 @@ pub(super) fn admitted_stop_record(
             ALONE
         },
     });
+
     record.into()
 }
 
@@ -83,6 +84,7 @@ pub(super) fn balance_run_records(image: &Image, run: &BalanceRun) -> Vec<Metada
         name: name.clone(),
         value: value.cloned(),
     };
+
     changes(&stored, &wanted)
         .map(record)
         .map(MetadataRecord::from)
@@ -121,6 +123,7 @@ impl BalanceRun {
                     .extend(parsed.map(|(id, rate)| ((BrokerId(id), property.to_owned()), rate)));
             }
         }
+
         run
     }
 
@@ -134,6 +137,7 @@ impl BalanceRun {
                 .collect::<Vec<_>>()
                 .join(",")
         };
+
         let partition = |(topic, index): &PartitionKey| {
             format!("{:032x}.{index}", u128::from_be_bytes(topic.0.0))
         };
@@ -142,25 +146,30 @@ impl BalanceRun {
             self.trigger
                 .map(|trigger| (TRIGGER.to_owned(), trigger.name().to_owned())),
         );
+
         settings.extend((self.planned > 0).then(|| (PLANNED.to_owned(), self.planned.to_string())));
         settings.extend(
             (self.preview.total > 0).then(|| (TOTAL.to_owned(), self.preview.total.to_string())),
         );
+
         for (key, Move { from, to }) in &self.moves {
             settings.insert(
                 format!("{MOVE}{}", partition(key)),
                 format!("{}>{}", list(from), list(to)),
             );
         }
+
         for (key, (position, Move { from, to })) in &self.preview.next {
             settings.insert(
                 format!("{NEXT}{}", partition(key)),
                 format!("{position}:{}>{}", list(from), list(to)),
             );
         }
+
         for ((broker, property), rate) in &self.rates {
             settings.insert(format!("{RATE}{broker}.{property}"), rate.to_string());
         }
+
         settings
     }
 }
@@ -171,6 +180,7 @@ fn parse_move(partition: &str, value: &str) -> Option<(PartitionKey, Move)> {
             .map(|id| id.parse().ok().map(BrokerId))
             .collect::<Option<Vec<_>>>()
     };
+
     let (topic, index) = partition.split_once('.')?;
     let (from, to) = value.split_once('>')?;
     let topic = TopicId(Uuid(u128::from_str_radix(topic, 16).ok()?.to_be_bytes()));

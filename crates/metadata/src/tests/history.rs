@@ -123,6 +123,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
     let topic = 0..NAMES.len() as u8;
     let replicas = prop::collection::vec(0..4i32, 1..4).prop_map(distinct);
     let flag = any::<bool>();
+
     prop_oneof![
         3 => (broker.clone(), 0..3u8, 0..3i64, flag, prop::option::of(0..2u8), flag).prop_map(
             |(broker, incarnation, epochs_skipped, fenced, rack, cordoned)| Step::Register {
@@ -180,6 +181,7 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
 /// The record for a step, or `None` if the step does not fit the image.
 pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
     let epoch = |id: &i32| image.broker(BrokerId(*id)).map(|broker| broker.epoch.0);
+
     let config =
         |resource_type, resource_name: String, name: &u8, value: &Option<u8>| ConfigRecord {
             resource_type,
@@ -187,12 +189,14 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             name: format!("name{name}"),
             value: value.map(|value| value.to_string()),
         };
+
     let partition = |topic: &u8, index: &i32| {
         image
             .topic_by_id(TopicId(topic_id(*topic)))?
             .partition(PartitionIndex(*index))
             .cloned()
     };
+
     Some(match step {
         Step::Register {
             broker,
@@ -206,6 +210,7 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             let existing = image.broker(BrokerId(*broker));
             let amended = existing.filter(|existing| existing.incarnation_id == incarnation_id);
             let new_epoch = image.next_broker_epoch() + epochs_skipped;
+
             RegisterBrokerRecord {
                 broker_id: *broker,
                 is_migrating_zk_broker: false,
@@ -289,6 +294,7 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             if image.topic(name).is_some() {
                 return None;
             }
+
             TopicRecord {
                 name: name.to_owned(),
                 topic_id: topic_id(*number),
@@ -302,9 +308,11 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             eligible,
         } => {
             image.topic_by_id(TopicId(topic_id(*topic)))?;
+
             if partition(topic, index).is_some() {
                 return None;
             }
+
             PartitionRecord {
                 partition_id: *index,
                 topic_id: topic_id(*topic),
@@ -346,6 +354,7 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             replicas,
         } => {
             partition(topic, index)?;
+
             PartitionChangeRecord {
                 partition_id: *index,
                 topic_id: topic_id(*topic),
@@ -370,6 +379,7 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
                         .to_owned(),
                 )
             };
+
             ClearElrRecord {
                 topic_name: topic.map_or(Some(String::new()), name)?,
             }
@@ -451,6 +461,7 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
                 entity_type: entity_type.to_owned(),
                 entity_name: name.map(|name| name.to_string()),
             };
+
             ClientQuotaRecord {
                 entity: vec![part("user", *entity), part("client-id", None)],
                 key: "producer_byte_rate".to_owned(),
@@ -505,5 +516,6 @@ pub(super) fn replay(
             records.push(record);
         }
     }
+
     (replay.finish(), records)
 }

@@ -30,6 +30,7 @@ fn cluster(feature_level: i16) -> Arc<Image> {
         }
         .into()
     };
+
     let level = FeatureLevelRecord {
         name: DOHLE_VERSION.to_owned(),
         feature_level,
@@ -38,6 +39,7 @@ fn cluster(feature_level: i16) -> Arc<Image> {
         name: "orders".to_owned(),
         topic_id: ID.0,
     };
+
     Arc::new(
         Image::from_records(
             0,
@@ -60,6 +62,7 @@ fn apply(image: &Arc<Image>, record: impl Into<MetadataRecord>) -> Result<Delta,
         &Image::from_records(0, &replay.image().to_records()).unwrap(),
         replay.image()
     );
+
     Ok(replay.finish())
 }
 
@@ -73,6 +76,7 @@ fn topic_in(state: MirrorState) -> MirrorRecord {
         base_epoch: 100,
         ..Default::default()
     };
+
     MirrorRecord {
         topics: vec![topic],
         raised_epochs: vec![ID.0],
@@ -85,6 +89,7 @@ fn everything() -> MirrorRecord {
         name: "a".to_owned(),
         value: "b".to_owned(),
     }];
+
     MirrorRecord {
         mirrors: vec![MirrorEntry {
             name: "m".to_owned(),
@@ -125,9 +130,11 @@ fn stop_begins_an_epoch_and_ends_the_failures() {
             .map(|(.., it)| it.leader_epoch.0)
             .collect::<Vec<_>>()
     };
+
     let image = apply(&cluster(2), everything()).unwrap().to;
     assert_eq!(epochs(&image), [100, 100]);
     assert!(image.mirrors().failure(ID, PartitionIndex(0)).is_some());
+
     let stop = apply(&image, topic_in(MirrorState::Stopping)).unwrap();
     assert_eq!(epochs(&stop.to), [101, 100]);
     assert_eq!(stop.to.mirrors().last_failures(ID).count(), 0);
@@ -154,7 +161,9 @@ fn entries_of_a_topic_outlast_its_mirror_but_not_the_topic() {
     )
     .unwrap()
     .to;
+
     assert_eq!(image.mirrors().topic(ID).unwrap().mirror_name, "");
+
     let removal = apply(&image, RemoveTopicRecord { topic_id: ID.0 }).unwrap();
     assert!(removal.touched.mirrors());
     assert_eq!(*removal.to.mirrors(), Mirrors::default());
@@ -173,6 +182,7 @@ fn no_truncation_is_forgotten_however_many_follow() {
         assert_eq!(delta.new_truncations(), [(key, vec![truncation])].into());
         image = delta.to;
     }
+
     let truncations = &image.mirrors().truncations()[&key];
     let ends = [0, 1, 15, 17, 21, 22]
         .map(|at_ms| Truncation::end_since(truncations, at_ms).map(|end| end.0));
@@ -185,6 +195,7 @@ fn record_needs_its_level_and_what_it_refers_to() {
         apply(&cluster(1), everything()),
         Err(ReplayError::DohleVersion)
     ));
+
     for (record, wrong) in [
         (
             MirrorRecord {
@@ -232,6 +243,7 @@ fn copy_has_exactly_one_key() {
     ] {
         assert_eq!(MirrorCopy::from_key(key).unwrap().to_string(), text);
     }
+
     for key in [
         "",
         "group a",

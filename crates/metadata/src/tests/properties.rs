@@ -27,6 +27,7 @@ fn differences(
     let topics = images.iter().flat_map(|image| image.topics());
     let brokers = images.iter().flat_map(|image| image.brokers());
     let topics: Vec<_> = topics.map(|topic| (topic.id, topic.name.clone())).collect();
+
     (
         topics
             .iter()
@@ -48,12 +49,14 @@ fn differences(
 fn check_touched(delta: &Delta) {
     let (topics, topic_configs, brokers) = differences(&delta.from, &delta.to);
     assert!(topics.is_subset(&delta.touched.topics().collect()));
+
     for topic in delta.to.topics() {
         let touched: BTreeSet<_> = delta
             .touched
             .partitions_of(topic)
             .map(|(index, _)| index)
             .collect();
+
         let before = |index| delta.from.topic_by_id(topic.id)?.partition(index);
         assert!(
             topic
@@ -62,8 +65,10 @@ fn check_touched(delta: &Delta) {
                     || before(index) == Some(partition))
         );
     }
+
     assert!(topic_configs.is_subset(&delta.touched.topic_configs().collect()));
     assert!(brokers.is_subset(&delta.touched.brokers().collect()));
+
     let broker_configs = |image: &Image| -> Vec<_> {
         (-1..4)
             .map(|id| image.broker_overrides((id >= 0).then_some(BrokerId(id))))
@@ -73,6 +78,7 @@ fn check_touched(delta: &Delta) {
         broker_configs(&delta.from) == broker_configs(&delta.to)
             || delta.touched.broker_configs().count() > 0
     );
+
     for name in ["resource0", "resource1"] {
         let before = &delta.from;
         let after = &delta.to;
@@ -84,9 +90,11 @@ fn check_touched(delta: &Delta) {
                     .client_metrics()
                     .any(|touched| touched == name)
         );
+
         let groups = before.group_overrides(name) != after.group_overrides(name);
         assert!(!groups || delta.touched.group_configs().any(|touched| touched == name));
     }
+
     assert!(
         delta.from.next_producer_id() == delta.to.next_producer_id()
             || delta.touched.producer_ids()

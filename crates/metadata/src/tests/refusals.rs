@@ -50,6 +50,7 @@ fn image() -> Arc<Image> {
         }
         .into(),
     ];
+
     Arc::new(Image::from_records(0, &records).unwrap())
 }
 
@@ -79,6 +80,7 @@ fn records_of_unsupported_features() {
         BeginTransactionRecord::default(),
         &not_served("BeginTransactionRecord", "metadata transactions"),
     );
+
     check(
         EndTransactionRecord {},
         &not_served("EndTransactionRecord", "metadata transactions"),
@@ -99,6 +101,7 @@ fn feature_levels() {
             ),
         );
     }
+
     check(
         feature("share.version", 3),
         "feature share.version is finalized at level 3, which this release does not support",
@@ -115,6 +118,7 @@ fn brokers() {
         },
         &registered(2, 4),
     );
+
     check(
         UnregisterBrokerRecord {
             broker_id: 1,
@@ -122,7 +126,9 @@ fn brokers() {
         },
         &registered(1, 3),
     );
+
     check(FenceBrokerRecord { id: 1, epoch: 5 }, &registered(1, 5));
+
     let change = BrokerRegistrationChangeRecord {
         broker_id: 1,
         broker_epoch: 4,
@@ -135,6 +141,7 @@ fn brokers() {
         },
         &registered(1, 9),
     );
+
     check(
         BrokerRegistrationChangeRecord {
             fenced: 2,
@@ -142,6 +149,7 @@ fn brokers() {
         },
         "metadata record BrokerRegistrationChangeRecord has an invalid Fenced",
     );
+
     check(
         BrokerRegistrationChangeRecord {
             in_controlled_shutdown: -1,
@@ -149,6 +157,7 @@ fn brokers() {
         },
         "metadata record BrokerRegistrationChangeRecord has an invalid InControlledShutdown",
     );
+
     check(
         RegisterBrokerRecord {
             broker_id: 2,
@@ -157,6 +166,7 @@ fn brokers() {
         },
         "broker 2 registers with epoch 4, but the next free epoch is 5",
     );
+
     check(
         RegisterBrokerRecord {
             broker_id: 1,
@@ -166,6 +176,7 @@ fn brokers() {
         },
         "broker 1 registers with epoch 4, but the next free epoch is 5",
     );
+
     check(
         RegisterBrokerRecord {
             broker_id: -1,
@@ -186,6 +197,7 @@ fn topics_and_configuration() {
         },
         &exists("orders", Uuid([8; 16])),
     );
+
     check(
         TopicRecord {
             name: "x".to_owned(),
@@ -193,6 +205,7 @@ fn topics_and_configuration() {
         },
         &exists("x", TOPIC),
     );
+
     check(
         TopicRecord {
             name: "x".to_owned(),
@@ -200,18 +213,21 @@ fn topics_and_configuration() {
         },
         "metadata record TopicRecord has an invalid TopicId",
     );
+
     check(
         RemoveTopicRecord {
             topic_id: Uuid([9; 16]),
         },
         &format!("no topic has the id {}", Uuid([9; 16])),
     );
+
     let config = |resource_type, resource_name: &str| ConfigRecord {
         resource_type,
         resource_name: resource_name.to_owned(),
         name: "x".to_owned(),
         value: None,
     };
+
     check(config(2, "nope"), "no topic is named nope");
     check(
         ClearElrRecord {
@@ -219,6 +235,7 @@ fn topics_and_configuration() {
         },
         "no topic is named nope",
     );
+
     check(
         config(4, "x"),
         "configuration of a resource of type 4 named 'x' is not supported",
@@ -227,10 +244,12 @@ fn topics_and_configuration() {
         config(4, "-1"),
         "configuration of a resource of type 4 named '-1' is not supported",
     );
+
     check(
         config(8, "1"),
         "configuration of a resource of type 8 named '1' is not supported",
     );
+
     for next_producer_id in [1000, 999] {
         check(
             ProducerIdsRecord {
@@ -252,6 +271,7 @@ fn partitions() {
         ..partition()
     };
     check(partition(), &impossible(0, "it already exists"));
+
     check(
         PartitionRecord {
             partition_id: -1,
@@ -259,6 +279,7 @@ fn partitions() {
         },
         &impossible(-1, "its index is negative"),
     );
+
     check(
         PartitionRecord {
             replicas: vec![],
@@ -269,6 +290,7 @@ fn partitions() {
         },
         &impossible(1, "it has no replicas"),
     );
+
     check(
         PartitionRecord {
             directories: vec![TOPIC],
@@ -276,6 +298,7 @@ fn partitions() {
         },
         &impossible(1, "it does not have one directory per replica"),
     );
+
     check(
         PartitionRecord {
             isr: vec![3],
@@ -283,10 +306,12 @@ fn partitions() {
         },
         &impossible(1, "its ISR contains a broker that is not a replica"),
     );
+
     check(
         PartitionRecord { leader: 3, ..new() },
         &impossible(1, "its leader is not one of its replicas"),
     );
+
     check(
         PartitionRecord {
             leader_recovery_state: 2,
@@ -294,6 +319,7 @@ fn partitions() {
         },
         &impossible(1, "its leader's recovery state is unknown"),
     );
+
     check(
         PartitionRecord {
             topic_id: Uuid([9; 16]),
@@ -301,6 +327,7 @@ fn partitions() {
         },
         &format!("no topic has the id {}", Uuid([9; 16])),
     );
+
     let change = PartitionChangeRecord {
         partition_id: 0,
         topic_id: TOPIC,
@@ -313,6 +340,7 @@ fn partitions() {
         },
         &format!("topic {TOPIC} has no partition 5"),
     );
+
     check(
         PartitionChangeRecord {
             replicas: Some(vec![1]),
@@ -320,6 +348,7 @@ fn partitions() {
         },
         &impossible(0, "it does not have one directory per replica"),
     );
+
     check(
         PartitionChangeRecord {
             leader: 9,
@@ -339,6 +368,7 @@ fn acls_and_credentials() {
         permission_type: 3,
         ..Default::default()
     };
+
     for (record, field) in [
         (
             AccessControlEntryRecord {
@@ -374,10 +404,12 @@ fn acls_and_credentials() {
             &format!("metadata record AccessControlEntryRecord has an invalid {field}"),
         );
     }
+
     check(
         RemoveAccessControlEntryRecord { id: Uuid([8; 16]) },
         "metadata record RemoveAccessControlEntryRecord has an invalid Id",
     );
+
     check(
         RemoveUserScramCredentialRecord {
             name: "alice".to_owned(),

@@ -46,17 +46,20 @@ fn delete(image: &mut Arc<Image>, numbers: Range<usize>, is_tiered: bool, now_ms
         }
         .into()
     };
+
     apply(
         image,
         numbers
             .clone()
             .flat_map(|number| [topic(number), setting(number)]),
     );
+
     let notes = image.remote_deletion_records(
         &image.topics().map(|topic| &**topic).collect::<Vec<_>>(),
         now_ms,
     );
     let count = notes.len();
+
     apply(
         image,
         numbers
@@ -68,6 +71,7 @@ fn delete(image: &mut Arc<Image>, numbers: Range<usize>, is_tiered: bool, now_ms
             })
             .chain(notes),
     );
+
     count
 }
 
@@ -76,13 +80,16 @@ fn claim_follows_the_first_founding_unless_one_is_stored() {
     let mut image = Arc::<Image>::default();
     let origin = Uuid([1; 16]);
     assert_eq!(image.bucket_claim("c"), None);
+
     let rebuilt = FoundingKind::Rebuilt(Rebuild {
         origin,
         offset: 9,
         leader_epoch: LeaderEpoch(9),
     });
+
     for (id, kind) in [(origin, FoundingKind::New), (Uuid([2; 16]), rebuilt)] {
         apply(&mut image, [Founding { id, kind }.to_record()]);
+
         let own = BucketClaim {
             folder: format!("_2e_2fa-Z_9_c3_a4/{origin}"),
             generation: 0,
@@ -90,6 +97,7 @@ fn claim_follows_the_first_founding_unless_one_is_stored() {
         };
         assert_eq!(image.bucket_claim("./a-Z_9\u{e4}"), Some(own));
     }
+
     for is_read_only in [true, false] {
         let stored = BucketClaim {
             folder: "a b/c".to_owned(),
@@ -99,6 +107,7 @@ fn claim_follows_the_first_founding_unless_one_is_stored() {
         apply(&mut image, [stored.to_record()]);
         assert_eq!(image.bucket_claim("c"), Some(stored));
     }
+
     assert_eq!(image.deleted_remote_topics(), []);
 }
 
@@ -110,6 +119,7 @@ fn notes_expire_and_never_name_a_topic_that_exists() {
     delete(&mut image, 2..3, true, 10);
     delete(&mut image, 3..4, true, 10 + DELETION_RETENTION_MS);
     assert_eq!(image.deleted_remote_topics(), [id(2), id(3)]);
+
     apply(&mut image, [topic(2)]);
     assert_eq!(image.deleted_remote_topics(), [id(3)]);
 }
@@ -120,12 +130,14 @@ fn notes_of_untiered_topics_give_way_first() {
     delete(&mut image, 0..1, true, 1);
     delete(&mut image, 2..DELETIONS_MAX, true, 2);
     delete(&mut image, 1..2, false, 3);
+
     let steps = [(true, 2, 1), (false, 0, DELETIONS_MAX + 1), (true, 2, 0)];
     for (number, (is_tiered, records, dropped)) in (DELETIONS_MAX..).zip(steps) {
         assert_eq!(
             delete(&mut image, number..number + 1, is_tiered, 4),
             records
         );
+
         let noted = image.deleted_remote_topics();
         assert!(
             noted.len() == DELETIONS_MAX && !noted.contains(&id(dropped)),

@@ -34,6 +34,7 @@ fn with_partition() -> Arc<Image> {
         partition_epoch: 6,
         ..Default::default()
     };
+
     let topic = TopicRecord {
         name: "orders".to_owned(),
         topic_id: TOPIC,
@@ -88,6 +89,7 @@ fn leader_change_increments_both_epochs_and_isr_change_only_the_partition_epoch(
         ],
     )
     .to;
+
     let leader = partition(&elected).leader;
     let epochs = (
         partition(&elected).leader_epoch,
@@ -97,6 +99,7 @@ fn leader_change_increments_both_epochs_and_isr_change_only_the_partition_epoch(
         (leader, epochs),
         (Some(BrokerId(2)), (LeaderEpoch(6), PartitionEpoch(7)))
     );
+
     let shrunk = replay(
         &image,
         1,
@@ -109,6 +112,7 @@ fn leader_change_increments_both_epochs_and_isr_change_only_the_partition_epoch(
         ],
     )
     .to;
+
     assert_eq!(partition(&shrunk).isr, [BrokerId(1)]);
     assert_eq!(
         (
@@ -117,6 +121,7 @@ fn leader_change_increments_both_epochs_and_isr_change_only_the_partition_epoch(
         ),
         (LeaderEpoch(5), PartitionEpoch(7))
     );
+
     let leaderless = PartitionChangeRecord {
         leader: -1,
         leader_recovery_state: 1,
@@ -143,6 +148,7 @@ fn eligible_replicas_are_cleared_unless_the_isr_is_empty() {
         last_known_elr: Some(vec![1]),
         ..change()
     };
+
     for topic_name in ["", "orders"] {
         let clear = || {
             vec![
@@ -152,6 +158,7 @@ fn eligible_replicas_are_cleared_unless_the_isr_is_empty() {
                 .into(),
             ]
         };
+
         let shrunk = replay(&with_partition(), 1, vec![shrink(vec![1]).into()]).to;
         let cleared = replay(&shrunk, 2, clear());
         let after = partition(&cleared.to);
@@ -171,6 +178,7 @@ fn eligible_replicas_are_cleared_unless_the_isr_is_empty() {
             0,
             "nothing is left to clear"
         );
+
         let empty = replay(&with_partition(), 1, vec![shrink(Vec::new()).into()]).to;
         assert_eq!(partition(&replay(&empty, 2, clear()).to), partition(&empty));
     }
@@ -184,6 +192,7 @@ fn deleting_a_topic_deletes_its_configuration() {
         name: "retention.ms".to_owned(),
         value: Some("5".to_owned()),
     };
+
     let set = replay(&with_partition(), 1, vec![config.into()]);
     assert_eq!(
         set.touched.topics().count(),
@@ -198,6 +207,7 @@ fn deleting_a_topic_deletes_its_configuration() {
         set.to.topic_override(&"orders".into(), "retention.ms"),
         Some("5")
     );
+
     let deleted = replay(
         &set.to,
         2,
@@ -209,6 +219,7 @@ fn deleting_a_topic_deletes_its_configuration() {
     );
     assert_eq!(deleted.touched.topic_configs().count(), 1);
     assert!(deleted.to.is_empty());
+
     let again = TopicRecord {
         name: "orders".to_owned(),
         topic_id: Uuid([8; 16]),
@@ -225,6 +236,7 @@ fn registration_fields_can_change_one_by_one() {
         log_dirs: vec![TOPIC],
         ..Default::default()
     };
+
     let registered = replay(&Arc::default(), 5, vec![register.clone().into()]).to;
     let broker = registered.broker(BrokerId(1)).unwrap();
     assert!(broker.fenced && !broker.is_active());
@@ -232,6 +244,7 @@ fn registration_fields_can_change_one_by_one() {
         (broker.registered_at, registered.next_broker_epoch()),
         (5, 1)
     );
+
     let change = BrokerRegistrationChangeRecord {
         broker_id: 1,
         broker_epoch: 0,
@@ -247,7 +260,9 @@ fn registration_fields_can_change_one_by_one() {
             ..change.clone()
         },
     );
+
     assert!(live.is_active(BrokerId(1)));
+
     let stopping = changed(
         &live,
         BrokerRegistrationChangeRecord {
@@ -255,9 +270,12 @@ fn registration_fields_can_change_one_by_one() {
             ..change.clone()
         },
     );
+
     assert!(!stopping.is_active(BrokerId(1)) && !stopping.broker(BrokerId(1)).unwrap().fenced);
+
     let same = changed(&stopping, change);
     assert_eq!(same, stopping.at(6).into());
+
     // The same incarnation registers again: its fields are replaced, its epoch is kept.
     let amended = replay(
         &live,
@@ -271,6 +289,7 @@ fn registration_fields_can_change_one_by_one() {
         ],
     )
     .to;
+
     let broker = amended.broker(BrokerId(1)).unwrap();
     assert_eq!(
         (broker.epoch, broker.registered_at, broker.rack.as_deref()),
@@ -299,6 +318,7 @@ fn snapshot_preserves_the_next_broker_epoch() {
         }
         .into(),
     ];
+
     let image = replay(&Arc::default(), 0, records).to;
     let again = Image::from_records(0, &image.to_records()).unwrap();
     assert_eq!((again.next_broker_epoch(), again.brokers().count()), (6, 1));
@@ -310,6 +330,7 @@ fn change_of_a_partition_touches_no_other_of_its_topic() {
         name: "large".to_owned(),
         topic_id: TOPIC,
     })];
+
     let partition = PartitionRecord {
         topic_id: TOPIC,
         replicas: vec![1],
@@ -317,6 +338,7 @@ fn change_of_a_partition_touches_no_other_of_its_topic() {
         leader: 1,
         ..Default::default()
     };
+
     records.extend((0..9).map(|partition_id| {
         PartitionRecord {
             partition_id,
@@ -324,6 +346,7 @@ fn change_of_a_partition_touches_no_other_of_its_topic() {
         }
         .into()
     }));
+
     let change = |from: &Arc<Image>, partition_id| {
         let mut replay = Replay::new(Arc::clone(from), from.metadata_offset() + 1);
         replay
@@ -336,8 +359,10 @@ fn change_of_a_partition_touches_no_other_of_its_topic() {
                 .into(),
             )
             .unwrap();
+
         replay.finish()
     };
+
     let first = change(&Arc::new(Image::from_records(0, &records).unwrap()), 7);
     let second = change(&first.to, 2);
     let both = first.then(second);

@@ -63,6 +63,7 @@ impl Tally {
             else {
                 return response.throttle_time_ms > 0;
             };
+
             let records = found.records.as_deref().unwrap_or_default();
             let is_seen = !records.is_empty() || found.high_watermark <= start.offset;
             self.read_bytes += records.len();
@@ -70,8 +71,10 @@ impl Tally {
             self.old.extend(
                 old_message_size(records).map(|_| format!("{}-{}", start.topic, start.index)),
             );
+
             !is_seen
         });
+
         asked
     }
 }
@@ -85,6 +88,7 @@ pub(super) async fn check(
     let mut count = 0;
     for (name, topic) in topics {
         count += topic.partitions.len();
+
         for partition in topic
             .partitions
             .iter()
@@ -98,6 +102,7 @@ pub(super) async fn check(
                 .push(partition.partition_index);
         }
     }
+
     let tally = Mutex::default();
     let reads: Vec<_> = leaders
         .iter()
@@ -112,6 +117,7 @@ pub(super) async fn check(
         .unwrap_or_default();
     let Tally { seen, mut old, .. } = tally.into_inner();
     old.sort();
+
     let remedy = "They will fail until `dohle mirror recover` continues behind these messages, which are not copied.";
     report.add_list(
         Warning,
@@ -119,12 +125,14 @@ pub(super) async fn check(
         &old,
         remedy,
     );
+
     if seen < count {
         report.add(
             Note,
             format!("Only {seen} of {count} partitions could be searched for old message formats."),
         );
     }
+
     Ok(outcomes.into_iter().collect::<Result<(), SourceError>>()?)
 }
 
@@ -152,6 +160,7 @@ async fn read(
             waiting.extend(unseen);
         }
     }
+
     Ok(())
 }
 
@@ -162,6 +171,7 @@ pub(super) fn fetch_topic(start: &LogStart<'_>) -> FetchTopic {
         partition_max_bytes: PARTITION_BYTES,
         ..Default::default()
     };
+
     FetchTopic {
         topic: start.topic.to_owned(),
         partitions: vec![partition],
@@ -188,11 +198,13 @@ pub(super) async fn log_starts<'a>(
             partitions: indexes.iter().copied().map(earliest).collect(),
         });
     }
+
     let mut starts = Vec::new();
     for listed in connection.request(&request).await?.topics {
         let Some((&topic, _)) = led.get_key_value(listed.name.as_str()) else {
             continue;
         };
+
         let found = listed
             .partitions
             .iter()
@@ -203,6 +215,7 @@ pub(super) async fn log_starts<'a>(
             offset: it.offset,
         }));
     }
+
     starts.sort_unstable();
     Ok(starts)
 }

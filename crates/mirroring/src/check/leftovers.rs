@@ -19,6 +19,7 @@ pub(super) fn check_topics(check: &Check, metadata: &MetadataResponse, topics: &
         report,
         ..
     } = check;
+
     let names = || {
         metadata
             .topics
@@ -26,6 +27,7 @@ pub(super) fn check_topics(check: &Check, metadata: &MetadataResponse, topics: &
             .filter(|topic| !topic.is_internal)
             .filter_map(|topic| topic.name.as_deref())
     };
+
     let unmatched = source.config().unmatched_topic_exceptions(names());
     report.add_list(
         Warning,
@@ -33,6 +35,7 @@ pub(super) fn check_topics(check: &Check, metadata: &MetadataResponse, topics: &
         &unmatched,
         REGULAR,
     );
+
     let mut skipped: Vec<_> = names().filter(|name| !topics.contains_key(name)).collect();
     skipped.sort_unstable();
     report.add_list(
@@ -60,12 +63,14 @@ pub(super) fn check_topics(check: &Check, metadata: &MetadataResponse, topics: &
                 counts.min().map(|count| count.min(brokers))
             }),
     };
+
     let usual = here
         .config
         .value("default.replication.factor")
         .to_string()
         .parse()
         .unwrap_or(1);
+
     let weak: Vec<_> = topics
         .keys()
         .filter(|name| replica_count(name).is_some_and(|count| count < usual))
@@ -99,6 +104,7 @@ pub(super) async fn check_groups(
             !source.config().includes_group(&it.group_id)
                 && !it.group_id.starts_with(CONSOLE_GROUPS)
         });
+
         for (id, read) in topics_of_groups(source, broker, listed.groups).await? {
             readers.extend(
                 read.iter()
@@ -107,7 +113,9 @@ pub(super) async fn check_groups(
             );
         }
     }
+
     readers.sort_unstable();
+
     let remedy = "groups.include or groups.exclude leaves them out, so they get no offsets here.";
     report.add_list(
         Warning,
@@ -115,6 +123,7 @@ pub(super) async fn check_groups(
         &readers,
         remedy,
     );
+
     let unmatched = source
         .config()
         .unmatched_group_exceptions(all.iter().map(String::as_str));
@@ -124,5 +133,6 @@ pub(super) async fn check_groups(
         &unmatched,
         REGULAR,
     );
+
     Ok(())
 }

@@ -22,6 +22,7 @@ pub(super) async fn check(check: &Check, principals: BTreeSet<String>) -> Result
         report,
         ..
     } = check;
+
     let scram = source
         .ask(None, &DescribeUserScramCredentialsRequest { users: None })
         .await;
@@ -35,23 +36,27 @@ pub(super) async fn check(check: &Check, principals: BTreeSet<String>) -> Result
             .flat_map(|response| &response.results)
             .map(|result| result.user.as_str()),
     );
+
     let logins = Logins::of(&here.config, &here.image);
     let missing: Vec<_> = users
         .into_iter()
         .filter(|user| *user != "*" && !logins.users.contains(*user))
         .collect();
+
     let remedy = match logins.has_external_users {
         true => {
             "Create them before their clients move, unless they use certificates, OAuth or Kerberos."
         }
         false => "Create them before their clients move, because passwords cannot be copied.",
     };
+
     report.add_list(
         Warning,
         "These users of the source have no login here",
         &missing,
         remedy,
     );
+
     let need = match scram {
         Err(SourceError::Unsupported(_)) => "Kafka 2.7",
         Ok(it) if it.error_code == ErrorCode::ClusterAuthorizationFailed.code() => {
@@ -59,12 +64,14 @@ pub(super) async fn check(check: &Check, principals: BTreeSet<String>) -> Result
         }
         other => return require_success(other?.error_code),
     };
+
     report.add(
         Note,
         format!(
             "The SCRAM users of the source are not checked, because listing them needs {need}."
         ),
     );
+
     Ok(())
 }
 
@@ -85,6 +92,7 @@ impl Logins {
                 logins.has_external_users |= listener.protocol.has_tls();
                 continue;
             }
+
             for mechanism in config.list_of_listener(&listener.name, "sasl.enabled.mechanisms") {
                 match SaslMechanism::from_name(&mechanism) {
                     Some(SaslMechanism::Plain) => {
@@ -110,6 +118,7 @@ impl Logins {
                 }
             }
         }
+
         logins
     }
 }

@@ -60,11 +60,13 @@ impl Report {
             .take(NAMES_MAX)
             .map(|name| shortened(name.as_ref()))
             .collect();
+
         let more = if names.len() > NAMES_MAX {
             format!(" and {} more", names.len() - NAMES_MAX)
         } else {
             String::new()
         };
+
         if !names.is_empty() {
             self.add(
                 severity,
@@ -87,10 +89,12 @@ impl Report {
                 "the source has not answered within request.timeout.ms of the tool".to_owned()
             }
         };
+
         self.add(
             severity,
             format!("Cannot {what}: {}.", reason.trim_end_matches('.')),
         );
+
         None
     }
 
@@ -103,11 +107,13 @@ impl Report {
                 message,
             })
             .collect();
+
         let omitted = findings.len().saturating_sub(FINDINGS_MAX);
         if omitted > 1 {
             findings.truncate(FINDINGS_MAX + 1);
             findings[FINDINGS_MAX].message = format!("{omitted} more findings are left out.");
         }
+
         findings
     }
 }

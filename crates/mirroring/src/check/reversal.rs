@@ -50,10 +50,12 @@ pub(super) fn judge<'a>(
                 .mirrors()
                 .topic(own.id)
                 .is_some_and(|topic| topic.state.follows_source());
+
             let epochs: Vec<_> = own
                 .partitions()
                 .map(|(_, partition)| partition.leader_epoch.0)
                 .collect();
+
             (!follows).then(|| {
                 (
                     copy.name.as_str(),
@@ -61,6 +63,7 @@ pub(super) fn judge<'a>(
                 )
             })
         });
+
     judged.collect()
 }
 
@@ -74,19 +77,23 @@ pub(super) fn judge_topic(
     if copy.state != MirrorState::Stopped.code() {
         return Err("The other cluster still mirrors it. Stop it there, or leave it out.");
     }
+
     if copy.source_topic_id != id.0 || copy.topic_id != there.topic_id {
         return Err(
             "The other cluster has mirrored another topic of this name. Delete it here to copy it anew.",
         );
     }
+
     if leader_epochs.iter().any(|epoch| *epoch >= copy.base_epoch) {
         return Err(
             "It has reached the leader epochs of the other cluster. Delete it here to copy it anew.",
         );
     }
+
     if leader_epochs.len() > there.partitions.len() {
         return Err("It has more partitions here than in the other cluster. Add them there.");
     }
+
     Ok(ReversibleTopic {
         name: copy.name.clone(),
         topic_id: id.0,
@@ -115,13 +122,16 @@ pub(super) async fn describe_partitions(
         let Some((name, there)) = topics.get_key_value(topic.name.as_str()) else {
             continue;
         };
+
         base_epochs.insert(*name, topic.source_base_epoch);
+
         for partition in &there.partitions {
             if partition.leader_id < 0 {
                 return Err(
                     format!("{name}-{} has no leader there", partition.partition_index).into(),
                 );
             }
+
             leaders
                 .entry(partition.leader_id)
                 .or_default()
@@ -130,6 +140,7 @@ pub(super) async fn describe_partitions(
                 .push(partition.partition_index);
         }
     }
+
     let mut found = BTreeMap::<&str, Vec<_>>::new();
     for (leader, led) in &leaders {
         let connection = source.connect(BrokerId(*leader)).await?;
@@ -137,6 +148,7 @@ pub(super) async fn describe_partitions(
         if starts.len() < led.values().map(Vec::len).sum() {
             return Err(format!("broker {leader} does not tell where its logs begin").into());
         }
+
         for starts in starts.chunks(PARTITIONS_PER_FETCH) {
             let ends = mirrored_ends(&connection, starts, &base_epochs).await?;
             let request = FetchRequest {
@@ -160,9 +172,11 @@ pub(super) async fn describe_partitions(
             }
         }
     }
+
     for topic in reversible {
         topic.partitions = found.remove(topic.name.as_str()).unwrap_or_default();
     }
+
     Ok(())
 }
 
@@ -186,18 +200,21 @@ async fn mirrored_ends<'a>(
                 leader_epoch,
             });
     }
+
     let topics = asked
         .into_iter()
         .map(|(topic, partitions)| OffsetForLeaderTopic {
             topic: topic.to_owned(),
             partitions,
         });
+
     let response = connection
         .request(&OffsetForLeaderEpochRequest {
             replica_id: -1,
             topics: topics.collect(),
         })
         .await?;
+
     let end_of = |start: &LogStart<'a>| {
         let mut of_topic = response
             .topics
@@ -208,11 +225,13 @@ async fn mirrored_ends<'a>(
             .find(|it| it.partition == start.index)
             .ok_or("the response lacks a partition")?;
         require_success(found.error_code)?;
+
         Ok(LogStart {
             offset: found.end_offset.max(start.offset),
             ..*start
         })
     };
+
     partitions.iter().map(end_of).collect()
 }
 
@@ -224,17 +243,20 @@ fn aborted_from(end: &LogStart<'_>, fetched: &FetchResponse) -> i64 {
         .filter(|it| it.topic == end.topic)
         .flat_map(|it| &it.partitions);
     let found = of_topic.find(|it| it.partition_index == end.index && it.error_code == 0);
+
     let has_read = |it: &&PartitionData| {
         it.high_watermark <= end.offset || it.records.as_ref().is_some_and(|it| !it.is_empty())
     };
     let Some(found) = found.filter(has_read) else {
         return UNKNOWN_OFFSET;
     };
+
     let starts = found
         .aborted_transactions
         .iter()
         .flatten()
         .map(|aborted| aborted.first_offset);
+
     starts
         .filter(|start| *start < end.offset)
         .min()
@@ -252,6 +274,7 @@ pub(super) async fn compare_retention(
         report,
         ..
     } = check;
+
     let mut differing = Vec::new();
     let mut longer = Vec::new();
     for topics in reversible.chunks_mut(NAMES_PER_REQUEST) {
@@ -268,6 +291,7 @@ pub(super) async fn compare_retention(
                 .find(|it| it.resource_name == topic.name)
                 .ok_or("the response lacks a topic")?;
             require_success(there.error_code)?;
+
             let own = TopicConfig::resolve(
                 &here.config.topic_defaults,
                 &here.image.topic_overrides(&topic.name.as_str().into()),
@@ -276,14 +300,17 @@ pub(super) async fn compare_retention(
             if removes_more(policy, &own) {
                 policy.clone_into(&mut topic.new_cleanup_policy);
             }
+
             topic.is_compacted = own.cleanup_policy.compact;
             topic.is_repartition_topic = is_repartition_topic(&topic.name, own.segment_bytes);
+
             let is_lower = |name| {
                 value(there, name).is_some_and(|there| own.compare_retention(name, there).is_lt())
             };
             if RETENTION_LIMITS.into_iter().any(is_lower) && !topic.is_repartition_topic {
                 differing.push(topic.name.clone());
             }
+
             let is_longer =
                 |name| value(there, name).is_some_and(|there| keeps_more(name, there, &own));
             if RETENTION_LIMITS
@@ -295,6 +322,7 @@ pub(super) async fn compare_retention(
             }
         }
     }
+
     let remedy = "They keep the limits that they have here, unless you add --follow-retention.";
     report.add_list(
         Warning,
@@ -302,6 +330,7 @@ pub(super) async fn compare_retention(
         &differing,
         remedy,
     );
+
     let remedy = "What they have already removed here is not fetched again. If you need it, save the records that only \
                   this cluster has, and delete the topic here. The mirror then copies it anew.";
     report.add_list(
@@ -310,5 +339,6 @@ pub(super) async fn compare_retention(
         &longer,
         remedy,
     );
+
     Ok(())
 }

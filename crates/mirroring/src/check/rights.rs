@@ -27,17 +27,20 @@ pub(super) async fn check_topics(
         &patterns.unmatched(topics.keys().copied()),
         HIDDEN,
     );
+
     if patterns.is_empty() {
         report.add(
             Warning,
             "No topic is mirrored, because topics.include is empty.",
         );
     }
+
     let names: Vec<_> = topics.keys().copied().map(TopicName::from).collect();
     let request = MetadataRequest {
         include_topic_authorized_operations: true,
         ..metadata_request(Some(&names))
     };
+
     let mut denied = Vec::new();
     let mut unknown = Vec::new();
     for topic in source.ask(None, &request).await?.topics {
@@ -49,6 +52,7 @@ pub(super) async fn check_topics(
             (false, false) => unknown.extend(topic.name),
         }
     }
+
     let remedy = "Grant it at the source, or add them to topics.exclude.";
     report.add_list(
         Error,
@@ -56,12 +60,14 @@ pub(super) async fn check_topics(
         &denied,
         remedy,
     );
+
     report.add_list(
         Warning,
         "The source does not tell the permissions on these topics",
         &unknown,
         "They need Read.",
     );
+
     Ok(())
 }
 
@@ -71,6 +77,7 @@ pub(super) async fn check_groups(
     report: &Report,
 ) -> Result<usize, StepError> {
     let patterns = &source.config().groups_include;
+
     let ask = |broker: BrokerId| async move {
         let reach = format!("reach broker {broker} of the source");
         let list = format!("list the groups of broker {broker}");
@@ -79,10 +86,12 @@ pub(super) async fn check_groups(
                 Ok(source.connection(Some(broker)).await?)
             })
             .await?;
+
         report
             .step(Warning, &list, groups_of(source, broker, report))
             .await
     };
+
     let mut answers = stream::iter(source.brokers())
         .map(ask)
         .buffer_unordered(BROKERS_AT_ONCE);
@@ -95,6 +104,7 @@ pub(super) async fn check_groups(
         unmatched.retain(|pattern| unmatched_here.contains(pattern));
         count += groups.len();
     }
+
     match unmatched[..] {
         [".*"] => report.add(Note, format!("There are no groups to copy. {HIDDEN}")),
         _ => report.add_list(
@@ -104,6 +114,7 @@ pub(super) async fn check_groups(
             HIDDEN,
         ),
     }
+
     Ok(count)
 }
 
@@ -116,16 +127,19 @@ async fn groups_of(
     if source.config().groups_include.is_empty() {
         return Ok(Vec::new());
     }
+
     let listed = source
         .ask(Some(broker), &ListGroupsRequest::default())
         .await?;
     require_success(listed.error_code)?;
+
     let mut groups: Vec<_> = listed
         .groups
         .into_iter()
         .map(|group| group.group_id)
         .collect();
     groups.retain(|id| source.config().includes_group(id));
+
     let mut denied = Vec::new();
     for chunk in groups.chunks(NAMES_PER_REQUEST) {
         let request = DescribeGroupsRequest {
@@ -134,12 +148,14 @@ async fn groups_of(
         };
         let mut described = source.ask(Some(broker), &request).await?.groups;
         described.retain(|group| group.error_code == ErrorCode::GroupAuthorizationFailed.code());
+
         denied.extend(
             chunk
                 .iter()
                 .filter(|id| described.iter().any(|group| group.group_id == **id)),
         );
     }
+
     let remedy = "Grant it at the source, or add them to groups.exclude.";
     report.add_list(
         Error,
@@ -147,5 +163,6 @@ async fn groups_of(
         &denied,
         remedy,
     );
+
     Ok(groups)
 }

@@ -46,6 +46,7 @@ pub(super) fn request(resource_type: i8, names: &[&str], keys: &[&str]) -> Descr
         resource_name: (*name).to_owned(),
         configuration_keys: Some(keys.iter().map(ToString::to_string).collect()),
     };
+
     DescribeConfigsRequest {
         resources: names.iter().map(resource).collect(),
         ..Default::default()
@@ -91,6 +92,7 @@ pub(super) async fn check_topics(
             }
         }
     }
+
     let remedy = "A mirror that is behind for longer can miss tombstones, and has to copy them anew. Raise it at the source.";
     report.add_list(
         Warning,
@@ -98,6 +100,7 @@ pub(super) async fn check_topics(
         &short,
         remedy,
     );
+
     Ok(())
 }
 
@@ -109,11 +112,13 @@ pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(),
         report,
         ..
     } = check;
+
     let id = source
         .brokers()
         .first()
         .copied()
         .ok_or("the source has no brokers")?;
+
     let names = [
         &[SEND_BUFFER, AUTHORIZER, ALLOW_EVERYONE][..],
         &NOTICED_SETTINGS,
@@ -126,6 +131,7 @@ pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(),
         .results
         .pop()
         .ok_or("the response is empty")?;
+
     // Dohle leaves the size to the system unless it is set.
     let is_default = broker
         .configs
@@ -137,6 +143,7 @@ pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(),
         value(&broker, SEND_BUFFER).and_then(|it| it.parse().ok())
     };
     judge_distance(contact.round_trip, size_bytes, report);
+
     if broker.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
         let unchecked = format!("{SEND_BUFFER} and {ALLOW_EVERYONE} of the source are not checked");
         report.add(
@@ -145,7 +152,9 @@ pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(),
         );
         return Ok(());
     }
+
     require_success(broker.error_code)?;
+
     for name in NOTICED_SETTINGS {
         let own = here.config.value(name).to_string();
         if let Some(there) = value(&broker, name).filter(|there| !there.eq_ignore_ascii_case(&own))
@@ -158,6 +167,7 @@ pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(),
             );
         }
     }
+
     if let Some(difference) = here
         .config
         .authorizer()
@@ -165,6 +175,7 @@ pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(),
     {
         report.add(Warning, difference);
     }
+
     Ok(())
 }
 
@@ -177,9 +188,11 @@ pub(super) fn judge_distance(
     if round_trip < DISTANT_FROM {
         return;
     }
+
     let time_ms = round_trip.as_millis();
     let needed_bytes = round_trip.as_millis() * WANTED_BYTES_PER_MS;
     let remedy = "Set it to -1 there, or raise mirror.num.replica.fetchers.";
+
     match send_buffer_bytes.map(u128::try_from) {
         Some(Ok(size_bytes)) if size_bytes < needed_bytes => {
             let limit = format!(
@@ -199,6 +212,7 @@ pub(super) fn judge_distance(
         ),
         Some(_) => {}
     }
+
     if needed_bytes > SYSTEM_WINDOW_BYTES {
         let limits = "the limits net.ipv4.tcp_wmem at the source and net.ipv4.tcp_rmem here";
         report.add(
@@ -216,11 +230,13 @@ pub(super) fn compare_authorizers(
     broker: &DescribeConfigsResult,
 ) -> Option<String> {
     let is_open = own.allow_everyone_if_no_acl_found;
+
     if value(broker, AUTHORIZER) == Some("") {
         return (!is_open).then(|| {
             "The source has no authorizer, so its clients need new ACLs here.".to_owned()
         });
     }
+
     // Kafka lists this setting only if it is set, and hides its value.
     let listed = broker
         .configs
@@ -231,6 +247,7 @@ pub(super) fn compare_authorizers(
         Some(_) => "but not at the source",
         None => "and has a hidden value at the source",
     };
+
     Some(format!(
         "{ALLOW_EVERYONE} is {is_open} here, {there}. Only equal values give clients equal rights."
     ))

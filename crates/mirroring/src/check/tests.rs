@@ -33,6 +33,7 @@ async fn unfinished_step_is_reported_before_any_number_of_lesser_findings() {
             .await,
         None
     );
+
     let found = messages(report);
     assert!(
         found[0].starts_with("Cannot wait: ") && found[1].ends_with("a b and 5 more. Act."),
@@ -64,6 +65,7 @@ fn send_buffer_matters_only_at_a_distance() {
 #[test]
 fn authorizers_that_may_differ_are_reported() {
     const OPEN: &str = "allow.everyone.if.no.acl.found";
+
     for (name, value, expected) in [
         (OPEN, Some("TRUE"), [true, false]),
         (OPEN, None, [true, true]),
@@ -79,6 +81,7 @@ fn authorizers_that_may_differ_are_reported() {
             configs: vec![config],
             ..Default::default()
         };
+
         let own = [false, true].map(|it| AuthorizerSettings {
             allow_everyone_if_no_acl_found: it,
             ..Default::default()
@@ -101,6 +104,7 @@ fn partition_counts_as_searched_only_if_it_is_empty_or_has_shown_a_batch() {
         (0, 9, vec![]),
         (6, -1, vec![]),
     ];
+
     let partitions =
         (0..)
             .zip(answers)
@@ -113,6 +117,7 @@ fn partition_counts_as_searched_only_if_it_is_empty_or_has_shown_a_batch() {
                     ..Default::default()
                 },
             );
+
     let topic = FetchableTopicResponse {
         topic: "a".into(),
         partitions: partitions.collect(),
@@ -123,6 +128,7 @@ fn partition_counts_as_searched_only_if_it_is_empty_or_has_shown_a_batch() {
         topic: "a",
         offset: 5,
     };
+
     let mut tally = Tally::default();
     let again = tally.count(
         (0..6).map(start).collect(),
@@ -131,6 +137,7 @@ fn partition_counts_as_searched_only_if_it_is_empty_or_has_shown_a_batch() {
             ..Default::default()
         },
     );
+
     assert_eq!(
         (again, tally.seen, tally.old),
         (vec![start(3)], 3, vec!["a-0".to_owned()])
@@ -151,6 +158,7 @@ fn only_a_stopped_copy_of_this_very_topic_with_later_epochs_is_reversible() {
         partitions,
         ..Default::default()
     };
+
     let judge = |id, epochs: &[i32], state: MirrorState| {
         let copy = DescribedTopic {
             topic_id,
@@ -159,8 +167,10 @@ fn only_a_stopped_copy_of_this_very_topic_with_later_epochs_is_reversible() {
             base_epoch: 100,
             ..Default::default()
         };
+
         reversal::judge_topic(TopicId(id), epochs, &copy, &there)
     };
+
     let topic = judge(own, &[99], MirrorState::Stopped).unwrap();
     assert_eq!(
         (

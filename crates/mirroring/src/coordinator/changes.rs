@@ -33,13 +33,16 @@ impl SourceChanges {
         if read.gaps.is_empty() {
             self.0.retain(|id, _| read.groups.contains_key(id));
         }
+
         for (id, group) in &mut read.groups {
             let readings = self.0.entry(id.clone()).or_default();
+
             if group.problem.is_none() {
                 readings.retain(|name, _| {
                     group.offsets.contains_key(name) || group.pending_topics.contains(name)
                 });
             }
+
             for (name, offsets) in &group.offsets {
                 let reading = Reading::after(readings.remove(name), offsets, read_at_ms);
                 let overrides_before_ms = match group.is_share_group {
@@ -49,6 +52,7 @@ impl SourceChanges {
                 group
                     .overrides_before_ms
                     .insert(name.clone(), overrides_before_ms);
+
                 group
                     .copied_at_ms
                     .insert(name.clone(), reading.copied_at_ms);
@@ -82,6 +86,7 @@ impl Reading {
                 copied_at_ms: 0,
             };
         };
+
         let mut pairs = offsets
             .iter()
             .filter_map(|(partition, now)| Some((earlier.offsets.get(partition)?, now)));
@@ -91,6 +96,7 @@ impl Reading {
         } else {
             earlier.changed_after_ms
         };
+
         let is_rewound = earlier.is_rewound || pairs.any(|(before, now)| now < before);
         Self {
             offsets,

@@ -86,12 +86,14 @@ impl Coordinator {
                 "The quiet time must not be negative.".to_owned(),
             );
         };
+
         if request.topics.as_ref().is_some_and(Vec::is_empty) {
             return refusal(
                 ErrorCode::InvalidRequest,
                 "The list of topics is empty.".to_owned(),
             );
         }
+
         let [Ok(kept_groups), Ok(copied_groups)] =
             [&request.kept_groups, &request.copied_groups].map(|it| NamePatterns::parse(it))
         else {
@@ -100,6 +102,7 @@ impl Coordinator {
                 "A pattern for groups is invalid.".to_owned(),
             );
         };
+
         let deadline = Instant::now() + timeout;
         let image = self.local.broker.image.load_full();
         let mirror = &*request.name;
@@ -110,11 +113,13 @@ impl Coordinator {
                 .filter_map(|(id, _)| Some(image.topic_by_id(id)?.name.to_string()))
                 .collect()
         });
+
         let mut selection = Selection {
             mirror,
             is_whole_mirror: request.topics.is_none(),
             topics: BTreeMap::new(),
         };
+
         for name in &names {
             let Some((topic, mirrored)) = find_topic(&image, mirror, name) else {
                 return refusal(
@@ -122,6 +127,7 @@ impl Coordinator {
                     format!("The mirror has no topic {name:.255}."),
                 );
             };
+
             selection.topics.extend(
                 mirrored
                     .state
@@ -129,11 +135,13 @@ impl Coordinator {
                     .then(|| (topic.name.clone(), topic.id)),
             );
         }
+
         let stopping_topics = selection.topics.keys().map(ToString::to_string).collect();
         let success = CutOverMirrorResponse {
             stopping_topics,
             ..Default::default()
         };
+
         let definition = image.mirrors().get(mirror);
         let stops_mirror = selection.is_whole_mirror;
         if selection.topics.is_empty()
@@ -152,6 +160,7 @@ impl Coordinator {
             needs_choice: false,
             warnings: Vec::new(),
         };
+
         let outcome = tokio::select! {
             biased;
             () = called_off => Ok(require_none(vec!["The attempt was interrupted.".to_owned()])),
@@ -166,10 +175,12 @@ impl Coordinator {
             Ok(Ok(())) if Instant::now() < deadline => Vec::new(),
             _ => vec!["The time was over before both clusters had answered.".to_owned()],
         };
+
         if obstacles.len() > OBSTACLES_MAX {
             let omitted = obstacles.split_off(OBSTACLES_MAX - 1).len();
             obstacles.push(format!("There are {omitted} further obstacles."));
         }
+
         if !obstacles.is_empty() {
             return CutOverMirrorResponse {
                 obstacles,
@@ -177,12 +188,14 @@ impl Coordinator {
                 ..Default::default()
             };
         }
+
         if is_dry_run {
             return CutOverMirrorResponse {
                 warnings: attempt.warnings,
                 ..success
             };
         }
+
         let stopping = selection.topics.values().map(|id| id.0).collect();
         let update = UpdateMirrorRequest {
             name: mirror.to_owned(),
@@ -190,6 +203,7 @@ impl Coordinator {
             stops_mirror,
             ..Default::default()
         };
+
         let reason = match timeout_at(deadline, self.local.broker.destination.update(update)).await
         {
             Ok(Ok(_)) => {
@@ -210,6 +224,7 @@ impl Coordinator {
             }
             Err(_) => "the time was over".to_owned(),
         };
+
         refusal(
             ErrorCode::RequestTimedOut,
             format!("The controller has not confirmed the stop, which may have begun ({reason})."),
@@ -238,18 +253,21 @@ impl Attempt<'_> {
         let coordinator = self.coordinator;
         let selection = self.selection;
         require_none(selection.obstacles_in_states(&coordinator.local.broker.image.load()))?;
+
         let finished = coordinator.read_ends(EndKind::HighWatermark).await?;
         let groups = coordinator.read_groups(true).await?;
         let ends = coordinator.read_ends(EndKind::LogEnd).await?;
         let quiet_since = Instant::now();
         self.await_records(&groups, &ends).await?;
         self.copy_metadata().await?;
+
         let groups = self.copy_offsets(groups).await?;
 
         self.delays =
             vec!["The time was over before the source had been quiet for long enough.".to_owned()];
         sleep_until(quiet_since + quiet_time).await;
         self.delays.clear();
+
         let later = coordinator.read_groups(true).await?;
         require_none(
             [
@@ -258,16 +276,19 @@ impl Attempt<'_> {
             ]
             .concat(),
         )?;
+
         let readers = self.readers_of_stopped_topics(&later).await?;
         self.warnings.extend(
             readers
                 .into_iter()
                 .chain(selection.unfinished_share_groups(&later)),
         );
+
         self.warnings.truncate(OBSTACLES_MAX);
         self.check_leaders(&ends).await?;
         require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
         require_none(self.obstacles_in_records(&ends).await)?;
+
         if self.is_dry_run {
             Ok(())
         } else {
@@ -289,6 +310,7 @@ impl Attempt<'_> {
                     .outdated_ends(ends, &source.ask(Some(broker), request).await?),
             )
         };
+
         try_join_all(source.brokers().into_iter().map(check))
             .await
             .map(drop)
@@ -311,11 +333,14 @@ impl Attempt<'_> {
         let in_groups = self.selection.obstacles_in_groups(groups);
         loop {
             sleep(POLL_INTERVAL).await;
+
             let in_records = self.obstacles_in_records(ends).await;
             self.delays = [&in_groups[..], &in_records].concat();
+
             if in_records.is_empty() {
                 return require_none(in_groups);
             }
+
             let moved = self
                 .selection
                 .moved_ends(ends, &self.coordinator.read_ends(EndKind::LogEnd).await?);
@@ -342,6 +367,7 @@ impl Attempt<'_> {
                         .as_deref()
                         .is_none_or(|name| topics.contains_key(name)))
         };
+
         let findings = self.coordinator.copy_metadata_once().await?;
         require_none(
             findings
@@ -364,6 +390,7 @@ impl Attempt<'_> {
                 group_warning(id, "matches both --keep-offsets and --copy-offsets").message,
             ]));
         }
+
         let (groups, mut refused) = self.commit_offsets(groups).await?;
         for id in self
             .offsets_only_here(&groups)
@@ -373,6 +400,7 @@ impl Attempt<'_> {
         {
             refused.entry(id).or_insert(AHEAD_OF_SOURCE);
         }
+
         self.require_settled(refused).map(|()| groups)
     }
 
@@ -388,6 +416,7 @@ impl Attempt<'_> {
         {
             return Ok(());
         }
+
         for (_, group) in groups
             .groups
             .iter_mut()
@@ -398,14 +427,17 @@ impl Attempt<'_> {
                 .filter(|(name, _)| self.selection.topics.contains_key(*name))
                 .for_each(|(_, it)| *it = i64::MAX);
         }
+
         let (groups, mut refused) = self.commit_offsets(groups).await?;
         let mut own = self.offsets_only_here(&groups).await?;
         own.retain(|id, _| self.copied_groups.matches(id));
+
         let unknown = own.extract_if(.., |id, _| !groups.groups.contains_key(id));
         let predicate = "matches --copy-offsets, but has no offsets at the source. It keeps those that it has here";
         self.warnings
             .extend(unknown.map(|(id, _)| group_warning(&id, predicate).message));
         self.warnings.truncate(OBSTACLES_MAX);
+
         let deletions = own
             .into_iter()
             .map(|(id, own)| deletion(id, own.is_share_group, &own.partitions, i64::MAX))
@@ -417,6 +449,7 @@ impl Attempt<'_> {
                 .send_offsets(deletions, metadata_offset)
                 .await,
         );
+
         self.require_settled(refused)
     }
 
@@ -427,9 +460,11 @@ impl Attempt<'_> {
         groups: SourceGroups,
     ) -> Result<SourceGroups, Obstacles> {
         let coordinator = self.coordinator;
+
         if self.selection.is_whole_mirror || groups.groups.is_empty() {
             return Ok(groups);
         }
+
         let mut snapshot = coordinator.snapshot_of(groups).await?;
         let mut reason = String::new();
         let reached = coordinator.until_reached(&mut snapshot, |finding| reason = finding.message);
@@ -444,6 +479,7 @@ impl Attempt<'_> {
             );
             self.warnings = vec![warning.trim_end().to_owned()];
         }
+
         Ok(snapshot.groups)
     }
 
@@ -456,6 +492,7 @@ impl Attempt<'_> {
             !(is_kept || (*code == AHEAD_OF_SOURCE && self.copied_groups.matches(id)))
         });
         self.needs_choice = refused.values().any(|code| *code == AHEAD_OF_SOURCE);
+
         require_none(
             refused
                 .iter()
@@ -475,6 +512,7 @@ impl Attempt<'_> {
             .mirrors()
             .stopped_topics_of_source(self.selection.mirror)
             .collect();
+
         let mut readers = Vec::new();
         for (id, group) in read
             .groups
@@ -488,15 +526,18 @@ impl Attempt<'_> {
                     .map(|topic| (id, topic)),
             );
         }
+
         if readers.is_empty() {
             return Ok(Vec::new());
         }
+
         let own = self.own_offsets(&Vec::from_iter(stopped)).await?;
         readers.retain(|(id, topic)| {
             own.get(*id).is_none_or(|own| {
                 own.is_share_group || own.partitions.iter().all(|it| it.0 != topic.id.0)
             })
         });
+
         let warnings = readers.into_iter().map(|(id, topic)| {
             let predicate = format!(
                 "also has offsets in {}, which are no longer copied, because that topic has stopped earlier. If the \
@@ -505,6 +546,7 @@ impl Attempt<'_> {
             );
             group_warning(id, &predicate).message
         });
+
         Ok(warnings.collect())
     }
 
@@ -530,12 +572,15 @@ impl Attempt<'_> {
                 let Some(topic) = self.selection.topics.get(name) else {
                     continue;
                 };
+
                 for offset in offsets {
                     partitions.remove(&(topic.0, offset.partition));
                 }
             }
+
             !partitions.is_empty()
         });
+
         Ok(own)
     }
 
@@ -555,6 +600,7 @@ impl Attempt<'_> {
             .copied
             .topics()
             .any(|id| ids.contains(&id));
+
         if !has_copies
             && !groups
                 .groups
@@ -563,6 +609,7 @@ impl Attempt<'_> {
         {
             return Ok((self.commit_other_offsets(groups).await?, BTreeMap::new()));
         }
+
         let mut snapshot = coordinator.snapshot_of(groups).await?;
         let copy = coordinator
             .until_reached(&mut snapshot, |finding| self.delays = vec![finding.message])
@@ -572,7 +619,9 @@ impl Attempt<'_> {
                 "A topic has changed while the offsets were being copied.".to_owned(),
             ]));
         };
+
         self.delays = vec!["The time was over before the offsets were committed here.".to_owned()];
+
         let mut refused = coordinator
             .commit(&mut *coordinator.history.lock().await, &snapshot, copy)
             .await;
@@ -583,6 +632,7 @@ impl Attempt<'_> {
                 .get(id)
                 .is_none_or(|group| selection.is_used_by(group))
         });
+
         Ok((snapshot.groups, refused))
     }
 }

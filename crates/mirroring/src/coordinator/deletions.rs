@@ -30,6 +30,7 @@ pub(super) fn deletion(
             overrides_before_ms,
             ..Default::default()
         });
+
     CopiedGroup {
         group_id,
         is_share_group,
@@ -67,14 +68,18 @@ impl CopiedPartitions {
                 .retain(|partition| !present.contains(partition));
             self.0.entry(key).or_default().extend(present);
         }
+
         deleted.retain(|(group_id, is_share_group), partitions| {
             partitions.retain(|(id, _)| copy.whole_topics.contains(&TopicId(*id)));
+
             if !partitions.is_empty() {
                 copy.groups
                     .push(deletion(group_id.clone(), *is_share_group, partitions, 0));
             }
+
             !partitions.is_empty()
         });
+
         Self(deleted)
     }
 
@@ -96,6 +101,7 @@ impl CopiedPartitions {
                 }
                 _ => {}
             }
+
             !partitions.is_empty()
         });
     }

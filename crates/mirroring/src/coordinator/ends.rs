@@ -81,6 +81,7 @@ impl TopicEnds {
                 (Err(_), _) => end.clone_from(newer),
             }
         }
+
         is_valid
     }
 
@@ -122,6 +123,7 @@ impl SourceEnds {
         let leaders = read.list(&local.name, metadata, |name| {
             source.config().includes_topic(name)
         });
+
         let calls: Vec<_> = leaders
             .iter()
             .map(|(leader, led)| ask_leader(source, *leader, led, kind))
@@ -144,6 +146,7 @@ impl SourceEnds {
                         Ok(Some(&(code, _))) => Err(SourceError::Refused(code).into()),
                         Err(error) => Err(error.clone().into()),
                     };
+
                     let place = read
                         .topics
                         .get_mut(name)
@@ -154,6 +157,7 @@ impl SourceEnds {
                 }
             }
         }
+
         Ok(read)
     }
 
@@ -176,6 +180,7 @@ impl SourceEnds {
     ) -> BTreeMap<BrokerId, LedPartitions> {
         let image = &self.image;
         let mut leaders = BTreeMap::<_, LedPartitions>::new();
+
         let unpaused = image
             .mirrors()
             .topics_of(mirror)
@@ -190,6 +195,7 @@ impl SourceEnds {
                 },
             );
         }
+
         let state = image.mirrors().get(mirror).map(|mirror| mirror.state);
         for topic in metadata.topics {
             let name = TopicName::from(topic.name.unwrap_or_default());
@@ -204,22 +210,26 @@ impl SourceEnds {
                     .extend((is_missing && state == Some(MirrorState::Stopped)).then_some(name));
                 continue;
             }
+
             let source_id = TopicId(topic.topic_id);
             let listed = self.topics.entry(name.clone()).or_insert(TopicEnds {
                 source_id,
                 ends: Vec::new(),
             });
             listed.source_id = source_id;
+
             if find_topic(image, mirror, &name)
                 .is_some_and(|(_, mirrored)| listed.replaces(mirrored))
             {
                 continue;
             }
+
             let count = topic.partitions.len();
             listed.ends.splice(
                 ..count.min(listed.ends.len()),
                 vec![Err(UnknownEnd::Leaderless); count],
             );
+
             for partition in topic
                 .partitions
                 .iter()
@@ -231,6 +241,7 @@ impl SourceEnds {
                     .push((partition.partition_index, partition.leader_epoch));
             }
         }
+
         leaders
     }
 
@@ -240,6 +251,7 @@ impl SourceEnds {
             .topics
             .iter()
             .map(|(name, topic)| (name, topic.ends.len()));
+
         counts
             .filter(|(name, count)| {
                 self.image
@@ -267,6 +279,7 @@ async fn ask_leader(
     kind: EndKind,
 ) -> Result<BTreeMap<String, BTreeMap<i32, (i16, i64)>>, SourceError> {
     let mut ends = BTreeMap::new();
+
     match kind {
         EndKind::HighWatermark => {
             let mut request = ListOffsetsRequest {
@@ -284,11 +297,13 @@ async fn ask_leader(
                                 timestamp: LATEST_TIMESTAMP,
                             },
                         );
+
                 request.topics.push(ListOffsetsTopic {
                     name: name.to_string(),
                     partitions: partitions.collect(),
                 });
             }
+
             for topic in source.ask(Some(leader), &request).await?.topics {
                 let partitions = topic
                     .partitions
@@ -311,11 +326,13 @@ async fn ask_leader(
                             current_leader_epoch: leader_epoch,
                             leader_epoch,
                         });
+
                 request.topics.push(OffsetForLeaderTopic {
                     topic: name.to_string(),
                     partitions: partitions.collect(),
                 });
             }
+
             for topic in source.ask(Some(leader), &request).await?.topics {
                 let partitions = topic
                     .partitions
@@ -325,5 +342,6 @@ async fn ask_leader(
             }
         }
     }
+
     Ok(ends)
 }

@@ -71,6 +71,7 @@ impl SourceGroup {
                 Err(problem) => self.problem = Some(problem),
             }
         }
+
         if !offsets.is_empty() {
             offsets.sort_by_key(|offset| offset.partition);
             offsets.shrink_to_fit();
@@ -100,6 +101,7 @@ impl SourceGroups {
                 &format!("cannot be read at the source ({})", group.problem.as_ref()?),
             ))
         });
+
         self.gaps
             .iter()
             .cloned()
@@ -135,6 +137,7 @@ pub(crate) async fn topics_of_groups(
     }
     .complete(broker, &mut groups)
     .await?;
+
     Ok(groups
         .into_iter()
         .map(|(id, group)| (id, group.offsets.into_keys().collect()))
@@ -169,6 +172,7 @@ impl GroupReader<'_> {
             groups: BTreeMap::new(),
             gaps: Vec::new(),
         };
+
         let metadata = self
             .source
             .metadata(Some(&["__consumer_offsets".into()]))
@@ -182,6 +186,7 @@ impl GroupReader<'_> {
             read.gaps
                 .push("A partition of __consumer_offsets has no leader at the source.".to_owned());
         }
+
         let brokers = self.source.brokers();
         let calls: Vec<_> = brokers
             .iter()
@@ -195,12 +200,14 @@ impl GroupReader<'_> {
                 )),
             }
         }
+
         // No broker lists a group that is between two coordinators, and the login may not see `__consumer_offsets`.
         known.retain(|id, _| {
             read.gaps.is_empty()
                 && !read.groups.contains_key(id)
                 && self.source.config().includes_group(id)
         });
+
         let calls: Vec<_> = known
             .into_iter()
             .map(|(id, is_share)| self.read_unlisted(id, is_share))
@@ -215,6 +222,7 @@ impl GroupReader<'_> {
                 "The source does not tell whether groups are deleted ({error})."
             )),
         }
+
         read.groups.retain(|_, it| {
             !it.offsets.is_empty() || !it.pending_topics.is_empty() || it.problem.is_some()
         });
@@ -230,12 +238,14 @@ impl GroupReader<'_> {
             .ask(Some(broker), &ListGroupsRequest::default())
             .await?;
         SourceError::check(listed.error_code)?;
+
         let included = listed
             .groups
             .into_iter()
             .filter(|group| self.source.config().includes_group(&group.group_id));
         let mut groups: Vec<_> = included.map(unread).collect();
         self.complete(broker, &mut groups).await?;
+
         Ok(groups)
     }
 
@@ -260,12 +270,14 @@ impl GroupReader<'_> {
                 ..Default::default()
             },
         );
+
         if entry.1.problem.is_none() {
             self.complete(BrokerId(found.node_id), std::slice::from_mut(&mut entry))
                 .await?;
             // DescribeGroups calls all groups dead that are not classic ones.
             entry.1.is_empty = None;
         }
+
         Ok(entry)
     }
 
@@ -286,12 +298,14 @@ impl GroupReader<'_> {
             1
         };
         groups.sort_by_key(|(_, group)| group.is_share_group);
+
         let batches = groups
             .chunk_by_mut(|a, b| a.1.is_share_group == b.1.is_share_group)
             .flat_map(|it| it.chunks_mut(size));
         let calls: Vec<_> = batches
             .map(|batch| Box::pin(self.complete_batch(broker, version, batch)))
             .collect();
+
         stream::iter(calls)
             .buffered(REQUESTS_IN_FLIGHT_MAX)
             .try_collect()
@@ -306,6 +320,7 @@ impl GroupReader<'_> {
     ) -> Result<(), SourceError> {
         let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
         let mut states = BTreeMap::new();
+
         // ListGroups has no states before Kafka 2.6.
         if self.is_for_cut_over && batch.iter().any(|(_, group)| group.is_empty.is_none()) {
             let request = DescribeGroupsRequest {
@@ -318,17 +333,20 @@ impl GroupReader<'_> {
                 .await?
                 .groups
                 .into_iter();
+
             states.extend(
                 described
                     .filter(|it| it.error_code == 0)
                     .map(|it| (it.group_id, it.group_state)),
             );
         }
+
         let mut fetched = if batch.iter().any(|(_, group)| group.is_share_group) {
             self.fetch_start_offsets(broker, ids).await?
         } else {
             self.fetch_offsets(broker, version, ids).await?
         };
+
         for (id, group) in batch {
             let unanswered = || SourceGroup {
                 problem: Some(SourceError::Malformed("it lacks the group".to_owned())),
@@ -340,6 +358,7 @@ impl GroupReader<'_> {
                 ..fetched.remove(id).unwrap_or_else(unanswered)
             };
         }
+
         Ok(())
     }
 
@@ -374,30 +393,36 @@ impl GroupReader<'_> {
                 group
             }};
         }
+
         let require_stable = self.is_for_cut_over && version >= STABLE_OFFSETS_FROM;
         let mut request = OffsetFetchRequest {
             require_stable,
             ..Default::default()
         };
+
         if version < SEVERAL_GROUPS_FROM {
             request.group_id = ids.pop().unwrap_or_default();
             request.topics = None;
+
             let response = self
                 .source
                 .ask_at_most(Some(broker), version, &request)
                 .await?;
             return Ok([(request.group_id, group_of!(response))].into());
         }
+
         let all_of = |group_id| OffsetFetchRequestGroup {
             group_id,
             topics: None,
             ..Default::default()
         };
         request.groups = ids.into_iter().map(all_of).collect();
+
         let response = self
             .source
             .ask_at_most(Some(broker), version, &request)
             .await?;
+
         Ok(response
             .groups
             .into_iter()
@@ -427,6 +452,7 @@ impl GroupReader<'_> {
             }
             response => response?,
         };
+
         let mut groups = BTreeMap::new();
         for described in response.groups {
             let group = groups
@@ -448,9 +474,11 @@ impl GroupReader<'_> {
                         },
                     )
                 });
+
                 group.add(topic.topic_name, partitions);
             }
         }
+
         Ok(groups)
     }
 }

@@ -37,6 +37,7 @@ impl Selection<'_> {
     pub(super) fn obstacles_in_states(&self, image: &Image) -> Vec<String> {
         let mirrors = image.mirrors();
         let mut obstacles = Vec::new();
+
         // Even if the topics are resumed, their ACLs do not follow then.
         if mirrors
             .get(self.mirror)
@@ -44,6 +45,7 @@ impl Selection<'_> {
         {
             return vec!["The mirror is paused. Run `dohle mirror resume` first.".to_owned()];
         }
+
         for (name, id) in &self.topics {
             obstacles.extend(match mirrors.topic(*id).map(|topic| topic.state) {
                 Some(MirrorState::Mirroring) => None,
@@ -55,12 +57,14 @@ impl Selection<'_> {
                 )),
             });
         }
+
         let following = mirrors
             .topics_of(self.mirror)
             .filter(|(_, topic)| topic.state.follows_source());
         if self.is_whole_mirror && following.count() > self.topics.len() {
             obstacles.push("The mirror has just got another topic.".to_owned());
         }
+
         obstacles
     }
 
@@ -72,6 +76,7 @@ impl Selection<'_> {
     ) -> Vec<String> {
         let mut obstacles = self.obstacles_in_states(&progress.image);
         obstacles.extend(self.missing_topics(ends));
+
         for (name, id) in &self.topics {
             let count = progress
                 .image
@@ -84,6 +89,7 @@ impl Selection<'_> {
                 obstacles.push(format!("The topic {name} has just changed."));
                 continue;
             };
+
             for (index, end) in topic.partitions() {
                 let cause = match progress.reaches((*id, index), end) {
                     Ok((it, _)) if it.is_damaged => Shortfall::Damaged,
@@ -96,6 +102,7 @@ impl Selection<'_> {
                     Ok(_) => continue,
                     Err(cause) => cause,
                 };
+
                 let has_remedy = matches!(cause, Shortfall::Failed | Shortfall::Deleted);
                 let hint = if has_remedy {
                     " `dohle mirror describe` shows the remedy."
@@ -105,6 +112,7 @@ impl Selection<'_> {
                 obstacles.push(format!("The partition {name}-{index} {cause}.{hint}"));
             }
         }
+
         obstacles
     }
 
@@ -113,6 +121,7 @@ impl Selection<'_> {
             .topics
             .keys()
             .filter(|name| self.is_whole_mirror && ends.image.topic(name).is_none());
+
         missing
             .map(|name| format!("The topic {name} of the source has not been created here yet."))
             .collect()
@@ -138,8 +147,10 @@ impl Selection<'_> {
                 Some(true) if is_pending => "has offsets in an open transaction at the source",
                 Some(true) => continue,
             };
+
             findings.push(group_warning(id, predicate));
         }
+
         findings
             .into_iter()
             .map(|finding| finding.message)
@@ -170,6 +181,7 @@ impl Selection<'_> {
                 }
             }
         }
+
         has_moved
     }
 
@@ -183,10 +195,12 @@ impl Selection<'_> {
                 .offsets
                 .iter()
                 .filter(|(name, _)| self.topics.contains_key(*name));
+
             selected
                 .flat_map(|(_, offsets)| offsets)
                 .any(|offset| !offset.is_drained)
         };
+
         let predicate = "has a lag, or one that the source does not tell. It continues at its start offsets, and so may \
                          deliver acknowledged records again";
         let unfinished = read
@@ -206,8 +220,10 @@ impl Selection<'_> {
                     .iter()
                     .filter(|(name, _)| self.topics.contains_key(*name))
             });
+
             before.ne(after)
         };
+
         let moved = ids.into_iter().filter(has_moved);
         moved
             .map(|id| {
@@ -242,12 +258,14 @@ impl Selection<'_> {
                         .leader_epoch,
                 )
             };
+
             topic
                 .partitions
                 .iter()
                 .any(|it| Some(it.leader_epoch) > epoch(it.partition_index))
                 .then_some(name)
         });
+
         outdated
             .map(|name| format!("The brokers of the source do not agree on the leaders of {name}."))
             .collect()
@@ -258,10 +276,12 @@ impl Selection<'_> {
         for name in self.topics.keys() {
             let [before, after] =
                 [before, after].map(|read| read.topics.get(name).map_or(&[][..], |it| &it.ends));
+
             // A new leader may have other records before the same end.
             let position = |end: &Result<End, UnknownEnd>| {
                 end.as_ref().ok().map(|end| (end.offset, end.leader_epoch))
             };
+
             if before
                 .iter()
                 .zip(after)
@@ -276,6 +296,7 @@ impl Selection<'_> {
                 ));
             }
         }
+
         obstacles
     }
 }

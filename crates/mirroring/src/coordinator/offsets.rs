@@ -45,6 +45,7 @@ impl Coordinator {
     pub(super) async fn copy_offsets(&self) {
         loop {
             self.until_copying().await;
+
             let started_at = Instant::now();
             let interval = self.source.config().offsets_sync_interval;
             let is_complete = self.copy_snapshot().await.is_some();
@@ -68,6 +69,7 @@ impl Coordinator {
             }
             return None;
         };
+
         let mut snapshot = self.snapshot_of(groups).await.ok()?;
         let waiting_since = Instant::now();
         let on_wait = |finding| {
@@ -78,16 +80,19 @@ impl Coordinator {
                     .report(Activity::AwaitingRecords, vec![finding]);
             }
         };
+
         let copy = self.until_reached(&mut snapshot, on_wait).await;
         self.local
             .status
             .lock()
             .report(Activity::AwaitingRecords, Vec::new());
+
         let (mut history, read_at) = (self.history.lock().await, Some(snapshot.groups.started_at));
         // A cut-over may have committed newer offsets.
         if history.read_at < read_at {
             self.commit(&mut history, &snapshot, copy?).await;
         }
+
         (self.local.status.lock().offsets_read_at >= read_at).then_some(())
     }
 
@@ -117,6 +122,7 @@ impl Coordinator {
             {
                 return None;
             }
+
             let topics = self.local.topics(&image, MirrorState::Mirroring);
             match snapshot.decide(
                 &self.local.name,
@@ -125,6 +131,7 @@ impl Coordinator {
                 Ok(copy) => return Some(copy),
                 Err(finding) => on_wait(finding),
             }
+
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -139,6 +146,7 @@ impl Coordinator {
         let read_at = snapshot.groups.started_at;
         let count = copy.groups.len();
         history.read_at = history.read_at.max(Some(read_at));
+
         let unread = snapshot.groups.problems();
         let has_all = unread.is_empty()
             && snapshot
@@ -146,9 +154,11 @@ impl Coordinator {
                 .groups
                 .values()
                 .all(|group| group.pending_topics.is_empty());
+
         history
             .copied
             .retain_groups(|id| self.source.config().includes_group(id));
+
         let may_delete = has_all
             && !self
                 .local
@@ -157,6 +167,7 @@ impl Coordinator {
                 .load()
                 .mirrors()
                 .may_have_moved_groups(&self.local.name);
+
         let deleted = if may_delete {
             history.copied.add_deletions(&mut copy)
         } else {
@@ -166,6 +177,7 @@ impl Coordinator {
         let mut refused = self.send_offsets(deletions, copy.metadata_offset).await;
         refused.extend(self.send_offsets(copy.groups, copy.metadata_offset).await);
         history.copied.settle(&deleted, &refused);
+
         let image = self.local.broker.image.load_full();
         self.changes.lock().on_copied(|id, name| {
             !refused.contains_key(id)
@@ -173,6 +185,7 @@ impl Coordinator {
                     .topic(name)
                     .is_some_and(|topic| copy.whole_topics.contains(&topic.id))
         });
+
         let is_complete = has_all && refused.values().all(|code| is_at_work_here(*code));
         let findings = refused
             .iter()
@@ -187,12 +200,15 @@ impl Coordinator {
             status.copied_groups = count.saturating_sub(refused.len());
             status.offsets_read_at = is_complete.then_some(read_at).or(status.offsets_read_at);
         }
+
         if is_complete {
             let mut expiring = Vec::new();
+
             if history.expired_at.get_or_insert(read_at).elapsed() >= EXPIRY_INTERVAL {
                 history.expired_at = Some(Instant::now());
                 expiring.extend(copy.whole_topics.iter().map(|id| id.0));
             }
+
             let brokers = unfenced_brokers(&self.local.broker.image.load());
             // A broker that misses this keeps its records and offsets until the next time.
             join_all(
@@ -202,6 +218,7 @@ impl Coordinator {
             )
             .await;
         }
+
         refused
     }
 
@@ -237,12 +254,14 @@ impl Coordinator {
             copy_number,
             ..Default::default()
         };
+
         let started_at = Instant::now();
         let mut refused = BTreeMap::new();
         loop {
             let mut by_coordinator = BTreeMap::<_, Vec<_>>::new();
             for group in &groups {
                 refused.insert(group.group_id.clone(), ErrorCode::CoordinatorNotAvailable);
+
                 if let Some(coordinator) = self
                     .local
                     .broker
@@ -252,6 +271,7 @@ impl Coordinator {
                     by_coordinator.entry(coordinator).or_default().push(group);
                 }
             }
+
             let calls: Vec<_> = by_coordinator
                 .iter()
                 .map(|(id, groups)| self.send_to(*id, &header, groups))
@@ -259,6 +279,7 @@ impl Coordinator {
             let answers = join_all(calls).await;
             refused.extend(answers.into_iter().flatten());
             refused.retain(|_, code| *code != ErrorCode::None);
+
             let transient = [
                 ErrorCode::CoordinatorNotAvailable,
                 ErrorCode::CoordinatorLoadInProgress,
@@ -269,9 +290,11 @@ impl Coordinator {
                     .get(&group.group_id)
                     .is_some_and(|code| transient.contains(code))
             });
+
             if groups.is_empty() || started_at.elapsed() >= COORDINATOR_PATIENCE {
                 return refused;
             }
+
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -287,6 +310,7 @@ impl Coordinator {
         while !groups.is_empty() {
             let batch;
             (batch, groups) = groups.split_at(batch_length(groups));
+
             let groups = batch.iter().copied().cloned().collect();
             let request = SyncMirrorRequest {
                 groups,
@@ -295,11 +319,13 @@ impl Coordinator {
             let Ok(response) = ask(&self.local, broker, request).await else {
                 break;
             };
+
             codes.extend(
                 batch
                     .iter()
                     .map(|group| (group.group_id.clone(), ErrorCode::None)),
             );
+
             for group in response.refused_groups {
                 codes.insert(
                     group.group_id,
@@ -307,6 +333,7 @@ impl Coordinator {
                 );
             }
         }
+
         codes
     }
 }
@@ -323,8 +350,10 @@ fn batch_length(groups: &[&CopiedGroup]) -> usize {
                 .iter()
                 .map(|offset| offset.metadata.len())
                 .sum::<usize>();
+
         offsets >= OFFSETS_PER_REQUEST || bytes >= TEXT_BYTES_PER_REQUEST
     });
+
     last.map_or(groups.len(), |last| last + 1)
 }
 
@@ -358,6 +387,7 @@ pub(super) fn explain(group_id: &str, code: ErrorCode) -> DescribedFinding {
         }
         _ => &format!("its coordinator here answers with {code}"),
     };
+
     group_warning(
         group_id,
         &format!("does not get the offsets of the source, because {reason}"),

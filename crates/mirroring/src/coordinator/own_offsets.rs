@@ -41,6 +41,7 @@ impl Coordinator {
                 .map(|id| ask(&self.local, id, request.clone())),
         )
         .await?;
+
         let mut found = OwnOffsets::new();
         for own in responses
             .into_iter()
@@ -50,6 +51,7 @@ impl Coordinator {
             group.is_share_group = own.is_share_group;
             group.partitions.insert((own.topic_id, own.partition_index));
         }
+
         found.retain(|id, _| self.source.config().includes_group(id));
         Ok(found)
     }
@@ -62,6 +64,7 @@ impl Coordinator {
         let Ok(found) = self.own_offsets(&topics).await else {
             return;
         };
+
         let predicate = "has committed offsets in this cluster, and keeps them. If that was a trial with the id of a group \
                          at the source, reset them after a failover";
         let committed = found.iter().filter(|(_, own)| !own.is_share_group);

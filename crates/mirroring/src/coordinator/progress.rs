@@ -70,12 +70,14 @@ impl Progress {
             .map(|broker| ask(local, *broker, request.clone()))
             .collect();
         let responses = join_all(calls).await;
+
         let mut progress = Self {
             image,
             asked_at,
             partitions: BTreeMap::new(),
             silent: Vec::new(),
         };
+
         for (broker, response) in brokers.into_iter().zip(responses) {
             match response {
                 Ok(response) => response
@@ -85,6 +87,7 @@ impl Progress {
                 Err(reason) => progress.silent.push((broker, reason)),
             }
         }
+
         progress
     }
 
@@ -110,23 +113,28 @@ impl Progress {
             .topic_by_id(key.0)
             .and_then(|topic| topic.partition(key.1))
             .ok_or(Shortfall::Missing)?;
+
         if self.image.mirrors().failure(key.0, key.1).is_some() {
             return Err(Shortfall::Failed);
         }
+
         let reported = self.partitions.get(&key).ok_or(Shortfall::Leaderless)?;
         if reported.is_topic_deleted {
             return Err(Shortfall::Deleted);
         }
+
         let end = end.clone().map_err(Shortfall::UnknownEnd)?;
         if reported.mirrored_end < end.offset {
             return Err(Shortfall::Elsewhere(reported.mirrored_end, end.offset));
         }
+
         // Otherwise its records may be some that the source has lost and replaced.
         let confirmed_age =
             u64::try_from(reported.confirmed_age_ms).map_or(Duration::MAX, Duration::from_millis);
         if confirmed_age >= self.asked_at.saturating_duration_since(end.read_at) {
             return Err(Shortfall::Unconfirmed);
         }
+
         Ok((reported, end.offset))
     }
 }

@@ -55,11 +55,13 @@ impl Snapshot {
         let mut copy = OffsetCopy::default();
         let mut reached = BTreeMap::new();
         copy.metadata_offset = image.metadata_offset();
+
         let mut topics_with_offsets = self
             .groups
             .groups
             .values()
             .flat_map(|group| group.offsets.keys());
+
         if !self.follows_copies
             && !topics_with_offsets.any(|name| self.ends.topics.contains_key(name))
         {
@@ -74,6 +76,7 @@ impl Snapshot {
                 ..copy
             });
         }
+
         for (name, ends) in &self.ends.topics {
             let id = match find_topic(image, mirror, name) {
                 Some((topic, mirrored)) if mirrored.state == MirrorState::Mirroring => {
@@ -82,15 +85,18 @@ impl Snapshot {
                         .image
                         .topic(name)
                         .is_some_and(|earlier| earlier.id != topic.id);
+
                     if is_replaced || ends.replaces(mirrored) {
                         copy.leave_out(name, "it was deleted and created again");
                         continue;
                     }
+
                     topic.id
                 }
                 _ if image.topic(name).is_some() => continue,
                 _ => TopicId::default(),
             };
+
             let mut first_left_out = None;
             for (index, end) in ends.partitions() {
                 let stable_end = progress
@@ -102,6 +108,7 @@ impl Snapshot {
                             Ok(end)
                         }
                     });
+
                 match stable_end {
                     Ok(end) => reached.extend([((name, index.0), (id, end))]),
                     Err(cause @ (Shortfall::Failed | Shortfall::Deleted)) => {
@@ -116,11 +123,13 @@ impl Snapshot {
                     }
                 }
             }
+
             match first_left_out {
                 Some(reason) => copy.leave_out(name, &reason),
                 None => copy.whole_topics.extend([id]),
             }
         }
+
         let paused = image
             .mirrors()
             .topics_of(mirror)
@@ -147,6 +156,7 @@ impl Snapshot {
                     Some(topic) => changed_after_ms.max(topic.changed_at_ms),
                     None => changed_after_ms,
                 };
+
                 Some(CopiedOffset {
                     overrides_before_ms,
                     topic_id: id.0,
@@ -157,6 +167,7 @@ impl Snapshot {
                     metadata: source.metadata.clone(),
                 })
             });
+
             let offsets: Vec<_> = offsets.collect();
             if !offsets.is_empty() {
                 copy.groups.push(CopiedGroup {
@@ -166,6 +177,7 @@ impl Snapshot {
                 });
             }
         }
+
         Ok(copy)
     }
 }

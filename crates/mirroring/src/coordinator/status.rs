@@ -50,6 +50,7 @@ impl Status {
 
     pub(super) fn report(&mut self, activity: Activity, mut findings: Vec<DescribedFinding>) {
         findings.sort_by_key(|finding| -finding.severity);
+
         if findings.len() > FINDINGS_MAX {
             let omitted = findings.split_off(FINDINGS_MAX).len();
             findings.push(finding(
@@ -57,6 +58,7 @@ impl Status {
                 format!("Further findings are not shown: {omitted}."),
             ));
         }
+
         self.findings.insert(activity, findings);
     }
 
@@ -68,6 +70,7 @@ impl Status {
         mirror.metadata_age_ms = age_ms(self.metadata_read_at);
         mirror.copied_groups = i32::try_from(self.copied_groups).unwrap_or(i32::MAX);
         mirror.source_problem = self.source_problem.clone().filter(|_| is_copying);
+
         let current = self.findings.iter().filter(|(activity, _)| {
             is_copying || matches!(activity, Activity::Stopping | Activity::WatchingAfterStop)
         });

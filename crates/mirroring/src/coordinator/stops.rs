@@ -33,21 +33,25 @@ pub(crate) async fn complete(local: Arc<LocalMirror>) {
             backoff.reset();
             continue;
         }
+
         let (mut stopped, mut findings) =
             decide(&Progress::read(&local, image, &topics).await, &topics);
         stopped.truncate(TOPICS_PER_UPDATE_MAX);
+
         if !stopped.is_empty() {
             let request = UpdateMirrorRequest {
                 name: local.name.clone(),
                 stopped,
                 ..Default::default()
             };
+
             if let Err(reason) = local.broker.destination.update(request).await {
                 findings.push(warning(format!(
                     "The stop waits for the controller ({reason})."
                 )));
             }
         }
+
         local.status.lock().report(Activity::Stopping, findings);
         sleep(backoff.next_pause()).await;
     }
@@ -60,12 +64,14 @@ pub(super) fn decide(
 ) -> (Vec<StoppedTopic>, Vec<DescribedFinding>) {
     let mut stopped = Vec::new();
     let mut findings = Vec::new();
+
     // Such a broker might still commit a copied offset.
     for (broker, reason) in &progress.silent {
         findings.push(warning(format!(
             "The stop waits until broker {broker} answers or is fenced ({reason})."
         )));
     }
+
     for topic in topics
         .iter()
         .filter_map(|id| progress.image.topic_by_id(*id))
@@ -85,6 +91,7 @@ pub(super) fn decide(
                 )),
             }
         });
+
         match sum {
             Ok(_) if !progress.silent.is_empty() => {}
             Ok(mirrored_end_sum) => stopped.push(StoppedTopic {
@@ -94,5 +101,6 @@ pub(super) fn decide(
             Err(message) => findings.push(topic_warning(&topic.name, message)),
         }
     }
+
     (stopped, findings)
 }

@@ -41,6 +41,7 @@ fn entry(id: TopicId, state: MirrorState) -> TopicEntry {
     let mirror_name = MIRROR.to_owned();
     let state = state.code();
     let source_topic_id = SOURCE_ID.0;
+
     TopicEntry {
         topic_id,
         mirror_name,
@@ -63,6 +64,7 @@ fn image_after(change: MirrorRecord) -> Arc<Image> {
             .into(),
         )
         .unwrap();
+
     for (name, TopicId(topic_id)) in [("input", INPUT), ("output", OUTPUT)] {
         replay
             .apply(
@@ -73,6 +75,7 @@ fn image_after(change: MirrorRecord) -> Arc<Image> {
                 .into(),
             )
             .unwrap();
+
         let replicas = vec![1];
         let isr = vec![1];
         let directories = vec![Uuid::ONE];
@@ -86,13 +89,16 @@ fn image_after(change: MirrorRecord) -> Arc<Image> {
             leader_epoch: BASE_EPOCH,
             ..Default::default()
         };
+
         replay.apply(&partition.into()).unwrap();
     }
+
     let mirrors = vec![MirrorEntry {
         name: MIRROR.to_owned(),
         state: MirrorState::Mirroring.code(),
         ..Default::default()
     }];
+
     let topics = [INPUT, OUTPUT]
         .map(|id| entry(id, MirrorState::Mirroring))
         .to_vec();
@@ -106,6 +112,7 @@ fn image_after(change: MirrorRecord) -> Arc<Image> {
             .into(),
         )
         .unwrap();
+
     replay.apply(&change.into()).unwrap();
     replay.finish().to
 }
@@ -127,6 +134,7 @@ fn topic_ends(offsets: &[i64]) -> TopicEnds {
             })
         }
     };
+
     TopicEnds {
         source_id: SOURCE_ID,
         ends: offsets.iter().map(end).collect(),
@@ -140,6 +148,7 @@ fn ends(output: &[i64]) -> SourceEnds {
         ("output".into(), topic_ends(output)),
     ]
     .into();
+
     SourceEnds {
         topics,
         ..SourceEnds::new(image(), 0)
@@ -155,11 +164,13 @@ fn groups(offset: i64) -> SourceGroups {
         metadata: "note".to_owned(),
         is_drained: false,
     };
+
     let group = SourceGroup {
         is_empty: Some(true),
         offsets: [("input".into(), vec![offset])].into(),
         ..Default::default()
     };
+
     SourceGroups {
         started_at: Instant::now(),
         groups: [("app".to_owned(), group)].into(),
@@ -176,6 +187,7 @@ fn progress(change: impl FnOnce(&mut PartitionProgress)) -> Progress {
         partitions: BTreeMap::new(),
         silent: Vec::new(),
     };
+
     let [input, mut output] = [INPUT, OUTPUT].map(|TopicId(topic_id)| PartitionProgress {
         topic_id,
         leader_epoch: BASE_EPOCH,
@@ -185,6 +197,7 @@ fn progress(change: impl FnOnce(&mut PartitionProgress)) -> Progress {
         is_reset_committed: true,
         ..Default::default()
     });
+
     change(&mut output);
     progress.add(input);
     progress.add(output);
@@ -222,10 +235,12 @@ fn without_output() -> [(Progress, &'static str); 3] {
         cause,
         ..Default::default()
     }];
+
     let after = |change| Progress {
         image: image_after(change),
         ..progress(|_| {})
     };
+
     [
         (
             after(MirrorRecord {
@@ -271,6 +286,7 @@ fn offsets_of_the_input_wait_for_the_output() {
         groups: groups(7),
         ends: ends(&[10]),
     };
+
     for (change, cause) in SHORTFALLS {
         let finding = snapshot.decide(MIRROR, &progress(change)).unwrap_err();
         assert_eq!(
@@ -291,6 +307,7 @@ fn offsets_keep_their_details_and_stay_within_the_records() {
         }
         .decide(MIRROR, &progress(|_| {}))
         .unwrap();
+
         let it = &copy.groups[0].offsets[0];
         assert_eq!(
             (it.topic_id, it.offset, it.leader_epoch, &*it.metadata),
@@ -307,6 +324,7 @@ fn offsets_wait_for_new_partitions_and_for_new_topics_while_these_exist() {
             .err()
             .and_then(|it| it.topic)
     };
+
     assert_eq!(
         waits_for(&Snapshot {
             follows_copies: false,
@@ -316,6 +334,7 @@ fn offsets_wait_for_new_partitions_and_for_new_topics_while_these_exist() {
         .as_deref(),
         Some("output")
     );
+
     let mut snapshot = Snapshot {
         follows_copies: false,
         groups: groups(7),
@@ -334,6 +353,7 @@ fn partitions_that_cannot_advance_are_left_out_and_reported() {
         groups: groups(7),
         ends: ends(&[50]),
     };
+
     for (progress, cause) in without_output() {
         let copy = snapshot.decide(MIRROR, &progress).unwrap();
         assert!(copy.left_out[0].message.contains(cause), "{copy:?}");
@@ -349,10 +369,12 @@ fn a_snapshot_keeps_its_first_known_ends_unless_the_source_truncates() {
         ends: ends(&[-1]),
     };
     assert!(snapshot.decide(MIRROR, &progress(|_| {})).is_err());
+
     for later in [10, 500, -1] {
         assert!(snapshot.refresh(&ends(&[later])));
         assert!(snapshot.decide(MIRROR, &progress(|_| {})).is_ok());
     }
+
     assert!(!snapshot.refresh(&ends(&[9])));
 }
 
@@ -363,6 +385,7 @@ fn ends_are_read_for_matching_topics_but_not_for_namesakes() {
             partition_index,
             ..Default::default()
         });
+
         MetadataResponseTopic {
             name: Some(name.to_owned()),
             topic_id,
@@ -370,12 +393,14 @@ fn ends_are_read_for_matching_topics_but_not_for_namesakes() {
             ..Default::default()
         }
     };
+
     let topics = [
         ("input", SOURCE_ID, 2),
         ("output", INPUT, 3),
         ("new", SOURCE_ID, 1),
         ("other", SOURCE_ID, 1),
     ];
+
     let metadata = MetadataResponse {
         topics: topics.map(topic).to_vec(),
         ..Default::default()
@@ -403,6 +428,7 @@ fn ends_are_read_for_matching_topics_but_not_for_namesakes() {
         }),
         0,
     );
+
     stopped.list(MIRROR, metadata, |name| name == "new");
     assert_eq!(
         (ends.late_topics, stopped.late_topics),
@@ -416,6 +442,7 @@ fn a_cut_over_needs_equal_and_stable_ends() {
         whole_mirror().obstacles_in_records(&ends, &progress)
     };
     assert!(obstacles(ends(&[10]), progress(|_| {})).is_empty());
+
     for (progress, cause) in SHORTFALLS
         .map(|(change, cause)| (progress(change), cause))
         .into_iter()
@@ -423,6 +450,7 @@ fn a_cut_over_needs_equal_and_stable_ends() {
     {
         assert_one(&obstacles(ends(&[10]), progress), cause);
     }
+
     assert_one(
         &obstacles(ends(&[9]), progress(|_| {})),
         "while the source is at 9",
@@ -435,8 +463,10 @@ fn a_cut_over_needs_equal_and_stable_ends() {
         &obstacles(ends(&[10, 0]), progress(|_| {})),
         "output-1 has not been created",
     );
+
     let mut with_new = ends(&[10]);
     with_new.topics.insert("new".into(), topic_ends(&[0]));
+
     let some_topics = Selection {
         is_whole_mirror: false,
         ..whole_mirror()
@@ -456,6 +486,7 @@ fn a_cut_over_needs_the_groups_of_its_topics_at_rest() {
         read.groups.values_mut().for_each(change);
         selection.obstacles_in_groups(&read)
     };
+
     let whole = whole_mirror();
     let output = Selection {
         topics: [("output".into(), OUTPUT)].into(),
@@ -495,11 +526,13 @@ fn a_cut_over_needs_a_quiet_source() {
     let moved = |later: SourceEnds| whole_mirror().moved_ends(&ends(&[10]), &later);
     assert!(moved(ends(&[10])).is_empty());
     assert_one(&moved(ends(&[11])), "output still receives records");
+
     let mut elected = ends(&[10]);
     elected.topics.get_mut("output").unwrap().ends[0]
         .as_mut()
         .unwrap()
         .leader_epoch += 1;
+
     for later in [ends(&[-1]), ends(&[9]), ends(&[10, 0]), elected] {
         assert_one(&moved(later), "have just changed");
     }
@@ -518,14 +551,18 @@ fn a_topic_stops_once_its_resets_are_committed_and_all_brokers_know() {
             findings.len(),
         )
     };
+
     assert_eq!(
         decide(&progress(|it| it.mirrored_end = 4)),
         (vec![(INPUT, 10), (OUTPUT, 4)], 0)
     );
+
     let mut waiting = progress(|it| it.is_reset_committed = false);
     assert_eq!(decide(&waiting), (vec![(INPUT, 10)], 1));
+
     waiting.partitions.remove(&(OUTPUT, PartitionIndex(0)));
     assert_eq!(decide(&waiting), (vec![(INPUT, 10)], 1));
+
     waiting.silent.push((
         BrokerId(2),
         crate::DestinationError::Unconfirmed("timed out".to_owned()),
@@ -545,8 +582,10 @@ fn only_compacted_topics_are_noted_again() {
             ..Default::default()
         };
         config.cleanup_policy.compact = compact;
+
         watching::is_note_due(&topic, &config, now_ms)
     };
+
     assert!(is_due(false, false, 400_000, 0) && !is_due(true, false, 400_000, i64::MAX));
     assert!(is_due(true, true, 400_000, 100_000) && !is_due(true, true, 400_000, 99_999));
     assert!(is_due(true, true, 0, 60_000) && !is_due(true, true, 0, 59_999));
@@ -570,6 +609,7 @@ fn records_after_a_stop_are_counted_unless_the_source_has_another_history() {
         }),
         None
     );
+
     let mut reversed = topic_ends(&[20]);
     reversed.ends[0].as_mut().unwrap().leader_epoch = 2 * BASE_EPOCH;
     assert_eq!(count(reversed), None);
@@ -585,11 +625,13 @@ fn a_deletion_is_repeated_until_it_succeeds_unless_the_group_has_moved_here() {
             ends: ends(&[10]),
         };
         snapshot.groups.groups.retain(|_, _| has_group);
+
         let mut progress = progress(|_| {});
         progress
             .partitions
             .values_mut()
             .for_each(|it| it.is_topic_deleted = !has_topic);
+
         let mut copy = snapshot.decide(MIRROR, &progress).unwrap();
         let deleted = copied.add_deletions(&mut copy);
         copied.settle(
@@ -599,8 +641,10 @@ fn a_deletion_is_repeated_until_it_succeeds_unless_the_group_has_moved_here() {
                 .into_iter()
                 .collect(),
         );
+
         copy.groups.last().map(|group| group.offsets[0].offset)
     };
+
     assert_eq!(
         [
             round(true, true, None),

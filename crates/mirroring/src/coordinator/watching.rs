@@ -33,11 +33,13 @@ impl Coordinator {
             .offsets_sync_interval
             .min(RETRY_INTERVAL)
             + READ_DELAY;
+
         loop {
             let is_needed = |image: &Image| {
                 local.is_copying(image) || !local.topics(image, MirrorState::Stopped).is_empty()
             };
             let image = local.broker.image_with(is_needed).await;
+
             let mut read_at = Instant::now();
             let is_fresh = |ends: &SourceEnds| {
                 ends.started_at + interval > read_at && self.covers(&ends.image, &image)
@@ -47,7 +49,9 @@ impl Coordinator {
                 // The status has the error.
                 None => drop(self.read_ends(EndKind::HighWatermark).await),
             }
+
             sleep(POLL_INTERVAL).await;
+
             let _ = timeout_at(
                 read_at + interval,
                 local.broker.image_with(|newer| !self.covers(&image, newer)),
@@ -81,13 +85,16 @@ impl Coordinator {
                     uncopied_records(topic, ends.of(id, MirrorState::Stopped)?, earlier)?,
                 ))
             });
+
         status.uncopied_records = counts.collect();
+
         let warn = |name: &TopicName| {
             topic_warning(
                 name,
                 format!("Only the source has the topic {name}. A client may still write there."),
             )
         };
+
         status.report(
             Activity::WatchingAfterStop,
             ends.late_topics.iter().map(warn).collect(),
@@ -100,11 +107,13 @@ impl Coordinator {
         let mut known_ends_at = None;
         loop {
             sleep(POLL_INTERVAL).await;
+
             let image = self
                 .local
                 .broker
                 .image_with(|image| self.local.is_copying(image))
                 .await;
+
             if let Some(ends) = self
                 .newest_ends
                 .load_full()
@@ -113,10 +122,12 @@ impl Coordinator {
                 known_ends_at = Some(ends.started_at);
                 targets = self.renew_targets(targets, &image, &ends);
             }
+
             let ids: Vec<_> = targets.keys().copied().collect();
             if ids.is_empty() {
                 continue;
             }
+
             let progress = Progress::read(&self.local, image, &ids).await;
             let mut caught_up = Vec::new();
             targets.retain(|id, (complete_at_ms, ends)| {
@@ -128,14 +139,17 @@ impl Coordinator {
                     topic_id: id.0,
                     complete_at_ms: *complete_at_ms,
                 }));
+
                 !is_noted
             });
+
             if !caught_up.is_empty() {
                 let request = UpdateMirrorRequest {
                     name: self.local.name.clone(),
                     caught_up,
                     ..Default::default()
                 };
+
                 if let Err(reason) = self.local.broker.destination.update(request).await {
                     tracing::info!(mirror = self.local.name, %reason, "cannot note yet that topics have caught up");
                 }
@@ -160,6 +174,7 @@ impl Coordinator {
                     &server.topic_defaults,
                     &image.topic_overrides(&image.topic_by_id(id)?.name),
                 );
+
                 let kept = earlier
                     .remove(&id)
                     .and_then(|mut target| target.1.refresh(newer).then_some(target));
@@ -169,8 +184,10 @@ impl Coordinator {
                         kept.unwrap_or_else(|| (ends.started_at_ms, newer.clone())),
                     )
                 };
+
                 is_note_due(topic, &config, ends.started_at_ms).then(target)
             });
+
         targets.collect()
     }
 }
@@ -195,9 +212,11 @@ pub(super) fn uncopied_records(
         .iter()
         .flatten()
         .any(|end| end.leader_epoch >= topic.base_epoch.0);
+
     if is_reversed || ends.replaces(topic) {
         return None;
     }
+
     let sum = ends.ends.iter().try_fold(0_i64, |sum, end| {
         Some(sum.saturating_add(end.as_ref().ok()?.offset))
     });

@@ -53,6 +53,7 @@ impl SourceLeaders {
             .get(name)
             .ok_or_else(|| self.error.clone().map(Problem::Transient))?;
         let id = topic.topic_id;
+
         let expected = mirrored.source_topic_id.0;
         let is_another = id != expected && !id.is_zero() && !expected.is_zero();
         if is_another || topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
@@ -61,6 +62,7 @@ impl SourceLeaders {
         if topic.error_code != ErrorCode::None.code() {
             return Err(Some(Problem::answered(topic.error_code)));
         }
+
         let at = topic
             .partitions
             .binary_search_by_key(&partition.index().0, |it| it.partition_index);
@@ -100,6 +102,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             shared.needs_assigning.notified().await;
         }
     };
+
     tokio::join!(assigning, follow_leaders(&shared, &leaders));
 }
 
@@ -108,25 +111,32 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
     loop {
         let idle_since = Instant::now();
         let interval = shared.source.load().config().metadata_refresh_interval;
+
         // Also without an error, because a leader that is cut off from its cluster does not know of its successor.
         let _ = timeout(interval, shared.needs_leaders.notified()).await;
+
         if idle_since.elapsed() > backoff.current_pause() {
             backoff.reset();
         }
+
         let names: BTreeSet<_> = {
             let image = shared.image.load();
             let led = shared.led.lock();
             let copied = led
                 .iter()
                 .filter(|(key, _)| copied_topic(&image, **key).is_some());
+
             copied
                 .map(|(_, led)| led.partition.topic_partition().topic.clone())
                 .collect()
         };
+
         if names.is_empty() {
             continue;
         }
+
         let asked_at = Some(Instant::now());
+
         match shared
             .source
             .load_full()
@@ -140,6 +150,7 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
                         .sort_by_key(|partition| partition.partition_index);
                     Some((topic.name.take()?, topic))
                 });
+
                 *leaders.lock() = SourceLeaders {
                     topics: topics.collect(),
                     asked_at,
@@ -148,6 +159,7 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
             }
             Err(error) => leaders.lock().error = Some(error.to_string()),
         }
+
         shared.needs_assigning.notify_one();
         sleep(backoff.next_pause()).await;
     }
@@ -176,9 +188,11 @@ fn led_partitions(shared: &Shared, image: &Image) -> BTreeMap<PartitionKey, Arc<
             else {
                 continue;
             };
+
             let known = before
                 .get(&partition.key())
                 .filter(|known| Arc::ptr_eq(&known.partition, partition));
+
             // After the stop, the last known lag tells what may be missing.
             let is_stopped = image
                 .mirrors()
@@ -198,9 +212,11 @@ fn led_partitions(shared: &Shared, image: &Image) -> BTreeMap<PartitionKey, Arc<
                         progress,
                     })
                 });
+
             led.insert(partition.key(), entry);
         }
     }
+
     led
 }
 
@@ -214,7 +230,9 @@ impl Lanes {
                 running: BTreeMap::new(),
             };
         }
+
         shared.rate.set(self.source.config().throttled_rate);
+
         let all_led = led_partitions(shared, &image);
         let mut wanted: BTreeMap<LaneKey, Assignment> = BTreeMap::new();
         for (key @ (id, index), led) in &all_led {
@@ -222,6 +240,7 @@ impl Lanes {
                 led.progress.lock().problem = None;
                 continue;
             };
+
             match leaders.find(mirrored, &led.partition) {
                 Ok((leader, source_epoch, source_topic_id)) => {
                     let spread = usize::from(id.0.0[0]) + index.0.unsigned_abs() as usize;
@@ -251,11 +270,13 @@ impl Lanes {
                 }
             }
         }
+
         *shared.led.lock() = all_led;
         shared
             .lane_count
             .store(wanted.len().max(1), Ordering::Relaxed);
         self.running.retain(|key, _| wanted.contains_key(key));
+
         for (key @ (leader, ..), assignment) in wanted {
             let (sender, _) = self.running.entry(key).or_insert_with(|| {
                 let (sender, receiver) = watch::channel(Assignment::new());
@@ -266,9 +287,11 @@ impl Lanes {
                     leader,
                     receiver,
                 );
+
                 task.spawn_on(rescuable(lane.run()), &shared.environment.data_runtime);
                 (sender, task)
             });
+
             sender.send_if_modified(|known| std::mem::replace(known, assignment) != *known);
         }
     }

@@ -31,6 +31,7 @@ impl Failure {
             "The source no longer has the same records before offset {end}, and uses their leader epoch again. It may \
              have come back from a backup, or created the topic anew."
         );
+
         Self {
             cause: MirrorFailureCause::Replaced,
             recovery_offset: end,
@@ -43,6 +44,7 @@ impl Failure {
             "The source has deleted the offsets {end} to {} before they were copied.",
             start.0 - 1
         );
+
         Self {
             cause: MirrorFailureCause::Overtaken,
             recovery_offset: start,
@@ -55,6 +57,7 @@ impl Failure {
             "The source has compacted records after offset {end} while the mirror was behind for longer than \
              delete.retention.ms. Tombstones or transaction markers may be missing."
         );
+
         Self {
             cause: MirrorFailureCause::Compacted,
             recovery_offset: Offset(0),
@@ -68,11 +71,13 @@ impl Failure {
         if header.is_some_and(|header| header.is_control()) {
             return Self::unreadable(end, "has a damaged transaction marker");
         }
+
         let next =
             header.and_then(|header| BatchHeader::decode(bytes.get(header.size_bytes()..)?).ok());
         let next = next
             .map(|next| Offset(next.base_offset))
             .filter(|next| *next > end && *next <= source_end);
+
         // Either count may be the damage, so the higher one applies only once the source returns the batch again.
         let count = header.map_or(1, |header| {
             match i64::from(header.last_offset_delta.max(0)) + 1 {
@@ -85,12 +90,14 @@ impl Failure {
                 span => span.min(header.record_count.into()),
             }
         });
+
         let count = count.max(1);
         let recovery_offset = next.unwrap_or(end.plus(count).min(source_end.max(end.plus(1))));
         let message = format!(
             "The source has a damaged batch at the offsets {end} to {}.",
             recovery_offset.0 - 1
         );
+
         Self {
             cause: MirrorFailureCause::Damaged,
             recovery_offset,
@@ -109,12 +116,14 @@ impl Failure {
         } else {
             (next, "")
         };
+
         let message = format!(
             "The source returns no records for the offsets {end} to {}, so it may hide a damaged batch, or have lost a \
              segment.{consequence} If it has compacted the topic, set mirror.delete.retention.check.enable=false until \
              the mirror has caught up, and resume it.",
             next.0 - 1
         );
+
         Self {
             cause: MirrorFailureCause::Damaged,
             recovery_offset,
@@ -139,6 +148,7 @@ impl Failure {
             "The gap at offset {end} has too few offsets to abort the open transactions. Once the source has deleted \
              more records, resume the mirror, and recover again."
         );
+
         Self {
             cause: MirrorFailureCause::Damaged,
             recovery_offset: end,
@@ -207,9 +217,11 @@ pub(super) fn compare_epochs(
     {
         return Err(Failure::replaced(own.offset));
     }
+
     if !has_lost {
         return Ok(());
     }
+
     // The source forgets epochs with their records, so the logs may also differ before its start.
     let (cause, recovery_offset, consequence) = if shared > source.start
         && shared >= own.truncation_limit
@@ -225,10 +237,12 @@ pub(super) fn compare_epochs(
             " A recovery has to copy the whole partition anew.",
         )
     };
+
     let last = own.offset.0 - 1;
     let message = format!(
         "The source does not have the records at the offsets {shared} to {last}.{consequence}"
     );
+
     Err(Failure {
         cause,
         recovery_offset,
@@ -242,6 +256,7 @@ pub(super) fn is_same_batch(own: &BatchHeader, fetched: &BatchHeader, is_compact
     if fetched.base_offset > own.last_offset() {
         return is_compacted;
     }
+
     let origin = |it: &BatchHeader| {
         (
             it.base_offset,
@@ -251,6 +266,7 @@ pub(super) fn is_same_batch(own: &BatchHeader, fetched: &BatchHeader, is_compact
             it.base_sequence,
         )
     };
+
     let is_rewritten = |it: &BatchHeader| {
         it.record_count <= it.last_offset_delta || it.delete_horizon_ms().is_some()
     };
@@ -296,23 +312,27 @@ pub fn inspect_batches(
             }
             Err(_) => break Some(BatchObstacle::Malformed),
         };
+
         let base_min = if size_bytes == 0 { 0 } else { end.0 };
         let is_possible = (base_min..OFFSET_MAX).contains(&header.base_offset)
             && (0..i32::MAX).contains(&header.last_offset_delta)
             && (0..=header.last_offset_delta + 1).contains(&header.record_count)
             && header.last_offset() >= end.0;
+
         // No checksum covers the offset, and one that is too high would make the log skip all records up to it.
         let is_misplaced = || {
             let next = BatchHeader::decode(&records[size_bytes + header.size_bytes()..]);
             header.base_offset >= source_end.0
                 || next.is_ok_and(|next| next.base_offset <= header.last_offset())
         };
+
         if !is_possible || (header.base_offset > end.0 && is_misplaced()) {
             break Some(BatchObstacle::Malformed);
         }
         if header.partition_leader_epoch >= base_epoch.0 {
             break Some(BatchObstacle::LateEpoch);
         }
+
         // Each new epoch and each distant offset costs a file, so one append takes only a few of them.
         let (offset, epoch) =
             *first.get_or_insert((header.last_offset(), header.partition_leader_epoch));
@@ -321,9 +341,11 @@ pub fn inspect_batches(
         {
             break None;
         }
+
         size_bytes += header.size_bytes();
         end = Offset(header.last_offset() + 1);
     };
+
     (size_bytes, obstacle)
 }
 
@@ -339,6 +361,7 @@ pub(super) fn doubtful_batch(
         last = (header.base_offset > end.0).then_some(header);
         end = Offset(header.last_offset() + 1);
     }
+
     let last = last.filter(|_| BatchHeader::decode(&records[size_bytes..]).is_err())?;
     Some((size_bytes - last.size_bytes(), last))
 }
@@ -367,6 +390,7 @@ pub(super) fn batch_behind_gap(batches: &[u8], mut end: Offset) -> Option<(usize
         position += header.size_bytes();
         end = Offset(header.last_offset() + 1);
     }
+
     None
 }
 
@@ -377,6 +401,7 @@ fn old_messages_end(mut bytes: &[u8]) -> Option<Offset> {
         last = bytes.first_chunk().copied().map(i64::from_be_bytes);
         bytes = bytes.get(size_bytes..).unwrap_or_default();
     }
+
     last.filter(|last| *last < OFFSET_MAX)
         .map(|last| Offset(last + 1))
 }

@@ -170,25 +170,31 @@ impl Lane {
             let Err(error) = self.copy().await else {
                 return;
             };
+
             errors = if std::mem::take(&mut self.fetches) > 1 {
                 0
             } else {
                 errors + 1
             };
+
             // A single error is usual when a broker restarts.
             if errors == 2 {
                 tracing::warn!(mirror = self.shared.name, broker = %self.leader, %error, "cannot fetch from the source; retrying");
             }
+
             self.follow_assignment();
             self.report(&error.to_string());
+
             if matches!(error, SourceError::TooLarge(_)) {
                 self.suspects = self.partitions.keys().copied().collect();
             }
+
             for (key, partition) in &mut self.partitions {
                 partition.cursor = None;
                 self.session.set_position(*key, None);
                 self.waiting.insert(*key, Instant::now());
             }
+
             self.shared.needs_leaders.notify_one();
             sleep(BACKOFF.pause_after(errors)).await;
         }
@@ -209,6 +215,7 @@ impl Lane {
             if has_changed {
                 self.follow_assignment();
             }
+
             let now = Instant::now();
             let due: Vec<_> = self
                 .waiting
@@ -220,21 +227,25 @@ impl Lane {
                 .partition(|key| self.partitions[key].cursor.is_some());
             held.into_iter()
                 .for_each(|key| self.settle(key, Ok(()), now));
+
             if !unchecked.is_empty() {
                 self.compare(&connection, &unchecked).await?;
                 self.probe(&unchecked).await?;
             }
+
             let next = self
                 .waiting
                 .values()
                 .copied()
                 .fold(Instant::now() + WAIT_MAX, Instant::min);
+
             if !self.session.is_empty() {
                 self.fetch(&connection, next).await?;
             } else if timeout_at(next, self.assignment.changed()).await.is_ok() {
                 self.follow_assignment();
             }
         }
+
         Ok(())
     }
 
@@ -246,15 +257,19 @@ impl Lane {
             self.waiting.remove(&key);
             self.session.set_position(key, None);
         }
+
         // A new session needs no names of the topics that are gone.
         self.session.reset();
         (self.by_name, self.by_source_id) = Default::default();
+
         for (key, route) in assignment {
             self.by_name
                 .insert(route.led.partition.topic_partition().topic.clone(), key.0);
             self.by_source_id.insert(route.source_topic_id, key.0);
+
             self.partitions.entry(key).or_insert_with(|| {
                 self.waiting.insert(key, Instant::now());
+
                 let source_epoch = route.source_epoch;
                 let fetch_size = FetchSize::new(self.source.config().fetch_max_bytes);
                 LanePartition {
@@ -275,6 +290,7 @@ impl Lane {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
+
         let offset = step
             .and_then(|()| partition.fetch_offset())
             .unwrap_or_else(|error| {
@@ -283,15 +299,18 @@ impl Lane {
                 partition.on_error(&self.shared, error);
                 None
             });
+
         if offset.is_none() {
             self.waiting.entry(key).or_insert(now + HOLD_INTERVAL);
         }
+
         match (self.session.position(key), offset) {
             (Some(_), None) => self.has_departures = true,
             // The source would not answer for an idle partition that it has never seen leave.
             (None, Some(_)) if self.has_departures => self.session.reset(),
             _ => {}
         }
+
         self.session.set_position(
             key,
             offset.map(|offset| (partition.source_epoch, offset, partition.fetch_size.bytes())),
@@ -305,6 +324,7 @@ impl Lane {
             .range((TopicId(id), PartitionIndex(0))..)
             .next()
             .map(|(_, first)| &first.route);
+
         first
             .map(|it| {
                 (
@@ -342,6 +362,7 @@ impl Lane {
                 .min(config.fetch_max_bytes),
             ..FetchRequest::default()
         };
+
         self.session
             .fill(&mut request, |(epoch, offset, size_bytes)| FetchPartition {
                 current_leader_epoch: epoch.0,
@@ -349,17 +370,21 @@ impl Lane {
                 partition_max_bytes: size_bytes,
                 ..FetchPartition::default()
             });
+
         // A source that has no room for a session would always fill its response with the same partitions.
         let topics = request.topics.len().max(1);
         request.topics.rotate_left(self.fetches % topics);
+
         for topic in &mut request.topics {
             (topic.topic, topic.topic_id) = self.at_source(topic.topic_id);
             let first = self.fetches / topics % topic.partitions.len();
             topic.partitions.rotate_left(first);
         }
+
         for topic in &mut request.forgotten_topics_data {
             (topic.topic, topic.topic_id) = self.at_source(topic.topic_id);
         }
+
         request
     }
 
@@ -372,6 +397,7 @@ impl Lane {
         if let Some(at) = self.shared.rate.blocked_until() {
             sleep_until(at).await;
         }
+
         let has_ids = self.has_topic_ids();
         let request = self.fetch_request(until);
         let sent_at = Instant::now();
@@ -380,6 +406,7 @@ impl Lane {
             .await?;
         self.fetches = self.fetches + 1;
         self.has_departures = false;
+
         // Otherwise, a partition that the response leaves out has not changed.
         let is_refused = !self.session.on_response(&response)
             || (response.throttle_time_ms > 0 && response.responses.is_empty());
@@ -395,6 +422,7 @@ impl Lane {
             let Some(&id) = id else { continue };
             for answer in topic.partitions {
                 size_bytes += answer.records.as_ref().map_or(0, |records| records.len());
+
                 let key = (id, PartitionIndex(answer.partition_index));
                 if let Some((before, partition)) = self
                     .session
@@ -410,7 +438,9 @@ impl Lane {
                 }
             }
         }
+
         self.shared.rate.record(size_bytes);
+
         if !is_refused && now - self.swept_at >= SWEEP_INTERVAL {
             self.swept_at = now;
             self.sweep(
@@ -418,12 +448,15 @@ impl Lane {
                 size_bytes < request.max_bytes.unsigned_abs() as usize / 2,
             );
         }
+
         if response.throttle_time_ms > 0 && now - self.swept_at >= THROTTLED_MAX {
             self.report("The source throttles the mirror. Raise consumer_byte_rate for its user or client id.");
         }
+
         if !has_moved && now < sent_at + EMPTY_FETCH_MIN {
             sleep_until(sent_at + EMPTY_FETCH_MIN).await;
         }
+
         Ok(())
     }
 
@@ -431,6 +464,7 @@ impl Lane {
     fn sweep(&mut self, sent_at: Instant, had_room: bool) {
         for (key, partition) in &mut self.partitions {
             partition.confirm(sent_at);
+
             let Some(Cursor {
                 end,
                 source_offsets: Some(source),
@@ -439,7 +473,9 @@ impl Lane {
             else {
                 continue;
             };
+
             partition.route.led.follow_start(&self.shared, source.start);
+
             let before = std::mem::replace(
                 &mut partition.behind_at,
                 (*end < source.end).then_some(*end),
@@ -464,6 +500,7 @@ impl LanePartition {
             source_epoch,
             source_topic_id,
         } = &self.route;
+
         let is_corrupt =
             matches!(error, CopyError::Refused(code) if code == ErrorCode::CorruptMessage.code());
         if let Some(cursor) = self
@@ -473,8 +510,10 @@ impl LanePartition {
         {
             error = CopyError::Failed(Failure::unreadable(cursor.end, "cannot read its records"));
         }
+
         (self.cursor, self.errors) = (None, self.errors.saturating_add(1));
         shared.needs_leaders.notify_one();
+
         let problem = match error {
             CopyError::Refused(code) => {
                 // The metadata of Kafka 2.3 has an earlier epoch for as long as a partition is moved (KAFKA-9212).
@@ -485,6 +524,7 @@ impl LanePartition {
                 } else {
                     source_epoch.0
                 };
+
                 Problem::answered(code)
             }
             CopyError::Transient(text) => Problem::Transient(text),
@@ -503,11 +543,13 @@ impl LanePartition {
                     recovery_offset: recovery_offset.0,
                     message: message.clone(),
                 };
+
                 shared.failures.lock().insert(led.partition.key(), failed);
                 shared.has_failures.notify_one();
                 Problem::Transient(message)
             }
         };
+
         tracing::debug!(topic_partition = %led.partition.topic_partition(), ?problem, "copying again later");
         led.progress.lock().problem = Some(problem);
     }

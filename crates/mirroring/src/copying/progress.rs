@@ -94,16 +94,20 @@ impl Progress {
         self.source_end = Some(source_end);
         self.confirmed_at = Some(sent_at);
         self.problem = None;
+
         if end >= source_end {
             self.complete_at = Some(sent_at);
             self.target = None;
             return;
         }
+
         if let Some((_, at)) = self.target.take_if(|(target, _)| end >= *target) {
             self.complete_at = Some(at);
         }
+
         self.target.get_or_insert((source_end, sent_at));
         self.standstill.take_if(|(before, _)| *before != end);
+
         if sent_at - self.standstill.get_or_insert((end, sent_at)).1 >= STANDSTILL_MAX {
             self.problem = Some(Problem::Transient(format!(
                 "The source returns no records from offset {end} on. Other partitions may use up the bandwidth. If it \
@@ -131,6 +135,7 @@ impl Progress {
             .complete_at
             .or(self.target.map(|(_, at)| at))
             .map(|at| now - at);
+
         PartitionStatus {
             source_end: self.source_end,
             lag: age.map(|age| {
@@ -163,6 +168,7 @@ mod tests {
         let mut progress = Progress::default();
         let start = Instant::now();
         assert_eq!(progress.status(Offset(0), start).lag, None);
+
         progress.confirm(Offset(0), Offset(0), start);
         assert_eq!(
             progress.status(Offset(0), start + SECOND).lag,
@@ -172,6 +178,7 @@ mod tests {
             progress.status(Offset(0), start + 9 * SECOND).lag,
             Some(9 * SECOND)
         );
+
         for second in 1..=100_u32 {
             progress.confirm(
                 Offset(second.into()),
@@ -179,6 +186,7 @@ mod tests {
                 start + second * SECOND,
             );
         }
+
         let lag = progress
             .status(Offset(100), start + 100 * SECOND)
             .lag
@@ -191,6 +199,7 @@ mod tests {
         let mut progress = Progress::default();
         let now = Instant::now();
         assert_eq!(progress.due_start(Offset(5), Some(now), now), None);
+
         let read_at = Some(now + SECOND);
         let now = now + 2 * SECOND;
         assert_eq!(progress.due_start(Offset(9), read_at, now), Some(Offset(5)));

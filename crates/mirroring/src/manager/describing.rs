@@ -35,6 +35,7 @@ impl MirrorManager {
     ) -> DescribeMirrorsResponse {
         let mirrors = image.mirrors();
         let mut response = DescribeMirrorsResponse::default();
+
         let names = names.map(BTreeSet::from_iter);
         let is_wanted = |name: &String| names.as_ref().is_none_or(|names| names.contains(name));
         let mut views = BTreeMap::new();
@@ -49,6 +50,7 @@ impl MirrorManager {
                 .push(describe_mirror(image, definition, view.as_ref()));
             views.extend(view.map(|view| (&definition.name, view)));
         }
+
         for (id, mirrored) in mirrors
             .topics()
             .filter(|(_, topic)| is_wanted(&topic.mirror_name))
@@ -57,6 +59,7 @@ impl MirrorManager {
             else {
                 continue;
             };
+
             let counting =
                 view.filter(|view| view.is_coordinator && mirrored.state == MirrorState::Stopped);
             let uncopied = counting
@@ -84,10 +87,12 @@ impl MirrorManager {
                     .collect(),
             });
         }
+
         let read_only = mirrors
             .read_only_topics()
             .filter_map(|id| image.topic_by_id(id));
         response.read_only_topics = read_only.map(|topic| topic.name.to_string()).collect();
+
         response
     }
 
@@ -102,6 +107,7 @@ impl MirrorManager {
             partition_index: index.0,
             ..Default::default()
         };
+
         if let Some(progress) = self.broker.progress((topic.id, index)) {
             described.leader_epoch = progress.leader_epoch.0;
             described.mirrored_end = progress.mirrored_end.0;
@@ -109,12 +115,14 @@ impl MirrorManager {
             described.aborted_transactions =
                 i32::try_from(progress.aborted_transactions).unwrap_or(i32::MAX);
             described.problem = view.and_then(|view| view.settings_problem.clone());
+
             if let Some(status) =
                 view.and_then(|view| view.local.partition_status((topic.id, index)))
             {
                 described.source_end = status.source_end.map_or(-1, |end| end.0);
                 described.lag_ms = status.lag.map_or(-1, milliseconds);
                 described.contact_age_ms = age_ms(status.confirmed_at);
+
                 // What was wrong before a pause or a stop is no longer checked.
                 if image.mirrors().topic(topic.id)?.state == MirrorState::Mirroring {
                     described.problem = status.problem;
@@ -124,10 +132,12 @@ impl MirrorManager {
                 }
             }
         }
+
         if let Some(failure) = image.mirrors().failure(topic.id, index) {
             described.failure_cause = failure.cause.code();
             described.recovery_offset = failure.recovery_offset.0;
             described.problem = Some(failure.message.clone());
+
             let config = TopicConfig::resolve(
                 &self.broker.effective.load().topic_defaults,
                 &image.topic_overrides(&topic.name),
@@ -137,6 +147,7 @@ impl MirrorManager {
                 .cause
                 .keeps_records(has_own_retention, config.cleanup_policy.compact);
         }
+
         (described.leader_epoch >= 0 || described.failure_cause != 0).then_some(described)
     }
 }
@@ -152,6 +163,7 @@ fn describe_mirror(
         source_cluster_id,
         configs,
     } = definition.clone();
+
     let mut described = DescribedMirror {
         moved_topics: image
             .mirrors()
@@ -171,6 +183,7 @@ fn describe_mirror(
             .collect(),
         ..Default::default()
     };
+
     if let Some(view) = view.filter(|view| view.is_coordinator) {
         view.local
             .status
@@ -178,5 +191,6 @@ fn describe_mirror(
             .describe(&mut described, view.local.is_copying(image));
         described.source_problem = view.settings_problem.clone().or(described.source_problem);
     }
+
     described
 }

@@ -74,6 +74,7 @@ impl<'a> Names<'a> {
         } else {
             PatternType::Literal
         };
+
         Acl {
             pattern,
             name: self.start.to_owned(),
@@ -138,6 +139,7 @@ impl<'a> WantedAcls<'a> {
     pub(super) fn insert(&mut self, acl: Acl) -> Result<(), SyncError> {
         self.offered = self.offered.with(&acl);
         self.offered.check(EFFORT_FACTOR)?;
+
         if !self.copied.contains(&acl) && !self.acls.contains(&acl) {
             // Grants must not take the room of denials.
             let stored = self.stored.with(&acl);
@@ -146,14 +148,17 @@ impl<'a> WantedAcls<'a> {
             } else {
                 1
             };
+
             if stored.check(factor).is_err()
                 || MirrorCopy::Acl(acl.clone()).key().len() > MirrorCopy::KEY_LENGTH_MAX
             {
                 self.omitted.insert(acl.permission);
                 return Ok(());
             }
+
             self.stored = stored;
         }
+
         self.acls.insert(acl);
         Ok(())
     }

@@ -115,6 +115,7 @@ fn wider_acls(acl: &Acl) -> impl Iterator<Item = Acl> {
         }
         .narrow(acl)
     });
+
     for_prefixes.chain([Names::one(ANY).narrow(acl)])
 }
 
@@ -140,10 +141,12 @@ impl Round<'_> {
                         "The source has no authorizer, so its clients need ACLs from you.",
                     );
                 }
+
                 Ok(AclChanges::default())
             }
             Err(reason) => Err(reason),
         };
+
         changes
             .inspect_err(|reason| self.report_missing_acls(reason))
             .ok()
@@ -181,6 +184,7 @@ impl Round<'_> {
                 );
                 continue;
             };
+
             let permission =
                 Permission::from_code(entry.permission_type).ok_or(SyncError::UnknownPermission)?;
             let pattern = PatternType::from_code(named.pattern_type)
@@ -190,6 +194,7 @@ impl Round<'_> {
             let host = entry.host.clone();
             let is_host_usable = !is_network(&host)
                 || (features::has_cidr_hosts(self.target.image) && host.parse::<Cidr>().is_ok());
+
             let literal = PatternType::Literal;
             let mut acl = Acl {
                 resource,
@@ -200,9 +205,11 @@ impl Round<'_> {
                 operation,
                 permission,
             };
+
             let copy = MirrorCopy::Acl(acl.clone());
             volume = volume.with(&acl);
             volume.check(1)?;
+
             if is_denial(&acl)
                 && is_for_topics(&&acl)
                 && (operation, &*acl.principal, &*acl.host) == (Operation::Write, EVERYONE, ANY)
@@ -213,34 +220,42 @@ impl Round<'_> {
                 );
                 continue;
             }
+
             // It matches no client at the source either.
             if acl.host.is_empty() || !acl.principal.contains(':') {
                 self.report_left_out(&copy, "its principal or host is invalid");
                 continue;
             }
+
             if pattern.is_none() || !is_host_usable {
                 let reason = if is_host_usable {
                     "its pattern is unknown"
                 } else {
                     "its network is not supported here"
                 };
+
                 if !is_denial(&acl) {
                     self.report_left_out(&copy, reason);
                     continue;
                 }
+
                 if pattern.is_none() {
                     acl.name = ANY.to_owned();
                 }
+
                 if !is_host_usable {
                     acl.host = ANY.to_owned();
                 }
+
                 self.findings.add(
                     Warning,
                     format!("The {copy} is widened to *, because {reason}."),
                 );
             }
+
             storable.insert(acl);
         }
+
         Ok(storable)
     }
 
@@ -269,12 +284,14 @@ impl Round<'_> {
                 &mut topics.foreign
             }
             .insert(name);
+
             topics.stopped.extend(
                 entry
                     .filter(|entry| !entry.state.follows_source())
                     .map(|_| name),
             );
         }
+
         // A team that has moved may delete its topic, and create it again.
         for name in image
             .mirrors()
@@ -285,6 +302,7 @@ impl Round<'_> {
             topics.detached.insert(name);
             topics.stopped.insert(name);
         }
+
         let reversed = image
             .mirrors()
             .topics_of(self.target.name)
@@ -294,6 +312,7 @@ impl Round<'_> {
         topics.reversed = reversed
             .filter(|name| topics.mirrored.contains(name))
             .collect();
+
         let copies = self.copies().filter_map(|copy| {
             if let MirrorCopy::Acl(acl) = copy {
                 Some(acl)
@@ -301,6 +320,7 @@ impl Round<'_> {
                 None
             }
         });
+
         let copied: BTreeSet<Acl> = copies.collect();
         // What an operator has removed stays noted as a copy, and comes back neither whole nor in parts.
         let was_copied = |acl: &Acl| {
@@ -309,6 +329,7 @@ impl Round<'_> {
                 || (is_for_topics(&acl) && !self.target.config.denies_without_acls());
             copied.contains(acl) || (!protects && self.was_copied(&MirrorCopy::Acl(acl.clone())))
         };
+
         let (revoked, source): (BTreeSet<_>, BTreeSet<_>) = source
             .iter()
             .cloned()
@@ -316,24 +337,30 @@ impl Round<'_> {
         let is_revoked = |acl: &Acl| {
             revoked.contains(acl) || (copied.contains(acl) && !image.acls().contains(acl))
         };
+
         let mut wanted = WantedAcls::new(&copied);
         self.want_topic_acls(&source, &copied, &topics, &mut wanted)?;
         self.want_other_acls(&source, &copied, &topics, &mut wanted)?;
+
         let WantedAcls {
             acls: mut wanted,
             adopted,
             omitted,
             ..
         } = wanted;
+
         wanted.extend(revoked.iter().cloned());
+
         for acl in wanted.iter().filter(|acl| is_revoked(acl)) {
             self.report_left_out(&MirrorCopy::Acl(acl.clone()), REMOVED);
         }
+
         if !omitted.is_empty() {
             let message = "Some ACLs are too long or too many to be copied. Add those for prefixes and for * here, so \
                            that they need no copy for each topic.";
             self.findings.add(Error, message);
         }
+
         let mut own_grant_count = 0;
         // After a reversal, these may have been removed in the other cluster.
         for acl in image
@@ -347,11 +374,13 @@ impl Round<'_> {
             } else {
                 &topics.mirrored
             };
+
             if !wanted.contains(acl)
                 && !copied.contains(acl)
                 && Names::of(acl).includes_any(concerned)
             {
                 own_grant_count += usize::from(!is_denial(acl));
+
                 let own = MirrorCopy::Acl(acl.clone());
                 let message = format!(
                     "The {own} exists only here, and covers mirror topics. Remove it if the source has done so."
@@ -359,6 +388,7 @@ impl Round<'_> {
                 self.findings.add(Warning, message);
             }
         }
+
         match self.target.config.authorizer() {
             None if !wanted.is_empty() => {
                 self.findings.add(
@@ -374,6 +404,7 @@ impl Round<'_> {
             }
             _ => {}
         }
+
         let change = |acl: &Acl, value| ChangedCopy {
             key: MirrorCopy::Acl(acl.clone()).key(),
             value,
@@ -384,11 +415,13 @@ impl Round<'_> {
                 .filter(|acl| !image.acls().contains(acl) && !is_revoked(acl))
                 .map(|acl| (acl, ""));
             let added = missing.chain(adopted.iter().map(|acl| (acl, MirrorCopy::ADOPTED)));
+
             added
                 .filter(|(acl, _)| is_denial(acl) == denies)
                 .map(|(acl, it)| change(acl, Some(it.to_owned())))
                 .collect()
         };
+
         let removed = |denies| {
             copied
                 .difference(&wanted)
@@ -396,6 +429,7 @@ impl Round<'_> {
                 .map(|acl| change(acl, None))
                 .collect()
         };
+
         Ok(AclChanges {
             added_denials: added(true),
             added_grants: added(false),
@@ -419,25 +453,30 @@ impl Round<'_> {
         wanted: &mut WantedAcls<'_>,
     ) -> Result<(), SyncError> {
         let present = self.target.image.acls();
+
         let belongs_to_mirror = |names: &Names<'a>| {
             let ending = if names.is_prefix {
                 ARBITRARY_ENDING
             } else {
                 ""
             };
+
             self.config
                 .includes_topic(&format!("{}{ending}", names.start))
                 && !names.includes_any(&topics.foreign)
         };
+
         let own: BTreeSet<_> = source
             .iter()
             .filter(is_for_topics)
             .map(Names::of)
             .filter(belongs_to_mirror)
             .collect();
+
         let is_mutual = self.is_mutual;
         let takes_new_acls =
             |names: &Names<'a>| !is_mutual && !names.includes_any(&topics.detached);
+
         // A narrowed denial also has to cover the grants for topics that do not exist yet.
         let parts: BTreeSet<_> = own
             .iter()
@@ -445,6 +484,7 @@ impl Round<'_> {
             .filter(takes_new_acls)
             .chain(topics.mirrored.clone())
             .collect();
+
         let may_be_open = !self.target.config.denies_without_acls();
         // Where a grant of the source stays for other topics, its denials must reach these, too.
         let is_staying_grant = |acl: &&Acl| {
@@ -457,12 +497,14 @@ impl Round<'_> {
             .map(Names::of);
         let staying: BTreeSet<_> = staying.filter(takes_new_acls).collect();
         let parts_of_denials: BTreeSet<_> = parts.union(&staying).copied().collect();
+
         let revoked = copied
             .iter()
             .filter(is_for_topics)
             .filter(|acl| !is_denial(acl) && !present.contains(acl));
         let revoked_names: BTreeSet<_> = revoked.clone().map(Names::of).collect();
         let revoked: BTreeSet<_> = revoked.collect();
+
         // A wider grant would bring back what an operator has removed.
         let restores = |acl: &Acl| {
             let mut parts = Names::of(acl)
@@ -470,6 +512,7 @@ impl Round<'_> {
                 .filter(|part| *part != Names::of(acl));
             !present.contains(acl) && parts.any(|part| revoked.contains(&part.narrow(acl)))
         };
+
         for acl in source.iter().filter(is_for_topics) {
             let names = Names::of(acl);
             let is_within_grants = names.has_prefix_in(&own) || names.has_prefix_in(&staying);
@@ -479,6 +522,7 @@ impl Round<'_> {
             } else {
                 &parts
             };
+
             let must_stay_whole = is_denial(acl) || may_be_open || topics.has_moved(acl);
             let is_kept =
                 present.contains(acl) && (fits || must_stay_whole || !copied.contains(acl));
@@ -489,8 +533,10 @@ impl Round<'_> {
                     format!("The {copy} also covers topics that were created here."),
                 );
             }
+
             if is_kept || (fits && takes_new_acls(&names) && !restores(acl)) {
                 wanted.insert(acl.clone())?;
+
                 // Otherwise an original would outlast its removal in the other cluster. One for `*` stays, because
                 // operators need it for the next topic that they create here.
                 let is_original =
@@ -500,12 +546,15 @@ impl Round<'_> {
                 if is_original && may_follow && wanted.acls.contains(acl) {
                     wanted.adopted.insert(acl.clone());
                 }
+
                 continue;
             }
+
             let narrowed = names.select(parts).map(|part| part.narrow(acl));
             narrowed
                 .filter(|part| !restores(part))
                 .try_for_each(|part| wanted.insert(part))?;
+
             if !names.includes_any(parts) {
                 self.findings.add(
                     Note,
@@ -519,6 +568,7 @@ impl Round<'_> {
                 self.findings.add(Warning, message);
             }
         }
+
         // Such a denial was narrowed to a prefix that has belonged to the mirror, and now covers other topics, too.
         let prefixed = copied
             .iter()
@@ -530,6 +580,7 @@ impl Round<'_> {
                 wanted.insert(denial.clone())?;
             }
         }
+
         self.want_moved_prefixes(source, copied, topics, wanted)?;
         self.want_parts_of_removed_acls(copied, topics, wanted)
     }
@@ -560,6 +611,7 @@ impl Round<'_> {
                 || ((topics.has_moved(acl) || is_within_grant)
                     && !names.includes_any(&topics.mirrored))
         };
+
         for acl in present.filter(stays) {
             let is_lifted = !source.contains(acl) && !wanted.acls.contains(acl);
             if is_lifted && Names::of(acl).includes_any(&topics.mirrored) {
@@ -569,8 +621,10 @@ impl Round<'_> {
                 );
                 self.findings.add(Warning, message);
             }
+
             wanted.insert(acl.clone())?;
         }
+
         Ok(())
     }
 
@@ -589,6 +643,7 @@ impl Round<'_> {
             .filter(|acl| present.contains(acl) && is_removed(acl))
             .collect();
         let mut opened = BTreeSet::new();
+
         if !removed.is_empty() && !self.target.config.denies_without_acls() {
             let loses_all_acls = |topic: &&Names<'a>| {
                 present
@@ -597,10 +652,12 @@ impl Round<'_> {
             };
             opened.extend(topics.foreign.iter().filter(loses_all_acls).copied());
         }
+
         for acl in removed {
             Names::of(acl)
                 .select(&topics.detached)
                 .try_for_each(|topic| wanted.insert(topic.narrow(acl)))?;
+
             for topic in Names::of(acl).select(if topics.has_moved(acl) {
                 &topics.foreign
             } else {
@@ -613,6 +670,7 @@ impl Round<'_> {
                 denials.try_for_each(|denial| wanted.insert(topic.narrow(denial)))?;
             }
         }
+
         Ok(())
     }
 
@@ -624,6 +682,7 @@ impl Round<'_> {
         wanted: &mut WantedAcls<'_>,
     ) -> Result<(), SyncError> {
         let present = self.target.image.acls();
+
         // The users of stopped topics have moved here, and still need their groups when the source is tidied up.
         let image = self.target.image;
         let stopped = image
@@ -634,6 +693,7 @@ impl Round<'_> {
             .map(|topic| Names::one(topic.name.as_str()))
             .chain(topics.stopped.iter().copied())
             .collect();
+
         let grants = present
             .iter()
             .map(|(_, acl)| acl)
@@ -647,9 +707,11 @@ impl Round<'_> {
             is_for_applications(acl)
                 && (moved.contains(&*acl.principal) || moved.contains(EVERYONE) || is_for_everyone)
         };
+
         let group_grants = source
             .iter()
             .filter(|acl| acl.resource == ResourceType::Group && !is_denial(acl));
+
         let group_grants: BTreeSet<_> = group_grants.map(Names::of).collect();
         let mut missing_denials = MissingDenials::default();
         let (denials, grants): (Vec<_>, Vec<_>) = source
@@ -665,6 +727,7 @@ impl Round<'_> {
                 ResourceType::TransactionalId => true,
                 _ => self.config.cluster_acls_enable,
             };
+
             if !is_included && acl.resource == ResourceType::Group {
                 self.findings.add(
                     Note,
@@ -690,10 +753,12 @@ impl Round<'_> {
             } else {
                 wanted.insert(acl.clone())?;
             }
+
             if is_included && is_denial(acl) && !wanted.acls.contains(acl) {
                 missing_denials.insert(acl);
             }
         }
+
         if !missing_denials.0.is_empty() {
             // It may be meant to replace one of these.
             let mut denials = copied
@@ -701,6 +766,7 @@ impl Round<'_> {
                 .filter(|acl| !is_for_topics(acl) && is_denial(acl) && present.contains(acl));
             denials.try_for_each(|acl| wanted.insert(acl.clone()))?;
         }
+
         for acl in copied
             .iter()
             .filter(|acl| !is_for_topics(acl) && has_moved(acl) && present.contains(acl))
@@ -714,6 +780,7 @@ impl Round<'_> {
                 wanted.insert(acl.clone())?;
             }
         }
+
         Ok(())
     }
 }

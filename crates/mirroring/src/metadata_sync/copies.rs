@@ -31,6 +31,7 @@ impl Round<'_> {
                 return Vec::new();
             }
         };
+
         wanted.retain(|copy, value| {
             // These would also slow down the clients of other topics, or keep nodes from connecting.
             let is_general = |(kind, name): &(String, Option<String>)| kind == "ip" || name.is_none();
@@ -42,8 +43,10 @@ impl Round<'_> {
                     "it concerns the whole cluster. Set it here, or set mirror.cluster.acls.enable",
                 );
             }
+
             !is_held_back
         });
+
         let is_quota = |copy: &MirrorCopy| matches!(copy, MirrorCopy::Quota(..));
         let kept =
             self.copies_of_moved_clients(|copy| is_quota(copy) && !wanted.contains_key(copy));
@@ -61,6 +64,7 @@ impl Round<'_> {
             );
             GroupConfigs::new()
         });
+
         let mut wanted = BTreeMap::new();
         let mut known = BTreeSet::new();
         for (group, configs) in described {
@@ -85,6 +89,7 @@ impl Round<'_> {
                 }
             }
         }
+
         let was_read = |copy: &MirrorCopy| copy.group().is_some_and(|group| known.contains(group));
         let kept =
             self.copies_of_moved_clients(|copy| was_read(copy) && !wanted.contains_key(copy));
@@ -116,6 +121,7 @@ impl Round<'_> {
                 message,
             });
         }
+
         kept
     }
 
@@ -134,11 +140,13 @@ impl Round<'_> {
                 value: None,
             })
             .collect();
+
         let image = self.target.image;
         for (copy, value) in wanted {
             let key = copy.key();
             let present = copy.value_in(image);
             let is_copied = image.mirrors().has_copied(self.target.name, &key);
+
             match present {
                 Some(present) if present == value => {}
                 Some(_) if !is_copied => {
@@ -155,6 +163,7 @@ impl Round<'_> {
                 }),
             }
         }
+
         changes
     }
 
@@ -172,8 +181,10 @@ impl Round<'_> {
 fn quota_values(entries: Vec<EntryData>) -> Result<BTreeMap<MirrorCopy, String>, SyncError> {
     /// A user and a client id.
     const PARTS_MAX: usize = 2;
+
     /// Kafka has four for one entity. Each gets a copy of the entity's names.
     const LIMITS_MAX: usize = 16;
+
     let mut values = BTreeMap::new();
     for entry in entries {
         if entry.entity.len() > PARTS_MAX
@@ -182,12 +193,14 @@ fn quota_values(entries: Vec<EntryData>) -> Result<BTreeMap<MirrorCopy, String>,
         {
             return Err(SyncError::TooManyQuotas);
         }
+
         let mut entity: QuotaEntity = entry
             .entity
             .into_iter()
             .map(|it| (it.entity_type, it.entity_name))
             .collect();
         entity.sort_unstable();
+
         values.extend(entry.values.into_iter().map(|it| {
             (
                 MirrorCopy::Quota(entity.clone(), it.key),
@@ -195,5 +208,6 @@ fn quota_values(entries: Vec<EntryData>) -> Result<BTreeMap<MirrorCopy, String>,
             )
         }));
     }
+
     Ok(values)
 }

@@ -45,6 +45,7 @@ impl SyncError {
             Some(ErrorCode::GroupAuthorizationFailed) => "group",
             _ => return Ok(SourceError::check(code)?),
         };
+
         Err(Self::Denied {
             operation,
             resource,

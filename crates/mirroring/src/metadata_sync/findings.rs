@@ -53,6 +53,7 @@ impl Findings {
             .collect();
         self.kept
             .insert((Reverse(finding.severity), Finding { message, ..finding }));
+
         if self.kept.len() > FINDINGS_MAX {
             self.worst_omitted = self
                 .worst_omitted
@@ -70,6 +71,7 @@ impl Findings {
             group: None,
             message,
         });
+
         self.kept
             .into_iter()
             .map(|(_, finding)| finding)

@@ -75,10 +75,12 @@ fn configs(source: &SourceCluster, resource_type: i8, names: Vec<String>) -> Con
                     },
                 )
                 .await;
+
             answer
                 .map(|response| response.results)
                 .map_err(SyncError::from)
         });
+
     answers.buffered(REQUESTS_IN_FLIGHT).boxed()
 }
 
@@ -107,10 +109,12 @@ pub(super) async fn acls(
         operation: ANY,
         permission_type: ANY,
     };
+
     let response = source.ask(None, &request).await?;
     if response.error_code == ErrorCode::SecurityDisabled.code() {
         return Ok(None);
     }
+
     SyncError::check(response.error_code, "Describe").map(|()| Some(response.resources))
 }
 
@@ -122,6 +126,7 @@ pub(super) async fn quotas(source: &SourceCluster) -> Result<Vec<EntryData>, Syn
     );
     let response = answer?.ok_or(SyncError::QuotasUnsupported)?;
     SyncError::check(response.error_code, "DescribeConfigs")?;
+
     Ok(response.entries.unwrap_or_default())
 }
 
@@ -136,14 +141,18 @@ pub(super) async fn group_configs(
             .version_of::<ConsumerGroupDescribeRequest>(None)
             .await,
     );
+
     if version? < Some(1) {
         return Ok(GroupConfigs::new());
     }
+
     groups.extend(configured_groups(source).await?);
     groups.retain(|group| source.config().includes_group(group));
+
     if groups.len() > COPIES_MAX {
         return Err(SyncError::TooManyGroups);
     }
+
     let mut found = GroupConfigs::new();
     let mut size_bytes = 0;
     let mut answers = configs(source, GROUP, groups.iter().cloned().collect());
@@ -152,12 +161,14 @@ pub(super) async fn group_configs(
             let Some(group) = groups.take(&result.resource_name) else {
                 continue;
             };
+
             let own = described(result).map(|configs| -> Vec<(String, String)> {
                 let own = configs
                     .into_iter()
                     .filter(|it| it.config_source == ConfigSource::Group.code());
                 own.filter_map(|it| Some((it.name, it.value?))).collect()
             });
+
             size_bytes += own
                 .iter()
                 .flatten()
@@ -165,17 +176,20 @@ pub(super) async fn group_configs(
                 .sum::<usize>();
             found.insert(group, own);
         }
+
         if size_bytes > GROUP_CONFIGS_BYTES_MAX {
             return Err(SyncError::SettingsTooLarge {
                 bytes_max: GROUP_CONFIGS_BYTES_MAX,
             });
         }
     }
+
     found.extend(
         groups
             .into_iter()
             .map(|group| (group, Err(SyncError::Omitted))),
     );
+
     Ok(found)
 }
 
@@ -198,6 +212,7 @@ async fn configured_groups(source: &SourceCluster) -> Result<Vec<String>, SyncEr
                 .collect());
         }
     }
+
     let lists = stream::iter(source.brokers()).map(move |broker| async move {
         source
             .ask(Some(broker), &ListGroupsRequest::default())
@@ -208,14 +223,17 @@ async fn configured_groups(source: &SourceCluster) -> Result<Vec<String>, SyncEr
     while let Some(list) = lists.next().await {
         let list = list?;
         SyncError::check(list.error_code, "Describe")?;
+
         let modern = list
             .groups
             .into_iter()
             .filter(|group| !group.group_type.eq_ignore_ascii_case("classic"));
         groups.extend(modern.map(|group| group.group_id));
+
         if groups.len() > COPIES_MAX {
             return Err(SyncError::TooManyGroups);
         }
     }
+
     Ok(groups)
 }

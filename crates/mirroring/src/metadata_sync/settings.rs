@@ -41,6 +41,7 @@ impl Round<'_> {
         described
             .iter_mut()
             .for_each(|(name, (value, _))| translate(name, value));
+
         // A source that hides its retention must not bring this cluster's default into force.
         let is_gone = |name: &&String| {
             !described.contains_key(*name) && !RETENTION_SETTINGS.contains(&name.as_str())
@@ -55,6 +56,7 @@ impl Round<'_> {
                 value: None,
             })
             .collect();
+
         for name in RETENTION_SETTINGS
             .iter()
             .filter(|name| !described.contains_key(**name))
@@ -64,6 +66,7 @@ impl Round<'_> {
                 format!("The source does not tell {name} of some topics, so it is not copied."),
             );
         }
+
         let own = TopicConfig::resolve(&self.target.config.topic_defaults, &stored);
         for (name, (value, origin)) in described {
             let is_excluded_limit = RETENTION_LIMITS.contains(&name.as_str())
@@ -75,6 +78,7 @@ impl Round<'_> {
                 );
                 self.findings.add_for_topic(Warning, topic, message);
             }
+
             if let Some(entry) = entry.filter(|it| it.has_own_retention)
                 && name == CLEANUP_POLICY
                 && removes_more(&value, &own)
@@ -85,6 +89,7 @@ impl Round<'_> {
                      --topics`. Its policy here may be empty, which removes nothing, even after a stop."
                 );
                 self.findings.add_for_topic(Error, topic, message);
+
                 // Its present policy would remove records that the source keeps. Only an archive has chosen its limits.
                 let stops_compacting = own.cleanup_policy.compact && !value.contains("compact");
                 let stops_deleting =
@@ -95,11 +100,14 @@ impl Round<'_> {
                         value: Some(String::new()),
                     });
                 }
+
                 continue;
             }
+
             if !self.is_copied(topic, &name, &value, origin) {
                 continue;
             }
+
             if entry.is_some_and(|it| it.keeps_setting(&name)) {
                 let order = own.compare_retention(&name, &value);
                 if order.is_lt() {
@@ -108,10 +116,12 @@ impl Round<'_> {
                     );
                     self.findings.add_for_topic(Note, topic, message);
                 }
+
                 if order.is_le() {
                     continue;
                 }
             }
+
             let is_needed = origin == ConfigSource::Topic.code()
                 || RETENTION_SETTINGS.contains(&name.as_str())
                 || (name == COMPACTION_LAG && value != "0")
@@ -121,6 +131,7 @@ impl Round<'_> {
                 changes.push(CopiedConfig { name, value });
             }
         }
+
         changes
     }
 
@@ -135,6 +146,7 @@ impl Round<'_> {
     /// Reports a setting that is not copied, unless nobody has set it at the source.
     fn is_copied(&mut self, topic: &str, name: &str, value: &str, origin: i8) -> bool {
         let is_set = origin != ConfigSource::Default.code();
+
         if !self.config.copies_topic_config(name) {
             if origin == ConfigSource::Topic.code()
                 || (is_set && self.differs_from_default(name, value))
@@ -144,8 +156,10 @@ impl Round<'_> {
                     format!("The source sets {name} for topics, which the mirror does not copy."),
                 );
             }
+
             return false;
         }
+
         if properties().find(Scope::Topic, name).is_none() {
             if is_set {
                 self.findings.add(
@@ -153,8 +167,10 @@ impl Round<'_> {
                     format!("The source sets {name} for topics, which is unknown here."),
                 );
             }
+
             return false;
         }
+
         let reason = match validate_topic_config(name, Some(value)) {
             _ if value.len() > VALUE_BYTES_MAX => "Its value is too long.".to_owned(),
             Err(error) => error.to_string(),
@@ -163,6 +179,7 @@ impl Round<'_> {
         let message = format!("The setting {name} of the topic {topic} is not copied: {reason}");
         self.findings
             .add_for_topic(severity_of_uncopied(name), topic, message);
+
         false
     }
 }
@@ -191,6 +208,7 @@ fn translate(name: &str, value: &mut String) {
         ("compression.type", "none") => "uncompressed",
         _ => return,
     };
+
     translated.clone_into(value);
 }
 
@@ -212,5 +230,6 @@ fn with_current_names(
             }
         }
     }
+
     values
 }

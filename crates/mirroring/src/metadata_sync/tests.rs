@@ -85,12 +85,14 @@ fn described_acl(text: &&str) -> DescribeAclsResource {
         operation,
         permission,
     } = acl(text);
+
     let acls = vec![AclDescription {
         principal,
         host,
         operation: operation.code(),
         permission_type: permission.code(),
     }];
+
     DescribeAclsResource {
         resource_type: resource.code(),
         resource_name: name,
@@ -117,6 +119,7 @@ fn source(topics: &[&str], acls: &[&'static str]) -> Source {
         partitions: vec![Default::default()],
         ..Default::default()
     };
+
     Source {
         topics: topics.iter().map(topic).collect(),
         configs: Some(Vec::new()),
@@ -161,6 +164,7 @@ impl Destination for Cluster {
             .lock()
             .update_mirror(&request, Duration::ZERO);
         self.requests.lock().push(request);
+
         ready(
             crate::DestinationError::check(response.error_code, response.error_message.as_deref())
                 .map(|()| response),
@@ -213,7 +217,9 @@ impl Cluster {
             )
             .unwrap();
         settings.set_override("super.users=User:ANONYMOUS").unwrap();
+
         let config = Arc::new(ServerConfig::resolve(&settings).unwrap().0);
+
         let level = |name: &str, feature_level| {
             FeatureLevelRecord {
                 name: name.to_owned(),
@@ -221,6 +227,7 @@ impl Cluster {
             }
             .into()
         };
+
         let feature = BrokerFeature {
             name: READABLE_RECORDS.0.to_owned(),
             min_supported_version: 0,
@@ -239,6 +246,7 @@ impl Cluster {
                 broker.into(),
             ],
         );
+
         let settings = ControllerSettings {
             config: Arc::clone(&config),
             cluster_id: "here".to_owned(),
@@ -247,6 +255,7 @@ impl Cluster {
             randomness: Arc::new(SeededRandomness::new(1)),
             clock: Arc::new(StoppedClock),
         };
+
         let controller = Mutex::new(Controller::new(
             settings,
             Arc::new(image.unwrap()),
@@ -257,6 +266,7 @@ impl Cluster {
             controller,
             requests: Mutex::default(),
         };
+
         let configs = configs
             .iter()
             .copied()
@@ -272,6 +282,7 @@ impl Cluster {
                 ..Default::default()
             },
         );
+
         cluster
     }
 
@@ -284,6 +295,7 @@ impl Cluster {
             operation: operation.code(),
             ..request
         };
+
         assert_eq!(
             self.controller.lock().alter_mirror(&request).error_message,
             None
@@ -311,6 +323,7 @@ impl Cluster {
             replication_factor: 1,
             ..Default::default()
         };
+
         let request = CreateTopicsRequest {
             topics: vec![topic],
             ..Default::default()
@@ -330,6 +343,7 @@ impl Cluster {
             operation,
             permission,
         } = acl(text);
+
         let creation = AclCreation {
             resource_type: resource.code(),
             resource_name: name,
@@ -339,6 +353,7 @@ impl Cluster {
             operation: operation.code(),
             permission_type: permission.code(),
         };
+
         self.controller.lock().create_acls(&CreateAclsRequest {
             creations: vec![creation],
         });
@@ -351,6 +366,7 @@ impl Cluster {
     /// Runs a round, and returns its findings.
     fn round(&self, source: &Source) -> String {
         self.requests.lock().clear();
+
         let image = self.image();
         let config = MirrorConfig::parse(&image.mirrors().get("m").unwrap().configs).unwrap();
         let mut round = Round::new(
@@ -362,12 +378,14 @@ impl Cluster {
             },
             &config,
         );
+
         let returning = round.returning_topics(source.mirrors.clone());
         let metadata = MetadataResponse {
             topics: source.topics.clone(),
             ..Default::default()
         };
         let Selection { active, mirrored } = round.select_topics(&metadata, &returning);
+
         let configs = answer(source.configs.as_ref(), |&(name, value, origin)| {
             DescribeConfigsResourceResult {
                 name: name.to_owned(),
@@ -376,6 +394,7 @@ impl Cluster {
                 ..Default::default()
             }
         });
+
         let quotas = answer(source.quotas.as_ref(), |&(user, value)| EntryData {
             entity: vec![EntityData {
                 entity_type: "user".to_owned(),
@@ -386,6 +405,7 @@ impl Cluster {
                 value,
             }],
         });
+
         let plan = Plan {
             topics: active
                 .into_values()
@@ -402,6 +422,7 @@ impl Cluster {
             .concat(),
             mirrored,
         };
+
         round.carry_out(self, plan).now_or_never().unwrap().unwrap();
         round
             .findings
@@ -428,6 +449,7 @@ impl Cluster {
             .iter()
             .map(|(_, acl)| acl.clone())
             .collect();
+
         assert_eq!(stored, expected.iter().map(|text| acl(text)).collect());
     }
 
@@ -453,6 +475,7 @@ fn topic_gets_the_effective_settings_of_an_old_kafka() {
             .contains("not created before its settings")
             && cluster.image().topic_count() == 0
     );
+
     source.configs = Some(vec![
         ("flush.ms", "5", ConfigSource::StaticBroker),
         (
@@ -471,6 +494,7 @@ fn topic_gets_the_effective_settings_of_an_old_kafka() {
         ("retention.ms", "604800000", ConfigSource::Default),
         ("segment.bytes", "100", ConfigSource::Topic),
     ]);
+
     let findings = cluster.settle(&source);
     assert!(
         ["format.version", "min.insync", "segment.bytes"]
@@ -479,6 +503,7 @@ fn topic_gets_the_effective_settings_of_an_old_kafka() {
         "{findings}"
     );
     assert!(!findings.contains("downconversion"));
+
     let expected = [
         "flush.ms=5",
         "message.timestamp.after.max.ms=9223372036854775807",
@@ -513,11 +538,13 @@ fn nothing_comes_from_another_topic_of_the_same_name() {
             .settle(&source)
             .contains("this cluster has another topic")
     );
+
     source.topics[0].topic_id = Uuid([2; 16]);
     source
         .topics
         .iter_mut()
         .for_each(|topic| topic.partitions.push(Default::default()));
+
     source.configs = Some(vec![("cleanup.policy", "compact", ConfigSource::Topic)]);
     assert!(cluster.settle(&source).contains("replaced") && cluster.settings().is_empty());
     assert_eq!(
@@ -539,6 +566,7 @@ fn large_changes_are_divided() {
         .iter_mut()
         .for_each(|topic| topic.partitions.resize(400, Default::default()));
     cluster.round(&source);
+
     assert_eq!(
         cluster
             .requests
@@ -555,7 +583,9 @@ fn denials_come_first_and_go_last() {
     let cluster = Cluster::new(&[]);
     let first = ["allow * read topic a", "deny eve read topic a"];
     cluster.settle(&source(&["a"], &first));
+
     let second = ["deny eve read topic *", "allow * read topic *"];
+
     assert!(
         cluster
             .settle(&Source {
@@ -564,19 +594,23 @@ fn denials_come_first_and_go_last() {
             })
             .contains("no new topics")
     );
+
     cluster.assert_acls(&first);
     cluster.round(&source(&["a", "b"], &second));
+
     let sent: Vec<_> = cluster
         .requests
         .lock()
         .iter()
         .map(|it| it.copies.first().map(|it| it.key.clone()))
         .collect();
+
     let order = second
         .iter()
         .chain(&first)
         .map(|text| Some(MirrorCopy::Acl(acl(text)).key()));
     assert_eq!(sent, order.chain([None]).collect::<Vec<_>>());
+
     cluster.assert_acls(&second);
 }
 
@@ -595,11 +629,13 @@ fn denial_that_cannot_be_stored_is_widened_or_holds_back_grants_and_topics() {
             .all(|part| findings.contains(part)),
         "{findings}"
     );
+
     let findings = cluster.round(&source(
         &["a", "b"],
         &["deny eve read cluster wrong", "allow * read topic b"],
     ));
     assert!(findings.contains("no new topics") && cluster.image().topic("b").is_none());
+
     cluster.assert_acls(&["deny eve read topic a"]);
 }
 
@@ -614,12 +650,14 @@ fn revocations_follow_while_an_acl_does_not_fit() {
             &["a"],
             &["allow bob read topic *", "deny eve read topic a"],
         ));
+
         let long = format!("{permission} {} read topic b", "x".repeat(5000)).leak();
         assert!(
             cluster
                 .settle(&source(&["a", "b"], &[long]))
                 .contains("too long")
         );
+
         cluster.assert_acls(left);
         assert_eq!(cluster.image().topic_count(), topic_count);
     }
@@ -634,15 +672,18 @@ fn copied_grants_are_narrowed_for_a_new_topic_of_this_cluster() {
         "allow eve read topic own",
     ];
     cluster.round(&source(&["a", "other"], &grants));
+
     let added = cluster.requests.lock().remove(0);
     cluster.assert_acls(&grants);
     cluster.create_own_topic();
+
     let narrowed = [
         "allow bob read topic a",
         "allow bob read topic other",
         "allow eve read topic other",
     ];
     cluster.assert_acls(&narrowed);
+
     // A round that has begun before the topic existed.
     let refusals = cluster
         .controller
@@ -657,6 +698,7 @@ fn copied_grants_are_narrowed_for_a_new_topic_of_this_cluster() {
         3,
         "{refusals:?}"
     );
+
     cluster.assert_acls(&narrowed);
     cluster.settle(&source(&["a", "other"], &[]));
     cluster.assert_acls(&[]);
@@ -669,11 +711,13 @@ fn copied_denial_covers_a_new_topic_until_the_source_removes_it() {
     cluster.create_own_acl(acls[1]);
     cluster.settle(&source(&["other"], &acls));
     cluster.create_own_topic();
+
     assert!(
         cluster
             .settle(&source(&["other"], &acls))
             .contains("also covers topics that were created here")
     );
+
     cluster.assert_acls(&acls);
     cluster.settle(&source(&["other"], &acls[1..]));
     cluster.assert_acls(&acls[1..]);
@@ -700,6 +744,7 @@ fn part_that_an_operator_has_removed_does_not_return_within_the_whole() {
     let source = source(&["one", "other"], &["allow eve read topic o~"]);
     cluster.create_own_topic();
     cluster.settle(&source);
+
     let filter = DeleteAclsFilter {
         resource_type_filter: ResourceType::Topic.code(),
         resource_name_filter: Some("other".to_owned()),
@@ -709,9 +754,11 @@ fn part_that_an_operator_has_removed_does_not_return_within_the_whole() {
         operation: Operation::Read.code(),
         permission_type: Permission::Allow.code(),
     };
+
     cluster.controller.lock().delete_acls(&DeleteAclsRequest {
         filters: vec![filter],
     });
+
     let deletion = DeleteTopicsRequest {
         topic_names: vec!["own".to_owned()],
         ..Default::default()
@@ -721,6 +768,7 @@ fn part_that_an_operator_has_removed_does_not_return_within_the_whole() {
         .lock()
         .delete_topics(&deletion, &Requester::Node, Duration::ZERO);
     assert!(cluster.image().topic("own").is_none());
+
     cluster.settle(&source);
     cluster.assert_acls(&["allow eve read topic one"]);
 }
@@ -730,6 +778,7 @@ fn team_that_has_moved_keeps_its_rights_on_the_topics_that_it_creates() {
     let cluster = Cluster::new(&[]);
     let grants = ["allow bob read topic o~", "allow eve read topic *"];
     cluster.settle(&source(&["a", "other"], &grants));
+
     let topics = Some(vec![AlteredTopic {
         name: "other".to_owned(),
         ..Default::default()
@@ -741,7 +790,9 @@ fn team_that_has_moved_keeps_its_rights_on_the_topics_that_it_creates() {
             ..Default::default()
         },
     );
+
     cluster.create_own_topic();
+
     let narrowed = [
         grants[0],
         "allow eve read topic a",
@@ -759,6 +810,7 @@ fn denial_stays_with_the_grant_that_it_limits_when_a_prefix_moves_and_the_source
     let cluster = Cluster::new(&[("topics.include", "a,o.*")]);
     let acls = ["allow * read topic o~", "deny eve read topic *"];
     cluster.settle(&source(&["a", "other"], &acls));
+
     let topics = Some(vec![AlteredTopic {
         name: "other".to_owned(),
         ..Default::default()
@@ -770,6 +822,7 @@ fn denial_stays_with_the_grant_that_it_limits_when_a_prefix_moves_and_the_source
             ..Default::default()
         },
     );
+
     cluster.create_own_topic();
     cluster.settle(&source(&["a", "other"], &acls));
     assert!(
@@ -778,6 +831,7 @@ fn denial_stays_with_the_grant_that_it_limits_when_a_prefix_moves_and_the_source
             .acls()
             .contains(&acl("deny eve read topic o~"))
     );
+
     cluster.settle(&source(&["a", "other"], &[]));
     cluster.assert_acls(&[
         acls[0],
@@ -791,6 +845,7 @@ fn denial_within_a_moved_prefix_stays_if_the_source_removes_it_before_the_grant(
     let cluster = Cluster::new(&[]);
     let acls = ["allow * read topic o~", "deny eve read topic ow~"];
     cluster.settle(&source(&["a", "other"], &acls));
+
     let topics = Some(vec![AlteredTopic {
         name: "other".to_owned(),
         ..Default::default()
@@ -802,6 +857,7 @@ fn denial_within_a_moved_prefix_stays_if_the_source_removes_it_before_the_grant(
             ..Default::default()
         },
     );
+
     cluster.create_own_topic();
     cluster.settle(&source(&["a", "other"], &acls[..1]));
     cluster.settle(&source(&["a", "other"], &[]));
@@ -813,6 +869,7 @@ fn denial_that_stays_for_a_moved_prefix_is_named_if_the_source_lifts_it() {
     let cluster = Cluster::new(&[]);
     let acls = ["allow * read topic o~", "deny eve read topic *"];
     cluster.settle(&source(&["a", "other"], &acls));
+
     let topics = Some(vec![AlteredTopic {
         name: "other".to_owned(),
         ..Default::default()
@@ -824,6 +881,7 @@ fn denial_that_stays_for_a_moved_prefix_is_named_if_the_source_lifts_it() {
             ..Default::default()
         },
     );
+
     assert!(
         !cluster
             .settle(&source(&["a", "other"], &acls))
@@ -834,6 +892,7 @@ fn denial_that_stays_for_a_moved_prefix_is_named_if_the_source_lifts_it() {
             .settle(&source(&["a", "other"], &acls[..1]))
             .contains("stays until you remove it")
     );
+
     cluster.assert_acls(&acls);
 }
 
@@ -847,6 +906,7 @@ fn new_denial_reaches_the_topics_that_a_grant_has_come_to_cover() {
         &["other"],
         &[grant, "deny eve read topic *", "deny dan read topic own"],
     ));
+
     let denials = [
         "deny eve read topic o~",
         "deny eve read topic other",
@@ -862,11 +922,13 @@ fn grant_has_one_mirror_even_if_two_have_added_it() {
     let cluster = Cluster::new(&[]);
     let grant = "allow bob read topic *";
     cluster.settle(&source(&[], &[grant]));
+
     let mut controller = cluster.controller.lock();
     let configs = vec![AlteredConfig {
         name: "bootstrap.servers".to_owned(),
         value: Some("other:9092".to_owned()),
     }];
+
     let name = "n".to_owned();
     let source_cluster_id = "other".to_owned();
     let operation = MirrorOperation::Create.code();
@@ -877,7 +939,9 @@ fn grant_has_one_mirror_even_if_two_have_added_it() {
         configs,
         ..Default::default()
     };
+
     controller.alter_mirror(&creation);
+
     let copies = vec![ChangedCopy {
         key: MirrorCopy::Acl(acl(grant)).key(),
         value: Some(MirrorCopy::ADOPTED.into()),
@@ -890,6 +954,7 @@ fn grant_has_one_mirror_even_if_two_have_added_it() {
         },
         Duration::ZERO,
     );
+
     assert_eq!(
         ["m", "n"].map(|name| controller.image().mirrors().copies(name).count()),
         [0, 1]
@@ -907,6 +972,7 @@ fn removal_reaches_the_original_of_an_acl_after_a_reversal() {
         "allow bob read topic o~",
         "allow ops read topic *",
     ];
+
     let own = ["allow eve read topic own", "deny dan read topic own"];
     // After a failover of some topics, the other cluster still mirrors this one.
     for (is_mutual, following) in [(false, 3), (true, 2)] {
@@ -921,11 +987,13 @@ fn removal_reaches_the_original_of_an_acl_after_a_reversal() {
             mirrors: vec![mirror],
             ..Default::default()
         });
+
         cluster.create_own_topic();
         shared
             .iter()
             .chain(&own)
             .for_each(|acl| cluster.create_own_acl(acl));
+
         let name = "own".to_owned();
         let topic_id = cluster.image().topic("own").unwrap().id.0;
         let topic = AlteredTopic {
@@ -935,6 +1003,7 @@ fn removal_reaches_the_original_of_an_acl_after_a_reversal() {
             source_base_epoch: 9,
             ..Default::default()
         };
+
         cluster.alter(
             MirrorOperation::Reverse,
             AlterMirrorRequest {
@@ -942,10 +1011,12 @@ fn removal_reaches_the_original_of_an_acl_after_a_reversal() {
                 ..Default::default()
             },
         );
+
         assert_eq!(
             cluster.settle(&source).matches("exists only here").count(),
             own.len()
         );
+
         cluster.assert_acls(&[&shared[..], &own].concat());
         cluster.settle(&Source {
             acls: Some(Vec::new()),
@@ -969,6 +1040,7 @@ fn grant_that_the_mirror_has_not_added_stays_and_is_reported() {
             .settle(&source(&["a"], &[]))
             .contains("exists only here")
     );
+
     cluster.assert_acls(&["allow bob read topic a"]);
 }
 
@@ -980,12 +1052,14 @@ fn source_has_no_say_about_other_topics() {
         "deny bob read topic b-secret",
         "allow bob read group g",
     ];
+
     let others = [
         "deny eve read topic *",
         "allow eve read topic own",
         "allow bob read group h",
         "deny * read cluster kafka-cluster",
     ];
+
     let wide = source(&["a"], &[&kept[..], &others].concat());
     cluster.settle(&wide);
     cluster.assert_acls(&[&kept[..], &others[..2]].concat());
@@ -996,6 +1070,7 @@ fn source_has_no_say_about_other_topics() {
     let later = Cluster::new(&[("topics.exclude", "b-secret"), ("groups.include", "g")]);
     later.create_own_topic();
     assert!(later.settle(&wide).contains("only for the mirror's topics"));
+
     later.assert_acls(
         &[
             &kept[..],
@@ -1020,6 +1095,7 @@ fn stopped_topic_and_its_users_keep_their_rights() {
             "allow eve read group g",
         ],
     ));
+
     let topics = Some(vec![AlteredTopic {
         name: "a".to_owned(),
         ..Default::default()
@@ -1031,6 +1107,7 @@ fn stopped_topic_and_its_users_keep_their_rights() {
             ..Default::default()
         },
     );
+
     cluster.settle(&source(
         &["a", "b"],
         &[
@@ -1039,6 +1116,7 @@ fn stopped_topic_and_its_users_keep_their_rights() {
             "deny bob read group g",
         ],
     ));
+
     cluster.assert_acls(&[
         "allow bob read topic a",
         "allow bob read group g",
@@ -1055,6 +1133,7 @@ fn nothing_returns_from_a_source_that_mirrors_this_cluster() {
     );
     let here = || "here".to_owned();
     source.quotas = Some(vec![(Some("bob"), 1.0)]);
+
     source.mirrors = Some(DescribeMirrorsResponse {
         mirrors: vec![DescribedMirror {
             source_cluster_id: here(),
@@ -1069,8 +1148,10 @@ fn nothing_returns_from_a_source_that_mirrors_this_cluster() {
         }],
         ..Default::default()
     });
+
     cluster.settle(&source);
     cluster.assert_acls(&["allow bob read topic a"]);
+
     assert_eq!(
         (
             cluster.image().topic_count(),
@@ -1088,6 +1169,7 @@ fn mirror_changes_only_its_own_quotas_and_settings_of_groups() {
         entity_type: "user".to_owned(),
         entity_name: Some("own".to_owned()),
     }];
+
     let ops = vec![altered::OpData {
         key: "producer_byte_rate".to_owned(),
         value: 9.0,
@@ -1101,12 +1183,14 @@ fn mirror_changes_only_its_own_quotas_and_settings_of_groups() {
         .controller
         .lock()
         .alter_quotas(&request, &Requester::Node);
+
     let setting = |value: &str| {
         Ok(vec![(
             "share.auto.offset.reset".to_owned(),
             value.to_owned(),
         )])
     };
+
     for (quotas, group, expected) in [
         (
             Some(vec![(Some("bob"), 1.0), (Some("own"), 2.0), (None, 3.0)]),
@@ -1128,6 +1212,7 @@ fn mirror_changes_only_its_own_quotas_and_settings_of_groups() {
         source.quotas = quotas;
         source.groups = GroupConfigs::from([("g".to_owned(), group)]);
         cluster.settle(&source);
+
         let image = cluster.image();
         let rates = image
             .accounts()
@@ -1142,6 +1227,7 @@ fn mirror_changes_only_its_own_quotas_and_settings_of_groups() {
             expected
         );
     }
+
     assert_eq!(cluster.image().mirrors().copies("m").count(), 0);
 }
 
@@ -1155,6 +1241,7 @@ fn group_keeps_its_settings_when_the_source_is_tidied_up_after_a_stop() {
     );
     source.groups = GroupConfigs::from([("g".to_owned(), Ok(vec![setting]))]);
     cluster.settle(&source);
+
     let topics = Some(vec![AlteredTopic {
         name: "a".to_owned(),
         ..Default::default()
@@ -1166,6 +1253,7 @@ fn group_keeps_its_settings_when_the_source_is_tidied_up_after_a_stop() {
             ..Default::default()
         },
     );
+
     source.groups = GroupConfigs::from([("g".to_owned(), Ok(Vec::new()))]);
     assert!(
         cluster
@@ -1181,6 +1269,7 @@ fn user_of_a_stopped_topic_keeps_its_group_although_the_operator_has_granted_the
     let acls = ["allow ann read topic a", "allow ann read group g"];
     cluster.create_own_acl(acls[0]);
     cluster.settle(&source(&["a", "b"], &acls));
+
     let topics = Some(vec![AlteredTopic {
         name: "a".to_owned(),
         ..Default::default()
@@ -1192,6 +1281,7 @@ fn user_of_a_stopped_topic_keeps_its_group_although_the_operator_has_granted_the
             ..Default::default()
         },
     );
+
     cluster.settle(&source(&["a", "b"], &[]));
     cluster.assert_acls(&acls);
 }
@@ -1203,6 +1293,7 @@ fn user_keeps_its_quota_when_the_source_is_tidied_up_after_a_stop() {
         quotas: Some(vec![(Some("ann"), 1.0)]),
         ..source(&["a", "b"], &[])
     });
+
     cluster.stop_topic("a");
     assert!(
         cluster
@@ -1237,6 +1328,7 @@ fn new_grant_for_the_user_of_a_stopped_topic_is_not_copied_without_its_denial() 
     ];
     cluster.settle(&source(&["a", "b"], &copied[..1]));
     cluster.stop_topic("a");
+
     let limited = [
         "deny ann read group shop.secret",
         "allow ann read group shop~",
@@ -1247,6 +1339,7 @@ fn new_grant_for_the_user_of_a_stopped_topic_is_not_copied_without_its_denial() 
             .settle(&source(&["a", "b"], &[copied, limited].concat()))
             .contains("a denial that may limit it")
     );
+
     cluster.assert_acls(&copied);
 }
 
@@ -1267,6 +1360,7 @@ fn change_other_mirror(cluster: &Cluster, name: &str, operation: MirrorOperation
         configs,
         ..Default::default()
     };
+
     assert_eq!(
         cluster
             .controller
@@ -1285,6 +1379,7 @@ fn remove_copies_of_another_mirror(cluster: &Cluster, acls: &[&str]) {
 
 fn add_copies_of_another_mirror(cluster: &Cluster, acls: &[&str]) {
     change_other_mirror(cluster, "n", MirrorOperation::Create);
+
     let copies = acls.iter().map(|it| ChangedCopy {
         key: MirrorCopy::Acl(acl(it)).key(),
         value: Some(String::new()),
@@ -1308,6 +1403,7 @@ fn remove_all_acls(cluster: &Cluster) {
         operation: 1,
         permission_type: 1,
     };
+
     cluster
         .controller
         .lock()
@@ -1324,6 +1420,7 @@ fn acl_that_was_removed_here_does_not_return_through_another_mirror_of_its_sourc
             .settle(&source(&[], &[grant]))
             .contains("it has been removed here")
     );
+
     cluster.assert_acls(&[]);
 }
 
@@ -1333,23 +1430,28 @@ fn acl_that_is_removed_here_does_not_return_although_its_mirror_is_deleted() {
         let cluster = Cluster::new(&[]);
         let grant = "allow ann read group g";
         add_copies_of_another_mirror(&cluster, &[grant]);
+
         if is_removed_first {
             remove_all_acls(&cluster);
         }
+
         change_other_mirror(&cluster, "first-heir", MirrorOperation::Create);
         change_other_mirror(&cluster, "n", MirrorOperation::Delete);
         change_other_mirror(&cluster, "first-heir", MirrorOperation::Delete);
+
         if !is_removed_first {
             // The remaining mirror does not own it.
             cluster.settle(&source(&[], &[]));
             cluster.assert_acls(&[grant]);
             remove_all_acls(&cluster);
         }
+
         assert!(
             cluster
                 .settle(&source(&[], &[grant]))
                 .contains("it has been removed here")
         );
+
         cluster.assert_acls(&[]);
     }
 }
@@ -1358,6 +1460,7 @@ fn acl_that_is_removed_here_does_not_return_although_its_mirror_is_deleted() {
 fn mirror_is_kept_if_one_batch_cannot_leave_its_grants_to_another() {
     let cluster = Cluster::new(&[]);
     change_other_mirror(&cluster, "n", MirrorOperation::Create);
+
     let grant = |index| MirrorCopy::Acl(acl(&format!("allow ann read group g{index}"))).key();
     let copies: Vec<_> = (0..10_000)
         .map(|index| ChangedCopy {
@@ -1365,6 +1468,7 @@ fn mirror_is_kept_if_one_batch_cannot_leave_its_grants_to_another() {
             value: Some(String::new()),
         })
         .collect();
+
     for copies in copies.chunks(1000) {
         let update = UpdateMirrorRequest {
             name: "n".to_owned(),
@@ -1373,6 +1477,7 @@ fn mirror_is_kept_if_one_batch_cannot_leave_its_grants_to_another() {
         };
         cluster.update(update).now_or_never().unwrap().unwrap();
     }
+
     let operation = MirrorOperation::Delete.code();
     let request = AlterMirrorRequest {
         name: "n".to_owned(),
@@ -1385,6 +1490,7 @@ fn mirror_is_kept_if_one_batch_cannot_leave_its_grants_to_another() {
         .alter_mirror(&request)
         .error_message
         .unwrap();
+
     assert!(
         refusal.contains("too many ACLs and quotas to leave them to the mirror m"),
         "{refusal}"
@@ -1398,6 +1504,7 @@ fn topic_is_protected_although_its_acls_were_removed_after_a_trial() {
         "deny bob read group g",
         "allow ann read topic a",
     ];
+
     for is_open in [false, true] {
         let cluster = Cluster::with(&[], is_open);
         remove_copies_of_another_mirror(&cluster, &acls);
@@ -1412,6 +1519,7 @@ fn archive_is_warned_of_a_lower_limit_and_does_not_begin_to_compact() {
         "mirror.topic.properties.exclude",
         "retention.ms,retention.bytes",
     )]);
+
     let with = |policy| Source {
         configs: Some(vec![
             ("cleanup.policy", policy, ConfigSource::Topic),
@@ -1419,6 +1527,7 @@ fn archive_is_warned_of_a_lower_limit_and_does_not_begin_to_compact() {
         ]),
         ..source(&["a"], &[])
     };
+
     assert!(
         cluster
             .settle(&with("delete"))
@@ -1437,6 +1546,7 @@ fn findings_are_bounded_and_keep_the_worst() {
     let mut findings = Findings::default();
     (0..300).for_each(|number| findings.add(MirrorSeverity::Warning, number.to_string()));
     findings.add(MirrorSeverity::Error, "\u{1b}".repeat(5000));
+
     let findings = findings.into_vec();
     assert_eq!(
         (findings.len(), findings[200].severity),

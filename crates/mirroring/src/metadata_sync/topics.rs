@@ -41,6 +41,7 @@ impl Round<'_> {
                 format!("It is unknown whether the source mirrors this cluster: {reason}."),
             );
         }
+
         let cluster_id = self.target.cluster_id;
         let returns =
             |source: &str, state: i8| source == cluster_id && state != MirrorState::Stopped.code();
@@ -48,6 +49,7 @@ impl Round<'_> {
             .mirrors
             .iter()
             .any(|it| returns(&it.source_cluster_id, it.state));
+
         described
             .topics
             .into_iter()
@@ -70,6 +72,7 @@ impl Round<'_> {
             else {
                 continue;
             };
+
             if self
                 .target
                 .image
@@ -93,6 +96,7 @@ impl Round<'_> {
                 );
             }
         }
+
         selection
     }
 
@@ -104,6 +108,7 @@ impl Round<'_> {
     ) -> Result<(), TopicObstacle> {
         let image = self.target.image;
         let partitions = &topic.partitions;
+
         let (topic_id, source_topic_id, state) = match image.topic(name) {
             None if self.is_running() => (Uuid::ZERO, topic.topic_id, MirrorState::Mirroring),
             None => return Ok(()),
@@ -116,26 +121,34 @@ impl Round<'_> {
                 if entry.mirror_name != self.target.name {
                     return Err(TopicObstacle::OtherMirror(entry.mirror_name.clone()));
                 }
+
                 if !entry.state.follows_source() {
                     return Ok(());
                 }
+
                 let mut failures = image.mirrors().last_failures(local.id);
                 if !may_be_same(topic.topic_id, entry.source_topic_id.0)
                     || failures.any(|(_, failure)| failure.cause == MirrorFailureCause::Replaced)
                 {
                     return Err(TopicObstacle::Replaced);
                 }
+
                 (local.id.0, entry.source_topic_id.0, entry.state)
             }
         };
+
         selection.mirrored.insert(name.to_owned());
+
         if state == MirrorState::Paused {
             return Ok(());
         }
+
         SyncError::check(topic.error_code, "Describe")?;
+
         if partitions.len() < image.topic(name).map_or(1, |local| local.partition_count()) {
             return Err(TopicObstacle::FewerPartitions(partitions.len()));
         }
+
         // A reassignment adds replicas for a while.
         let replicas = partitions
             .iter()
@@ -154,6 +167,7 @@ impl Round<'_> {
             replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
             configs: Vec::new(),
         };
+
         selection.active.insert(name.to_owned(), copied);
         Ok(())
     }
@@ -166,6 +180,7 @@ impl Round<'_> {
     ) -> Option<CopiedTopic> {
         let image = self.target.image;
         let name = &topic.name;
+
         match configs {
             Ok(configs) => topic.configs = self.setting_changes(name, configs),
             // With this cluster's defaults, compaction or retention could remove records that the source keeps.
@@ -181,9 +196,11 @@ impl Round<'_> {
                 self.findings.add_for_topic(Error, name, message);
             }
         }
+
         let Some(local) = image.topic(name) else {
             return Some(topic);
         };
+
         let is_close = topic.source_leader_epoch
             >= image.mirrors().topic(local.id)?.base_epoch.0 - EPOCH_DISTANCE / 2;
         (is_close || partition_count(&topic) > local.partition_count() || !topic.configs.is_empty())
@@ -208,7 +225,9 @@ pub(super) fn batches(topics: Vec<CopiedTopic>) -> Vec<Vec<CopiedTopic>> {
                 room = BATCH_SIZE;
             }
         }
+
         room = room.saturating_sub(size);
     }
+
     batches
 }

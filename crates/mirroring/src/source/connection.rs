@@ -54,6 +54,7 @@ impl SourceConnection {
             throttled_until: Instant::now(),
             quiet: None,
         };
+
         Self {
             client,
             options: Arc::new(options),
@@ -109,6 +110,7 @@ impl SourceConnection {
             .client
             .common_version(Q::KEY, own)
             .map_err(|error| self.error(&error))?;
+
         let body = self
             .call(Call::new(request, version))
             .await
@@ -123,6 +125,7 @@ impl SourceConnection {
             self.pace.lock().throttled_until =
                 Instant::now() + Duration::from_millis(time_ms).min(THROTTLE_MAX);
         }
+
         Ok(response)
     }
 
@@ -131,6 +134,7 @@ impl SourceConnection {
         if throttled_until > Instant::now() {
             sleep_until(throttled_until).await;
         }
+
         let mut calling = pin!(self.client.call(call, Instant::now() + RESPONSE_TIME_MAX));
         while !self.is_silent() {
             self.note_progress();
@@ -139,6 +143,7 @@ impl SourceConnection {
                 return Ok(outcome?.body);
             }
         }
+
         Err(CallError::TimedOut)
     }
 
@@ -156,6 +161,7 @@ impl SourceConnection {
             throttled_until,
             quiet,
         } = *self.pace.lock();
+
         quiet.is_some_and(|(bytes, since)| {
             bytes == self.client.received_bytes()
                 && since.max(throttled_until).elapsed() >= self.options.silence_max

@@ -54,6 +54,7 @@ impl Dialer {
         let total_bytes = options
             .memory_budget
             .map_or(usize::MAX, |budget| budget.mirror_responses_bytes);
+
         Self {
             connector: Connector::new(Arc::clone(&options.network)),
             limits: ResponseLimits::new(each_bytes, total_bytes),
@@ -91,6 +92,7 @@ impl Dialer {
             .gate
             .check()
             .map_err(|error| failure(error.into()))?;
+
         let handshakes = |stream| async move {
             let deadline = Instant::now() + patience;
             let opened = timeout_at(
@@ -100,6 +102,7 @@ impl Dialer {
             .await;
             opened.unwrap_or_else(|_| Err(failure(CallError::TimedOut)))
         };
+
         let deadline = Instant::now() + patience.min(CONNECT_TIME_MAX);
         self.connector
             .connect((&address.0, address.1), deadline, handshakes)
@@ -125,6 +128,7 @@ impl Dialer {
             .await;
         let protection = loaded.map_err(|reason| SourceError::Settings(single_line(&reason)))?;
         last.take_if(|identity| !Arc::ptr_eq(&identity.protection, &protection));
+
         Ok(last
             .get_or_insert_with(|| Identity {
                 protection,
@@ -148,6 +152,7 @@ impl Dialer {
             memory_budget,
             ..
         } = &self.options;
+
         let Identity { protection, gate } = identity.clone();
         let stream = protection.encrypt((&address.0, address.1), stream).await;
         let stream = stream
@@ -155,6 +160,7 @@ impl Dialer {
         let login = protection
             .credentials(&address.0)
             .map(|account| Arc::new(GatedLogin::new(account, gate)));
+
         let expected = broker.zip(self.cluster_id.get().cloned());
         let options = ClientOptions {
             client_id: config
@@ -168,13 +174,16 @@ impl Dialer {
                 node_id: broker.0,
             }),
         };
+
         let limits = Some(self.limits.clone());
         let client =
             Client::open_with_limits(stream, options, limits, &environment.data_runtime, deadline)
                 .await;
+
         if let Some(login) = login {
             login.finish(client.as_ref().err());
         }
+
         let address = shown(address);
         let client = client
             .map_err(|error| with_advice(SourceError::of_call(&error, &address, &*protection)))?;
@@ -186,10 +195,12 @@ impl Dialer {
             silence_max: config.request_timeout,
             elements_max,
         };
+
         let connection = SourceConnection::new(client, options);
         self.check_cluster(&connection, address)
             .await
             .map_err(with_advice)?;
+
         Ok(connection)
     }
 
@@ -207,6 +218,7 @@ impl Dialer {
                 "{address} is not a broker of Kafka 2.3 or later"
             )));
         }
+
         let metadata = connection.request(&metadata_request(Some(&[]))).await?;
         self.check_metadata(&metadata, &address).map(drop)
     }
@@ -222,6 +234,7 @@ impl Dialer {
                 "{address} has no valid cluster id"
             )));
         };
+
         match self.cluster_id.get_or_init(|| found.clone()) {
             expected if *expected == found => broker_addresses(metadata),
             expected => Err(SourceError::OtherCluster {

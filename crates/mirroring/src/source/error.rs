@@ -70,6 +70,7 @@ impl SourceError {
 
     pub(super) fn of_call(error: &CallError, address: &str, protection: &dyn Protection) -> Self {
         let reason = single_line(&protection.redact(&error.to_string()));
+
         match error {
             CallError::Login(LoginError::Handshake { code, .. })
                 if *code == ErrorCode::IllegalSaslState.code() =>

@@ -12,6 +12,7 @@ pub(super) fn adopt_later_leaders(own: &mut MetadataResponse, other: MetadataRes
         .into_iter()
         .map(|it| ((it.name, it.topic_id), it.partitions))
         .collect();
+
     let mut leaders = BTreeSet::new();
     for topic in own.topics.iter_mut().filter(|topic| topic.error_code == 0) {
         let mut partitions: BTreeMap<_, _> = topic
@@ -19,6 +20,7 @@ pub(super) fn adopt_later_leaders(own: &mut MetadataResponse, other: MetadataRes
             .drain(..)
             .map(|it| (it.partition_index, it))
             .collect();
+
         for partition in topics
             .remove(&(topic.name.clone(), topic.topic_id))
             .unwrap_or_default()
@@ -31,8 +33,10 @@ pub(super) fn adopt_later_leaders(own: &mut MetadataResponse, other: MetadataRes
                 partitions.insert(partition.partition_index, partition);
             }
         }
+
         topic.partitions.extend(partitions.into_values());
     }
+
     for broker in other
         .brokers
         .into_iter()
@@ -41,6 +45,7 @@ pub(super) fn adopt_later_leaders(own: &mut MetadataResponse, other: MetadataRes
         own.brokers.retain(|known| known.node_id != broker.node_id);
         own.brokers.push(broker);
     }
+
     !leaders.is_empty()
 }
 
@@ -63,6 +68,7 @@ mod tests {
                     ..Default::default()
                 },
             );
+
         MetadataResponse {
             brokers: vec![MetadataResponseBroker {
                 node_id,
@@ -86,6 +92,7 @@ mod tests {
         );
         assert_eq!(own, view(1, "a", &[5, 5]));
         assert!(adopt_later_leaders(&mut own, view(2, "a", &[4, 6, 0])));
+
         let leaders: Vec<_> = own.topics[0]
             .partitions
             .iter()

@@ -64,11 +64,13 @@ impl LoginGate {
             Verdict::Refused { backoff, .. } => backoff,
             _ => Backoff::new(FIRST_PAUSE, PAUSE_MAX),
         };
+
         // Logins that ran side by side count once.
         let is_pausing = matches!(*verdict, Verdict::Refused { at, .. } if at.elapsed() < backoff.current_pause());
         if !is_pausing {
             backoff.next_pause();
         }
+
         *verdict = Verdict::Refused {
             at: Instant::now(),
             backoff,
@@ -109,6 +111,7 @@ impl GatedLogin {
             }
             Some(_) => {}
         }
+
         self.is_finished.store(true, Ordering::Relaxed);
         *self.turn.lock() = None;
     }
@@ -125,6 +128,7 @@ impl Credentials for GatedLogin {
                 let turn = Arc::clone(&self.gate.turn).lock_owned().await;
                 *self.turn.lock() = (!self.gate.is_proven()).then_some(turn);
             }
+
             self.gate.check()?;
             self.account.begin().await
         })

@@ -44,6 +44,7 @@ impl Script {
         let version = header.api_version;
         let mut writer = Writer::new();
         encode_response_header(&mut writer, key, version, header.correlation_id);
+
         match key {
             ApiKey::ApiVersions => {
                 let api_keys = vec![ApiVersion {
@@ -60,6 +61,7 @@ impl Script {
             ApiKey::SaslHandshake => SaslHandshakeResponse::default().encode(&mut writer, version),
             ApiKey::SaslAuthenticate => {
                 self.logins += 1;
+
                 let sent = String::from_utf8_lossy(request).into_owned();
                 let error_code = if sent.contains("right") {
                     0
@@ -75,6 +77,7 @@ impl Script {
             }
             _ => self.metadata.encode(&mut writer, version),
         }
+
         let body = writer.into_bytes();
         let size = u32::try_from(self.announced_bytes.unwrap_or(body.len())).unwrap();
         ([&size.to_be_bytes()[..], &body[..]].concat(), self.pause)
@@ -98,11 +101,13 @@ impl Broker {
                     .ok()
                     .filter(|it| *it > 0)?;
             }
+
             let size = buffer.get_u32() as usize;
             let (frame, pause) = self.0.lock().answer(&buffer.split_to(size).freeze());
             let mut rest = &frame[..];
             while !rest.is_empty() {
                 sleep(pause).await;
+
                 let part = [io::IoSlice::new(if pause.is_zero() {
                     rest
                 } else {
@@ -122,7 +127,9 @@ impl Connect for Broker {
         if address.port() != self.0.lock().port {
             return Box::pin(pending());
         }
+
         self.0.lock().connections += 1;
+
         Box::pin(async move {
             let network = SimulatedNetwork::new(1);
             let mut acceptor = network.listen("source", address)?;
@@ -131,6 +138,7 @@ impl Connect for Broker {
                 self.clone()
                     .serve(poll_fn(|context| acceptor.poll_accept(context)).await?),
             );
+
             Ok(Box::new(stream) as Box<dyn ByteStream>)
         })
     }
@@ -187,6 +195,7 @@ async fn start() -> (Arc<Mutex<Script>>, SourceCluster) {
         port: 2,
         rack: None,
     }];
+
     let metadata = MetadataResponse {
         brokers,
         cluster_id: Some("source".into()),
@@ -199,6 +208,7 @@ async fn start() -> (Arc<Mutex<Script>>, SourceCluster) {
     })));
     let mut settings = Settings::built_in();
     settings.set_memory_limit(64 << 20);
+
     let budget = ServerConfig::resolve(&settings)
         .unwrap()
         .0
@@ -219,10 +229,12 @@ async fn start() -> (Arc<Mutex<Script>>, SourceCluster) {
             ..budget
         }),
     });
+
     timeout(3 * SECOND, source.metadata(None))
         .await
         .unwrap()
         .unwrap();
+
     (broker.0, source)
 }
 
@@ -233,10 +245,12 @@ async fn source_is_found_again_although_callers_give_up_early() {
     timeout(SECOND, source.metadata(None)).await.unwrap_err();
     script.lock().pause = Duration::ZERO;
     script.lock().port = 1;
+
     let moved_at = Instant::now();
     while !matches!(timeout(5 * SECOND, source.metadata(None)).await, Ok(Ok(_))) {
         assert!(moved_at.elapsed() < 40 * SECOND);
     }
+
     assert_eq!(script.lock().connections, 2);
 }
 
@@ -252,9 +266,12 @@ async fn slow_response_outlasts_the_request_timeout_and_silence_does_not() {
             .iter()
             .all(Result::is_ok)
     );
+
     advance(100 * SECOND).await;
     assert!(!connection.has_ended());
+
     script.lock().pause = 40 * SECOND;
+
     assert!(
         connection
             .request(&request)
@@ -271,6 +288,7 @@ async fn throttle_times_are_obeyed_up_to_a_minute() {
         let (script, source) = start().await;
         script.lock().metadata.throttle_time_ms = time_ms;
         source.metadata(None).await.unwrap();
+
         let throttled_at = Instant::now();
         source.metadata(None).await.unwrap();
         assert_eq!(throttled_at.elapsed().as_secs(), seconds);
@@ -285,6 +303,7 @@ async fn each_connection_shows_the_cluster_id() {
         source.connect(BROKER).await,
         Err(SourceError::OtherCluster { .. })
     ));
+
     source.metadata(None).await.unwrap_err();
 }
 
@@ -326,6 +345,7 @@ async fn excessive_responses_are_refused() {
 async fn wrong_password_is_tried_ever_more_rarely_and_a_new_one_at_once() {
     let (script, source) = start().await;
     script.lock().password = Some(Arc::new(Password("wrong")));
+
     for _ in 0..60 {
         for outcome in join_all([BROKER; 5].map(|id| source.connect(id))).await {
             let message = outcome.unwrap_err().to_string();
@@ -336,10 +356,13 @@ async fn wrong_password_is_tried_ever_more_rarely_and_a_new_one_at_once() {
                 "{message}"
             );
         }
+
         advance(SECOND).await;
     }
+
     // After 0, 5, 15 and 35 seconds.
     assert_eq!(script.lock().logins, 4);
+
     script.lock().password = Some(Arc::new(Password("right")));
     assert!(
         join_all([BROKER; 5].map(|id| source.connect(id)))

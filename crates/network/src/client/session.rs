@@ -97,6 +97,7 @@ impl Session {
         let Some(times) = log_in(client, &*credentials, deadline).await? else {
             return Ok(None);
         };
+
         let times = parking_lot::Mutex::new(Ok(Some(times)));
         Ok(Some(Arc::new(Self {
             credentials,
@@ -132,9 +133,12 @@ impl Session {
             {
                 drop(self.renew(client, turn));
             }
+
             return Ok(None);
         }
+
         let mut turn = Arc::clone(&self.turn).lock_owned().await;
+
         if self.has_passed(|times| times.renewal)? {
             turn = self
                 .renew(client, turn)
@@ -142,6 +146,7 @@ impl Session {
                 .map_err(|error| CallError::Closed(Arc::new(io::Error::other(error))))?;
             self.times.lock().clone()?;
         }
+
         Ok(Some(turn))
     }
 
@@ -158,6 +163,7 @@ impl Session {
                 ..client.clone()
             },
         );
+
         let (done, renewed) = oneshot::channel();
         // Boxed, because the login sends requests, which this function serves.
         let renewing: BoxFuture<'static, _> = Box::pin(async move {
@@ -165,10 +171,13 @@ impl Session {
             if let Err(CallError::Login(error)) = &times {
                 tracing::warn!(peer = %client.peer_address(), %error, "cannot renew a session");
             }
+
             *session.times.lock() = times;
+
             // The caller may have given up.
             let _ = done.send(turn);
         });
+
         self.runtime.spawn(rescuable(renewing));
         renewed
     }
@@ -181,6 +190,7 @@ async fn log_in(
 ) -> Result<Option<SessionTimes>, CallError> {
     let mechanism = credentials.mechanism();
     let mut exchange = credentials.begin().await?;
+
     let chosen = client
         .request(
             &SaslHandshakeRequest {
@@ -189,6 +199,7 @@ async fn log_in(
             deadline,
         )
         .await?;
+
     if chosen.error_code != ErrorCode::None.code() {
         return Err(LoginError::Handshake {
             code: chosen.error_code,
@@ -197,9 +208,11 @@ async fn log_in(
         }
         .into());
     }
+
     loop {
         // The peer counts the session from a moment after this one.
         let sent = Instant::now();
+
         let response = client
             .request(
                 &SaslAuthenticateRequest {
@@ -208,6 +221,7 @@ async fn log_in(
                 deadline,
             )
             .await?;
+
         if response.error_code != ErrorCode::None.code() {
             credentials.on_refusal();
             return Err(LoginError::Refused {
@@ -216,6 +230,7 @@ async fn log_in(
             }
             .into());
         }
+
         let next = exchange.advance(&response.auth_bytes);
         match next.map_err(|error| LoginError::Failed(format!("Authentication failed: {error}")))? {
             Some(next) => exchange = next,
@@ -227,6 +242,7 @@ async fn log_in(
                         end: after(ENDED_AFTER)?,
                     })
                 };
+
                 return Ok(session_lifetime(response.session_lifetime_ms).and_then(times));
             }
         }

@@ -90,6 +90,7 @@ impl Queue {
             .await
             .ok()
             .and_then(|reason| reason.clone());
+
         reason.unwrap_or_else(|| Arc::new(io::Error::other("the runtime has stopped")))
     }
 
@@ -124,6 +125,7 @@ pub(super) fn spawn(
         limits,
         reservation: None,
     };
+
     runtime.spawn(rescuable(exchange.run(end)));
     Queue {
         requests,
@@ -167,6 +169,7 @@ impl ClientTask {
             }
             return;
         };
+
         // Callers read the reason when their replies are dropped.
         end.send_replace(Some(Arc::new(reason)));
     }
@@ -175,6 +178,7 @@ impl ClientTask {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         loop {
             let taken = self.take_requests(context);
+
             if !self.is_established {
                 match self.stream.poll_established(context) {
                     Poll::Ready(Ok(())) => self.is_established = true,
@@ -182,6 +186,7 @@ impl ClientTask {
                     Poll::Pending => return Poll::Pending,
                 }
             }
+
             let moved = self
                 .send(context)
                 .and_then(|sent| Ok(self.receive(context)? || sent));
@@ -202,6 +207,7 @@ impl ClientTask {
             }
             taken = true;
         }
+
         taken
     }
 
@@ -218,12 +224,15 @@ impl ClientTask {
             is_node,
             reply,
         } = request;
+
         // The caller has stopped waiting.
         if reply.is_closed() {
             return;
         }
+
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = correlation_id.wrapping_add(1) & i32::MAX;
+
         let mut writer = Writer::new();
         let client_id = Some(self.client_id.clone());
         let header = RequestHeader {
@@ -232,10 +241,12 @@ impl ClientTask {
             correlation_id,
             client_id,
         };
+
         match is_node {
             true => header.encode_as_node(client.as_ref(), &mut writer),
             false => header.encode(&mut writer),
         }
+
         let header = writer.into_bytes();
         let Ok(size) = i32::try_from(header.len() + body.len()) else {
             drop(reply.send(Err(CallError::Unsupported(
@@ -243,9 +254,11 @@ impl ClientTask {
             ))));
             return;
         };
+
         self.unsent.extend_from_slice(&size.to_be_bytes());
         self.unsent.extend_from_slice(&header);
         self.unsent.extend_from_slice(&body);
+
         if expects_response {
             self.unanswered.push_back(InFlightRequest {
                 correlation_id,
@@ -273,8 +286,10 @@ impl ClientTask {
                 Poll::Ready(count) => count?,
                 Poll::Pending => break,
             };
+
             self.unsent.advance(count);
             self.sent_bytes += count;
+
             while let Some(UnsentRequest { version, reply, .. }) =
                 self.unwritten.pop_front_if(|it| it.end <= self.sent_bytes)
             {
@@ -284,8 +299,10 @@ impl ClientTask {
                     metadata_offset: None,
                 })));
             }
+
             sent = true;
         }
+
         Ok(sent)
     }
 
@@ -295,8 +312,10 @@ impl ClientTask {
             while let Some(frame) = self.next_frame()? {
                 self.answer(&frame)?;
             }
+
             let limit = self.missing_bytes();
             self.incoming.reserve(limit);
+
             match self.stream.poll_read(context, &mut self.incoming, limit) {
                 Poll::Ready(Ok(0)) => {
                     return Err(io::Error::new(
@@ -319,12 +338,14 @@ impl ClientTask {
         let Some(prefix) = self.incoming.first_chunk() else {
             return Ok(None);
         };
+
         if !self.has_received && prefix.starts_with(&TLS_ALERT) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "the peer speaks TLS",
             ));
         }
+
         match usize::try_from(i32::from_be_bytes(*prefix)) {
             Ok(size) if self.has_received || size <= FIRST_RESPONSE_BYTES_MAX => Ok(Some(size)),
             _ => Err(io::Error::other("this is not a Kafka broker")),
@@ -343,12 +364,14 @@ impl ClientTask {
         let Some(limits) = self.limits.as_ref().filter(|_| self.reservation.is_none()) else {
             return Ok(());
         };
+
         let max = match self.unanswered.front().map(|request| request.api_key) {
             None | Some(ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) => {
                 HANDSHAKE_BYTES_MAX
             }
             Some(_) => limits.each_bytes,
         };
+
         let refusal = |kind, reason: &str| {
             io::Error::new(kind, format!("a response of {size} bytes exceeds {reason}"))
         };
@@ -362,6 +385,7 @@ impl ClientTask {
                 "the memory that is left for this peer",
             )
         })?);
+
         Ok(())
     }
 
@@ -369,10 +393,13 @@ impl ClientTask {
         let Some(size) = self.frame_bytes()? else {
             return Ok(None);
         };
+
         self.admit(size)?;
+
         if self.incoming.len() < size + 4 {
             return Ok(None);
         }
+
         self.incoming.advance(4);
         self.has_received = true;
         self.reservation = None;
@@ -383,23 +410,27 @@ impl ClientTask {
         let invalid = io::Error::other::<String>;
         let mut reader = Reader::new(frame);
         let correlation_id = reader.int32().map_err(|error| invalid(error.to_string()))?;
+
         // Responses arrive in the order of their requests, so this one belongs to the oldest.
         let Some(unanswered) = self.unanswered.pop_front() else {
             return Err(invalid(format!(
                 "received response {correlation_id} without a request"
             )));
         };
+
         let InFlightRequest {
             correlation_id: expected,
             api_key,
             version,
             reply,
         } = unanswered;
+
         if correlation_id != expected {
             return Err(invalid(format!(
                 "received response {correlation_id}, expected {expected}"
             )));
         }
+
         let mut read = || match decode_responder(&mut reader, api_key, version)? {
             ResponderRole::Inactive(active) => Err(CallError::Redirected(active)),
             ResponderRole::Active { metadata_offset } => Ok(ClientResponse {
@@ -409,6 +440,7 @@ impl ClientTask {
             }),
         };
         drop(reply.send(read()));
+
         Ok(())
     }
 }

@@ -52,6 +52,7 @@ pub(super) fn checks_expected_broker(peer: &ApiVersionsResponse) -> bool {
         .api_keys
         .iter()
         .any(|api| ApiKey::from_code(api.api_key).is_some_and(|key| key.is_own()));
+
     is_dohle
         && highest_common(
             peer,
@@ -73,6 +74,7 @@ pub(super) async fn negotiate(
         cluster_id: expected.as_ref().map(|node| node.cluster_id.clone()),
         node_id: expected.as_ref().map_or(-1, |node| node.node_id),
     };
+
     let mut version = ApiVersionsRequest::MAX_VERSION;
     loop {
         let answer = client.call(Call::new(&request, version), deadline).await?;
@@ -82,12 +84,14 @@ pub(super) async fn negotiate(
             versions.api_keys.sort_by_key(|api| api.api_key);
             return Ok(versions);
         }
+
         if let Some(expected) = expected
             .as_ref()
             .filter(|_| code == ErrorCode::RebootstrapRequired.code())
         {
             return Err(CallError::Misrouted(expected.clone()));
         }
+
         // A peer that does not know the version answers in version 0, with the versions of this API.
         let older = match code == ErrorCode::UnsupportedVersion.code() {
             true => ApiVersionsResponse::decode(&mut Reader::new(&answer.body), 0)?.api_keys,
@@ -97,6 +101,7 @@ pub(super) async fn negotiate(
                 )));
             }
         };
+
         match older
             .iter()
             .find(|api| api.api_key == ApiKey::ApiVersions.code())
@@ -148,6 +153,7 @@ pub(super) fn highest_common(
             ))),
         };
     };
+
     let min = peer.api_keys[index].min_version;
     let max = peer.api_keys[index].max_version;
     let version = max.min(own.max);
@@ -157,6 +163,7 @@ pub(super) fn highest_common(
             own.min, own.max
         )));
     }
+
     Ok(version)
 }
 
@@ -180,6 +187,7 @@ mod tests {
         let common = |key, min, max| {
             highest_common(&peer, key, VersionRange::new(min, max)).map_err(|it| it.to_string())
         };
+
         assert_eq!(common(ApiKey::Fetch, 4, 18), Ok(16));
         assert_eq!(common(ApiKey::Fetch, 0, 12), Ok(12));
         assert_eq!(
@@ -204,6 +212,7 @@ mod tests {
             api_keys,
             ..Default::default()
         };
+
         let dohle = ApiVersionsResponse::default();
         for key in [ApiKey::FollowMetadata, ApiKey::Consensus] {
             let is_sent = |peer| highest_common(peer, key, VersionRange::new(0, 0)).is_ok();

@@ -28,6 +28,7 @@ impl State {
         if let Some((_, instant, time)) = self.runtimes.iter().find(|(known, _, _)| *known == id) {
             return Some((*instant, *time));
         }
+
         let base = (Instant::now(), self.latest);
         self.runtimes.push((id, base.0, base.1));
         Some(base)
@@ -43,6 +44,7 @@ impl Clock {
             state.latest = state.latest.max(now);
             return now;
         }
+
         state.latest
     }
 
@@ -60,6 +62,7 @@ impl Clock {
         let Ok(handle) = Handle::try_current() else {
             return;
         };
+
         state.runtimes.retain(|(id, _, _)| *id != handle.id());
         state.runtimes.push((handle.id(), Instant::now(), time));
         state.latest = state.latest.max(time);

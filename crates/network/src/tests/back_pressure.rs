@@ -18,9 +18,11 @@ async fn requests_of_a_peer_that_does_not_read_are_not_started() {
         .collect();
     client.write_all(&requests).await.unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
+
     // Only the responses in transit, and those of one turn.
     let started = simulation.service.count("start");
     assert!((3..20).contains(&started), "{started}");
+
     for number in 100..400 {
         let answer = text(&mut client).await.unwrap();
         assert!(answer.starts_with(&number.to_string()), "{number}");
@@ -37,8 +39,10 @@ async fn number_of_pending_requests_is_limited() {
     client.write_all(&requests).await.unwrap();
     settle().await;
     assert_eq!(simulation.service.count("start"), 512);
+
     simulation.service.release("0");
     assert_eq!(text(&mut client).await.unwrap(), "0");
+
     settle().await;
     assert_eq!(simulation.service.count("start"), 513);
 }
@@ -57,14 +61,17 @@ async fn size_of_pending_requests_is_limited() {
                 .unwrap();
         }
     });
+
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(simulation.service.count("start"), 16);
+
     for number in 0..20 {
         let name = number.to_string();
         simulation.service.saw(&format!("start {name}")).await;
         simulation.service.release(&name);
         assert_eq!(text(&mut reads).await.unwrap(), name);
     }
+
     writer.await.unwrap();
 }
 
@@ -81,11 +88,13 @@ async fn memory_for_requests_is_reserved_before_they_are_read() {
     first.write_all(&large[..150_000]).await.unwrap();
     settle().await;
     second.write_all(&request(SINGLE, "now b")).await.unwrap();
+
     let unanswered = timeout(Duration::from_secs(60), text(&mut second)).await;
     assert!(
         unanswered.is_err(),
         "the first connection has reserved the whole budget"
     );
+
     first.write_all(&large[150_000..]).await.unwrap();
     assert_eq!(text(&mut first).await.unwrap(), "a");
     assert_eq!(text(&mut second).await.unwrap(), "b");
@@ -100,6 +109,7 @@ async fn closing_a_connection_releases_its_reservation() {
     let simulation = Simulation::with_limits(5, limits);
     let mut first = simulation.network.connect(CLIENTS).unwrap();
     let mut second = simulation.network.connect(CLIENTS).unwrap();
+
     first.write_all(&200_000_i32.to_be_bytes()).await.unwrap();
     settle().await;
     second.write_all(&request(SINGLE, "now b")).await.unwrap();
@@ -124,6 +134,7 @@ fn with_limited_memory(seed: u64, request_bytes: usize) -> Simulation {
         unsent_response_bytes_max: 1_000_000,
         ..ConnectionLimits::default()
     };
+
     Simulation::with_limits(seed, limits)
 }
 
@@ -145,6 +156,7 @@ async fn request_gets_the_memory_of_an_earlier_one_of_its_connection() {
         )
         .await
         .unwrap();
+
     for name in ["a", "b"] {
         assert_eq!(
             timeout(Duration::from_secs(3), text(&mut client))
@@ -163,6 +175,7 @@ async fn requests_of_a_peer_that_does_not_read_give_their_memory_back() {
     let requests =
         ["later first", "big a 500000", "exclusive b"].map(|text| request(GATHERED, text));
     deaf.write_all(&requests.concat()).await.unwrap();
+
     timeout(Duration::from_secs(3), simulation.service.saw("start b"))
         .await
         .unwrap();
@@ -171,6 +184,7 @@ async fn requests_of_a_peer_that_does_not_read_give_their_memory_back() {
         .write_all(&request(GATHERED, "exclusive c"))
         .await
         .unwrap();
+
     assert_eq!(
         timeout(Duration::from_secs(3), text(&mut other))
             .await
@@ -191,6 +205,7 @@ async fn peers_that_close_while_a_request_waits_give_their_memory_back() {
                 .write_all(&request(SINGLE, &format!("later {number}")))
                 .await
                 .unwrap();
+
             settle().await;
             client
                 .write_all(&large("cut")[..unfinished_bytes])
@@ -200,6 +215,7 @@ async fn peers_that_close_while_a_request_waits_give_their_memory_back() {
             settle().await;
             closed.push(client);
         }
+
         let mut producer = simulation.network.connect(CLIENTS).unwrap();
         let served = async {
             producer
@@ -209,6 +225,7 @@ async fn peers_that_close_while_a_request_waits_give_their_memory_back() {
                 .unwrap()
                 .await
         };
+
         assert_eq!(
             timeout(Duration::from_secs(3), served)
                 .await
@@ -226,6 +243,7 @@ async fn producer_that_pauses_gives_way_and_stays_connected() {
     let [mut paused, mut producer] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
     paused.write_all(&large("a")[..50_000]).await.unwrap();
     settle().await;
+
     for _ in 0..20 {
         let served = async {
             producer
@@ -235,6 +253,7 @@ async fn producer_that_pauses_gives_way_and_stays_connected() {
                 .unwrap()
                 .await
         };
+
         assert_eq!(
             timeout(Duration::from_secs(3), served)
                 .await
@@ -242,8 +261,10 @@ async fn producer_that_pauses_gives_way_and_stays_connected() {
                 .unwrap(),
             "b"
         );
+
         tokio::time::sleep(Duration::from_secs(5)).await;
     }
+
     paused.write_all(&large("a")[50_000..]).await.unwrap();
     assert_eq!(text(&mut paused).await.unwrap(), "a");
 }
@@ -261,6 +282,7 @@ async fn producers_on_slow_links_are_all_served() {
             text(&mut producer).await
         })
     });
+
     for producer in producers {
         assert_eq!(producer.await.unwrap().unwrap(), "a");
     }
@@ -274,20 +296,24 @@ async fn producer_that_cannot_give_way_delays_only_producers_and_is_disconnected
         [(); 3].map(|()| simulation.network.connect(CLIENTS).unwrap());
     stalled.write_all(&large("a")[..150_000]).await.unwrap();
     tokio::time::sleep(Duration::from_secs(60)).await;
+
     assert_eq!(
         simulation.server.counters().connections,
         3,
         "nobody waits for its memory"
     );
+
     let waiting = tokio::spawn(async move {
         producer.write_all(&large("c")).await.unwrap();
         text(&mut producer).await
     });
+
     for padding in [0, 20_000] {
         other
             .write_all(&request(SINGLE, &format!("now b {}", "x".repeat(padding))))
             .await
             .unwrap();
+
         assert_eq!(
             timeout(Duration::from_secs(1), text(&mut other))
                 .await
@@ -296,6 +322,7 @@ async fn producer_that_cannot_give_way_delays_only_producers_and_is_disconnected
             "b"
         );
     }
+
     tokio::time::sleep(Duration::from_secs(28)).await;
     assert_eq!(simulation.server.counters().connections, 3);
     assert_eq!(
@@ -323,11 +350,14 @@ async fn throttled_producer_does_not_delay_others() {
         )
         .await
         .unwrap();
+
     assert_eq!(text(&mut throttled).await.unwrap(), "a");
+
     producer
         .write_all(&request(GATHERED, "now c"))
         .await
         .unwrap();
+
     assert_eq!(
         timeout(Duration::from_secs(1), text(&mut producer))
             .await
@@ -349,9 +379,12 @@ async fn pending_requests_beyond_the_budget_leave_each_producer_one() {
             .unwrap();
         settle().await;
     }
+
     assert_eq!(simulation.service.count("start"), 26);
+
     second.write_all(&request(GATHERED, "now b")).await.unwrap();
     assert_eq!(text(&mut second).await.unwrap(), "b");
+
     for name in (0..40).map(|number| number.to_string()) {
         simulation.service.saw(&format!("start {name}")).await;
         simulation.service.release(&name);
@@ -367,8 +400,11 @@ async fn responses_behind_a_pending_request_count_towards_its_budget() {
         client.write_all(&request(GATHERED, text)).await.unwrap();
         settle().await;
     }
+
     assert_eq!(simulation.service.count("start"), 2);
+
     simulation.service.release("a");
+
     for size_bytes in [1, 50_000, 50_000] {
         assert_eq!(
             timeout(Duration::from_secs(3), text(&mut client))
@@ -384,6 +420,7 @@ async fn responses_behind_a_pending_request_count_towards_its_budget() {
 #[tokio::test(start_paused = true)]
 async fn requests_with_large_responses_wait_for_unread_ones_if_memory_is_limited() {
     const METADATA: i16 = 3;
+
     let simulation = with_limited_memory(6, 1_000_000);
     let mut clients = [(); 6].map(|()| simulation.network.connect(CLIENTS).unwrap());
     for client in &mut clients {
@@ -393,11 +430,14 @@ async fn requests_with_large_responses_wait_for_unread_ones_if_memory_is_limited
             .unwrap();
         settle().await;
     }
+
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(simulation.service.count("start"), 2);
+
     let mut other = simulation.network.connect(CLIENTS).unwrap();
     other.write_all(&request(SINGLE, "now b")).await.unwrap();
     assert_eq!(text(&mut other).await.unwrap(), "b");
+
     for reader in clients.map(|mut client| tokio::spawn(async move { text(&mut client).await })) {
         assert_eq!(reader.await.unwrap().unwrap().len(), 1_500_000);
     }
@@ -407,6 +447,7 @@ async fn requests_with_large_responses_wait_for_unread_ones_if_memory_is_limited
 async fn any_large_request_waits_while_unread_responses_far_exceed_a_limited_memory() {
     const PRODUCE: i16 = 0;
     const FETCH: i16 = 1;
+
     let simulation = with_limited_memory(6, 1_000_000);
     let mut clients = Vec::new();
     let name = "a".repeat(20_000);
@@ -418,11 +459,14 @@ async fn any_large_request_waits_while_unread_responses_far_exceed_a_limited_mem
             .unwrap();
         clients.push(client);
         settle().await;
+
         simulation.service.count("start")
     };
+
     for expected in [1, 2, 3, 3] {
         assert_eq!(started_with(PRODUCE, &name).await, expected);
     }
+
     assert_eq!(
         (
             started_with(PRODUCE, "small").await,
@@ -430,6 +474,7 @@ async fn any_large_request_waits_while_unread_responses_far_exceed_a_limited_mem
         ),
         (4, 5)
     );
+
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(
         simulation.service.count("start"),
@@ -452,8 +497,10 @@ async fn peers_that_do_not_read_cannot_exhaust_memory() {
             .write_all(&request(SINGLE, &format!("big {name} 7000000")))
             .await
             .unwrap();
+
         client
     };
+
     let mut clients = vec![ask("a").await];
     tokio::time::sleep(Duration::from_secs(100)).await;
     assert_eq!(
@@ -461,27 +508,33 @@ async fn peers_that_do_not_read_cannot_exhaust_memory() {
         1,
         "there is enough memory"
     );
+
     clients.push(ask("b").await);
+
     let mut reading = simulation.network.connect(CLIENTS).unwrap();
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(
         simulation.server.counters().connections >= 2,
         "the second peer may still start to read"
     );
+
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(
         simulation.server.counters().connections,
         2,
         "closing one connection is enough"
     );
+
     for name in ["c", "d", "e"] {
         clients.push(ask(name).await);
     }
+
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(
         simulation.server.counters().connections <= 4,
         "far above the limit: closed immediately"
     );
+
     reading
         .write_all(&request(SINGLE, "big f 7000000"))
         .await
@@ -509,10 +562,12 @@ async fn peers_that_send_slowly_cannot_exhaust_memory() {
         client.write_all(&whole[..700_000]).await.unwrap();
         client
     };
+
     let connections = || simulation.server.counters().connections;
     let mut clients = vec![begin().await];
     tokio::time::sleep(Duration::from_secs(100)).await;
     assert_eq!(connections(), 1, "there is enough memory");
+
     clients.push(begin().await);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(
@@ -520,11 +575,14 @@ async fn peers_that_send_slowly_cannot_exhaust_memory() {
         1,
         "the peer that has been slow the longest is closed first"
     );
+
     clients.push(begin().await);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(connections(), 2, "both have only just started");
+
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(connections(), 1, "closing one connection is enough");
+
     // A peer that keeps sending gets through, whatever the others do.
     let mut sending = simulation.network.connect(CLIENTS).unwrap();
     for number in 0..40 {
@@ -533,16 +591,20 @@ async fn peers_that_send_slowly_cannot_exhaust_memory() {
             sending.write_all(part).await.unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+
         assert_eq!(text(&mut sending).await.unwrap(), number.to_string());
     }
+
     for _ in 0..10 {
         clients.push(begin().await);
     }
+
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(
         connections() <= 6,
         "far above the limit: closed immediately"
     );
+
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(
         connections(),
@@ -560,12 +622,14 @@ async fn busy_connection_does_not_starve_others() {
     let requests: Arc<[u8]> = (0..5000).flat_map(|_| request(SINGLE, "now a")).collect();
     let writer = tokio::spawn(async move { while writes.write_all(&requests).await.is_ok() {} });
     let reader = tokio::spawn(async move { while text(&mut reads).await.is_some() {} });
+
     for _ in 0..20 {
         let mut client = simulation.network.connect(CLIENTS).unwrap();
         client.write_all(&request(SINGLE, "now b")).await.unwrap();
         let answer = timeout(Duration::from_millis(100), text(&mut client)).await;
         assert_eq!(answer.unwrap().unwrap(), "b");
     }
+
     writer.abort();
     reader.abort();
 }

@@ -28,6 +28,7 @@ impl Service for Echo {
     async fn call(&self, _connection: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
         let mut reader = Reader::new(&frame);
         let header = RequestHeader::decode(&mut reader).unwrap();
+
         let body = frame.slice(reader.position()..);
         match &body[..] {
             b"never" => return Outcome::Later(Box::pin(std::future::pending())),
@@ -38,10 +39,12 @@ impl Service for Echo {
             }
             _ => {}
         }
+
         let mut writer = Response::writer();
         let key = ApiKey::from_code(header.api_key).unwrap();
         encode_response_header(&mut writer, key, header.api_version, header.correlation_id);
         writer.raw(&body);
+
         Outcome::Now(Response::from_writer(writer))
     }
 
@@ -65,6 +68,7 @@ fn start(seed: u64) -> (Server, Client) {
         ConnectionLimits::default(),
         &Handle::current(),
     );
+
     let client = Client::new(
         Box::new(network.connect(CLIENTS).unwrap()),
         "node 2",
@@ -96,6 +100,7 @@ async fn each_caller_gets_its_own_response() {
     for seed in 0..10 {
         let (_server, client) = start(seed);
         let bodies: [&'static [u8]; 4] = [b"a", b"", &[7; 100_000], b"d"];
+
         // Version 4 has tagged fields in its headers, version 0 does not.
         for version in [0, 4] {
             let answers = join_all(bodies.map(|body| call(&client, version, body, SECOND))).await;
@@ -124,6 +129,7 @@ async fn end_of_the_connection_fails_all_calls() {
         let error = result.unwrap_err();
         assert!(matches!(error, CallError::Closed(_)), "{error}");
     }
+
     client.ended().await;
     assert!(client.has_ended());
 }
@@ -142,11 +148,13 @@ async fn give_up(body: &'static [u8]) {
     let here = client.local_address().ip();
     let there = client.peer_address().ip();
     let client = Client::new(Box::new(client), "node 2", &Handle::current());
+
     network.cut(here, there);
     call(&client, 0, body, SECOND).await.unwrap_err();
     drop(client);
     super::settle().await;
     network.restore(here, there);
+
     let mut peer = poll_fn(|context| acceptor.poll_accept(context))
         .await
         .unwrap();

@@ -39,6 +39,7 @@ impl Connect for Network {
             if to == address(SILENT) {
                 std::future::pending::<()>().await;
             }
+
             let network = SimulatedNetwork::new(1);
             let _acceptor = (to != address(CLOSED)).then(|| network.listen("only", to));
             Ok(Box::new(network.connect("only")?) as Box<dyn ByteStream>)
@@ -54,6 +55,7 @@ async fn connect(answers: &[&[u8]]) -> (String, u128) {
         .collect();
     let connector = Connector::new(Arc::new(Network(Mutex::new(answers.into_iter()))));
     let began = Instant::now();
+
     let handshakes = |stream: Box<dyn ByteStream>| async move {
         match stream.peer_address() {
             peer if peer == address(HANGING) => std::future::pending().await,
@@ -61,6 +63,7 @@ async fn connect(answers: &[&[u8]]) -> (String, u128) {
             _ => Err("another node"),
         }
     };
+
     let outcome = connector
         .connect(("name", 9092), began + Duration::from_secs(10), handshakes)
         .await;

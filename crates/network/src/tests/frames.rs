@@ -42,14 +42,17 @@ impl ByteStream for ScriptedStream {
         limit: usize,
     ) -> Poll<io::Result<usize>> {
         assert!(limit > 0 && buffer.capacity() - buffer.len() >= limit);
+
         if self.poll_readable(context).is_pending() {
             return Poll::Pending;
         }
+
         let piece = self.pieces.pop_front().unwrap_or(usize::MAX);
         let count = piece.min(limit).min(self.bytes.len());
         if piece != usize::MAX && piece > count && !self.bytes.is_empty() {
             self.pieces.push_front(piece - count);
         }
+
         buffer.extend(self.bytes.drain(..count));
         Poll::Ready(Ok(count))
     }
@@ -77,6 +80,7 @@ fn frame_sizes() -> impl Strategy<Value = Vec<usize>> {
         2 => 70_000..300_000_usize,
         1 => 300_000..FRAME_MAX_BYTES,
     ];
+
     prop::collection::vec(size, 0..12)
 }
 
@@ -151,6 +155,7 @@ fn waiting_connection_owns_no_buffer() {
         buffer.poll_fill(&mut stream, &mut context),
         Poll::Ready(Ok(5))
     ));
+
     let head = buffer.head().unwrap().unwrap();
     drop(buffer.take(head));
     buffer.release_unused();
@@ -181,6 +186,7 @@ fn frame_received_with_pauses_is_complete() {
             .into_iter()
             .chain(frame.iter().copied())
             .collect();
+
         // With a pause after every few bytes.
         let pieces = [2, 0, 2, 0, 1, 0, 50, 0, 49, 0];
         let mut stream = ScriptedStream {
@@ -190,8 +196,10 @@ fn frame_received_with_pauses_is_complete() {
         for _ in 0..pieces.len() {
             let _ = buffer.poll_fill(&mut stream, &mut context);
         }
+
         let head = buffer.head().unwrap().expect("the frame is complete");
         assert_eq!(buffer.take(head), &frame[..]);
+
         buffer.release_unused();
         assert!(!buffer.owns_buffer());
     }
@@ -211,6 +219,7 @@ fn size_prefix_alone_costs_little_memory() {
         pieces: [4, 60, 0].into(),
     };
     while buffer.poll_fill(&mut stream, &mut context).is_ready() {}
+
     assert!(
         buffer.capacity_bytes() <= 2 * 1024 * 1024,
         "{}",

@@ -26,6 +26,7 @@ async fn invalid_frame_size_closes_the_connection() {
             .write_all(&request(GATHERED, "later a"))
             .await
             .unwrap();
+
         client.write_all(&size.to_be_bytes()).await.unwrap();
         simulation.service.saw("start a").await;
         settle().await;
@@ -66,10 +67,12 @@ async fn idle_connection_is_closed() {
     let simulation = Simulation::with_limits(4, limits);
     let mut client = simulation.network.connect(CLIENTS).unwrap();
     let start = Instant::now();
+
     tokio::time::sleep(Duration::from_secs(500)).await;
     client.write_all(&request(SINGLE, "now a")).await.unwrap();
     assert_eq!(text(&mut client).await.unwrap(), "a");
     assert_eq!(text(&mut client).await, None);
+
     let elapsed = start.elapsed();
     assert!(
         elapsed >= Duration::from_secs(1100) && elapsed < Duration::from_secs(1101),
@@ -86,6 +89,7 @@ async fn connection_awaiting_a_response_is_not_idle() {
     tokio::time::sleep(Duration::from_secs(10_000)).await;
     simulation.service.release("a");
     assert_eq!(text(&mut client).await.unwrap(), "a");
+
     let answered = Instant::now();
     assert_eq!(text(&mut client).await, None);
     assert!(
@@ -100,10 +104,12 @@ async fn connection_that_its_peer_has_closed_is_idle_while_a_request_waits() {
     let mut client = simulation.network.connect(CLIENTS).unwrap();
     client.write_all(&request(SINGLE, "later a")).await.unwrap();
     client.shutdown().await.unwrap();
+
     for (seconds, connections) in [(599, 1), (2, 0)] {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         assert_eq!(simulation.server.counters().connections, connections);
     }
+
     assert_eq!(simulation.service.count("drop"), 1);
 }
 
@@ -117,6 +123,7 @@ async fn connection_whose_peer_does_not_read_is_idle() {
         .unwrap();
     tokio::time::sleep(Duration::from_secs(599)).await;
     assert_eq!(simulation.server.counters().connections, 1);
+
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(simulation.server.counters().connections, 0);
     assert_eq!(simulation.server.counters().expired, 1);
@@ -135,7 +142,9 @@ async fn connections_above_the_limit_wait_until_another_closes() {
     for client in &mut clients {
         client.write_all(&request(SINGLE, "now a")).await.unwrap();
     }
+
     settle().await;
+
     assert_eq!(
         (
             simulation.service.count("start"),
@@ -145,6 +154,7 @@ async fn connections_above_the_limit_wait_until_another_closes() {
     );
     drop(clients.remove(0));
     settle().await;
+
     assert_eq!(
         (
             simulation.service.count("start"),
@@ -152,11 +162,13 @@ async fn connections_above_the_limit_wait_until_another_closes() {
         ),
         (3, 2)
     );
+
     simulation.server.live_limits().set(ConnectionLimits {
         connections_max: 3,
         ..limits
     });
     settle().await;
+
     assert_eq!(
         (
             simulation.service.count("start"),
@@ -164,6 +176,7 @@ async fn connections_above_the_limit_wait_until_another_closes() {
         ),
         (4, 3)
     );
+
     for client in &mut clients {
         assert_eq!(text(client).await.unwrap(), "a");
     }
@@ -177,6 +190,7 @@ async fn connections_of_an_address_above_its_limit_are_closed() {
         connections_per_ip_overrides: [(special, 2)].into(),
         ..ConnectionLimits::default()
     };
+
     let simulation = Simulation::with_limits(8, limits);
     let mut open = 0;
     let mut clients = Vec::new();
@@ -194,15 +208,19 @@ async fn connections_of_an_address_above_its_limit_are_closed() {
             clients.push(client);
         }
     }
+
     assert_eq!(open, 4);
     assert_eq!(simulation.server.counters().refused, 5);
+
     clients.clear();
     settle().await;
+
     let mut client = simulation
         .network
         .connect_from(IpAddr::from([192, 168, 0, 1]), CLIENTS)
         .unwrap();
     client.write_all(&request(SINGLE, "now a")).await.unwrap();
+
     assert_eq!(
         text(&mut client).await.unwrap(),
         "a",
@@ -221,17 +239,20 @@ async fn listener_can_have_its_own_connection_limit() {
         connect("OTHERS"),
         connect("OTHERS"),
     ];
+
     settle().await;
     assert_eq!(
         simulation.server.connection_counts(),
         [(CLIENTS, 1), ("OTHERS", 2)]
     );
+
     // Waiting connections are accepted when the limit is lifted.
     simulation
         .server
         .live_limits()
         .set(ConnectionLimits::default());
     settle().await;
+
     assert_eq!(
         simulation.server.connection_counts(),
         [(CLIENTS, 2), ("OTHERS", 2)]
@@ -249,16 +270,19 @@ async fn inter_broker_connections_are_accepted_above_the_limit() {
     let simulation = Simulation::with_listeners(10, limits, &[(CLIENTS, None), ("BROKERS", None)]);
     let mut quiet = simulation.network.connect(CLIENTS).unwrap();
     settle().await;
+
     let mut busy = simulation.network.connect(CLIENTS).unwrap();
     for client in [&mut quiet, &mut busy] {
         client.write_all(&request(SINGLE, "now a")).await.unwrap();
         assert_eq!(text(client).await.unwrap(), "a");
         settle().await;
     }
+
     let mut broker = simulation.network.connect("BROKERS").unwrap();
     broker.write_all(&request(SINGLE, "now b")).await.unwrap();
     assert_eq!(text(&mut broker).await.unwrap(), "b");
     assert_eq!(text(&mut quiet).await, None);
+
     busy.write_all(&request(SINGLE, "now c")).await.unwrap();
     assert_eq!(text(&mut busy).await.unwrap(), "c");
 }
@@ -272,6 +296,7 @@ async fn listener_can_have_its_own_connection_rate() {
     };
     let listeners = vec![listener(CLIENTS, 9092), listener("OTHERS", 9093)];
     let service = Arc::new(Served::default());
+
     let own = ListenerLimits {
         connection_creation_rate_max: Some(5),
         ..ListenerLimits::default()
@@ -281,10 +306,12 @@ async fn listener_can_have_its_own_connection_rate() {
         ..ConnectionLimits::default()
     };
     let server = Server::start(listeners, service, limits, &Handle::current());
+
     let clients: Vec<_> = (0..100)
         .map(|number| network.connect([CLIENTS, "OTHERS"][number % 2]).unwrap())
         .collect();
     tokio::time::sleep(Duration::from_millis(1900)).await;
+
     let counts = server.connection_counts();
     assert!(
         (10..20).contains(&counts[0].1) && counts[1] == ("OTHERS", 50),
@@ -301,15 +328,18 @@ async fn connection_creation_rate_is_limited() {
     };
     let simulation = Simulation::with_limits(11, limits);
     let start = Instant::now();
+
     let mut clients: Vec<_> = (0..31)
         .map(|_| simulation.network.connect(CLIENTS).unwrap())
         .collect();
     for client in &mut clients {
         client.write_all(&request(SINGLE, "now a")).await.unwrap();
     }
+
     for client in &mut clients {
         assert_eq!(text(client).await.unwrap(), "a");
     }
+
     let elapsed = start.elapsed();
     assert!(
         elapsed >= Duration::from_secs(2) && elapsed < Duration::from_millis(3010),

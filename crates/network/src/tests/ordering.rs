@@ -18,11 +18,14 @@ async fn responses_are_sent_in_request_order() {
                 .await
                 .unwrap();
         }
+
         simulation.service.saw("start d").await;
+
         for name in ["d", "b", "a"] {
             simulation.service.release(name);
             settle().await;
         }
+
         for name in ["a", "b", "c", "d"] {
             assert_eq!(text(&mut client).await.unwrap(), name, "seed {seed}");
         }
@@ -39,14 +42,17 @@ async fn request_that_may_not_overlap_waits_for_all_earlier_ones() {
     client.write_all(&bytes).await.unwrap();
     settle().await;
     assert_eq!(simulation.service.log(), ["start a", "end a"]);
+
     simulation.service.release("a");
     assert_eq!(text(&mut client).await.unwrap(), "a");
+
     settle().await;
     assert_eq!(
         simulation.service.log()[2..],
         ["start b", "end b"],
         "c may overlap, but b may not be overlapped"
     );
+
     simulation.service.release("b");
     assert_eq!(text(&mut client).await.unwrap(), "b");
     assert_eq!(text(&mut client).await.unwrap(), "c");
@@ -60,22 +66,26 @@ async fn request_that_waits_learns_of_the_next_one() {
         .write_all(&request(SINGLE, "until-next a"))
         .await
         .unwrap();
+
     settle().await;
     client
         .write_all(&request(SINGLE, "until-next b"))
         .await
         .unwrap();
     assert_eq!(text(&mut client).await.unwrap(), "a");
+
     settle().await;
     assert_eq!(
         simulation.service.log(),
         ["start a", "end a", "start b", "end b"],
         "nothing has followed b yet"
     );
+
     // Both are there at the same time.
     let mut bytes = request(SINGLE, "until-next c");
     bytes.extend(request(SINGLE, "now d"));
     client.write_all(&bytes).await.unwrap();
+
     for name in ["b", "c", "d"] {
         assert_eq!(text(&mut client).await.unwrap(), name);
     }
@@ -93,11 +103,13 @@ async fn turn_takes_all_frames_that_have_arrived() {
         .collect();
     client.write_all(&bytes).await.unwrap();
     settle().await;
+
     let log = simulation.service.log();
     let started = log
         .iter()
         .filter(|event| event.starts_with("start"))
         .count();
+
     let ended: usize = log
         .iter()
         .filter_map(|event| event.strip_prefix("end "))
@@ -133,6 +145,7 @@ async fn frames_may_arrive_byte_by_byte() {
         client.write_all(&[byte]).await.unwrap();
         settle().await;
     }
+
     assert_eq!(text(&mut client).await.unwrap(), "a");
     assert_eq!(text(&mut client).await.unwrap(), "b");
 }
@@ -147,6 +160,7 @@ async fn rejected_request_closes_the_connection_after_earlier_responses() {
             .await
             .unwrap();
     }
+
     simulation.service.saw("start b").await;
     settle().await;
     simulation.service.release("a");
@@ -176,6 +190,7 @@ async fn failure_without_response_closes_the_connection_and_drops_later_requests
             .await
             .unwrap();
     }
+
     simulation.service.saw("start c").await;
     simulation.service.release("b");
     settle().await;
@@ -183,9 +198,11 @@ async fn failure_without_response_closes_the_connection_and_drops_later_requests
         !simulation.service.log().contains(&"drop c".to_owned()),
         "b waits for a"
     );
+
     simulation.service.release("a");
     assert_eq!(text(&mut client).await.unwrap(), "a");
     assert_eq!(text(&mut client).await, None);
+
     simulation.service.saw("drop c").await;
 }
 
@@ -198,10 +215,12 @@ async fn throttled_connection_is_answered_immediately_and_then_not_read() {
         .write_all(&request(GATHERED, "throttle a 3000"))
         .await
         .unwrap();
+
     client.write_all(&request(GATHERED, "now b")).await.unwrap();
     assert_eq!(text(&mut client).await.unwrap(), "a");
     assert!(start.elapsed() < Duration::from_millis(10));
     assert_eq!(text(&mut client).await.unwrap(), "b");
+
     let elapsed = start.elapsed();
     assert!(
         elapsed >= Duration::from_secs(3) && elapsed < Duration::from_millis(3010),
@@ -217,6 +236,7 @@ async fn requests_without_response_are_served_after_a_throttled_client_disconnec
         .write_all(&request(GATHERED, "throttle a 3000"))
         .await
         .unwrap();
+
     client
         .write_all(&request(GATHERED, "none b"))
         .await
@@ -237,13 +257,16 @@ async fn muted_connection_ends_with_its_client_or_at_the_idle_limit_if_requests_
             .await
             .unwrap();
         assert_eq!(text(&mut client).await.unwrap(), "a");
+
         clients.push(client);
     }
+
     clients[1]
         .write_all(&request(GATHERED, "now b"))
         .await
         .unwrap();
     clients.truncate(1);
+
     for (seconds, connections) in [(1, 2), (598, 2), (2, 1), (85_800, 1)] {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         assert_eq!(
@@ -252,6 +275,7 @@ async fn muted_connection_ends_with_its_client_or_at_the_idle_limit_if_requests_
             "{seconds}"
         );
     }
+
     clients[0]
         .write_all(&request(GATHERED, "now c"))
         .await
@@ -273,26 +297,31 @@ async fn half_closed_connection_gets_all_responses() {
             .write_all(&request(SINGLE, &format!("later {name}")))
             .await
             .unwrap();
+
         if behind {
             client
                 .write_all(&request(SINGLE, "now last"))
                 .await
                 .unwrap();
         }
+
         client.shutdown().await.unwrap();
         simulation.service.saw(&format!("start {name}")).await;
         settle().await;
         simulation.service.release(name);
         assert_eq!(text(&mut client).await.as_deref(), Some(name));
+
         if behind {
             assert_eq!(text(&mut client).await.as_deref(), Some("last"));
         }
+
         assert_eq!(
             text(&mut client).await,
             None,
             "the broker closes the connection, too"
         );
     }
+
     settle().await;
     assert_eq!(simulation.server.counters().connections, 0);
 }
@@ -306,17 +335,20 @@ async fn pending_requests_are_dropped_when_the_connection_breaks() {
             .write_all(&request(SINGLE, &format!("later {name}")))
             .await
             .unwrap();
+
         if behind {
             client
                 .write_all(&request(SINGLE, "now never"))
                 .await
                 .unwrap();
         }
+
         simulation.service.saw(&format!("start {name}")).await;
         settle().await;
         simulation.network.reset_connections(CLIENTS);
         simulation.service.saw(&format!("drop {name}")).await;
     }
+
     settle().await;
     assert_eq!(simulation.server.counters().connections, 0);
     assert!(!simulation.service.log().contains(&"start never".to_owned()));
@@ -342,11 +374,14 @@ async fn same_seed_gives_the_same_run() {
                 }
             }));
         }
+
         for client in clients {
             client.await.unwrap();
         }
+
         (simulation.service.log(), start.elapsed())
     }
+
     assert_eq!(run(42).await, run(42).await);
     assert_ne!(run(42).await, run(43).await);
 }

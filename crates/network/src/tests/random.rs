@@ -26,10 +26,12 @@ fn check(seed: u64, plan: &[Planned], log: &[String]) {
     for event in log {
         let (what, names) = event.split_once(' ').unwrap();
         let numbers: Vec<usize> = names.split(',').map(|name| name.parse().unwrap()).collect();
+
         match what {
             "start" => {
                 let number = numbers[0];
                 assert_eq!(number, next, "seed {seed}: started out of order");
+
                 next += 1;
                 let Planned { api_key, kind } = plan[number];
                 if api_key == SINGLE {
@@ -48,6 +50,7 @@ fn check(seed: u64, plan: &[Planned], log: &[String]) {
                     assert_eq!(barrier, None, "seed {seed}: {number} overlaps");
                     gathered.insert(number);
                 }
+
                 if kind == "later" {
                     waiting.insert(number);
                 }
@@ -59,6 +62,7 @@ fn check(seed: u64, plan: &[Planned], log: &[String]) {
             other => panic!("seed {seed}: {other}"),
         }
     }
+
     assert_eq!(next, plan.len(), "seed {seed}");
     assert!(waiting.is_empty() && gathered.is_empty(), "seed {seed}");
 }
@@ -72,6 +76,7 @@ async fn run(seed: u64) {
             kind: ["now", "later", "none", "yield", "big"][usize::try_from(pick(5)).unwrap()],
         })
         .collect();
+
     let simulation = Simulation::start(seed);
     let (mut reads, mut writes) = tokio::io::split(simulation.network.connect(CLIENTS).unwrap());
 
@@ -82,11 +87,13 @@ async fn run(seed: u64) {
                 .write_all(&request(planned.api_key, &request_text))
                 .await
                 .unwrap();
+
             if pick(8) == 0 {
                 sleep(Duration::from_micros(pick(3000))).await;
             }
         }
     };
+
     let releasing = async {
         let mut left = plan
             .iter()
@@ -94,6 +101,7 @@ async fn run(seed: u64) {
             .count();
         while left > 0 {
             sleep(Duration::from_micros(pick(2000))).await;
+
             let names: Vec<String> = simulation.service.gates.lock().keys().cloned().collect();
             if !names.is_empty() {
                 let name = &names[usize::try_from(pick(names.len() as u64)).unwrap()];
@@ -103,6 +111,7 @@ async fn run(seed: u64) {
             }
         }
     };
+
     let reading = async {
         for (number, planned) in plan
             .iter()
@@ -112,18 +121,22 @@ async fn run(seed: u64) {
             if pick(10) == 0 {
                 sleep(Duration::from_millis(pick(20))).await;
             }
+
             let answer = text(&mut reads).await.unwrap();
             let name = number.to_string();
             assert!(
                 answer.starts_with(&name),
                 "seed {seed}: got {answer:.20} instead of {name}"
             );
+
             if planned.kind != "big" {
                 assert_eq!(answer, name, "seed {seed}");
             }
         }
     };
+
     tokio::join!(sending, releasing, reading);
+
     // Requests without a response may still be in transit.
     let last = plan.len() - 1;
     simulation.service.saw(&format!("start {last}")).await;

@@ -52,9 +52,11 @@ impl Service for Strict {
             version <= VERSION || key == ApiKey::ApiVersions,
             "{key:?} in version {version}"
         );
+
         let mut state = self.0.lock();
         let mut writer = Response::writer();
         encode_response_header(&mut writer, key, version, header.correlation_id);
+
         match key {
             ApiKey::ApiVersions => {
                 let api = |key: ApiKey| ApiVersion {
@@ -70,6 +72,7 @@ impl Service for Strict {
                 ]
                 .map(api)
                 .into();
+
                 let (error, version) = if version > VERSION {
                     (ErrorCode::UnsupportedVersion, 0)
                 } else {
@@ -89,11 +92,13 @@ impl Service for Strict {
             ApiKey::SaslAuthenticate => {
                 (state.session_end, state.logins) =
                     (Some(Instant::now() + SESSION), state.logins + 1);
+
                 let error = if state.is_user_removed {
                     ErrorCode::SaslAuthenticationFailed
                 } else {
                     ErrorCode::None
                 };
+
                 let session_lifetime_ms = SESSION.as_millis().try_into().unwrap();
                 SaslAuthenticateResponse {
                     error_code: error.code(),
@@ -111,6 +116,7 @@ impl Service for Strict {
                 };
             }
         }
+
         Outcome::Now(Response::from_writer(writer))
     }
 
@@ -155,17 +161,20 @@ async fn start() -> (Server, Arc<Strict>, Client) {
         ConnectionLimits::default(),
         &Handle::current(),
     );
+
     let stream: Box<dyn crate::ByteStream> = Box::new(network.connect(CLIENTS).unwrap());
     let here = stream.local_address().ip();
     let there = stream.peer_address().ip();
     network.set_delay(here, there, ONE_WAY);
     network.set_delay(there, here, ONE_WAY);
+
     let options = ClientOptions {
         client_id: "tool".to_owned(),
         is_node: false,
         credentials: Some(Arc::new(Alice)),
         expected_node: None,
     };
+
     let client = Client::open(
         stream,
         options,
@@ -174,6 +183,7 @@ async fn start() -> (Server, Arc<Strict>, Client) {
     )
     .await
     .unwrap();
+
     (server, service, client)
 }
 
@@ -193,7 +203,9 @@ async fn no_request_interrupts_a_reauthentication() {
             sleep(Duration::from_millis(pause_ms)).await;
         }
     };
+
     join_all([1, 3, 7].map(caller)).await;
+
     let logins = service.0.lock().logins;
     assert!((6..=8).contains(&logins), "{logins} logins");
 }
@@ -206,6 +218,7 @@ async fn reauthentication_outlasts_the_request_that_began_it() {
         ask(&client, ONE_WAY).await,
         Err(CallError::TimedOut)
     ));
+
     ask(&client, SESSION).await.unwrap();
     assert_eq!(service.0.lock().logins, 2);
 }
@@ -215,6 +228,7 @@ async fn refused_reauthentication_ends_the_connection() {
     let (_server, service, client) = start().await;
     service.0.lock().is_user_removed = true;
     sleep(SESSION).await;
+
     let error = ask(&client, SESSION).await.unwrap_err();
     assert!(
         matches!(error, CallError::Login(LoginError::Refused { .. })),

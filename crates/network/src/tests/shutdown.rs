@@ -16,6 +16,7 @@ async fn started_requests_are_answered_before_shutdown() {
         .write_all(&request(SINGLE, "later a"))
         .await
         .unwrap();
+
     waiting.write_all(&request(SINGLE, "now b")).await.unwrap();
     simulation.service.saw("start a").await;
     settle().await;
@@ -27,9 +28,11 @@ async fn started_requests_are_answered_before_shutdown() {
         "the listener is closed"
     );
     assert!(!shutdown.is_finished());
+
     simulation.service.release("a");
     assert_eq!(text(&mut waiting).await.unwrap(), "a");
     assert_eq!(text(&mut waiting).await, None, "b was not started");
+
     shutdown.await.unwrap();
     assert_eq!(simulation.service.count("start"), 1);
 }
@@ -43,17 +46,20 @@ async fn requests_that_exceed_the_grace_period_are_aborted() {
         .write_all(&request(SINGLE, "later a"))
         .await
         .unwrap();
+
     not_reading
         .write_all(&request(SINGLE, "big b 2000000"))
         .await
         .unwrap();
     simulation.service.saw("start a").await;
     simulation.service.saw("start b").await;
+
     let start = Instant::now();
     simulation.server.shutdown(Duration::from_secs(10)).await;
     assert!(
         start.elapsed() >= Duration::from_secs(10) && start.elapsed() < Duration::from_secs(11)
     );
+
     simulation.service.saw("drop a").await;
     assert_eq!(text(&mut waiting).await, None);
 }
@@ -69,6 +75,7 @@ async fn busy_client_does_not_delay_shutdown() {
     });
     let reader = tokio::spawn(async move { while text(&mut reads).await.is_some() {} });
     tokio::time::sleep(Duration::from_millis(2)).await;
+
     let start = Instant::now();
     simulation.server.shutdown(Duration::from_secs(60)).await;
     assert!(
@@ -76,6 +83,7 @@ async fn busy_client_does_not_delay_shutdown() {
         "{:?}",
         start.elapsed()
     );
+
     reader.await.unwrap();
     writer.abort();
 }
@@ -88,5 +96,6 @@ async fn dropping_a_server_closes_its_connections() {
     simulation.service.saw("start a").await;
     drop(simulation.server);
     assert_eq!(text(&mut client).await, None);
+
     simulation.service.saw("drop a").await;
 }

@@ -31,6 +31,7 @@ impl Live {
             name: "LIVE".to_owned(),
             acceptor: Box::new(acceptor),
         };
+
         let service = Served::default();
         let server = Server::start(
             vec![listener],
@@ -38,6 +39,7 @@ impl Live {
             limits,
             &Handle::current(),
         );
+
         Self {
             server,
             service: service.0,
@@ -63,7 +65,9 @@ async fn pipelined_requests_are_answered_in_order() {
             request(key, &format!("{kind} {number}"))
         })
         .collect();
+
     client.write_all(&requests).await.unwrap();
+
     for number in 0..200 {
         if number % 3 == 0 {
             live.service.saw(&format!("start {number}")).await;
@@ -81,6 +85,7 @@ async fn frames_may_arrive_byte_by_byte() {
         client.write_all(&[byte]).await.unwrap();
         tokio::task::yield_now().await;
     }
+
     assert_eq!(text(&mut client).await.unwrap(), "a");
 }
 
@@ -118,6 +123,7 @@ fn file(directory: &tempfile::TempDir, size: usize) -> (Arc<dyn DiskFile>, Vec<u
         .unwrap();
     file.write_vectored_at(&[std::io::IoSlice::new(&bytes)], 0)
         .unwrap();
+
     (file, bytes)
 }
 
@@ -125,6 +131,7 @@ fn file(directory: &tempfile::TempDir, size: usize) -> (Arc<dyn DiskFile>, Vec<u
 fn mixed_parts(file: &Arc<dyn DiskFile>, bytes: &[u8]) -> (Vec<TestPart>, Vec<u8>) {
     let mut parts = Vec::new();
     let mut whole = Vec::new();
+
     let regions = [
         (0, 10),
         (3, 20_000),
@@ -133,18 +140,22 @@ fn mixed_parts(file: &Arc<dyn DiskFile>, bytes: &[u8]) -> (Vec<TestPart>, Vec<u8
         (77, 16 * 1024 - 1),
         (4_000_000, 1),
     ];
+
     for (number, (position, size)) in regions.into_iter().enumerate() {
         if number != 2 {
             let head = format!("head {number}").into_bytes();
             whole.extend_from_slice(&head);
             parts.push(TestPart::Written(head));
         }
+
         whole.extend_from_slice(&bytes[position..position + size]);
         parts.push(TestPart::Region(Arc::clone(file), position as u64, size));
+
         let shared = Bytes::from(vec![b'='; number * 1000]);
         whole.extend_from_slice(&shared);
         parts.push(TestPart::Shared(shared));
     }
+
     whole.extend_from_slice(b"the end");
     parts.push(TestPart::Written(b"the end".to_vec()));
     (parts, whole)
@@ -155,6 +166,7 @@ async fn file_regions_arrive_unchanged() {
     let directory = tempfile::tempdir().unwrap();
     let (file, bytes) = file(&directory, 5_000_000);
     let (parts, whole) = mixed_parts(&file, &bytes);
+
     // A small send buffer splits every send.
     for send_buffer_bytes in [None, Some(100_000)] {
         let live = Live::start(&TcpOptions {
@@ -162,6 +174,7 @@ async fn file_regions_arrive_unchanged() {
             ..TcpOptions::default()
         });
         *live.service.parts.lock() = parts.clone();
+
         let mut client = live.connect().await;
         for _ in 0..3 {
             client
@@ -169,6 +182,7 @@ async fn file_regions_arrive_unchanged() {
                 .await
                 .unwrap();
         }
+
         for _ in 0..3 {
             assert!(response(&mut client).await.unwrap() == whole);
         }
@@ -182,6 +196,7 @@ async fn regions_are_read_for_streams_that_cannot_send_from_files() {
     let (parts, whole) = mixed_parts(&file, &bytes);
     let simulation = super::Simulation::start(1);
     *simulation.service.parts.lock() = parts;
+
     let mut client = simulation.network.connect(super::CLIENTS).unwrap();
     client
         .write_all(&request(SINGLE, "regions r"))
@@ -196,17 +211,20 @@ async fn deleted_file_is_still_sent() {
     let (file, bytes) = file(&directory, 3_000_000);
     let live = Live::start(&TcpOptions::default());
     *live.service.parts.lock() = vec![TestPart::Region(file, 0, 3_000_000)];
+
     let mut client = live.connect().await;
     client
         .write_all(&request(SINGLE, "regions r"))
         .await
         .unwrap();
+
     let mut start = [0; 4];
     client.read_exact(&mut start).await.unwrap();
     live.service.parts.lock().clear();
     LiveDisk
         .remove_file(&directory.path().join("records"))
         .unwrap();
+
     let mut rest = vec![0; 3_000_000];
     client.read_exact(&mut rest).await.unwrap();
     assert!(rest == bytes);
@@ -219,13 +237,16 @@ async fn truncated_file_closes_the_connection() {
     let live = Live::start(&TcpOptions::default());
     for position in [50_000, 99_000] {
         *live.service.parts.lock() = vec![TestPart::Region(Arc::clone(&file), position, 100_000)];
+
         let mut client = live.connect().await;
         client
             .write_all(&request(SINGLE, "regions r"))
             .await
             .unwrap();
+
         let mut received = Vec::new();
         client.read_to_end(&mut received).await.unwrap();
+
         let position = usize::try_from(position).unwrap();
         assert!(
             received[4..] == bytes[position..],
@@ -241,23 +262,27 @@ async fn requests_stop_when_the_peer_stops_reading() {
         ..TcpOptions::default()
     });
     let mut client = live.connect().await;
+
     let requests: Vec<_> = (100..300)
         .flat_map(|number| request(SINGLE, &format!("big {number} 100000")))
         .collect();
     client.write_all(&requests).await.unwrap();
     live.service.saw("start 100").await;
+
     // Meanwhile another connection is served. By then the first one has filled its buffers.
     let mut other = live.connect().await;
     other
         .write_all(&request(SINGLE, "now other"))
         .await
         .unwrap();
+
     assert_eq!(text(&mut other).await.unwrap(), "other");
     assert!(
         live.service.count("start") < 150,
         "{}",
         live.service.count("start")
     );
+
     for number in 100..300 {
         assert!(
             text(&mut client)
@@ -277,19 +302,23 @@ async fn half_closed_connection_gets_all_responses() {
             .write_all(&request(SINGLE, &format!("later {name}")))
             .await
             .unwrap();
+
         if behind {
             client
                 .write_all(&request(SINGLE, "now last"))
                 .await
                 .unwrap();
         }
+
         client.shutdown().await.unwrap();
         live.service.saw(&format!("start {name}")).await;
         live.service.release(name);
         assert_eq!(text(&mut client).await.as_deref(), Some(name));
+
         if behind {
             assert_eq!(text(&mut client).await.as_deref(), Some("last"));
         }
+
         assert_eq!(
             text(&mut client).await,
             None,
@@ -307,21 +336,26 @@ async fn broken_connection_is_detected_while_nothing_is_read() {
             .write_all(&request(SINGLE, &format!("later {name}")))
             .await
             .unwrap();
+
         if behind {
             client
                 .write_all(&request(SINGLE, "now never"))
                 .await
                 .unwrap();
         }
+
         live.service.saw(&format!("start {name}")).await;
+
         // The system resets the connection instead of closing it.
         client.set_zero_linger().unwrap();
         drop(client);
+
         let dropped = format!("drop {name}");
         timeout(Duration::from_secs(20), live.service.saw(&dropped))
             .await
             .unwrap();
     }
+
     assert!(!live.service.log().contains(&"start never".to_owned()));
 }
 
@@ -338,6 +372,7 @@ async fn connection_continues_after_a_pending_request_with_others_behind_it() {
             .write_all(&request(SINGLE, &format!("now {round}.b")))
             .await
             .unwrap();
+
         live.service.saw(&format!("start {round}.a")).await;
         live.service.release(&format!("{round}.a"));
         assert_eq!(text(&mut client).await.unwrap(), format!("{round}.a"));
@@ -354,6 +389,7 @@ async fn address_limit_applies_to_the_peer_address() {
             ..ConnectionLimits::default()
         },
     );
+
     let mut client = live.connect().await;
     // Closed immediately, because this address may not have any connections.
     assert!(matches!(client.read(&mut [0; 1]).await, Ok(0) | Err(_)));
@@ -367,11 +403,13 @@ async fn received_and_sent_bytes_are_counted() {
     let sent = request(SINGLE, "now abc");
     client.write_all(&sent).await.unwrap();
     assert_eq!(text(&mut client).await.unwrap(), "abc");
+
     let counters = live.server.counters();
     assert_eq!(
         (counters.received_bytes, counters.sent_bytes),
         (sent.len() as u64, 7)
     );
+
     live.server.shutdown(Duration::from_secs(10)).await;
     assert_eq!(text(&mut client).await, None);
 }
@@ -382,6 +420,7 @@ async fn many_connections_at_once() {
     let (file, bytes) = file(&directory, 300_000);
     let live = Arc::new(Live::start(&TcpOptions::default()));
     *live.service.parts.lock() = vec![TestPart::Region(file, 100, 200_000)];
+
     let mut clients = Vec::new();
     for number in 0..16 {
         let live = Arc::clone(&live);
@@ -402,6 +441,7 @@ async fn many_connections_at_once() {
             }
         }));
     }
+
     for client in clients {
         client.await.unwrap();
     }

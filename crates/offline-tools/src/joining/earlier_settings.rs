@@ -46,9 +46,11 @@ pub(super) fn check_topics(image: &Image, report: &mut JoinReport) {
                 // Later releases ignore it as well, and the newest ones cannot even delete it.
                 None => unknown.entry(name).or_default(),
             };
+
             topics.push(topic.name.to_string());
         }
     }
+
     for (reason, topics) in invalid {
         report.refuse(
             format!(
@@ -58,6 +60,7 @@ pub(super) fn check_topics(image: &Image, report: &mut JoinReport) {
             "Change or delete it with `kafka-configs.sh --alter --topic TOPIC`.",
         );
     }
+
     if !with_range.is_empty() {
         report.refuse(
             format!("Dohle would ignore {TIMESTAMP_RANGE} of the topics {}.", named(&with_range)),
@@ -65,6 +68,7 @@ pub(super) fn check_topics(image: &Image, report: &mut JoinReport) {
              --topic TOPIC`.",
         );
     }
+
     for (name, topics) in unknown {
         report.notes.push(format!(
             "Like Kafka 4, Dohle ignores {name} of the topics {}.",
@@ -78,6 +82,7 @@ pub(super) fn check_node(image: &Image, config: &ServerConfig, report: &mut Join
     if !config.roles.broker || !image.broker(config.node_id).is_some_and(runs_3_9) {
         return;
     }
+
     let is_set = |name: &&str| config.origin(name) != ConfigSource::Default;
     for (name, successors) in REPLACED {
         if is_set(&name) && !successors.iter().all(is_set) {
@@ -91,6 +96,7 @@ pub(super) fn check_node(image: &Image, config: &ServerConfig, report: &mut Join
             );
         }
     }
+
     if !is_set(&TIMESTAMP_AFTER) {
         report.notes.push(format!(
             "Like Kafka 4, Dohle refuses records whose timestamps are more than an hour ahead. If your producers write such records, \
@@ -98,6 +104,7 @@ pub(super) fn check_node(image: &Image, config: &ServerConfig, report: &mut Join
             i64::MAX
         ));
     }
+
     report.notes.push(
         "Like Kafka 4, Dohle does not serve the requests of clients that are older than Kafka 2.1. Kafka's metric \
          DeprecatedRequestsPerSec counts them."

@@ -55,11 +55,13 @@ pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Translator, ReadErr
         .into_iter()
         .map(|entry| entry.name)
         .collect();
+
     let position = |name: &str| {
         let (end_offset, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
         Some((end_offset.parse::<i64>().ok()?, epoch.parse::<i32>().ok()?))
     };
     let mut translator = Translator::default();
+
     if let Some(((end_offset, epoch), name)) = names
         .iter()
         .filter_map(|name| Some((position(name)?, name)))
@@ -72,6 +74,7 @@ pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Translator, ReadErr
         })?;
         translator = Translator::from_checkpoint(end_offset, epoch, &batches)?;
     }
+
     let base_offset = |name: &str| name.strip_suffix(".log")?.parse::<i64>().ok();
     let segments: Vec<(i64, &String)> = names
         .iter()
@@ -88,9 +91,11 @@ pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Translator, ReadErr
             })?;
         }
     }
+
     if translator.end_offset() == 0 {
         return Err(ReadError::Empty);
     }
+
     Ok(translator)
 }
 
@@ -112,12 +117,15 @@ fn for_each_batch(
         if header.size_bytes() as u64 > size - position {
             break;
         }
+
         let batch = file.read_region(position, header.size_bytes())?;
         if batch.len() < header.size_bytes() || !crc_is_right(&batch) {
             return Err(damaged());
         }
+
         take(batch.into())?;
         position += header.size_bytes() as u64;
     }
+
     Ok(())
 }

@@ -52,6 +52,7 @@ fn log(records: &[MetadataRecord]) -> Vec<u8> {
         record.encode_frame(&mut frame);
         batch.record(1, None, Some(frame.as_slice()), &[]);
     }
+
     let mut bytes = batch.build().to_vec();
     // The epoch of the leader.
     bytes[12..16].copy_from_slice(&1_i32.to_be_bytes());
@@ -68,6 +69,7 @@ fn node(records: &[MetadataRecord]) -> Arc<SimulatedDisk> {
         };
         LogDirectory::format(&*disk, Path::new(path), &meta).unwrap();
     }
+
     put(&disk, LOG, &log(records));
     put(&disk, "/d2/orders-0/00000000000000000007.log", &log(&[]));
     disk
@@ -80,16 +82,19 @@ fn check(disk: &SimulatedDisk, expected: &[&str]) {
     let config = config("");
     let _running = ["/d1/.lock", "/d2/.lock"].map(|path| disk.lock(Path::new(path)).unwrap());
     disk.fail_after(Some(0));
+
     let mut report = JoinReport::default();
     report.check_directories(disk, &config);
     report.check_cluster(disk, &config, 0, &|| {});
     assert_eq!(report.obstacles.len(), expected.len(), "{report:?}");
+
     for (obstacle, words) in report.obstacles.iter().zip(expected) {
         assert!(
             obstacle.problem.contains(words) && obstacle.remedy.ends_with('.'),
             "{obstacle}"
         );
     }
+
     assert_eq!(all_files(disk, Path::new("/")), before);
 }
 
@@ -111,6 +116,7 @@ fn feature_level_outside_the_range_is_an_obstacle_unless_it_is_history() {
         &node(&[level("metadata.version", 99), level("group.version", 9)]),
         &["group.version is 9", "metadata.version is 99"],
     );
+
     check(
         &node(&[level("group.version", 9), level("group.version", 1)]),
         &[],
@@ -147,6 +153,7 @@ fn metadata_transaction_is_an_obstacle_unless_it_ends_in_a_moment() {
         &node(std::slice::from_ref(&begin)),
         &["transaction is open"],
     );
+
     let disk = node(std::slice::from_ref(&begin));
     let pauses = Cell::new(0);
     let mut report = JoinReport::default();
@@ -158,6 +165,7 @@ fn metadata_transaction_is_an_obstacle_unless_it_ends_in_a_moment() {
             &log(&[begin.clone(), EndTransactionRecord::default().into()]),
         );
     });
+
     assert_eq!((report.obstacles, pauses.get()), (Vec::new(), 1));
 }
 
@@ -169,6 +177,7 @@ fn broker_that_is_down_is_an_obstacle() {
         fenced: true,
         ..Default::default()
     };
+
     check(
         &node(&[broker.into()]),
         &["Broker 5 is registered, but down"],
@@ -195,6 +204,7 @@ fn old_message_format_is_an_obstacle() {
         "/d2/gone-0.0123-delete/00000000000000000000.log",
         OLD_MESSAGE,
     );
+
     put(
         &disk,
         "/d2/preallocated-0/00000000000000000000.log",
@@ -213,6 +223,7 @@ fn old_message_after_newer_batches_is_found_unless_leader_epochs_rule_it_out() {
             &[log(&[]), log(&[]), OLD_MESSAGE.repeat(count)].concat(),
         );
         check(&disk, &["formats 0 or 1: orders-0."]);
+
         for (epochs, expected) in [
             ("0\n0\n", &["orders-0"][..]),
             ("0\n1\n4 12\n", &["orders-0"]),
@@ -236,6 +247,7 @@ fn kafka(max_supported_version: i16) -> MetadataRecord {
         min_supported_version: 1,
         max_supported_version,
     };
+
     RegisterBrokerRecord {
         broker_id: 1,
         broker_epoch: 1,
@@ -270,6 +282,7 @@ fn topic_setting_that_would_lose_its_effect_is_an_obstacle() {
             setting(TOPIC, "t", "retention.ms", "5"),
         ]
     };
+
     let small = "topics t. Invalid value 1024 for configuration segment.bytes";
     check(
         &node(&records(21)),
@@ -290,6 +303,7 @@ fn what_changes_after_kafka_3_9_is_named() {
         text.contains("Give its value to delegation.token.secret.key") && text.contains(after),
         "{text}"
     );
+
     let replaced = report(
         &[kafka(21)],
         &format!("{former}delegation.token.secret.key=k\n{after}=5\n"),
@@ -304,6 +318,7 @@ fn controller_that_is_no_voter_is_told_so() {
     for voter_id in [1, 2] {
         let mut value = Writer::new();
         let mut batch = BatchBuilder::default().control();
+
         VotersRecord {
             version: 0,
             voters: vec![Voter {
@@ -312,17 +327,20 @@ fn controller_that_is_no_voter_is_told_so() {
             }],
         }
         .encode(&mut value, 0);
+
         batch.record(
             1,
             Some(&[[0, 0], VotersRecord::TYPE.to_be_bytes()].concat()),
             Some(value.as_slice()),
             &[],
         );
+
         let mut voters = batch.build().to_vec();
         // The offset, and the epoch of the leader.
         voters[7] = 1;
         voters[15] = 1;
         voters[12..15].fill(0);
+
         let disk = node(&[]);
         let mut report = JoinReport::default();
         put(&disk, LOG, &[log(&[]), voters].concat());
@@ -346,17 +364,21 @@ fn what_cannot_be_read_is_an_obstacle() {
     let disk = node(&[]);
     disk.flip_bit(Path::new(LOG), 70);
     disk.break_file(Path::new("/d2/orders-0/00000000000000000007.log"));
+
     let config = config("");
     let mut report = JoinReport::default();
     report.check_directories(&*disk, &config);
     report.check_cluster(&*disk, &config, 0, &|| {});
+
     let [segment, metadata] = &report.obstacles[..] else {
         panic!("{report:?}")
     };
+
     assert!(
         segment.problem.contains("orders-0") && metadata.problem.contains("damaged at byte 0"),
         "{report:?}"
     );
+
     let disk = node(&[]);
     disk.remove_directory_all(Path::new("/d1")).unwrap();
     check(

@@ -24,6 +24,7 @@ impl Found {
     fn supersedes(&self, other: &Self) -> bool {
         let own = self.metadata.image.founding_state();
         let others = other.metadata.image.founding_state();
+
         // A controller can be rebuilt in place.
         let rank = |it: &Self| {
             (
@@ -32,6 +33,7 @@ impl Found {
                 -it.node_id,
             )
         };
+
         self.cluster_id == other.cluster_id
             && if own.conflicts_with(others) {
                 own.replaces(others)
@@ -48,6 +50,7 @@ impl Found {
             decided_at_ms,
             ..
         } = &self.metadata;
+
         json!({
             "path": self.folder.to_string_lossy(),
             "node_id": self.node_id,
@@ -95,12 +98,14 @@ impl Findings {
             cluster_id: node.cluster_id.clone(),
             metadata,
         };
+
         writeln!(
             out,
             "{}: node {node_id} of cluster {}",
             folder.display(),
             node.cluster_id
         )?;
+
         let current = node.metadata(machine.open_store);
         match &current {
             Ok(Some(metadata)) => describe(metadata, out)?,
@@ -108,6 +113,7 @@ impl Findings {
             // It is reported last, because what was set aside matters all the more.
             Err(_) => {}
         }
+
         for path in node.set_aside_paths()? {
             match node.set_aside_metadata(&path, machine.open_store) {
                 Ok(Some(metadata)) => {
@@ -123,6 +129,7 @@ impl Findings {
                 )?,
             }
         }
+
         self.current
             .extend(current?.map(|metadata| found(folder.to_owned(), metadata)));
         Ok(())
@@ -156,18 +163,21 @@ pub(super) fn inspect(
             unread.push(json!({ "path": folder.to_string_lossy(), "error": format!("{error:#}") }));
         }
     }
+
     let found = &findings.current;
     let set_aside = findings.latest_set_aside();
     let latest: Vec<_> = found
         .iter()
         .filter(|it| !found.iter().any(|other| other.supersedes(it)))
         .collect();
+
     if let Some(json_out) = json_out {
         let is_among =
             |all: &[&Found], it: &Found| all.iter().any(|other| other.folder == it.folder);
         let current = found
             .iter()
             .map(|it| it.as_json(false, is_among(&latest, it)));
+
         let former = findings
             .set_aside
             .iter()
@@ -178,7 +188,9 @@ pub(super) fn inspect(
             json!({ "metadata": Value::from_iter(current.chain(former)), "unreadable": unread })
         )?;
     }
+
     writeln!(out)?;
+
     match latest[..] {
         [] if !set_aside.is_empty() => writeln!(out, "None of these nodes has metadata in use.")?,
         [] => {
@@ -198,6 +210,7 @@ pub(super) fn inspect(
                 out,
                 "These folders belong to different clusters or foundings. Choose the one that has your topics:"
             )?;
+
             for Found {
                 folder,
                 node_id,
@@ -214,11 +227,13 @@ pub(super) fn inspect(
             }
         }
     }
+
     if !set_aside.is_empty() {
         writeln!(
             out,
             "Metadata was set aside that may be the latest. If that was a mistake, run one of these for a stopped controller:"
         )?;
+
         for Found { folder, .. } in set_aside {
             writeln!(
                 out,
@@ -227,12 +242,14 @@ pub(super) fn inspect(
             )?;
         }
     }
+
     if !unread.is_empty() {
         bail!(
             "{} of the folders cannot be read, and may have later metadata",
             unread.len()
         );
     }
+
     Ok(())
 }
 
@@ -252,13 +269,16 @@ fn recommend(
             "This metadata has no topics. Empty controllers may have founded it: inspect the other nodes."
         );
     }
+
     if count > 1 {
         writeln!(out, "Node {node_id} has the latest metadata.")?;
     }
+
     writeln!(
         out,
         "Compare with all other nodes of the same founding: the highest epoch counts, then the highest offset."
     )?;
+
     let from = match metadata.origin {
         MetadataOrigin::BrokerCopy => {
             format!(
@@ -268,6 +288,7 @@ fn recommend(
         }
         _ => format!("node {node_id}: dohle recover rebuild --config FILE"),
     };
+
     writeln!(
         out,
         "If the majority of the voters is lost for good, run this for {from}"
@@ -283,6 +304,7 @@ pub(super) fn describe(metadata: &StoredMetadata, out: &mut dyn Write) -> std::i
         decided_at_ms,
         voters,
     } = metadata;
+
     match origin {
         MetadataOrigin::Log => writeln!(
             out,
@@ -294,6 +316,7 @@ pub(super) fn describe(metadata: &StoredMetadata, out: &mut dyn Write) -> std::i
         )?,
         MetadataOrigin::BrokerCopy => writeln!(out, "  It has a broker's copy of the metadata.")?,
     }
+
     let time = DateTime::from_timestamp_millis(*decided_at_ms).filter(|_| *decided_at_ms > 0);
     let time = time.map_or("an unknown time".to_owned(), |time| {
         time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
@@ -303,6 +326,7 @@ pub(super) fn describe(metadata: &StoredMetadata, out: &mut dyn Write) -> std::i
         "  The metadata ends in epoch {epoch} at offset {}, and last changed at {time}.",
         image.metadata_offset()
     )?;
+
     writeln!(
         out,
         "  It belongs to {} (brokers: {}, topics: {}, partitions: {}).",

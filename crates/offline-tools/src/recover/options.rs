@@ -98,10 +98,12 @@ fn voter(text: &str) -> Result<(i32, (String, u16)), String> {
             && host
                 .chars()
                 .all(|it| it.is_ascii_alphanumeric() || ".-_:%".contains(it));
+
         let id = id.parse().ok()?;
         let port = port.parse().ok().filter(|port| *port > 0)?;
         is_host.then(|| (id, (host.to_owned(), port)))
     });
+
     parsed.ok_or_else(|| "expected ID@HOST:PORT, such as 1@controller-1:9093".to_owned())
 }
 
@@ -112,6 +114,7 @@ mod tests {
     #[test]
     fn voter_has_the_form_of_controller_quorum_voters() {
         assert_eq!(voter(" 2@[::1]:9093"), Ok((2, ("::1".to_owned(), 9093))));
+
         for wrong in [
             "c:9093",
             "1@c",

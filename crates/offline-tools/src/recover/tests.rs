@@ -23,6 +23,7 @@ impl Node {
     fn new() -> Self {
         let disk = SimulatedDisk::new(1);
         run_format(&disk, &config(VOTERS), &format!("-t {CLUSTER}")).unwrap();
+
         let node = Self {
             disk,
             running_controller: |_| None,
@@ -31,16 +32,19 @@ impl Node {
             name: "orders".to_owned(),
             topic_id: Uuid([1; 16]),
         };
+
         let founding = Founding {
             id: Uuid([2; 16]),
             kind: FoundingKind::New,
         };
         let image = Image::from_records(40, &[topic.into(), founding.to_record()]).unwrap();
+
         let directory = LogDirectory::read_meta(&*node.disk, Path::new("/d1"))
             .unwrap()
             .directory_id;
         let recovery = Recovery::found((&node.stopped(), &config(VOTERS), directory), image, 0);
         recovery.carry_out(&opener(&node.disk)).unwrap();
+
         node
     }
 
@@ -71,6 +75,7 @@ impl Node {
             open_store: &opener(&self.disk),
             running_controller: self.running_controller,
         };
+
         let mut out = Vec::new();
         let terminal = &mut Terminal {
             input: &mut &b""[..],
@@ -78,6 +83,7 @@ impl Node {
         };
         run(&command, &|_| Ok(config(VOTERS)), &machine, terminal)
             .map_err(|error| format!("{error:#}"))?;
+
         Ok(String::from_utf8(out).unwrap())
     }
 }
@@ -109,9 +115,11 @@ fn former_voter_and_the_loser_of_two_rebuilds_join() {
 fn inspect_leads_back_to_the_latest_metadata_that_was_set_aside() {
     let node = Node::new();
     node.recover("rebuild --yes").unwrap();
+
     let rebuilt = node.metadata().unwrap();
     node.recover("join --yes --discard-rebuild").unwrap();
     node.recover("join --yes").unwrap();
+
     let report = node.recover("inspect").unwrap();
     let kept = "/d1/__cluster_metadata-0/before-recovery-";
     let named: Vec<_> = report
@@ -123,6 +131,7 @@ fn inspect_leads_back_to_the_latest_metadata_that_was_set_aside() {
         [format!("{kept}2"), format!("{kept}3")],
         "the others are empty"
     );
+
     let advised: Vec<_> = report
         .lines()
         .filter_map(|line| Some(line.split_once(" --from ")?.1))
@@ -131,6 +140,7 @@ fn inspect_leads_back_to_the_latest_metadata_that_was_set_aside() {
 
     node.recover(&format!("rebuild --yes --from {kept}3"))
         .unwrap();
+
     let image = node.metadata().unwrap().image;
     assert!(
         image.topic("orders").is_some()
@@ -138,6 +148,7 @@ fn inspect_leads_back_to_the_latest_metadata_that_was_set_aside() {
                 .founding_state()
                 .replaces(rebuilt.image.founding_state())
     );
+
     let report = node.recover("inspect").unwrap();
     assert!(!report.contains("--from"), "{report}");
 }

@@ -32,10 +32,12 @@ pub async fn run(
     if let Some(cluster_id) = &options.join {
         return run_join(options, node, cluster_id, open_bucket, terminal.out).await;
     }
+
     let config = node.config;
     let out = &mut *terminal.out;
     let has_mode = options.rehearse || options.take_over;
     let brokers = brokers(options, config)?;
+
     if has_mode {
         ensure!(
             config.roles.controller,
@@ -46,9 +48,12 @@ pub async fn run(
             !brokers.is_empty(),
             "name all brokers of the new cluster, for example with --brokers 1,2,3"
         );
+
         node.check_empty()?;
     }
+
     let source = find(options.from.as_deref(), open_bucket).await?;
+
     if options.json {
         let plan = Plan::read(
             &source,
@@ -57,15 +62,18 @@ pub async fn run(
             &mut std::io::stderr(),
         )
         .await?;
+
         writeln!(out, "{:#}", report::as_json(&plan, config, brokers.len()))?;
         return plan.check_damage(options.accept_damage);
     }
+
     let plan = Plan::read(&source, &config.topic_defaults, options.verify, out).await?;
     writeln!(
         out,
         "Cluster {} is in the folder {} of {}.",
         plan.cluster_id, plan.folder, source.bucket
     )?;
+
     report::show(
         &plan,
         config,
@@ -73,6 +81,7 @@ pub async fn run(
         node.environment.clock.now_ms(),
         out,
     )?;
+
     if !has_mode {
         writeln!(
             out,
@@ -80,6 +89,7 @@ pub async fn run(
         )?;
         return plan.check_damage(options.accept_damage);
     }
+
     let cluster_id = options
         .cluster_id
         .clone()
@@ -90,7 +100,9 @@ pub async fn run(
         takes_over: options.take_over,
         accepts_damage: options.accept_damage,
     };
+
     request.check(&plan)?;
+
     if options.take_over {
         writeln!(
             out,
@@ -98,12 +110,15 @@ pub async fn run(
             plan.cluster_id
         )?;
     }
+
     if options.dry_run {
         return Ok(writeln!(out, "Nothing was changed.")?);
     }
+
     if options.take_over && !options.yes {
         confirm(terminal, "take over")?;
     }
+
     let restored = restore(node, &source, &request, terminal.out).await?;
     if restored
         .plan
@@ -117,6 +132,7 @@ pub async fn run(
         )?;
         report::show_partitions(&restored.plan, terminal.out)?;
     }
+
     show_next_steps(options, config, &request, &restored, terminal.out)
 }
 
@@ -126,16 +142,19 @@ pub(super) fn confirm(
 ) -> anyhow::Result<()> {
     write!(out, "Type yes to {action}: ")?;
     out.flush()?;
+
     let mut answer = String::new();
     input
         .read_line(&mut answer)
         .context("cannot read the answer")?;
     writeln!(out)?;
+
     let is_yes = answer.trim().eq_ignore_ascii_case("yes");
     ensure!(
         is_yes,
         "nothing was changed, because the answer was not yes. Without a terminal, add --yes"
     );
+
     Ok(())
 }
 
@@ -152,12 +171,14 @@ fn brokers(
     config: &ServerConfig,
 ) -> anyhow::Result<Vec<(BrokerId, Option<String>)>> {
     let own = config.node_id;
+
     if options.brokers.is_empty() {
         let is_alone = config.roles.broker
             && config.roles.controller
             && config.controller_addresses.len() <= 1;
         return Ok(Vec::from_iter(is_alone.then_some((own, None))));
     }
+
     let ids: BTreeSet<BrokerId> = options.brokers.iter().map(|(id, _)| *id).collect();
     ensure!(
         ids.len() == options.brokers.len(),
@@ -171,6 +192,7 @@ fn brokers(
         !ids.contains(&own) || config.roles.broker,
         "--brokers names this node ({own}), which is no broker"
     );
+
     Ok(options.brokers.clone())
 }
 
@@ -188,7 +210,9 @@ async fn run_join(
         !is_only_voter && !config.controller_addresses.is_empty(),
         "the configuration of node {own} names no other controller that it could join"
     );
+
     node.check_empty()?;
+
     if config.roles.broker {
         let metadata = find(options.from.as_deref(), open_bucket)
             .await?
@@ -199,17 +223,20 @@ async fn run_join(
         report::unenforced_acls(&image, config)
             .map_or(Ok(()), |warning| writeln!(out, "{warning}"))?;
     }
+
     if options.dry_run {
         return Ok(writeln!(
             out,
             "Node {own} can be prepared for cluster {cluster_id}. Nothing was changed."
         )?);
     }
+
     if let Some((_, directory)) = options.offsets_on.filter(|(broker, _)| *broker == own) {
         ensure!(
             config.roles.broker,
             "node {own} was named in --brokers, but is no broker"
         );
+
         let source = find(options.from.as_deref(), open_bucket).await?;
         let plan = Plan::read(&source, &config.topic_defaults, false, out).await?;
         plan.check_damage(options.accept_damage)?;
@@ -218,6 +245,7 @@ async fn run_join(
     } else {
         join(node, cluster_id, None)?;
     }
+
     Ok(writeln!(
         out,
         "Node {own} is ready to start in cluster {cluster_id}."
@@ -248,6 +276,7 @@ fn show_next_steps(
         out,
         "Restored as cluster {cluster_id}, which {access} the bucket."
     )?;
+
     let has_other_voters = config.controller_addresses.len() > 1;
     if config.roles.broker && brokers.len() == 1 && !has_other_voters {
         return Ok(writeln!(
@@ -256,6 +285,7 @@ fn show_next_steps(
             options.config.display()
         )?);
     }
+
     writeln!(
         out,
         "1. Before you start any node, run this for each other one, in place of `dohle storage format`:"
@@ -265,6 +295,7 @@ fn show_next_steps(
         "   dohle restore --config FILE --join {cluster_id} --from {}",
         plan.folder
     )?;
+
     if !config.roles.broker {
         let damage = if options.accept_damage {
             " --accept-damage"
@@ -276,10 +307,12 @@ fn show_next_steps(
             " --offsets-on {offsets_broker}:{offsets_directory}{damage}"
         )?;
     }
+
     writeln!(
         out,
         "\n2. Start all nodes, and check them with `dohle status`."
     )?;
+
     if has_other_voters
         && config.static_voters.is_empty()
         && !config.controller_quorum_auto_join_enable
@@ -289,5 +322,6 @@ fn show_next_steps(
             "3. Give the other controllers their votes with `kafka-metadata-quorum add-controller`."
         )?;
     }
+
     Ok(())
 }

@@ -48,6 +48,7 @@ pub(super) fn restored_image(
         .to_record(),
         claim.to_record(),
     ]);
+
     let stale = Image::from_records(plan.image.metadata_offset(), &records)?;
     let stored_epoch = plan
         .partitions
@@ -55,6 +56,7 @@ pub(super) fn restored_image(
         .map(|survey| survey.leader_epoch.0)
         .fold(0, i32::max);
     let now_ms = environment.clock.now_ms();
+
     // The new cluster shares no replica with another one, so neither its node nor the age of the backup matters.
     let options = RebuildOptions {
         id,
@@ -63,6 +65,7 @@ pub(super) fn restored_image(
         changed_at_ms: now_ms,
         now_ms,
     };
+
     let rebuilt = rebuilt_image(&stale, options)?;
     let epoch = rebuilt
         .founding()
@@ -71,11 +74,13 @@ pub(super) fn restored_image(
 
     records = rebuilt.to_records();
     records.retain(|record| !matches!(record, MetadataRecord::Partition(_)));
+
     let brokers = Vec::from_iter(request.brokers.iter().cloned().map(|(id, rack)| Candidate {
         id,
         rack,
         fenced: false,
     }));
+
     for topic in plan.image.topics() {
         let count = usize::try_from(plan.partition_count(topic))?;
         let factor = replication_factor(topic);
@@ -91,6 +96,7 @@ pub(super) fn restored_image(
             } else {
                 (replicas[0], DirectoryId::UNASSIGNED)
             };
+
             let directory_of = |id: &BrokerId| {
                 if *id == first_leader {
                     directory
@@ -98,6 +104,7 @@ pub(super) fn restored_image(
                     DirectoryId::UNASSIGNED
                 }
             };
+
             records.push(MetadataRecord::from(PartitionRecord {
                 partition_id,
                 topic_id: topic.id.0,
@@ -112,12 +119,14 @@ pub(super) fn restored_image(
             }));
         }
     }
+
     Ok(Image::from_records(rebuilt.metadata_offset(), &records)?)
 }
 
 /// Makes a broker one of the replicas, in place of the last one in its rack, or else of the last one.
 fn include(replicas: &mut [BrokerId], broker: BrokerId, brokers: &[Candidate]) {
     let rack = |id: BrokerId| brokers.iter().find(|it| it.id == id).map(|it| &it.rack);
+
     if !replicas.contains(&broker) {
         replicas[replicas
             .iter()

@@ -75,6 +75,7 @@ pub async fn rebuild_manifest(
     };
     let store = Store::new(Arc::clone(&source.bucket), claim);
     let remote = &store.partition(topic_id, PartitionIndex(options.partition));
+
     // Read first, so that the write fails if a leader lists or deletes a segment meanwhile.
     let present = store.bucket().get(&remote.manifest_key()).await?;
     let former = present
@@ -88,20 +89,25 @@ pub async fn rebuild_manifest(
         .filter(|it| !it.is_complete)
         .map(|it| it.segment.id)
         .collect();
+
     let RebuiltManifest { mut manifest, redundant } = RebuiltManifest::of(stored).map_err(|ambiguity| {
         anyhow!(
             "{ambiguity}. After an unclean election, the running cluster has the later one. Leave out the other with \
              --without, and repeat the command"
         )
     })?;
+
     manifest.is_backup = matches!(&former, Some(Some(it)) if it.is_backup)
         || is_compacted(&source, topic_id, defaults).await;
+
     if manifest.is_backup {
         check_one_backup(&manifest, &redundant)?;
     }
+
     if let Some(Some(former)) = &former {
         succeed(&mut manifest, former);
     }
+
     match &former {
         None => writeln!(out, "{} is missing.", remote.manifest_key())?,
         Some(None) => writeln!(out, "{} is damaged.", remote.manifest_key())?,
@@ -109,7 +115,9 @@ pub async fn rebuild_manifest(
             writeln!(out, "{} lists {}.", remote.manifest_key(), content(former))?
         }
     }
+
     writeln!(out, "The new manifest will list {}.", content(&manifest))?;
+
     if manifest.offsets.start.0 > 0 && !manifest.is_backup {
         writeln!(
             out,
@@ -117,6 +125,7 @@ pub async fn rebuild_manifest(
             manifest.offsets.start
         )?;
     }
+
     let gaps = manifest
         .segments_in(manifest.offsets.clone())
         .filter_map(Result::err);
@@ -128,6 +137,7 @@ pub async fn rebuild_manifest(
         "No segment has these offsets, so their readers get an error",
         &gaps,
     )?;
+
     let incomplete: Vec<_> = incomplete
         .into_iter()
         .filter(|id| !redundant.contains(id))
@@ -137,6 +147,7 @@ pub async fn rebuild_manifest(
         "These segments have missing or damaged objects",
         &incomplete,
     )?;
+
     show(
         out,
         "These segments only repeat others, and a leader will delete them",
@@ -146,12 +157,15 @@ pub async fn rebuild_manifest(
         out,
         "It may list records that were deleted. A running leader unlists those again, but a restore brings them back."
     )?;
+
     if options.dry_run {
         return Ok(writeln!(out, "Nothing was changed.")?);
     }
+
     if !options.yes {
         confirm(terminal, "write it")?;
     }
+
     if let Some(object) = &present {
         let copy = store.key(&format!("kept/manifests/{topic_id}.{}", options.partition));
         store
@@ -161,12 +175,14 @@ pub async fn rebuild_manifest(
             .await?;
         writeln!(terminal.out, "Copied the former manifest to {copy}.")?;
     }
+
     let written = remote
         .write_manifest(
             &mut manifest,
             present.as_ref().map(|object| &object.version),
         )
         .await;
+
     written.context("cannot write the manifest; repeat the command")?;
     Ok(writeln!(
         terminal.out,
@@ -179,6 +195,7 @@ pub(super) fn succeed(manifest: &mut Manifest, former: &Manifest) {
     // Otherwise, a replaced leader could write it again.
     manifest.leader_epoch = manifest.leader_epoch.max(former.leader_epoch);
     manifest.write_count = former.write_count;
+
     // If the first segments are lost, a later start would make the replicas delete their copies, too.
     if !manifest.is_backup {
         manifest.offsets.start = manifest.offsets.start.min(former.offsets.start);
@@ -208,6 +225,7 @@ fn check_one_backup(manifest: &Manifest, redundant: &[SegmentId]) -> anyhow::Res
     let Some(first) = overlapping.chain(redundant.iter().copied()).min() else {
         return Ok(());
     };
+
     Err(anyhow!(
         "the topic is compacted, and {first} overlaps another segment, so they belong to several backups, and a mixture \
          could bring back deleted keys. If the partition's leader runs, delete the manifest, so that it makes a new \
@@ -222,6 +240,7 @@ async fn topic_id(source: &Source, topic: &str) -> anyhow::Result<TopicId> {
     {
         return Ok(id);
     }
+
     let (.., image) = source
         .metadata()
         .await
@@ -241,29 +260,35 @@ async fn read_segments(
     if let Some(unknown) = without.iter().find(|id| !ids.contains(id)) {
         return Err(anyhow!("the partition has no segment {unknown}"));
     }
+
     ids.retain(|id| !without.contains(id));
+
     let found = with_progress(
         "Reading segments",
         ids.iter().map(|id| remote.stored_segment(*id)),
         out,
     )
     .await?;
+
     let unusable: Vec<_> = ids
         .iter()
         .zip(&found)
         .filter(|(_, found)| found.is_none())
         .map(|(id, _)| *id)
         .collect();
+
     show(
         out,
         "These segments have no index or no records, and a leader will delete them",
         &unusable,
     )?;
+
     ensure!(
         unusable.len() < ids.len(),
         "there is no usable segment beside {}",
         remote.manifest_key()
     );
+
     Ok(found.into_iter().flatten().collect())
 }
 
@@ -288,6 +313,7 @@ fn show(out: &mut dyn Write, heading: &str, items: &[impl ToString]) -> std::io:
         .take(NAMED_MAX)
         .map(ToString::to_string)
         .collect();
+
     match items.len().saturating_sub(NAMED_MAX) {
         _ if items.is_empty() => Ok(()),
         0 => writeln!(out, "{heading}: {}", named.join(", ")),

@@ -54,22 +54,28 @@ impl NewNode<'_> {
                     "{} is formatted already, and a restore overwrites no node: set log.dirs to empty folders",
                     path.display()
                 );
+
                 log_directories::check_unowned(&*self.environment.disk, &path)?;
             }
         }
+
         Ok(())
     }
 
     /// Marks the log directories, which also shows that they can be written. The locks keep a second restore out.
     pub(super) fn prepare(&self) -> anyhow::Result<Vec<Box<dyn DiskLock>>> {
         self.check_empty()?;
+
         let disk = &self.environment.disk;
         let prepare = |path: &Path| -> io::Result<_> {
             disk.create_directories(path)?;
+
             if disk.facts(&path.join(UNFINISHED))?.is_none() {
                 disk.replace_file(&path.join(UNFINISHED), b"")?;
             }
+
             let lock = disk.lock(&path.join(UNFINISHED))?;
+
             for entry in disk.list(path)? {
                 if entry.name == META_PROPERTIES {
                     disk.remove_file(&path.join(entry.name))?;
@@ -79,9 +85,11 @@ impl NewNode<'_> {
                     disk.remove_directory_all(&path.join(entry.name))?;
                 }
             }
+
             disk.sync_directory(path)?;
             Ok(lock)
         };
+
         let paths = log_directories::paths(self.config);
         paths
             .iter()
@@ -102,13 +110,16 @@ impl NewNode<'_> {
             clock,
             ..
         } = self.environment;
+
         let config = self.config;
         let first = config.log_dirs.first().context("log.dirs is empty")?;
         let last = &config.metadata_log_dir;
+
         if let Some((plan, _)) = offsets {
             self.write_offsets(plan, first)
                 .with_context(|| format!("cannot write to {}", first.display()))?;
         }
+
         let meta_of = |path: &Path| MetaProperties {
             cluster_id: cluster_id.to_owned(),
             node_id: config.node_id.0,
@@ -116,16 +127,19 @@ impl NewNode<'_> {
                 .filter(|_| path == first)
                 .map_or_else(|| DirectoryId(randomness.uuid()), |it| it.1),
         };
+
         let paths = log_directories::paths(config);
         for path in paths.iter().filter(|path| *path != last) {
             LogDirectory::format(&**disk, path, &meta_of(path))?;
         }
+
         let node = StoppedNode {
             disk: Arc::clone(disk),
             directory: last.clone(),
             cluster_id: cluster_id.to_owned(),
         };
         let meta = meta_of(last);
+
         if let Some(image) = image {
             Recovery::found((&node, config, meta.directory_id), image, clock.now_ms())
                 .carry_out(self.open_store)?;
@@ -139,7 +153,9 @@ impl NewNode<'_> {
                 .write_for_broker(&**disk, last)
                 .with_context(|| format!("cannot format {}", last.display()))?;
         }
+
         LogDirectory::format(&**disk, last, &meta)?;
+
         for path in &paths {
             let removed = disk
                 .remove_file(&path.join(UNFINISHED))
@@ -151,6 +167,7 @@ impl NewNode<'_> {
                 )
             })?;
         }
+
         Ok(())
     }
 
@@ -159,6 +176,7 @@ impl NewNode<'_> {
         let Some(topic) = plan.image.topic(OFFSETS_TOPIC) else {
             return Ok(());
         };
+
         let disk = &self.environment.disk;
         let metadata = format!("version: 0\ntopic_id: {}\n", topic.id);
         for (index, (_, saved)) in &plan.offsets {
@@ -170,6 +188,7 @@ impl NewNode<'_> {
                 &segment(saved, self.environment.clock.now_ms())?,
             )?;
         }
+
         Ok(disk.sync_directory(directory)?)
     }
 }
@@ -190,9 +209,11 @@ fn segment(saved: &[SavedOffsets], now_ms: i64) -> anyhow::Result<Vec<u8>> {
         while let Some((_, (key, value))) = records.next_if(|_| batch.size_bytes() < BATCH_BYTES) {
             batch.record(now_ms, Some(&key), Some(&value), &[]);
         }
+
         let batch = batch.build();
         bytes.extend(BatchHeader::decode(&batch)?.patched_prefix(base_offset, 0));
         bytes.extend(&batch[BatchHeader::PREFIX_BYTES..]);
     }
+
     Ok(bytes)
 }

@@ -82,6 +82,7 @@ fn broker(text: &str) -> Result<(BrokerId, Option<String>), &'static str> {
         .ok()
         .filter(|id| *id >= 0)
         .ok_or("expected a node.id, such as 4 or 4:zone-a")?;
+
     Ok((BrokerId(id), rack))
 }
 

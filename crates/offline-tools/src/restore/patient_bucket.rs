@@ -26,6 +26,7 @@ async fn retry<T, F: Future<Output = Result<T, BucketError>>>(
         }
         tokio::time::sleep(backoff.next_pause()).await;
     }
+
     operation().await
 }
 
@@ -82,6 +83,7 @@ mod tests {
             BucketError::Unsuitable,
             BucketError::Conflict,
         ];
+
         for (error, expected) in errors.into_iter().zip([7, 1, 1, 1]) {
             let attempts = Cell::new(0);
             let fail = || async {

@@ -52,6 +52,7 @@ impl StoredTails {
                 batches: Default::default(),
                 ..tail
             };
+
             match store.tails(&key).await {
                 Err(TieringError::Bucket(error)) => Err(error),
                 found => {
@@ -59,6 +60,7 @@ impl StoredTails {
                 }
             }
         };
+
         let mut stored = Self::default();
         let reads = store.tail_keys().await?.into_iter().map(read);
         for found in with_progress("Reading the newest records", reads, out).await? {
@@ -75,6 +77,7 @@ impl StoredTails {
                 )),
             }
         }
+
         Ok(stored)
     }
 }
@@ -82,11 +85,13 @@ impl StoredTails {
 /// `defaults` are those in the file of a new broker, which the defaults in the metadata override.
 pub(super) fn is_compacted(image: &Image, topic: &TopicImage, defaults: &TopicConfig) -> bool {
     let mut overrides = image.topic_overrides(&topic.name);
+
     if let Some(policy) = image.broker_overrides(None).remove("log.cleanup.policy") {
         overrides
             .entry("cleanup.policy".to_owned())
             .or_insert(policy);
     }
+
     let config = TopicConfig::resolve(defaults, &overrides);
     config.cleanup_policy.compact && !is_tiered(image, &topic.name) && !topic.name.is_internal()
 }
@@ -108,6 +113,7 @@ impl Plan {
             .context("cannot read the backup of the metadata")?;
         let store = &source.store();
         let tails = StoredTails::read(store, out).await?;
+
         let compacted = image
             .topics()
             .filter(|topic| is_compacted(&image, topic, defaults));
@@ -119,6 +125,7 @@ impl Plan {
                 is_backup: compacted.contains(&key.0),
                 tails,
             };
+
             async move {
                 store
                     .partition(key.0, key.1)
@@ -127,6 +134,7 @@ impl Plan {
                     .map(|survey| (key, survey))
             }
         };
+
         let surveys = source.partitions(out).await?.into_iter().map(survey);
         let partitions = with_progress("Checking partitions", surveys, out)
             .await?
@@ -144,6 +152,7 @@ impl Plan {
             lowered_offsets: 0,
             damage: Vec::new(),
         };
+
         let restored = plan
             .image
             .topics()
@@ -153,6 +162,7 @@ impl Plan {
             .chain(tails.damage)
             .collect();
         plan.read_offsets(store, out).await?;
+
         Ok(plan)
     }
 
@@ -167,6 +177,7 @@ impl Plan {
                     .flat_map(|it| &it.damage)
                     .map(|error| format!("{name}-{index}: {error}")),
             );
+
             if self.awaits_manifest(topic.id, index) {
                 lines.push(format!(
                     "{name}-{index} will wait for its manifest, and its committed offsets stay as they are"
@@ -177,6 +188,7 @@ impl Plan {
                 ));
             }
         }
+
         lines
     }
 
@@ -201,19 +213,23 @@ impl Plan {
                     "all groups lose their offsets: the metadata is older than {OFFSETS_TOPIC}"
                 ));
             }
+
             return Ok(());
         };
+
         let read = |index| async move {
             let subject = Subject::Offsets(index);
             let decode = |backup: Backup| match SavedOffsets::decode_all(&backup.content) {
                 Ok(saved) => Ok((backup.taken_at_ms, saved)),
                 Err(_) => Err(TieringError::Damaged(subject.key(store))),
             };
+
             match Backup::read(store, subject).await {
                 Err(TieringError::Bucket(error)) => Err(error),
                 found => Ok((index, found.and_then(decode))),
             }
         };
+
         let indexes = 0..i32::try_from(topic.partition_count())?;
         let truncations = self.image.mirrors().truncations();
         for (index, found) in with_progress("Reading offsets", indexes.map(read), out).await? {
@@ -223,9 +239,11 @@ impl Plan {
                 ));
                 (0, Vec::new())
             });
+
             saved.retain_mut(|saved| self.fit(saved, taken_at_ms, &truncations));
             self.offsets.insert(index, (taken_at_ms, saved));
         }
+
         Ok(())
     }
 
@@ -240,11 +258,13 @@ impl Plan {
         let Some(topic) = self.image.topic(&saved.topic) else {
             return false;
         };
+
         let id = topic.id;
         let count = self.partition_count(topic);
         saved
             .partitions
             .retain(|it| it.partition < count && (it.topic_id.is_zero() || it.topic_id == id.0));
+
         for committed in &mut saved.partitions {
             let index = PartitionIndex(committed.partition);
             let restored = (!self.awaits_manifest(id, index)).then(|| self.end_of(id, index));
@@ -254,9 +274,11 @@ impl Plan {
             let Some(Offset(end)) = restored.into_iter().chain(truncated).min() else {
                 continue;
             };
+
             self.lowered_offsets += usize::from(committed.offset > end);
             committed.offset = committed.offset.min(end);
         }
+
         !saved.partitions.is_empty()
     }
 
@@ -267,6 +289,7 @@ impl Plan {
             .range((id, PartitionIndex(0))..(id, PartitionIndex(i32::MAX)));
         let has_backup = self.compacted.contains(&id)
             && stored.any(|(_, it)| !it.offsets.is_empty() || !it.damage.is_empty());
+
         Some(
             self.image
                 .topic_by_id(id)
@@ -283,6 +306,7 @@ impl Plan {
             .rev()
             .find(|(_, survey)| survey.offsets.end.0 > 0)
             .map_or(-1, |((_, index), _)| index.0);
+
         i32::try_from(topic.partition_count())
             .unwrap_or(i32::MAX)
             .max(last + 1)

@@ -49,6 +49,7 @@ fn topics(plan: &Plan, title: &str, is_meant: impl Fn(&TopicImage) -> bool) -> O
         .filter(|it| is_meant(it))
         .map(|it| it.name.as_str())
         .collect();
+
     (!names.is_empty()).then(|| format!("{title}: {}", names.join(", ")))
 }
 
@@ -66,6 +67,7 @@ pub(super) fn show(
         .credentials()
         .map(|(name, ..)| name)
         .collect();
+
     writeln!(
         out,
         "The metadata is of {} (topics: {}, users: {}, ACLs: {}).",
@@ -77,12 +79,14 @@ pub(super) fn show(
         users.len(),
         plan.image.acls().iter().count()
     )?;
+
     let groups: BTreeSet<_> = plan
         .offsets
         .values()
         .flat_map(|(_, saved)| saved)
         .map(|it| &it.group_id)
         .collect();
+
     match offsets_taken_at_ms(plan) {
         Some(time) => {
             writeln!(
@@ -94,6 +98,7 @@ pub(super) fn show(
         }
         None => writeln!(out, "There are no committed offsets.")?,
     }
+
     show_partitions(plan, out)?;
     section(out, "Not restored", &losses(plan))?;
     section(out, "In the new cluster", &changes(plan, config, brokers))?;
@@ -124,6 +129,7 @@ pub(super) fn as_json(plan: &Plan, config: &ServerConfig, brokers: usize) -> Val
             }));
         }
     }
+
     json!({
         "cluster_id": plan.cluster_id,
         "folder": plan.folder,
@@ -161,11 +167,13 @@ pub(super) fn show_partitions(plan: &Plan, out: &mut dyn Write) -> io::Result<()
             "No topic is tiered, so the bucket has no records to restore."
         );
     };
+
     writeln!(
         out,
         "\n{:width$}  PARTITION  START-OFFSET    END-OFFSET    SIZE  NEWEST-RECORD",
         "TOPIC"
     )?;
+
     for topic in tiered {
         for index in 0..plan.partition_count(topic) {
             let survey = plan
@@ -173,6 +181,7 @@ pub(super) fn show_partitions(plan: &Plan, out: &mut dyn Write) -> io::Result<()
                 .get(&(topic.id, PartitionIndex(index)))
                 .cloned()
                 .unwrap_or_default();
+
             let name = topic.name.as_str();
             let start = survey.offsets.start.0;
             let end = survey.offsets.end.0;
@@ -184,6 +193,7 @@ pub(super) fn show_partitions(plan: &Plan, out: &mut dyn Write) -> io::Result<()
             )?;
         }
     }
+
     writeln!(out)
 }
 
@@ -196,11 +206,13 @@ fn losses(plan: &Plan) -> Vec<String> {
     lines.extend(topics(plan, "Compacted topics come back empty", |it| {
         is_local(it) && is_compacted(it)
     }));
+
     lines.extend(topics(
         plan,
         "Topics without tiering come back empty",
         |it| is_local(it) && !is_compacted(it),
     ));
+
     let deleted = BTreeSet::from_iter(plan.image.deleted_remote_topics());
     let mut unknown = BTreeMap::<_, u64>::new();
     for ((id, _), survey) in &plan.partitions {
@@ -208,12 +220,14 @@ fn losses(plan: &Plan) -> Vec<String> {
             *unknown.entry(id).or_default() += survey.size_bytes;
         }
     }
+
     lines.extend(unknown.into_iter().map(|(id, bytes)| {
         format!(
             "The folder topics/{id} ({}) belongs to no tiered topic of this metadata.",
             size(bytes)
         )
     }));
+
     lines.push(
         "Transactional ids, the progress of share groups, and settings of single brokers or listeners.".to_owned(),
     );
@@ -236,6 +250,7 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
             ));
         }
     }
+
     let has_backup = |topic: &TopicImage| {
         plan.compacted.contains(&topic.id) && plan.restored_topic(topic.id).is_some()
     };
@@ -251,18 +266,21 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
                 .to_owned(),
         );
     }
+
     if plan.lowered_offsets > 0 {
         lines.push(format!(
             "Committed offsets that move back to the end of their partition: {}",
             plan.lowered_offsets
         ));
     }
+
     let is_cut = |topic: &TopicImage| (1..replication_factor(topic)).contains(&brokers);
     lines.extend(topics(
         plan,
         &format!("The replication factor falls to {brokers}"),
         is_cut,
     ));
+
     let default = image.broker_overrides(None).remove(MIN_INSYNC_REPLICAS);
     lines.extend(topics(
         plan,
@@ -277,6 +295,7 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
             is_cut(topic) && usize::try_from(least).is_ok_and(|least| least > brokers)
         },
     ));
+
     lines.extend(topics(
         plan,
         "The default retention of the new brokers applies to",
@@ -285,6 +304,7 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
                 && image.topic_override(&topic.name, "retention.ms").is_none()
         },
     ));
+
     lines.extend(
         image
             .mirrors()
@@ -292,6 +312,7 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
             .filter(|it| it.state.follows_source())
             .map(|it| paused_mirror(&it.name)),
     );
+
     lines.extend(unenforced_acls(image, config).map(str::to_owned));
     lines
 }

@@ -34,6 +34,7 @@ impl Source {
             bucket: Arc::clone(&bucket),
             folder,
         };
+
         let failure = || {
             format!(
                 "cannot search {bucket}; if only a part of it is readable, name that with --from"
@@ -44,6 +45,7 @@ impl Source {
             Some(cluster) => vec![cluster],
             None => bucket.list("").await.with_context(failure)?.folders,
         };
+
         let mut all = Vec::new();
         for cluster in clusters
             .iter()
@@ -53,6 +55,7 @@ impl Source {
             let foundings = folders.iter().filter(|it| it.parse::<Uuid>().is_ok());
             all.extend(foundings.map(|founding| source(format!("{cluster}/{founding}"))));
         }
+
         let mut message = match (&all[..], from) {
             ([only], _) => {
                 // With a prefix too few, the id of the cluster passes for that of its founding.
@@ -61,12 +64,14 @@ impl Source {
                     .await
                     .with_context(failure)?
                     .folders;
+
                 if inner.iter().any(|name| name.parse::<Uuid>().is_ok()) {
                     bail!(
                         "{bucket} has a cluster in {}: set rsm.config.key.prefix as the former brokers did",
                         only.folder
                     );
                 }
+
                 return Ok(only.clone());
             }
             ([], Some(from)) => {
@@ -77,6 +82,7 @@ impl Source {
             }
             _ => format!("{bucket} has several clusters. Choose one:"),
         };
+
         for source in &all {
             let facts = match source.metadata().await {
                 Ok((backup, id, image)) => {
@@ -88,8 +94,10 @@ impl Source {
                 }
                 Err(error) => error.to_string(),
             };
+
             message = format!("{message}\n  --from {}  ({facts})", source.folder);
         }
+
         bail!(message)
     }
 
@@ -126,12 +134,14 @@ impl Source {
                 .list(&store.key(&format!("{}/{topic}", Store::TOPICS)))
                 .await?
                 .folders;
+
             anyhow::Ok(Vec::from_iter(
                 folders
                     .iter()
                     .filter_map(|it| Some((topic, PartitionIndex(it.parse().ok()?)))),
             ))
         };
+
         Ok(with_progress(
             "Listing topics",
             store.stored_topics().await?.into_iter().map(list),

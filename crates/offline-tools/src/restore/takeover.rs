@@ -35,10 +35,12 @@ pub(super) async fn take_over(
                 is_read_only: false,
             },
         );
+
         store.become_owner(version.as_ref()).await?;
         Ok(store)
     })
     .await?;
+
     writeln!(
         out,
         "The bucket has a new owner. Waiting {OWNER_CHECK_INTERVAL:?} for the former cluster to notice."
@@ -54,6 +56,7 @@ pub(super) async fn take_over(
     let fences =
         partitions.map(|partition| despite_conflicts(async move || fence(&partition).await));
     with_progress("Fencing partitions", fences, out).await?;
+
     let names = store
         .bucket()
         .list(&store.key(Subject::OFFSETS))
@@ -71,22 +74,26 @@ pub(super) async fn take_over(
     let plan = Plan::read(source, defaults, false, out).await?;
     let generation = store.claim().generation;
     request.check(&plan)?;
+
     // These are the lowered offsets. The former ones would skip the new cluster's records in a later restore.
     let offsets = plan.offsets.iter().map(|(index, (taken_at_ms, saved))| {
         let mut content = Writer::new();
         saved.iter().for_each(|saved| saved.encode(&mut content));
+
         let backup = Backup {
             generation,
             position: 0,
             taken_at_ms: *taken_at_ms,
             content: content.into_bytes(),
         };
+
         despite_conflicts(async move || {
             BackupWriter::new(Subject::Offsets(*index), 0)
                 .write(store, &backup)
                 .await
         })
     });
+
     with_progress("Storing offsets", offsets, out).await?;
     Ok((store.claim().clone(), plan))
 }
@@ -112,5 +119,6 @@ async fn despite_conflicts<T>(
             other => return other,
         }
     }
+
     write().await
 }

@@ -42,6 +42,7 @@ fn former_image() -> Image {
         let topic_id = Uuid([id; 16]);
         let replicas = vec![7, 8];
         let directories = vec![DirectoryId::UNASSIGNED.0; 2];
+
         records.push(
             TopicRecord {
                 name: name.to_owned(),
@@ -49,6 +50,7 @@ fn former_image() -> Image {
             }
             .into(),
         );
+
         records.push(
             PartitionRecord {
                 partition_id: 0,
@@ -64,6 +66,7 @@ fn former_image() -> Image {
             .into(),
         );
     }
+
     for (resource_type, resource, name, value) in [
         (TOPIC, "orders", "remote.storage.enable", "true"),
         (
@@ -88,6 +91,7 @@ fn former_image() -> Image {
             .into(),
         );
     }
+
     Image::from_records(40, &records).unwrap()
 }
 
@@ -100,6 +104,7 @@ fn offsets(committed: &[(&str, i32, i64)]) -> Bytes {
             offset,
             metadata: "m".to_owned(),
         }];
+
         SavedOffsets {
             group_id: "g".to_owned(),
             topic: topic.to_owned(),
@@ -107,6 +112,7 @@ fn offsets(committed: &[(&str, i32, i64)]) -> Bytes {
         }
         .encode(&mut writer);
     }
+
     writer.into_bytes()
 }
 
@@ -118,6 +124,7 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
         is_read_only: false,
     };
     let store = Store::new(Arc::clone(bucket) as _, claim);
+
     let committed = offsets(&[
         ("orders", 0, 4),
         ("orders", 1, 15),
@@ -125,6 +132,7 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
         ("local", 0, 3),
         ("gone", 0, 1),
     ]);
+
     for (subject, content) in [
         (Subject::Metadata, encode_metadata(id, &former_image())),
         (Subject::Offsets(0), committed),
@@ -135,11 +143,13 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
             taken_at_ms: 0,
             content,
         };
+
         BackupWriter::new(subject, 0)
             .write(&store, &backup)
             .await
             .unwrap();
     }
+
     for (topic, index) in [(ORDERS, 0), (ORDERS, 1), (TopicId(Uuid([8; 16])), 0)] {
         let partition = store.partition(topic, PartitionIndex(index));
         let all = || Offset(0)..Offset(10);
@@ -148,6 +158,7 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
             leader_epoch: STORED_EPOCH,
             attempt: 1,
         };
+
         let chunks = vec![ChunkEntry {
             offsets: all(),
             data_end: all().end,
@@ -155,6 +166,7 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
             size_bytes: 99,
             checksum: 0,
         }];
+
         let index = SegmentIndex {
             chunks,
             aborted: Vec::new(),
@@ -162,6 +174,7 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
         };
         bucket.insert(&partition.index_key(id), index.encode());
         bucket.insert(&partition.snapshot_key(id), SNAPSHOT.into());
+
         let segments = vec![RemoteSegment {
             id,
             stored_end: Offset(10),
@@ -169,14 +182,17 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
             newest_ms: 0,
             stored_bytes: 99,
         }];
+
         let mut manifest = Manifest {
             leader_epoch: STORED_EPOCH,
             offsets: all(),
             segments,
             ..Manifest::default()
         };
+
         partition.write_manifest(&mut manifest, None).await.unwrap();
     }
+
     store
 }
 
@@ -191,11 +207,13 @@ async fn command(
         .try_get_matches_from(line.split_whitespace());
     let options = RestoreOptions::from_arg_matches(&matches.unwrap()).unwrap();
     let mut out = Vec::new();
+
     let node = NewNode {
         environment: &world(1, Arc::clone(disk)),
         config: &config(""),
         open_store: &opener(disk),
     };
+
     let terminal = &mut Terminal {
         input: &mut &b""[..],
         out: &mut out,
@@ -208,6 +226,7 @@ async fn command(
     )
     .await
     .map_err(|error| format!("{error:#}"))?;
+
     Ok(String::from_utf8(out).unwrap())
 }
 
@@ -232,6 +251,7 @@ fn objects(bucket: &SimulatedBucket) -> Vec<Option<Bytes>> {
 async fn rebuilt_manifest_is_that_of_a_backup_if_the_brokers_compact_by_default() {
     let bucket = SimulatedBucket::new(1);
     former_cluster(&bucket, "old").await;
+
     let source = Source::find(bucket as _, None).await.unwrap();
     let compacting =
         config("controller.quorum.bootstrap.servers=localhost:9093\nlog.cleanup.policy=compact\n");
@@ -260,6 +280,7 @@ async fn plans_refusals_and_rehearsals_leave_the_bucket_unchanged() {
     let disk = SimulatedDisk::new(1);
     former_cluster(&bucket, "old").await;
     bucket.damage(&Subject::Offsets(0).key(&*former_cluster(&bucket, "other").await));
+
     let before = objects(&bucket);
     let plan = command(&disk, &bucket, "--from old").await.unwrap();
     for line in [
@@ -271,6 +292,7 @@ async fn plans_refusals_and_rehearsals_leave_the_bucket_unchanged() {
     ] {
         assert!(plan.contains(line), "{line}: {plan}");
     }
+
     for (options, reason) in [
         (
             "--yes",
@@ -293,7 +315,9 @@ async fn plans_refusals_and_rehearsals_leave_the_bucket_unchanged() {
             .unwrap_err();
         assert!(error.contains(reason), "{options}: {error}");
     }
+
     assert!(all_files(&disk, Path::new("/")).is_empty());
+
     command(&disk, &bucket, "--from other --rehearse --accept-damage")
         .await
         .unwrap();
@@ -316,6 +340,7 @@ async fn a_takeover_fences_the_former_cluster_and_begins_above_it() {
     command(&disk, &bucket, "--take-over --yes --brokers 1,2,3,4,5")
         .await
         .unwrap();
+
     assert_eq!(former.writable().await.err(), Some(TieringError::TakenOver));
     assert_eq!(
         former
@@ -328,6 +353,7 @@ async fn a_takeover_fences_the_former_cluster_and_begins_above_it() {
             .generation,
         1
     );
+
     let lowered = offsets(&[("orders", 0, 4), ("orders", 1, 10), ("local", 0, 0)]);
     assert_eq!(
         Backup::read(&former, Subject::Offsets(0))
@@ -351,15 +377,18 @@ async fn a_takeover_fences_the_former_cluster_and_begins_above_it() {
         ["remote.storage.enable"]
     );
     assert!(image.broker_overrides(Some(BrokerId(1))).is_empty());
+
     for (.., partition) in image.partitions() {
         assert!(partition.leader_epoch > STORED_EPOCH && image.awaits_first_election(partition));
         assert_eq!(partition.replicas.iter().filter(|id| id.0 <= 5).count(), 2);
     }
+
     let partition = image
         .topic(OFFSETS_TOPIC)
         .unwrap()
         .partition(PartitionIndex(0))
         .unwrap();
+
     let directory = LogDirectory::read_meta(&*disk, Path::new("/d1"))
         .unwrap()
         .directory_id;
@@ -380,21 +409,26 @@ async fn a_takeover_fences_the_former_cluster_and_begins_above_it() {
 async fn a_restore_can_be_repeated_after_a_power_failure_at_any_write() {
     let bucket = SimulatedBucket::new(1);
     former_cluster(&bucket, "old").await;
+
     for writes in 0.. {
         let disk = SimulatedDisk::new(writes);
         disk.fail_after(Some(writes));
+
         let has_finished = command(&disk, &bucket, "--take-over --yes").await.is_ok();
         disk.power_loss();
         disk.fail_after(None);
+
         if !has_finished && LogDirectory::read_meta(&*disk, Path::new("/d1")).is_err() {
             command(&disk, &bucket, "--take-over --yes").await.unwrap();
         }
+
         assert_eq!(image_on(&disk).topic_count(), 3);
         assert_eq!(
             all_files(&disk, Path::new("/d1/__consumer_offsets-0")).len(),
             2
         );
         assert!(LogDirectory::read_meta(&*disk, Path::new("/d2")).is_ok());
+
         if has_finished {
             break;
         }
@@ -407,6 +441,7 @@ async fn a_lost_partition_is_reported_and_a_lost_manifest_lowers_no_offset() {
     let disk = SimulatedDisk::new(1);
     let former = former_cluster(&bucket, "old").await;
     bucket.remove(&former.partition(ORDERS, PartitionIndex(0)).manifest_key());
+
     let output = command(&disk, &bucket, "--take-over --yes --accept-damage")
         .await
         .unwrap();
@@ -425,6 +460,7 @@ async fn a_lost_partition_is_reported_and_a_lost_manifest_lowers_no_offset() {
     for key in bucket.keys().iter().filter(|key| key.contains("/topics/")) {
         bucket.remove(key);
     }
+
     assert!(
         command(&disk, &bucket, "")
             .await
@@ -447,6 +483,7 @@ async fn a_broker_with_another_bucket_does_not_join() {
             .unwrap_err()
             .contains("the same rsm.config")
     );
+
     command(&disk, &bucket, &options).await.unwrap();
     assert_eq!(
         LogDirectory::read_meta(&*disk, Path::new("/d2"))

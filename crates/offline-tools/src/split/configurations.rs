@@ -49,6 +49,7 @@ impl Configurations {
             .read_to_end(origin)
             .with_context(|| format!("cannot read {}", origin.display()))?;
         let settings = Settings::from_file(&origin.display().to_string(), &bytes)?;
+
         let written: Properties = settings
             .iter()
             .map(|(name, it)| (name.to_owned(), it.value.clone()))
@@ -67,6 +68,7 @@ impl Configurations {
                 origin.display()
             );
         }
+
         let plan = |role: &str, chosen: &Option<PathBuf>, properties: &Properties, advice: &str| {
             let path = chosen.clone().unwrap_or_else(|| default_path(origin, role));
             let is_yaml = path.extension().is_some_and(|it| {
@@ -77,6 +79,7 @@ impl Configurations {
                 "{} would be read as YAML: let its name end in .properties",
                 path.display()
             );
+
             let text = format!("{}\n# {advice}\n{}", first_line(role), lines(properties));
             let present = files::read(disk, &path)?;
             ensure!(
@@ -87,8 +90,10 @@ impl Configurations {
                 "{} exists, and has other settings: remove it, or name another file with --{role}-config",
                 path.display()
             );
+
             anyhow::Ok((path, present.is_none().then_some(text)))
         };
+
         let warning = "Only Dohle may run this file: a broker of Apache Kafka would fetch the metadata under the voter's id.";
         let broker = plan("broker", &options.broker_config, &broker, warning)?;
         let advice = "Both Apache Kafka and Dohle can run this file.";
@@ -98,10 +103,12 @@ impl Configurations {
             &controller,
             advice,
         )?;
+
         ensure!(
             disk.absolute(&broker.0)? != disk.absolute(&controller.0)?,
             "the broker and the controller need two files"
         );
+
         Ok(Self([broker, controller]))
     }
 
@@ -118,6 +125,7 @@ impl Configurations {
                 files.sync_parent(path)?;
             }
         }
+
         Ok(())
     }
 
@@ -138,10 +146,12 @@ pub(super) fn retire(files: &Files<'_>, origin: &Path) -> Vec<(PathBuf, anyhow::
             .read_to_end(&path)
             .ok()
             .filter(|text| text.starts_with(first_line(role).as_bytes()))?;
+
         let renamed = path.with_extension("properties.merged");
         let result = files.rename(&path, &renamed).map(|()| renamed);
         Some((path, result))
     };
+
     ["broker", "controller"]
         .into_iter()
         .filter_map(retire)
@@ -160,11 +170,14 @@ fn first_line(role: &str) -> String {
 fn of_broker(written: &Properties, config: &ServerConfig) -> Properties {
     let mut properties = with_role(written, config, "broker");
     properties.retain(|name, _| !NOT_FOR_BROKER.contains(&name.as_str()));
+
     // A broker must not be one of the voters that its file lists.
     properties.insert(SERVERS.to_owned(), controller_addresses(config));
+
     if !config.log_dirs.contains(&config.metadata_log_dir) {
         properties.remove("metadata.log.dir");
     }
+
     properties
 }
 
@@ -174,11 +187,13 @@ fn of_controller(written: &Properties, config: &ServerConfig, metadata_dir: &Pat
         !NOT_FOR_CONTROLLER.contains(&name.as_str()) && !name.starts_with("console.")
     });
     properties.insert("log.dirs".to_owned(), metadata_dir.display().to_string());
+
     if config.static_voters.is_empty() {
         properties
             .entry(SERVERS.to_owned())
             .or_insert_with(|| controller_addresses(config));
     }
+
     // Two processes can share neither a port nor a file. Port 0 is any free one.
     let monitoring = config.monitoring_listener().and_then(|address| {
         let (host, port) = address.rsplit_once(':')?;
@@ -190,7 +205,9 @@ fn of_controller(written: &Properties, config: &ServerConfig, metadata_dir: &Pat
                 .checked_add(1)?
         ))
     });
+
     properties.extend(monitoring.map(|address| (MONITORING.to_owned(), address)));
+
     if let Some(file) = config
         .static_values()
         .get(AUDIT_LOG)
@@ -198,6 +215,7 @@ fn of_controller(written: &Properties, config: &ServerConfig, metadata_dir: &Pat
     {
         properties.insert(AUDIT_LOG.to_owned(), format!("{file}.controller"));
     }
+
     properties
 }
 
@@ -205,6 +223,7 @@ fn of_controller(written: &Properties, config: &ServerConfig, metadata_dir: &Pat
 fn with_role(written: &Properties, config: &ServerConfig, role: &str) -> Properties {
     let mut properties = written.clone();
     properties.insert("process.roles".to_owned(), role.to_owned());
+
     let is_kept = |entry: &&str| {
         let name = entry.split(':').next().unwrap_or_default();
         config
@@ -213,22 +232,26 @@ fn with_role(written: &Properties, config: &ServerConfig, role: &str) -> Propert
             .any(|it| it.eq_ignore_ascii_case(name))
             == (role == "controller")
     };
+
     for name in LISTENER_LISTS {
         let Some(resolved) = config.static_values().get(name) else {
             continue;
         };
+
         let kept: Vec<&str> = resolved
             .split(',')
             .map(str::trim)
             .filter(|it| !it.is_empty())
             .filter(is_kept)
             .collect();
+
         if kept.is_empty() {
             properties.remove(name);
         } else {
             properties.insert(name.to_owned(), kept.join(","));
         }
     }
+
     properties
 }
 
@@ -241,6 +264,7 @@ fn controller_addresses(config: &ServerConfig) -> String {
                 true => format!("[{host}]:{port}"),
                 false => format!("{host}:{port}"),
             });
+
     addresses.collect::<Vec<_>>().join(",")
 }
 
@@ -264,5 +288,6 @@ fn escaped(text: &str, special: &str) -> String {
             _ => escaped.push_str(&format!("\\u{unit:04x}")),
         }
     }
+
     escaped
 }

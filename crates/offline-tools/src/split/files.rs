@@ -46,11 +46,13 @@ impl Files<'_> {
             if self.disk.facts(&temporary)?.is_some() {
                 self.disk.remove_file(&temporary)?;
             }
+
             let file = self.create(model, &temporary)?;
             file.write_vectored_at(&[IoSlice::new(bytes)], 0)?;
             file.sync()?;
             self.disk.rename(&temporary, path)
         };
+
         write().with_context(|| format!("cannot write {}", path.display()))?;
         self.sync_parent(path)
     }
@@ -74,6 +76,7 @@ impl Files<'_> {
             .create_directories(path)
             .and_then(|()| (self.inherit_access)(model, path));
         created.with_context(|| format!("cannot create {}", path.display()))?;
+
         missing
             .into_iter()
             .try_for_each(|folder| self.sync_parent(folder))
@@ -93,6 +96,7 @@ impl Files<'_> {
         {
             let source = from.join(&entry.name);
             let copy = to.join(&entry.name);
+
             if entry.is_directory {
                 self.create_folder(&source, &copy)?;
                 self.copy_contents(&source, &copy, None)?;
@@ -103,6 +107,7 @@ impl Files<'_> {
                 })?;
             }
         }
+
         self.sync(to)
     }
 
@@ -112,6 +117,7 @@ impl Files<'_> {
             .disk
             .list(folder)
             .with_context(|| format!("cannot read {}", folder.display()))?;
+
         entries
             .iter()
             .filter(|entry| entry.name != kept)
@@ -128,6 +134,7 @@ impl Files<'_> {
             });
             removed.with_context(|| format!("cannot remove {}", path.display()))?;
         }
+
         // Also if it is gone: an earlier process may have ended before that was durable.
         match path.parent() {
             Some(parent) if self.disk.facts(parent)?.is_some() => self.sync(parent),
@@ -170,9 +177,11 @@ impl Files<'_> {
             if bytes.is_empty() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
+
             copy.write_vectored_at(&[IoSlice::new(&bytes)], position)?;
             position += bytes.len() as u64;
         }
+
         copy.sync()
     }
 }

@@ -27,6 +27,7 @@ type Contents = BTreeMap<PathBuf, Vec<u8>>;
 fn node(seed: u64, metadata: &[&str]) -> Arc<SimulatedDisk> {
     let disk = SimulatedDisk::new(seed);
     put(&disk, "/etc/server.properties", SETTINGS.as_bytes());
+
     for (path, id) in [
         ("/d1", "Gw2_cqkdtVJ2RRyiRGsSag"),
         ("/d2", "3IBloumLRo-ZDk5duwRYIw"),
@@ -34,7 +35,9 @@ fn node(seed: u64, metadata: &[&str]) -> Arc<SimulatedDisk> {
         let meta = format!("node.id=1\ndirectory.id={id}\nversion=1\ncluster.id={CLUSTER}\n");
         put(&disk, &format!("{path}/meta.properties"), meta.as_bytes());
     }
+
     put(&disk, "/d1/bootstrap.checkpoint", b"levels");
+
     for name in metadata {
         put(
             &disk,
@@ -42,6 +45,7 @@ fn node(seed: u64, metadata: &[&str]) -> Arc<SimulatedDisk> {
             name.as_bytes(),
         );
     }
+
     disk
 }
 
@@ -69,6 +73,7 @@ fn run(disk: &SimulatedDisk, command: &str) -> Result<String, String> {
                 controller_config: None,
                 dry_run: false,
             };
+
             split(&files, &config, &options, &mut out)
         }
         None => merge(
@@ -82,6 +87,7 @@ fn run(disk: &SimulatedDisk, command: &str) -> Result<String, String> {
             &mut out,
         ),
     };
+
     result
         .map(|()| String::from_utf8(out).unwrap())
         .map_err(|error| format!("{error:#}"))
@@ -93,15 +99,18 @@ fn startable(disk: &SimulatedDisk) -> BTreeMap<&'static str, Contents> {
         let path = Path::new(path);
         disk.facts(&path.join(IDENTITY)).unwrap().is_some() && !has_moved(disk, path).unwrap()
     });
+
     let metadata = |path: &str| {
         let folder = Path::new(path).join(METADATA_FOLDER);
         let relative =
             |(path, bytes): (PathBuf, _)| (path.strip_prefix(&folder).unwrap().to_owned(), bytes);
         let files = all_files(disk, &folder).into_iter().map(relative);
+
         files
             .filter(|(path, _)| path.extension().is_none_or(|it| it != "tmp"))
             .collect()
     };
+
     directories.map(|path| (path, metadata(path))).collect()
 }
 
@@ -118,19 +127,25 @@ fn power_failure_at_any_write_leaves_at_most_one_complete_voter_and_either_comma
                 for seed in 0..3 {
                     let disk = node(writes * 3 + seed, metadata);
                     let mut expected = startable(&disk).remove("/d1").unwrap();
+
                     if first == "merge" {
                         run(&disk, "split /m").unwrap();
                     }
+
                     disk.fail_after(Some(writes));
+
                     if run(&disk, first).is_ok() {
                         assert!(writes > 15, "{first} has only {writes} writes");
                         break 'writes;
                     }
+
                     disk.fail_after(None);
+
                     // With seed 0, only the process ends, and the power fails after the next command.
                     if seed > 0 {
                         disk.power_loss();
                     }
+
                     let context = format!(
                         "{metadata:?}: {first} up to write {writes}, then {second}, seed {seed}"
                     );
@@ -139,6 +154,7 @@ fn power_failure_at_any_write_leaves_at_most_one_complete_voter_and_either_comma
                         found.len() <= 1 && found.values().all(|it| *it == expected),
                         "{context}: {found:?}"
                     );
+
                     for path in found.keys() {
                         put(
                             &disk,
@@ -147,8 +163,10 @@ fn power_failure_at_any_write_leaves_at_most_one_complete_voter_and_either_comma
                         );
                         expected.insert("later".into(), b"the voter has run".to_vec());
                     }
+
                     run(&disk, second).expect(&context);
                     disk.power_loss();
+
                     let place = if second == "merge" { "/d1" } else { "/m" };
                     assert_eq!(
                         startable(&disk),
@@ -160,6 +178,7 @@ fn power_failure_at_any_write_leaves_at_most_one_complete_voter_and_either_comma
                         b"levels",
                         "{context}"
                     );
+
                     if second == "merge" {
                         assert_eq!(
                             all_files(&disk, Path::new("/m")),
@@ -172,6 +191,7 @@ fn power_failure_at_any_write_leaves_at_most_one_complete_voter_and_either_comma
                             1,
                             "{context}"
                         );
+
                         load(&disk, "/etc/server-controller.properties");
                     }
                 }
@@ -189,6 +209,7 @@ fn written_files_run_the_two_roles_at_their_former_addresses() {
         text.contains("kafka-server-start.sh /etc/server-controller.properties\n"),
         "{text}"
     );
+
     let broker = load(&disk, "/etc/server-broker.properties");
     let controller = load(&disk, "/etc/server-controller.properties");
     assert_eq!(
@@ -222,6 +243,7 @@ fn node_with_separate_metadata(seed: u64) -> Arc<SimulatedDisk> {
         "/etc/server.properties",
         format!("{SETTINGS}log.dirs=/d2\nmetadata.log.dir=/d1\n").as_bytes(),
     );
+
     disk
 }
 
@@ -232,11 +254,13 @@ fn separate_metadata_directory_stays_where_it_is_and_kafkas_broker_is_kept_out()
     let before = directories();
     let whole = load(&disk, "/etc/server.properties");
     check_refusal(&disk, "split /m", "leave out --metadata-dir");
+
     assert!(
         run(&disk, "split")
             .unwrap()
             .contains("dohle server --config /etc/server-controller.properties")
     );
+
     let [broker, controller] =
         ["broker", "controller"].map(|it| load(&disk, &format!("/etc/server-{it}.properties")));
     assert_eq!(
@@ -270,6 +294,7 @@ fn separate_metadata_directory_stays_where_it_is_and_kafkas_broker_is_kept_out()
         "/d2/__cluster_metadata-0/00000000000000000000.log",
         b"",
     );
+
     assert!(run(&disk, "merge").unwrap().starts_with("Merged."));
     assert_eq!(directories(), before);
     assert!(
@@ -277,6 +302,7 @@ fn separate_metadata_directory_stays_where_it_is_and_kafkas_broker_is_kept_out()
             .unwrap()
             .starts_with("The node is not split")
     );
+
     put(&disk, "/d2/__cluster_metadata-0/quorum-state", b"{}");
     check_refusal(&disk, "split", "/d2 has metadata, too");
 }
@@ -291,6 +317,7 @@ fn power_failure_at_any_write_of_the_mark_lets_either_command_go_on() {
     ] {
         for writes in 0.. {
             let disk = node_with_separate_metadata(writes);
+
             if first == "merge" {
                 run(&disk, "split").unwrap();
                 put(
@@ -299,10 +326,13 @@ fn power_failure_at_any_write_of_the_mark_lets_either_command_go_on() {
                     b"",
                 );
             }
+
             disk.fail_after(Some(writes));
+
             let is_complete = run(&disk, first).is_ok();
             disk.fail_after(None);
             disk.power_loss();
+
             let context = format!("{first} up to write {writes}, then {second}");
             run(&disk, second).expect(&context);
             disk.power_loss();
@@ -311,9 +341,11 @@ fn power_failure_at_any_write_of_the_mark_lets_either_command_go_on() {
                 second == "split",
                 "{context}"
             );
+
             // Kafka does not start with such a folder in another directory than that of the metadata.
             let folder = disk.facts(Path::new("/d2/__cluster_metadata-0")).unwrap();
             assert_eq!(folder.is_some(), second == "split", "{context}");
+
             if is_complete {
                 break;
             }
@@ -329,6 +361,7 @@ fn files_of_a_merged_node_are_renamed_so_that_it_can_be_split_with_other_setting
         .unwrap();
     put(&disk, "/etc/server-controller.properties", b"mine=1\n");
     run(&disk, "merge").unwrap();
+
     let etc = all_files(&disk, Path::new("/etc"));
     assert_eq!(
         etc[Path::new("/etc/server-broker.properties.merged")],
@@ -388,6 +421,7 @@ fn unsuitable_folder_is_refused() {
     check_refusal(&disk, "split /d2/m", "outside of them");
     check_refusal(&disk, "split /etc", "is not empty");
     check_refusal(&disk, "split /a,b", "choose another name");
+
     check_refusal(
         &split_node(),
         "split /other",
@@ -398,6 +432,7 @@ fn unsuitable_folder_is_refused() {
 #[test]
 fn unsuitable_node_is_refused() {
     check_refusal(&node(1, &[]), "split /m", "holds no metadata");
+
     let disk = node(1, &KAFKAS);
     put(
         &disk,
@@ -405,6 +440,7 @@ fn unsuitable_node_is_refused() {
         format!("{SETTINGS}node.id=2\n").as_bytes(),
     );
     check_refusal(&disk, "split /m", "belongs to node 1");
+
     let disk = split_node();
     disk.rename(
         Path::new("/etc/server-broker.properties"),
@@ -427,6 +463,7 @@ fn missing_foreign_or_second_copy_is_refused() {
         let disk = split_node();
         disk.remove_directory_all(Path::new("/m")).unwrap();
         check_refusal(&disk, command, "Mount that disk");
+
         let disk = split_node();
         put(
             &disk,
@@ -434,9 +471,11 @@ fn missing_foreign_or_second_copy_is_refused() {
             &disk.read_to_end(Path::new("/d2/meta.properties")).unwrap(),
         );
         check_refusal(&disk, command, "was not split from /d1");
+
         let disk = split_node();
         put(&disk, "/d1/__cluster_metadata-0/quorum-state", b"{}");
         check_refusal(&disk, command, "restored or formatted");
+
         let disk = split_node();
         disk.remove_file(Path::new("/d1/split-metadata-dir"))
             .unwrap();

@@ -40,6 +40,7 @@ pub(crate) fn decode<T>(
             reader.finish()?;
             Ok(value)
         });
+
     value.map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
@@ -129,6 +130,7 @@ pub(crate) fn decode_vote(bytes: &Bytes) -> io::Result<Vote> {
 pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
     encode(|writer| {
         write_log_id(writer, &entry.log_id);
+
         match &entry.payload {
             Payload::Blank => writer.int8(BLANK),
             Payload::Normal(batch) => {
@@ -150,6 +152,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
 pub(crate) fn decode_entry(bytes: &Bytes) -> io::Result<Entry> {
     decode(bytes, "an entry of the metadata log", |reader| {
         let log_id = read_log_id(reader)?;
+
         let payload = match reader.int8()? {
             BLANK => Payload::Blank,
             RECORDS => Payload::Normal(read_batch(reader)?),
@@ -161,6 +164,7 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> io::Result<Entry> {
                 ));
             }
         };
+
         Ok(Entry { log_id, payload })
     })
 }
@@ -203,6 +207,7 @@ fn read_batch(reader: &mut Reader<'_>) -> Result<Batch, DecodeError> {
     let decided_at_ms = reader.int64()?;
     let records = reader.array(true, read_record)?;
     let records = records.ok_or(DecodeError::Null("records"))?;
+
     Ok(Batch {
         decided_in,
         decided_at_ms,
@@ -245,18 +250,22 @@ fn read_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, DecodeError> {
 fn write_membership(writer: &mut Writer, membership: &Membership) {
     let configs = membership.get_joint_config();
     writer.array_length(configs.len(), true);
+
     for config in configs {
         writer.array_length(config.len(), true);
         for replica in config {
             write_replica(writer, replica);
         }
     }
+
     let nodes: Vec<_> = membership.nodes().collect();
     writer.array_length(nodes.len(), true);
+
     for (replica, member) in &nodes {
         write_replica(writer, replica);
         write_endpoints(writer, &member.endpoints);
     }
+
     if has_recorded_directories(membership) {
         for (_, member) in &nodes {
             writer.uuid(member.directory.map_or(Uuid::ZERO, |directory| directory.0));
@@ -281,6 +290,7 @@ pub(crate) fn read_endpoints(reader: &mut Reader<'_>) -> Result<Endpoints, Decod
             port: reader.uint16()?,
         })
     })?;
+
     Ok(Endpoints(endpoints.ok_or(DecodeError::Null("endpoints"))?))
 }
 
@@ -295,6 +305,7 @@ fn read_membership(
             .ok_or(DecodeError::Null("voters"))?;
         Ok(BTreeSet::from_iter(config))
     })?;
+
     let nodes = reader.array(true, |reader| {
         let replica = read_replica(reader)?;
         Ok((replica, Member::from(read_endpoints(reader)?)))
@@ -304,6 +315,7 @@ fn read_membership(
         .ok_or(DecodeError::Null("replicas"))?
         .into_iter()
         .collect();
+
     if has_directories(reader) {
         for member in nodes.values_mut() {
             member.directory = Some(reader.uuid()?)
@@ -311,6 +323,7 @@ fn read_membership(
                 .map(DirectoryId);
         }
     }
+
     Membership::new(configs, nodes)
         .map_err(|_| DecodeError::Malformed("a membership contradicts itself"))
 }
@@ -334,6 +347,7 @@ pub(crate) fn decode_stored_membership(bytes: &Bytes) -> io::Result<StoredMember
             None
         };
         let membership = read_membership(reader, |rest| rest.remaining() > 0)?;
+
         // An empty membership is valid: before the first entry there are no voters.
         Ok(StoredMembership::new(log_id, membership))
     })

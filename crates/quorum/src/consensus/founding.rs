@@ -81,6 +81,7 @@ fn decide(answers: &[(i32, Answer)]) -> Step {
             Answer::Unknown(reason) => missing.push(format!("node {id}: {reason}")),
         }
     }
+
     if missing.is_empty() {
         Step::Found(voters)
     } else {
@@ -121,6 +122,7 @@ impl ReplicaService {
                 ..ConsensusResponse::default()
             };
         };
+
         let error_code = ErrorCode::InvalidRequest.code();
         ConsensusResponse {
             error_code,
@@ -147,12 +149,14 @@ impl ReplicaService {
         let Some((first, ..)) = founders.first() else {
             return;
         };
+
         if !self.has_empty_log().await {
             return;
         }
         if foundings.knows_cluster() {
             return;
         }
+
         if *first != self.own_key.id {
             tracing::info!(
                 founder = first,
@@ -160,6 +164,7 @@ impl ReplicaService {
             );
             return;
         }
+
         let endpoint = |host: &String, port: u16| Endpoint {
             listener: self.changes.listener.clone(),
             host: host.clone(),
@@ -169,6 +174,7 @@ impl ReplicaService {
             .iter()
             .map(|(id, host, port)| (*id, endpoint(host, *port)))
             .collect();
+
         let servers = config
             .controller_addresses
             .iter()
@@ -181,10 +187,13 @@ impl ReplicaService {
             .skip(1)
             .chain(servers)
             .collect();
+
         let mut reported = None::<Instant>;
+
         if !others.is_empty() {
             sleep_until(self.started + UNTIL_EMPTY).await;
         }
+
         while self.has_empty_log().await {
             let asking = others
                 .iter()
@@ -196,6 +205,7 @@ impl ReplicaService {
                 Answer::Empty(self.changes.own_directory)
             };
             answers.push((self.own_key.id, own));
+
             match decide(&answers) {
                 Step::Found(voters) => return self.initialize(&voters, &founders).await,
                 Step::Join => {
@@ -213,6 +223,7 @@ impl ReplicaService {
                 }
                 Step::Wait(_) => {}
             }
+
             sleep(ASK_AGAIN).await;
         }
     }
@@ -235,11 +246,13 @@ impl ReplicaService {
             .flat_map(|own| &own.0)
             .map(|it| (it.host.clone(), it.port))
             .collect();
+
         let listed = voters
             .values()
             .flat_map(|it| &it.endpoints.0)
             .map(|it| (it.host.clone(), it.port));
         let addresses: BTreeSet<_> = configured.chain(listed).collect();
+
         // The only address is that of this node, under whatever name.
         let others = addresses
             .iter()
@@ -256,12 +269,14 @@ impl ReplicaService {
                 FIRST_ANSWER_MAX,
             )
         });
+
         let mut answers: FuturesUnordered<_> = asking.collect();
         while let Some(answer) = answers.next().await {
             if answer == Answer::Metadata {
                 return true;
             }
         }
+
         false
     }
 
@@ -281,6 +296,7 @@ impl ReplicaService {
             body: founder_ids(&self.config).into(),
             ..ConsensusRequest::default()
         };
+
         let response = match link
             .exchange(at, Lane::Snapshots, question, Instant::now() + answer_max)
             .await
@@ -288,6 +304,7 @@ impl ReplicaService {
             Ok(response) => response,
             Err(error) => return Answer::Unknown(error.to_string()),
         };
+
         let founding = response.founding.as_deref();
         // This replica is empty, so no founding conflicts with its own.
         let _ = self
@@ -295,6 +312,7 @@ impl ReplicaService {
             .metrics
             .foundings
             .check(self.own_key.id, id, founding);
+
         match response.error_code {
             _ if FoundingState::from_field(founding).has_metadata() => Answer::Metadata,
             0 if response.body == EMPTY => Answer::Empty(DirectoryId(response.directory_id)),
@@ -318,8 +336,10 @@ impl ReplicaService {
                 Member::from(Endpoints(vec![endpoints[&key.id].clone()])),
             )
         };
+
         let members: BTreeMap<_, _> = voters.iter().map(member).collect();
         self.raft.runtime_config().tick(members.len() > 1);
+
         let seed = self.environment.randomness.below(u64::MAX);
         match SeededRuntime::scope(seed, self.raft.initialize(members)).await {
             Ok(()) => {
@@ -344,6 +364,7 @@ mod tests {
         let directory = DirectoryId(Uuid::ONE);
         let empty = Answer::Empty(directory);
         let silent = Answer::Unknown("no answer".to_owned());
+
         let step = |founder: &Answer, server: &Answer| {
             decide(&[
                 (0, empty.clone()),
@@ -351,12 +372,14 @@ mod tests {
                 (ANY_NODE, server.clone()),
             ])
         };
+
         let voters = || {
             Step::Found(vec![
                 ReplicaKey { id: 0, directory },
                 ReplicaKey { id: 1, directory },
             ])
         };
+
         assert_eq!(step(&empty, &empty), voters());
         assert_eq!(step(&empty, &silent), voters());
         assert_eq!(

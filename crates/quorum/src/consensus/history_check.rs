@@ -67,12 +67,14 @@ impl HistoryCheck {
                 self.stop(leader, contradiction);
             }
         }
+
         // The next message of the same leader need not show the difference.
         if self.failure.borrow().is_some() {
             return Err(io::Error::other(
                 "this controller is stopping, and its log says why",
             ));
         }
+
         Ok(())
     }
 
@@ -80,7 +82,9 @@ impl HistoryCheck {
         if self.failure.borrow().is_some() {
             return;
         }
+
         self.raft.runtime_config().elect(false);
+
         let reason = format!(
             "this node has committed metadata that the active controller {} lacks: they differ at offset {} or \
              before. Controllers were probably restored from an older backup. {KEEP_OR_GIVE_UP}",
@@ -119,5 +123,6 @@ fn point_after(entry: &Entry) -> MetadataProvenance {
         }
         Payload::Normal(_) | Payload::Blank | Payload::Membership(_) => UNKNOWN_TIME,
     };
+
     point(entry.log_id, decided_at_ms)
 }

@@ -62,14 +62,17 @@ impl LostEntries {
         if *written >= Some(end) {
             return Ok(false);
         }
+
         // At once, because a vote may be asked for while the file is written.
         *self.end.lock() = Some(end);
+
         let disk = Arc::clone(&self.disk);
         let path = self.path.clone();
         self.offload
             .run(move || disk.replace_file(&path, synced_end::encode(Some(end)).as_bytes()))
             .await?;
         *written = Some(end);
+
         Ok(true)
     }
 
@@ -82,6 +85,7 @@ impl LostEntries {
             *written = end;
             *self.end.get_mut() = end;
         }
+
         Ok(())
     }
 
@@ -92,11 +96,13 @@ impl LostEntries {
         if lost.is_none() || own_end < lost {
             return Ok(false);
         }
+
         if written.is_some() {
             let disk = Arc::clone(&self.disk);
             let path = self.path.clone();
             self.offload.run(move || disk.remove_file(&path)).await?;
         }
+
         *written = None;
         *self.end.lock() = None;
         Ok(true)

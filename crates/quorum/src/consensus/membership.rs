@@ -48,6 +48,7 @@ pub(crate) async fn announce_leader(raft: Raft, metrics: Metrics, link: Arc<dyn 
         if let Some(address) = metrics.live_leader().filter(|_| has_others) {
             link.set_leader(address);
         }
+
         tokio::select! {
             changed = changes.changed() => if changed.is_err() {
                 return;
@@ -62,10 +63,13 @@ pub(crate) async fn forget_moves(metrics: Metrics, environment: Environment, fol
     if metrics.moved_voters.is_empty() {
         return;
     }
+
     while !metrics.has_recorded_moves() {
         sleep(JOIN_AGAIN).await;
     }
+
     metrics.moved_voters.clear();
+
     let disk = environment.disk;
     match environment
         .offload
@@ -94,6 +98,7 @@ impl Membership {
         let own = self.changes.own_key;
         let mut ticks = None;
         let mut observers_since = BTreeMap::new();
+
         let mut observes_since = None::<Instant>;
         let mut known_voters = Vec::new();
         let mut changes = self.changes.raft.server_metrics();
@@ -109,6 +114,7 @@ impl Membership {
                 );
                 known_voters = voters;
             }
+
             let members = self.metrics.member_count();
             // Elections and heartbeats are only for quorums with other members.
             let has_others = members > 1;
@@ -116,18 +122,22 @@ impl Membership {
                 self.changes.raft.runtime_config().tick(has_others);
                 ticks = Some(has_others);
             }
+
             if let Some(endpoints) = self.new_endpoints() {
                 self.report(endpoints).await;
             }
+
             if self.metrics.leads() {
                 self.tidy_up(&mut observers_since).await;
             } else {
                 observers_since.clear();
+
                 // The voters of a replica that is held back are only those that it was formatted with.
                 if !self.metrics.voter_keys().contains(&own) || self.metrics.is_held_back() {
                     if observes_since.is_none_or(|since| since.elapsed() > OBSERVE_AGAIN) {
                         observes_since = self.observe().await.then(Instant::now);
                     }
+
                     if members > 0
                         && !self.metrics.is_held_back()
                         && self.config.controller_quorum_auto_join_enable
@@ -136,6 +146,7 @@ impl Membership {
                     }
                 }
             }
+
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() {
                     return;
@@ -151,12 +162,15 @@ impl Membership {
     async fn tidy_up(&self, observers_since: &mut BTreeMap<ReplicaKey, Instant>) {
         let observers = self.metrics.observer_keys();
         observers_since.retain(|observer, _| observers.contains(observer));
+
         for observer in observers {
             observers_since.entry(observer).or_insert_with(Instant::now);
         }
+
         let Ok(_turn) = self.changes.one_at_a_time.try_lock() else {
             return;
         };
+
         // A removed leader resigns (KIP-853). The library would let it lead on, because it remains a member as an
         // observer.
         if let Some(successor) = self
@@ -169,7 +183,9 @@ impl Membership {
             let _ = self.changes.raft.trigger().transfer_leader(successor).await;
             return;
         }
+
         let deadline = Instant::now() + REQUEST_MAX;
+
         let change = if let Some(voters) = self.metrics.unfinished_voters() {
             ChangeMembers::ReplaceAllVoters(voters)
         } else if let Some(voter) = self.metrics.returned_voter() {
@@ -185,12 +201,15 @@ impl Membership {
             if gone.is_empty() {
                 return;
             }
+
             tracing::info!(
                 observers = gone.len(),
                 "removing controllers without a vote that no longer answer"
             );
+
             ChangeMembers::RemoveNodes(gone)
         };
+
         if let Err(failure) = self.changes.change(change, deadline).await {
             let error = failure.error_code();
             let reason = failure.to_string();
@@ -210,6 +229,7 @@ impl Membership {
             body: encode_endpoints(&self.changes.own_endpoints),
             ..ConsensusRequest::default()
         };
+
         let deadline = Instant::now() + REQUEST_MAX;
         match send(&*self.link, &request, deadline).await {
             Ok(ConsensusResponse {
@@ -221,6 +241,7 @@ impl Membership {
                     "the active controller does not accept this one as an observer"
                 );
                 sleep(REQUEST_MAX).await;
+
                 false
             }
             Ok(_) => true,
@@ -255,8 +276,10 @@ impl Membership {
                 voter_directory_id: self.changes.own_directory.0,
                 ..AddRaftVoterRequest::default()
             };
+
             self.ask(request).await.map(|response| response.error_code)
         };
+
         if !matches!(error_code, Ok(code) if code == ErrorCode::None.code()) {
             tracing::debug!(?error_code, "cannot join the voters yet");
             sleep(JOIN_AGAIN).await;
@@ -268,10 +291,12 @@ impl Membership {
         let own_key = self.changes.own_key;
         let Endpoints(recorded) = self.metrics.recorded_endpoints_of(own_key);
         let Endpoints(used) = self.metrics.endpoints_of(own_key);
+
         let is_static = self.metrics.quorum_kind() != QuorumKind::Dynamic;
         if is_static || recorded.is_empty() || !self.metrics.voter_keys().contains(&own_key) {
             return None;
         }
+
         let mut own = self.changes.own_endpoints.0.clone();
         // A node that does not know its own name was recorded with the host from which it called.
         for endpoint in own.iter_mut().filter(|endpoint| endpoint.host.is_empty()) {
@@ -281,6 +306,7 @@ impl Membership {
                 .or(used.first())?;
             endpoint.host.clone_from(&known.host);
         }
+
         let is_recorded =
             own.len() == recorded.len() && own.iter().all(|endpoint| recorded.contains(endpoint));
         (!is_recorded && !own.is_empty()).then_some(Endpoints(own))
@@ -295,6 +321,7 @@ impl Membership {
                  port,
              }| Listener { name, host, port },
         );
+
         let mut request = UpdateRaftVoterRequest {
             cluster_id: Some(self.changes.cluster_id.to_string()),
             current_leader_epoch: self.metrics.leader().1,
@@ -306,6 +333,7 @@ impl Membership {
                 max_supported_version: 1,
             },
         };
+
         let mut answer = self.send_report(&request).await;
         // There may have been elections that this replica has not heard of.
         if let Ok(UpdateRaftVoterResponse { current_leader, .. }) = &answer
@@ -314,6 +342,7 @@ impl Membership {
             request.current_leader_epoch = current_leader.leader_epoch;
             answer = self.send_report(&request).await;
         }
+
         if !matches!(&answer, Ok(response) if response.error_code == ErrorCode::None.code()) {
             tracing::debug!(
                 ?answer,

@@ -29,11 +29,13 @@ impl MovedVoters {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             other => other?,
         };
+
         let parse = |line: &str| {
             let [id, old_host, old_port, host, port] = line.split(' ').collect::<Vec<_>>()[..]
             else {
                 return None;
             };
+
             Some((
                 id.parse().ok()?,
                 (
@@ -42,6 +44,7 @@ impl MovedVoters {
                 ),
             ))
         };
+
         let moves: Option<_> = String::from_utf8_lossy(&bytes).lines().map(parse).collect();
         let reason = format!("{FILE} is damaged: run `dohle recover addresses` again");
         Ok(Self(Mutex::new(moves.ok_or_else(|| {
@@ -79,6 +82,7 @@ impl MovedVoters {
                 (endpoint.host, endpoint.port) = new.clone();
             }
         }
+
         recorded
     }
 

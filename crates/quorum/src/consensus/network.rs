@@ -218,6 +218,7 @@ impl Peer {
             .members
             .get()
             .and_then(|members| members.recorded_directory(self.key));
+
         current
             .or(self.recorded.directory)
             .map_or(Uuid::ZERO, |directory| directory.0)
@@ -237,11 +238,13 @@ impl Peer {
             false => Ok(()),
         };
         stands()?;
+
         let body = peer_codec::encode_vote_request(request);
         let decode = peer_codec::decode_vote_response;
         let response = self
             .exchange(Lane::Votes, kind, body, self.peers.answer_max, decode)
             .await?;
+
         // Another voter may have told of the cluster in the meantime.
         stands()?;
         Ok(response)
@@ -250,6 +253,7 @@ impl Peer {
     /// Logs when the replica stops or begins to answer.
     fn note(&self, failure: Option<&String>) {
         let mut silent = self.peers.silent.lock();
+
         match failure {
             Some(reason) if silent.insert(self.key) => {
                 tracing::warn!(replica = %self.key, reason, "another controller does not answer");
@@ -281,18 +285,21 @@ impl Peer {
             .get(&self.key)
             .filter(|(vote, end)| *vote == leader && *end >= position);
         let Some((_, end)) = lost else { return Ok(()) };
+
         let (noted, is_noted) = oneshot::channel();
         if self.peers.reverted.send((self.key, noted)).await.is_err() || is_noted.await.is_err() {
             return Err(
                 self.unreachable("it has lost entries, and this replica does not lead any more")
             );
         }
+
         tracing::warn!(
             replica = %self.key,
             confirmed_end = end.index + 1,
             "another controller has lost entries of the metadata log that it had confirmed, as after a restore from an older \
              copy. They are sent again"
         );
+
         confirmed.remove(&self.key);
         Ok(())
     }
@@ -334,6 +341,7 @@ impl Peer {
         let Some(endpoint) = self.endpoint() else {
             return Err(self.unreachable("its address is not known").into());
         };
+
         let Peers {
             link,
             cluster_id,
@@ -341,9 +349,11 @@ impl Peer {
             members,
             ..
         } = &self.peers;
+
         let Some(members) = members.get() else {
             return Err(self.unreachable("this replica is starting").into());
         };
+
         let message = ConsensusRequest {
             cluster_id: cluster_id.to_string(),
             sender_id: own_key.id,
@@ -359,11 +369,13 @@ impl Peer {
                 .map_or(UNKNOWN_TIME, |previous| members.decided_at_ms(previous)),
             body,
         };
+
         let transfer_max = Duration::from_secs((message.body.len() / BYTES_PER_SECOND_MIN) as u64);
         let sent = Instant::now();
         let response = link
             .exchange(endpoint, lane, message, sent + answer_max + transfer_max)
             .await;
+
         // The first answer after an outage has waited for the end of the outage.
         if response.is_ok()
             && matches!(lane, Lane::Heartbeats | Lane::Votes)
@@ -373,11 +385,13 @@ impl Peer {
                 .timeouts
                 .on_round_trip(sent.elapsed(), Instant::now());
         }
+
         let is_replaced = matches!(&response, Ok(response) if response.error_code == ErrorCode::InvalidVoterKey.code());
         if is_replaced && self.peers.replaced.lock().insert(self.key) {
             // The outage before was logged with another reason, and this one does not end by itself.
             self.peers.silent.lock().remove(&self.key);
         }
+
         let answered = match response {
             Err(error) => Err(error.to_string()),
             Ok(response) => match members.foundings.check(own_key.id, self.key.id, response.founding.as_deref()) {
@@ -388,7 +402,9 @@ impl Peer {
                 checked => checked.map(|()| response),
             },
         };
+
         self.note(answered.as_ref().err());
+
         let response = answered.map_err(|reason| self.unreachable(reason))?;
         self.peers.replaced.lock().remove(&self.key);
         members.on_answer(self.key, DirectoryId(response.directory_id));
@@ -416,6 +432,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let leader = request.vote;
         let before = request.prev_log_id;
+
         if self.lane == Lane::Heartbeats
             && self
                 .peers
@@ -427,11 +444,13 @@ impl RaftNetworkV2<Types> for Peer {
                 .unreachable("no heartbeat is sent, because no majority answers")
                 .into());
         }
+
         let body = peer_codec::encode_append(&request);
         let expected = Expectation {
             confirmed: self.confirmed_end(&leader).await,
             previous: before,
         };
+
         let decode = peer_codec::decode_append_response;
         let response = self
             .send(
@@ -443,6 +462,7 @@ impl RaftNetworkV2<Types> for Peer {
                 decode,
             )
             .await?;
+
         let end = match &response {
             AppendEntriesResponse::Success => {
                 request.entries.last().map(|entry| entry.log_id).or(before)
@@ -456,9 +476,11 @@ impl RaftNetworkV2<Types> for Peer {
             }
             AppendEntriesResponse::HigherVote(_) => None,
         };
+
         if let Some(end) = end {
             self.on_confirmed(leader, end).await;
         }
+
         Ok(response)
     }
 
@@ -478,11 +500,13 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let timeouts = &self.peers.timeouts;
         let interruptions = timeouts.interruptions();
+
         if !timeouts.is_leader_missing(Instant::now()) {
             return Err(self
                 .unreachable("not asked, because the leader may only be late")
                 .into());
         }
+
         let response = self.ask_for_vote(Kind::PreVote, &request).await?;
         let is_current = timeouts.interruptions() == interruptions;
         Ok(VoteResponse {
@@ -522,6 +546,7 @@ impl RaftNetworkV2<Types> for Peer {
                 .unreachable("the snapshot for it is damaged, and is being replaced")
                 .into());
         }
+
         let Snapshot {
             meta,
             snapshot: SnapshotFile { disk, path },
@@ -535,12 +560,14 @@ impl RaftNetworkV2<Types> for Peer {
             read.map_err(|error| self.unreachable(format!("cannot read the snapshot: {error}")))?,
         );
         tracing::info!(replica = %self.key, size_bytes = file.len(), "sending a snapshot of the metadata");
+
         let size_bytes = file.len();
         let sending = async {
             let mut offset = 0;
             loop {
                 let part = file.slice(offset..file.len().min(offset + PART_BYTES));
                 offset += part.len();
+
                 let is_last = offset == file.len();
                 let position = (offset - part.len()) as u64;
                 let body = peer_codec::encode_snapshot(&SnapshotPart {
@@ -550,7 +577,9 @@ impl RaftNetworkV2<Types> for Peer {
                     part,
                     is_last,
                 });
+
                 let decode = peer_codec::decode_snapshot_response;
+
                 // After the last part, the receiver reads the whole snapshot.
                 let reading_max = if is_last {
                     size_bytes / BYTES_PER_SECOND_MIN
@@ -570,6 +599,7 @@ impl RaftNetworkV2<Types> for Peer {
                         return Err(error.into());
                     }
                 };
+
                 if is_last {
                     if let Some(end) = meta.last_log_id.filter(|_| answer == vote) {
                         self.on_confirmed(vote, end).await;
@@ -578,6 +608,7 @@ impl RaftNetworkV2<Types> for Peer {
                 }
             }
         };
+
         tokio::select! {
             sent = sending => sent,
             closed = cancel => Err(closed.into()),

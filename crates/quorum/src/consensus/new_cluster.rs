@@ -116,6 +116,7 @@ impl NewCluster {
         if config.static_voters.len() < 2 {
             return;
         }
+
         let founder = |(id, endpoints): (i32, &Endpoints)| {
             (
                 ReplicaKey {
@@ -125,6 +126,7 @@ impl NewCluster {
                 endpoints.clone(),
             )
         };
+
         self.set_founders(StaticVoters::new(config).iter().map(founder).collect());
     }
 
@@ -168,6 +170,7 @@ impl NewCluster {
 
     fn write_as(&self, name: &str, disk: &dyn Disk, metadata_directory: &Path) -> io::Result<()> {
         disk.create_directories(metadata_directory)?;
+
         let enabled = self.levels.iter().filter(|(_, level)| *level > 0);
         let records = enabled.map(|(name, feature_level)| {
             MetadataRecord::from(FeatureLevelRecord {
@@ -175,6 +178,7 @@ impl NewCluster {
                 feature_level: *feature_level,
             })
         });
+
         let records = records.chain(self.accounts.iter().cloned().map(MetadataRecord::from));
         snapshot::write_bootstrap(
             disk,
@@ -182,11 +186,13 @@ impl NewCluster {
             records,
             self.founders(),
         )?;
+
         let folder = metadata_directory.join(METADATA_FOLDER);
         if disk.facts(&folder.join(INITIAL_SNAPSHOT))?.is_some() {
             disk.remove_file(&folder.join(INITIAL_SNAPSHOT))?;
             disk.sync_directory(&folder)?;
         }
+
         Ok(())
     }
 
@@ -204,23 +210,27 @@ impl NewCluster {
         if disk.facts(&path)?.is_none() {
             return Ok(());
         }
+
         let (records, founders) = SnapshotFile {
             disk: Arc::clone(disk),
             path,
         }
         .read_bootstrap()?;
+
         // Before 4.4, the snapshot has nothing but the voters.
         let mut cluster = if records.is_empty() {
             Self::read(disk, metadata_directory)?
         } else {
             Self::of_records(records)
         };
+
         match founders {
             Some(founders) => cluster.set_founders(founders),
             // The node was formatted with --no-initial-controllers.
             None if config.static_voters.is_empty() => cluster.set_founders(Vec::new()),
             None => cluster.found_with_static_voters(config),
         }
+
         cluster.write(&**disk, metadata_directory)
     }
 
@@ -248,6 +258,7 @@ impl NewCluster {
                 });
             }
         }
+
         Ok(Self::default())
     }
 
@@ -258,6 +269,7 @@ impl NewCluster {
         cluster
             .levels
             .retain(|(name, _)| name == features::METADATA_VERSION);
+
         for record in records {
             if let MetadataRecord::UserScramCredential(account) = record {
                 cluster.add_account(account);
@@ -275,6 +287,7 @@ impl NewCluster {
                 );
             }
         }
+
         cluster
     }
 
@@ -304,6 +317,7 @@ pub(crate) fn lower_to_supported(
                 voter,
                 "the new cluster starts at a lower level, because a voter runs an earlier release"
             );
+
             *level = highest;
         }
     }
@@ -326,6 +340,7 @@ mod tests {
                 .unwrap()
                 .1
         };
+
         assert_eq!(
             ["4.1", "4.2-IV0", "4.3", "4.4-IV0"].map(level),
             [0, 1, 1, 2]
@@ -337,6 +352,7 @@ mod tests {
         let disk: Arc<dyn Disk> = SimulatedDisk::new(1);
         let folder = Path::new("/data");
         let levels = || NewCluster::read(&disk, folder).unwrap().into_levels();
+
         let new = [
             ("metadata.version", 33),
             ("eligible.leader.replicas.version", 1),
@@ -345,8 +361,10 @@ mod tests {
             ("streams.version", 1),
             ("transaction.version", 2),
         ];
+
         let new = new.map(|(name, level)| (name.to_owned(), level));
         assert_eq!(levels(), new, "a directory without the file");
+
         let mut cluster = NewCluster::default();
         cluster.write(&*disk, folder).unwrap();
         assert_eq!(levels(), new);
@@ -358,7 +376,9 @@ mod tests {
             cluster.set_level("eligible.leader.replicas.version", 0)
                 && cluster.set_level("share.version", 0)
         );
+
         cluster.write(&*disk, folder).unwrap();
+
         assert_eq!(
             levels(),
             [
@@ -368,6 +388,7 @@ mod tests {
                 new[5].clone()
             ]
         );
+
         let endpoint = Endpoint {
             listener: "CONTROLLER".to_owned(),
             host: "controller-2".to_owned(),
@@ -378,6 +399,7 @@ mod tests {
             (ReplicaKey::from(2), Endpoints(vec![endpoint])),
         ];
         cluster.set_founders(founders);
+
         let account = UserScramCredentialRecord {
             name: "alice".to_owned(),
             mechanism: 1,
@@ -385,6 +407,7 @@ mod tests {
         };
         cluster.add_account(account.clone());
         cluster.write(&*disk, folder).unwrap();
+
         assert_eq!(
             NewCluster::read(&disk, folder).unwrap().accounts(),
             [account]
@@ -393,6 +416,7 @@ mod tests {
             NewCluster::read(&disk, folder).unwrap().founders(),
             cluster.founders()
         );
+
         disk.replace_file(&folder.join(FILE), b"x").unwrap();
         assert_eq!(
             NewCluster::read(&disk, folder).unwrap_err().kind(),

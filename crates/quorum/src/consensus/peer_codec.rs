@@ -87,6 +87,7 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>) -> Bytes {
         write_option(writer, request.prev_log_id.as_ref());
         write_option(writer, request.leader_commit.as_ref());
         writer.array_length(request.entries.len(), true);
+
         for entry in &request.entries {
             writer.bytes(&encode_entry(entry), true);
         }
@@ -102,6 +103,7 @@ pub(crate) fn decode_append(bytes: &Bytes) -> io::Result<AppendEntriesRequest<Ty
             decode_entry(&reader.bytes(true)?).map_err(malformed)
         })?;
         let entries = entries.ok_or(DecodeError::Null("entries"))?;
+
         Ok(AppendEntriesRequest {
             vote,
             prev_log_id,
@@ -254,6 +256,7 @@ pub(crate) fn decode_snapshot(bytes: &Bytes) -> io::Result<SnapshotPart> {
         let position = u64::try_from(position).map_err(|_| DecodeError::Length(position))?;
         let is_last = reader.bool()?;
         let part = reader.bytes(true)?;
+
         Ok(SnapshotPart {
             vote,
             meta: SnapshotMeta {
@@ -307,11 +310,13 @@ mod tests {
             entries: vec![entry],
             leader_commit: None,
         };
+
         let decoded = decode_append(&encode_append(&request)).unwrap();
         assert_eq!(
             (decoded.vote, decoded.prev_log_id, decoded.entries),
             (vote, last, request.entries)
         );
+
         for response in [
             AppendEntriesResponse::Success,
             AppendEntriesResponse::PartialSuccess(last),
@@ -323,6 +328,7 @@ mod tests {
                 response
             );
         }
+
         let request = VoteRequest {
             leadership_transfer: true,
             ..VoteRequest::new(vote, last)
@@ -331,16 +337,19 @@ mod tests {
             decode_vote_request(&encode_vote_request(&request)).unwrap(),
             request
         );
+
         let response = VoteResponse::new(vote, None, true);
         assert_eq!(
             decode_vote_response(&encode_vote_response(&response)).unwrap(),
             response
         );
+
         let request = TransferLeaderRequest::new(vote, ReplicaKey::from(1), last);
         assert_eq!(
             decode_transfer(&encode_transfer(&request)).unwrap(),
             request
         );
+
         for response in [
             Ok(()),
             Err(TransferLeaderError::VoteChanged {
@@ -357,6 +366,7 @@ mod tests {
                 response
             );
         }
+
         let voter = ReplicaKey::from(1);
         let membership = Membership::new(
             vec![BTreeSet::from([voter])],
@@ -373,6 +383,7 @@ mod tests {
             part: Bytes::from_static(b"abc"),
             is_last: true,
         };
+
         assert_eq!(decode_snapshot(&encode_snapshot(&part)).unwrap(), part);
         assert_eq!(
             decode_snapshot_response(&encode_snapshot_response(&vote)).unwrap(),

@@ -53,12 +53,14 @@ impl PeerFoundings {
         let other = FoundingState::from_field(field);
         self.knows_cluster
             .fetch_or(other.has_metadata(), Ordering::Relaxed);
+
         if own.conflicts_with(other) {
             return Err(format!(
                 "controller {own_id} has {own}, and controller {peer} has {other}, so they exchange no metadata: see \
                  `dohle recover --help`"
             ));
         }
+
         Ok(())
     }
 }

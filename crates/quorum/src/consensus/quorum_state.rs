@@ -98,10 +98,12 @@ impl Metrics {
         if was_founded_dynamic || self.is_upgraded(membership) {
             return QuorumKind::Dynamic;
         }
+
         let unidentified = membership
             .voter_ids()
             .map(|voter| self.identify_in(membership, voter))
             .find(is_unidentified);
+
         QuorumKind::Static {
             unidentified_voter: unidentified.map(|voter| voter.id),
         }
@@ -129,6 +131,7 @@ impl Metrics {
         if recorded.directory != DirectoryId::UNASSIGNED {
             return recorded;
         }
+
         self.told_directories
             .lock()
             .get(&replica.id)
@@ -203,6 +206,7 @@ impl Metrics {
             .borrow_watched()
             .last_quorum_acked
             .map(|acked| *acked);
+
         self.is_alone()
             || self
                 .timeouts
@@ -226,6 +230,7 @@ impl Metrics {
                     return;
                 }
             }
+
             if latest.changed().await.is_err() {
                 // The replica has stopped.
                 return std::future::pending().await;
@@ -284,6 +289,7 @@ impl Metrics {
                     offset: i64::MAX,
                 });
             }
+
             let silence = (*metrics.heartbeat.as_ref()?.get(&voter)?)?.elapsed();
             let matched = metrics
                 .replication
@@ -291,16 +297,19 @@ impl Metrics {
                 .get(&voter)?
                 .map(|matched| matched.index);
             let offset = matched.map_or(-1, |index| i64::try_from(index).unwrap_or(i64::MAX));
+
             (silence < lease).then_some(VoterContact {
                 id: voter.id,
                 silence,
                 offset,
             })
         };
+
         let membership = metrics.membership_config.membership();
         let observers = membership
             .learner_ids()
             .filter(|it| membership.voter_ids().all(|voter| voter.id != it.id));
+
         membership
             .voter_ids()
             .chain(observers)
@@ -368,6 +377,7 @@ impl Metrics {
     ) -> BTreeSet<ReplicaKey> {
         let metrics = self.latest.borrow_watched();
         let membership = metrics.membership_config.membership();
+
         let is_gone = |observer: &ReplicaKey| {
             let heartbeat = metrics
                 .heartbeat
@@ -378,9 +388,11 @@ impl Metrics {
                     .get(observer)
                     .map_or(Duration::ZERO, Instant::elapsed)
             };
+
             heartbeat.map_or_else(known_for, |at| at.elapsed()) > silence
                 || replaced.contains(observer)
         };
+
         membership.learner_ids().filter(is_gone).collect()
     }
 
@@ -421,6 +433,7 @@ impl Metrics {
         let members = metrics.committed_membership_config.membership();
         let is_recorded =
             |voter| self.endpoints_in(members, voter) == self.recorded_endpoints_in(members, voter);
+
         metrics.current_leader.is_some()
             && metrics.membership_config == metrics.committed_membership_config
             && members.voter_ids().all(is_recorded)
@@ -471,6 +484,7 @@ impl Metrics {
             .into_iter()
             .next()
             .filter(|_| leader != own)?;
+
         Some((endpoint.host, endpoint.port))
     }
 
@@ -499,6 +513,7 @@ impl Metrics {
             .into_iter()
             .next()
             .filter(|endpoint| !endpoint.host.is_empty())?;
+
         Some((endpoint.host, endpoint.port))
     }
 
@@ -528,11 +543,13 @@ impl Metrics {
             0.. => "follower",
             _ => "candidate",
         };
+
         let log_end_offset = metrics
             .last_log_index
             .map_or(0, |index| i64::try_from(index).unwrap_or(i64::MAX - 1) + 1);
         let vote = metrics.vote.leader_id;
         let voted_for = if vote.term > 0 { vote.voted_for.id } else { -1 };
+
         ReplicaStatus {
             state,
             leader_id,
@@ -553,6 +570,7 @@ impl Metrics {
             .membership()
             .voter_ids()
             .filter(|voter| *voter != metrics.id);
+
         // In a quiet quorum, a voter that has stopped or returned to Apache Kafka has the whole log, too.
         let last_answer = |voter: &ReplicaKey| {
             metrics
@@ -560,6 +578,7 @@ impl Metrics {
                 .as_ref()
                 .and_then(|it| Some(**it.get(voter)?.as_ref()?))
         };
+
         voters.max_by_key(|voter| {
             (
                 replication.get(voter).copied().flatten(),
@@ -639,6 +658,7 @@ impl QuorumState {
                 leader: Some(source.leader().0).filter(|leader| *leader >= 0),
             });
         }
+
         let metrics = source.latest.borrow_watched();
         let membership = metrics.membership_config.membership();
         let end = |index: Option<u64>| {
@@ -646,10 +666,12 @@ impl QuorumState {
                 i64::try_from(index).map_or(i64::MAX, |index| index + 1)
             })
         };
+
         let committed = metrics
             .local_committed
             .as_ref()
             .map(|committed| committed.index);
+
         // The library updates its metrics slightly after applying an entry.
         let high_watermark = end(committed).max(image.metadata_offset() + 1);
         let own_end = end(metrics.last_log_index).max(high_watermark);
@@ -659,6 +681,7 @@ impl QuorumState {
             let followers_heartbeats = metrics.heartbeat.as_ref().filter(|_| replica != metrics.id);
             let fetched =
                 followers_heartbeats.and_then(|acked| Some((*acked.get(&replica)?)?.elapsed()));
+
             let is_caught_up = matched.is_some_and(|matched| end(Some(matched.index)) >= own_end);
             ReplicaState {
                 replica: source.identify_in(membership, replica),
@@ -674,12 +697,15 @@ impl QuorumState {
                 },
             }
         };
+
         let mut voters: Vec<ReplicaState> = membership.voter_ids().map(state_of).collect();
+
         if source.kind_of(membership) != QuorumKind::Dynamic {
             for voter in &mut voters {
                 voter.replica.directory = DirectoryId(Uuid::ZERO);
             }
         }
+
         Ok(Self {
             leader_id: metrics.id.id,
             leader_epoch: i32::try_from(metrics.vote.leader_id.term).unwrap_or(i32::MAX),

@@ -104,6 +104,7 @@ impl StaticVoters {
                 }]),
             )
         };
+
         Self {
             voters: Arc::new(config.static_voters.iter().map(voter).collect()),
             listener: listener.into(),
@@ -135,6 +136,7 @@ impl StaticVoters {
         endpoints
             .0
             .sort_by_key(|endpoint| !endpoint.listener.eq_ignore_ascii_case(&self.listener));
+
         endpoints
     }
 }

@@ -102,6 +102,7 @@ impl ReplicaService {
             QUESTION => self.answer_founder(&message).await,
             _ => self.answer_replica(message, peer).await,
         };
+
         ConsensusResponse {
             founding: self
                 .changes
@@ -119,6 +120,7 @@ impl ReplicaService {
             error_message: Some(reason),
             ..ConsensusResponse::default()
         };
+
         if message.cluster_id != *self.cluster_id {
             let reason = format!(
                 "this controller belongs to cluster {}, not {}",
@@ -126,6 +128,7 @@ impl ReplicaService {
             );
             return refuse(ErrorCode::InconsistentClusterId, reason);
         }
+
         let metrics = &self.changes.metrics;
         if let Err(reason) = metrics.foundings.check(
             self.own_key.id,
@@ -134,6 +137,7 @@ impl ReplicaService {
         ) {
             return refuse(ErrorCode::InconsistentClusterId, reason);
         }
+
         if message.kind == Kind::Observe.code() {
             let key = ReplicaKey {
                 id: message.sender_id,
@@ -150,11 +154,13 @@ impl ReplicaService {
             {
                 endpoint.host = peer.to_string();
             }
+
             return match self.changes.observe(key, endpoints).await {
                 Ok(()) => ConsensusResponse::default(),
                 Err(error) => refuse(error.error_code(), error.to_string()),
             };
         }
+
         let receiver = ReplicaKey {
             id: message.receiver_id,
             directory: DirectoryId(message.receiver_directory_id),
@@ -163,6 +169,7 @@ impl ReplicaService {
             let reason = format!("this is replica {}, not {receiver}", self.own_key);
             return refuse(ErrorCode::InvalidVoterKey, reason);
         }
+
         let directory = self.changes.own_directory;
         let expected = message.expected_directory_id;
         if !expected.is_zero() && expected != directory.0 {
@@ -170,20 +177,24 @@ impl ReplicaService {
                 "the voter has the directory id {expected}, but this controller has {directory}. The quorum has become dynamic, so \
                  a new disk must be formatted with --no-initial-controllers"
             );
+
             if !self.has_named_wrong_directory.swap(true, Ordering::Relaxed) {
                 tracing::error!(
                     reason,
                     "this controller cannot take part in the metadata quorum"
                 );
             }
+
             return refuse(ErrorCode::InvalidVoterKey, reason);
         }
+
         let Some(kind) = Kind::from_code(message.kind) else {
             return refuse(
                 ErrorCode::InvalidRequest,
                 format!("unknown kind of message {}", message.kind),
             );
         };
+
         // The library draws random election timeouts when it handles a message.
         let seed = self.environment.randomness.below(u64::MAX);
         match SeededRuntime::scope(seed, self.handle(kind, &message)).await {
@@ -202,6 +213,7 @@ impl ReplicaService {
         let is_untold = message.founding.is_none();
         let raft = &self.raft;
         let timeouts = &self.changes.metrics.timeouts;
+
         let held = match &self.way_back {
             Some(way_back) => Some(way_back.accepted_entries().await),
             None => None,
@@ -212,12 +224,14 @@ impl ReplicaService {
         {
             return Err(failed(&STOPPING));
         }
+
         match kind {
             Kind::Append => {
                 let mut request = peer_codec::decode_append(body)?;
                 self.history
                     .check_entries(&request, message.previous_decided_at_ms)
                     .await?;
+
                 if accepted == AcceptedEntries::NeededForCommit
                     && !request.entries.is_empty()
                     && self.ends_in_term_of(&request.vote).await?
@@ -229,31 +243,38 @@ impl ReplicaService {
                         .map_err(|error| failed(&error))?;
                     return Err(failed(&STOPPING));
                 }
+
                 let mut append = timeouts.on_append(request.vote, Instant::now());
+
                 if let Some(confirmed) = confirmed {
                     self.compare_with_confirmed(&request.vote, confirmed)
                         .await?;
                 }
+
                 let response = raft
                     .append_entries(request)
                     .await
                     .map_err(|error| failed(&error))?;
                 append.is_outdated = matches!(response, AppendEntriesResponse::HigherVote(_));
                 self.regain_entries().await?;
+
                 Ok(peer_codec::encode_append_response(&response))
             }
             Kind::Vote | Kind::PreVote => {
                 let request = peer_codec::decode_vote_request(body)?;
                 let metrics = &self.changes.metrics;
+
                 if request.last_log_id.is_some_and(|last| last.index > 0)
                     && is_untold
                     && self.way_back.is_none()
                 {
                     metrics.foundings.on_entries();
                 }
+
                 if metrics.is_held_back() {
                     return Err(failed(&HELD_BACK));
                 }
+
                 let lost = self.lost_entries.end();
                 let response = if lost.is_some() && request.last_log_id < lost {
                     let vote = raft
@@ -270,6 +291,7 @@ impl ReplicaService {
                 } else {
                     self.pre_vote(request).await?
                 };
+
                 Ok(peer_codec::encode_vote_response(&response))
             }
             Kind::Transfer => {
@@ -288,6 +310,7 @@ impl ReplicaService {
                 self.history
                     .check_snapshot(&part.vote, part.meta.last_log_id)
                     .await?;
+
                 let seed = self.environment.randomness.below(u64::MAX);
                 let receiving =
                     SeededRuntime::scope(seed, async move { service.receive(part).await });
@@ -304,6 +327,7 @@ impl ReplicaService {
             .raft
             .with_raft_state(|state| state.log_ids.last().map(position))
             .await;
+
         Ok(last
             .map_err(|error| failed(&error))?
             .is_some_and(|(term, _)| term == leader.leader_id.term))
@@ -320,9 +344,11 @@ impl ReplicaService {
             .map_err(|error| failed(&error))?;
         response.vote_granted &=
             !metrics.leads() && metrics.timeouts.is_leader_missing(Instant::now());
+
         if response.vote_granted && candidate < self.own_key {
             metrics.timeouts.yield_to_candidate();
         }
+
         Ok(response)
     }
 
@@ -331,6 +357,7 @@ impl ReplicaService {
         if self.durable_end.get() >= Some(confirmed) {
             return Ok(());
         }
+
         // After a truncation, that may be too low. And a leader that has been replaced no longer knows what this
         // replica has.
         let state = self
@@ -340,7 +367,9 @@ impl ReplicaService {
         if *leader < vote || end >= Some(confirmed) {
             return Ok(());
         }
+
         self.raft.runtime_config().elect(false);
+
         if self.lost_entries.lose(confirmed).await? {
             tracing::warn!(
                 log_end = end.map_or(0, |(_, index)| index + 1),
@@ -349,6 +378,7 @@ impl ReplicaService {
                  copy. It copies them again, and does not lead until then"
             );
         }
+
         Ok(())
     }
 
@@ -357,10 +387,12 @@ impl ReplicaService {
         if self.lost_entries.end().is_none() {
             return Ok(());
         }
+
         if self.lost_entries.regain(self.durable_end.get()).await? {
             self.raft.runtime_config().elect(true);
             tracing::info!("this controller has all entries of the metadata log again");
         }
+
         Ok(())
     }
 
@@ -373,10 +405,13 @@ impl ReplicaService {
             part,
             is_last,
         } = part;
+
         let mut received = self.received.lock().await;
+
         if position == 0 {
             *received = PartialSnapshot::default();
         }
+
         if position != received.size_bytes {
             let reason = format!(
                 "the part at byte {position} of a snapshot does not follow byte {}",
@@ -384,6 +419,7 @@ impl ReplicaService {
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
+
         let disk = Arc::clone(&self.environment.disk);
         let folder = self.folder.clone();
         let snapshot = SnapshotFile {
@@ -393,14 +429,17 @@ impl ReplicaService {
         let path = snapshot.path.clone();
         let room = received.room.take();
         let size = part.len() as u64;
+
         let write = move || {
             let written = write_part(&disk, &folder, &path, room, position, &part, is_last);
             if written.is_err() {
                 // The log may need the room. A start deletes what cannot be deleted now.
                 let _ = disk.remove_file(&path);
             }
+
             written
         };
+
         match self.environment.offload.run(write).await {
             Ok(room) => {
                 *received = PartialSnapshot {
@@ -415,21 +454,25 @@ impl ReplicaService {
                 return Err(error);
             }
         }
+
         if !is_last {
             return Ok(vote);
         }
+
         let path = snapshot.path.clone();
         let installed = self
             .raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;
         *received = PartialSnapshot::default();
+
         let disk = Arc::clone(&self.environment.disk);
         // The file is still there if the replica did not need it any more.
         self.environment
             .offload
             .run(move || remove_if_exists(&*disk, &path))
             .await?;
+
         installed
             .map(|response| response.vote)
             .map_err(|error| failed(&error))
@@ -460,11 +503,14 @@ fn write_part(
 ) -> io::Result<SnapshotSpace> {
     let room = room.map_or_else(|| SnapshotSpace::of(disk, folder), Ok)?;
     room.check(part.len())?;
+
     let file = disk.open(path, OpenMode::CreateOrOpen)?;
     file.set_size(position)?;
     file.write_vectored_at(&[IoSlice::new(part)], position)?;
+
     if is_last {
         file.sync()?;
+
         // The library would end the replica if it could not be installed.
         SnapshotFile {
             disk: Arc::clone(disk),
@@ -472,6 +518,7 @@ fn write_part(
         }
         .check()?;
     }
+
     Ok(room)
 }
 
@@ -480,6 +527,7 @@ fn blame_sender(error: io::Error, sender: &Vote, last: Option<&LogId>) -> io::Er
     if error.kind() != io::ErrorKind::InvalidData {
         return error;
     }
+
     let name = snapshot::file_name(last);
     let reason = format!(
         "the file {name} of controller {} has arrived damaged",

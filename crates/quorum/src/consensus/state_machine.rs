@@ -57,6 +57,7 @@ impl StateMachine {
             membership: StoredMembership::default(),
             last_decided_at_ms: 0,
         };
+
         Ok(Self {
             publications,
             last_applied: None,
@@ -84,6 +85,7 @@ impl StateMachine {
             offload_if(is_long, &*self.replays, replay).await?;
         self.contents = contents;
         self.last_applied = Some(log_id);
+
         self.publications
             .publish(delta, self.contents.point(&log_id), Some(records));
         Ok(applied)
@@ -125,6 +127,7 @@ impl SnapshotContents {
                     replay.apply(&record).map_err(io::Error::other)?;
                     replayed.push(record);
                 }
+
                 self.membership = StoredMembership::new(Some(log_id), membership);
                 ApplyResult::Replayed
             }
@@ -144,11 +147,13 @@ impl SnapshotContents {
                         io::Error::new(io::ErrorKind::InvalidData, reason)
                     })?;
                 }
+
                 self.last_decided_at_ms = decided_at_ms;
                 replayed = records;
                 ApplyResult::Replayed
             }
         };
+
         let delta = replay.finish();
         self.image = Arc::clone(&delta.to);
         Ok((applied, delta, replayed))
@@ -172,10 +177,12 @@ impl RaftStateMachine<Types> for StateMachine {
             let applied = self.apply_payload(entry.log_id, entry.payload).await?;
             self.unsnapshotted_bytes
                 .send_modify(|bytes| *bytes += size_bytes);
+
             if let Some(responder) = responder {
                 responder.send(applied);
             }
         }
+
         Ok(())
     }
 
@@ -201,11 +208,13 @@ impl RaftStateMachine<Types> for StateMachine {
             Arc::clone(&self.contents.image),
             Arc::clone(&contents.image),
         );
+
         self.contents = contents;
         self.last_applied = Some(last);
         self.unsnapshotted_bytes.send_replace(0);
         self.publications
             .publish(delta, self.contents.point(&last), None);
+
         Ok(())
     }
 
@@ -252,6 +261,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
                 tracing::error!(%error, "cannot write a snapshot of the metadata; its log stays whole until the next attempt");
             }
         }
+
         Ok(Snapshot {
             meta: SnapshotMeta::default(),
             snapshot: self.snapshots.no_file(),

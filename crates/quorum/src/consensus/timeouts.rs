@@ -60,6 +60,7 @@ impl State {
             Some((_, peak)) => *peak = delay.max(*peak),
             None => self.peaks.push_front((now, delay)),
         }
+
         self.peaks.truncate(2);
     }
 }
@@ -115,6 +116,7 @@ impl Timeouts {
             .filter(|(known, _)| *known == latest)
             .map_or(now, |(_, since)| since);
         state.confirmation = Some((latest, since));
+
         (now - since).as_nanos() % (lease + silence).as_nanos() < lease.as_nanos()
     }
 
@@ -124,6 +126,7 @@ impl Timeouts {
         let timeout = (ELECTION_FACTOR * state.peak(now))
             .min(self.max)
             .max(self.election_range().0);
+
         state.unanswered == 0
             && state
                 .last_contact
@@ -175,10 +178,12 @@ impl Timeouts {
             .iter()
             .find(|(known, _)| *known == leader)
             .map(|(_, at)| now - *at);
+
         let is_delay = |gap: &Duration| (2 * self.heartbeat_interval..self.max).contains(gap);
         if let Some(gap) = last.filter(|gap| state.unanswered == 0 && is_delay(gap)) {
             state.note_delay(gap, now);
         }
+
         state.unanswered += 1;
         PendingAppend {
             timeouts: self,
@@ -202,6 +207,7 @@ impl Drop for PendingAppend<'_> {
         let now = Instant::now();
         state.unanswered -= 1;
         state.leaders.retain(|(known, _)| *known != self.leader);
+
         if !self.is_outdated {
             state.leaders.push_front((self.leader, now));
             state.leaders.truncate(LEADERS_REMEMBERED);
@@ -262,6 +268,7 @@ mod tests {
     async fn delay_is_forgotten_within_a_minute() {
         let timeouts = follower(400 * MS).await;
         assert_eq!(timeouts.lease(Instant::now()), 1600 * MS);
+
         advance(2 * PERIOD).await;
         drop(timeouts.on_append(leader(1), Instant::now()));
         assert_eq!(

@@ -101,6 +101,7 @@ impl VoterRequest for UpdateRaftVoterRequest {
         if let Some(reason) = error_message {
             tracing::info!(reason, "refused to change the addresses of a voter");
         }
+
         UpdateRaftVoterResponse {
             error_code,
             ..Default::default()
@@ -154,6 +155,7 @@ impl VoterChanges {
     /// Adds a voter once it has copied the log.
     async fn add(&self, request: &AddRaftVoterRequest) -> Result<(), VoterChangeError> {
         self.check_cluster(request.cluster_id.as_deref())?;
+
         let named = ReplicaKey {
             id: request.voter_id,
             directory: DirectoryId(request.voter_directory_id),
@@ -161,6 +163,7 @@ impl VoterChanges {
         if !names_replica(named) {
             return Err(VoterChangeError::InvalidVoterToAdd);
         }
+
         let key = self.metrics.member_key(named);
         let endpoints = request.listeners.iter().map(|listener| Endpoint {
             listener: listener.name.clone(),
@@ -172,9 +175,11 @@ impl VoterChanges {
         if endpoints.is_none() && !is_observer {
             return Err(VoterChangeError::NoEndpointToAdd(self.listener.clone()));
         }
+
         let deadline = Instant::now() + request.time_max();
         let _turn = self.take_turn(deadline).await?;
         self.check_reconfigurable("adding")?;
+
         let voters = self.voters();
         if voters.iter().any(|voter| voter.id == key.id) {
             return Err(VoterChangeError::DuplicateVoter {
@@ -182,7 +187,9 @@ impl VoterChanges {
                 voters,
             });
         }
+
         self.record_own_address(deadline).await?;
+
         // An observer has reported its addresses already.
         if let Some(endpoints) = endpoints.filter(|_| !is_observer) {
             self.change(
@@ -191,6 +198,7 @@ impl VoterChanges {
             )
             .await?;
         }
+
         // A former static voter loses its directory id if it is dropped as an observer.
         if key != named && self.metrics.recorded_directory(key).is_none() {
             let member = self.metrics.complete_member(key);
@@ -200,6 +208,7 @@ impl VoterChanges {
             )
             .await?;
         }
+
         let end = self.metrics.last_index();
         while self.metrics.progress_of(key) < end {
             if Instant::now() >= deadline {
@@ -207,6 +216,7 @@ impl VoterChanges {
             }
             sleep(PROGRESS_CHECK).await;
         }
+
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([key])), deadline)
             .await?;
         tracing::info!(voter = %named, "added a voter to the metadata quorum");
@@ -216,6 +226,7 @@ impl VoterChanges {
     /// Removes a voter. It continues as an observer if it runs.
     async fn remove(&self, request: &RemoveRaftVoterRequest) -> Result<(), VoterChangeError> {
         self.check_cluster(request.cluster_id.as_deref())?;
+
         let key = ReplicaKey {
             id: request.voter_id,
             directory: DirectoryId(request.voter_directory_id),
@@ -223,25 +234,30 @@ impl VoterChanges {
         if !names_replica(key) {
             return Err(VoterChangeError::InvalidVoterToRemove);
         }
+
         let deadline = Instant::now() + request.time_max();
         let _turn = self.take_turn(deadline).await?;
         self.check_reconfigurable("removing")?;
+
         let voters = self.voters();
         if !voters.contains(&key) || voters.len() == 1 {
             return Err(VoterChangeError::NotRemovable { voter: key, voters });
         }
+
         self.change(
             ChangeMembers::RemoveVoters(BTreeSet::from([self.metrics.member_key(key)])),
             deadline,
         )
         .await?;
         tracing::info!(voter = %key, "removed a voter from the metadata quorum");
+
         Ok(())
     }
 
     /// Records new addresses of a voter.
     async fn update(&self, request: &UpdateRaftVoterRequest) -> Result<(), VoterChangeError> {
         self.check_cluster(request.cluster_id.as_deref())?;
+
         let epoch = self.metrics.leader().1;
         if request.current_leader_epoch != epoch {
             return Err(VoterChangeError::OtherLeaderEpoch {
@@ -249,6 +265,7 @@ impl VoterChanges {
                 current: epoch,
             });
         }
+
         let key = ReplicaKey {
             id: request.voter_id,
             directory: DirectoryId(request.voter_directory_id),
@@ -261,13 +278,16 @@ impl VoterChanges {
         let Some(endpoints) = self.sorted(endpoints.collect()) else {
             return Err(VoterChangeError::NoEndpointToUpdate(self.listener.clone()));
         };
+
         let deadline = Instant::now() + request.time_max();
         let _turn = self.take_turn(deadline).await?;
         self.check_reconfigurable("updating")?;
+
         let voters = self.voters();
         if !voters.contains(&key) {
             return Err(VoterChangeError::UnknownVoter { voter: key, voters });
         }
+
         // A message for another replica is refused there, so that even a wrong address cannot create a second quorum.
         self.set_endpoints(self.metrics.member_key(key), endpoints, deadline)
             .await?;
@@ -287,10 +307,12 @@ impl VoterChanges {
             .map(|voter| (voter, self.metrics.complete_member(voter)));
         self.change(ChangeMembers::SetNodes(members.collect()), deadline)
             .await?;
+
         tracing::info!(
             voters = list(&self.voters()),
             "the metadata quorum is dynamic now: replace controller.quorum.voters by controller.quorum.bootstrap.servers on all nodes"
         );
+
         Ok(())
     }
 
@@ -320,6 +342,7 @@ impl VoterChanges {
             endpoints,
             directory: self.metrics.recorded_directory(key),
         };
+
         self.change(
             ChangeMembers::SetNodes(BTreeMap::from([(key, member)])),
             deadline,
@@ -361,9 +384,11 @@ impl VoterChanges {
     ) -> Result<(), VoterChangeError> {
         let deadline = Instant::now() + CHANGE_MAX;
         let _turn = self.take_turn(deadline).await?;
+
         if self.metrics.is_member(key) {
             return Ok(());
         }
+
         self.record_own_address(deadline).await?;
         self.change(
             ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints.into())])),
@@ -391,6 +416,7 @@ impl VoterChanges {
             let Err(error) = self.propose(change.clone()).await else {
                 return Ok(());
             };
+
             // With the first of two steps, new voters count. A leader that has not heard enough from them yet is
             // refused the second step for a moment.
             while let Some(voters) = self
@@ -401,6 +427,7 @@ impl VoterChanges {
                 if self.metrics.other_leader().is_some() {
                     return Err(VoterChangeError::Unconfirmed);
                 }
+
                 if self
                     .propose(ChangeMembers::ReplaceAllVoters(voters))
                     .await
@@ -408,10 +435,13 @@ impl VoterChanges {
                 {
                     return Ok(());
                 }
+
                 sleep(COMPLETE_AGAIN).await;
             }
+
             Err(error)
         };
+
         timeout_at(deadline, changed)
             .await
             .unwrap_or(Err(VoterChangeError::TimedOut))
@@ -428,12 +458,14 @@ impl VoterChanges {
             let Err(error) = changing.await else {
                 return Ok(());
             };
+
             if matches!(
                 error,
                 RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))
             ) {
                 return Err(VoterChangeError::Unconfirmed);
             }
+
             // The library's own lease is fixed, and at a distance it expires between two heartbeats.
             let is_late = error
                 .forward_to_leader()
@@ -441,6 +473,7 @@ impl VoterChanges {
             if !is_late || !self.metrics.leads() {
                 return Err(VoterChangeError::NotCommitted(error.to_string()));
             }
+
             sleep(PROGRESS_CHECK).await;
         }
     }

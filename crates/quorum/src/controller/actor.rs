@@ -78,11 +78,14 @@ impl ControllerActor {
             if let Some(term) = self.leading() {
                 self.lead(term).await;
                 self.active_in.send_replace(None);
+
                 if self.mailbox.is_closed() {
                     return;
                 }
+
                 continue;
             }
+
             let failure = self.not_controller();
             tokio::select! {
                 operation = self.mailbox.recv() => match operation {
@@ -134,6 +137,7 @@ impl ControllerActor {
             .voter_endpoints()
             .into_iter()
             .filter(|(id, _)| *id != own_id);
+
         let replicas = &self.replicas;
         let answers = others.map(|(id, endpoints)| async move {
             Some((
@@ -143,6 +147,7 @@ impl ControllerActor {
                     .await?,
             ))
         });
+
         for (voter, supported) in join_all(answers).await.into_iter().flatten() {
             lower_to_supported(&mut self.settings.new_cluster_features, voter, &supported);
         }
@@ -157,10 +162,12 @@ impl ControllerActor {
                 .ensure_linearizable(ReadPolicy::ReadIndex)
                 .await
                 .ok()?;
+
             // After a time without a majority, an entry that was given up may still be committed.
             self.metrics.everything_applied().await;
             Some(())
         };
+
         let limit = CONFIRMATION_MAX + self.metrics.timeouts.lease(Instant::now());
         if !matches!(timeout(limit, confirmed).await, Ok(Some(()))) {
             sleep(RETRY).await;
@@ -170,6 +177,7 @@ impl ControllerActor {
             tracing::error!(term, "the leader epoch exceeds the range of Kafka's epochs");
             return self.refuse_all().await;
         }
+
         if self
             .publications
             .image()
@@ -178,6 +186,7 @@ impl ControllerActor {
         {
             self.agree_on_initial_levels().await;
         }
+
         let settings = self.settings.clone();
         let image = self.publications.image();
         let now = self.epoch.elapsed();
@@ -187,18 +196,23 @@ impl ControllerActor {
             controller
         })
         .await;
+
         if !self.has_way_back {
             controller.identify_founding();
         }
+
         let records = controller.take_records();
         if !records.is_empty() && self.commit(term, records).await.is_err() {
             return;
         }
+
         tracing::info!(term, "this node is the active controller");
         self.active_in.send_replace(Some(term));
+
         while let Some(next) = self.lead_one_batch(controller, term).await {
             controller = next;
         }
+
         tracing::info!(term, "this node is no longer the active controller");
     }
 
@@ -213,11 +227,13 @@ impl ControllerActor {
             Event::SessionsDue => None,
             Event::Over => return None,
         };
+
         let now = self.epoch.elapsed();
         controller.begin_batch(self.publications.image());
         controller.follow_voters(self.metrics.voter_ids());
         controller.follow_voter_contacts(self.metrics.voter_contacts());
         controller.follow_quorum_kind(self.metrics.quorum_kind());
+
         // The mailbox goes along, because each decision determines whether another operation fits.
         let mut mailbox = std::mem::replace(&mut self.mailbox, mpsc::channel(1).1);
         let answers;
@@ -227,10 +243,12 @@ impl ControllerActor {
                 (controller, mailbox, answers)
             })
             .await;
+
         let committed = self.carry_out(term, controller.take_records()).await;
         for answer in answers {
             answer(committed.clone());
         }
+
         committed.is_ok().then_some(controller)
     }
 
@@ -239,6 +257,7 @@ impl ControllerActor {
             if self.leading() != Some(term) {
                 return Event::Over;
             }
+
             let due = controller.next_expiry().map(|expiry| self.epoch + expiry);
             let sessions_due = async {
                 match due {
@@ -246,6 +265,7 @@ impl ControllerActor {
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 biased;
                 operation = self.mailbox.recv() => return operation.map_or(Event::Over, Event::Operation),
@@ -273,9 +293,11 @@ impl ControllerActor {
     ) -> Result<(), OperationError> {
         let count = records.len();
         records.retain(|record| !matches!(record, MetadataRecord::FeatureLevel(level) if level.name == KRAFT_VERSION));
+
         if records.len() < count {
             self.make_quorum_dynamic(term).await?;
         }
+
         if records.is_empty() {
             Ok(())
         } else {
@@ -298,6 +320,7 @@ impl ControllerActor {
                 Err(_) => {}
             }
         }
+
         Err(self.not_controller())
     }
 
@@ -314,6 +337,7 @@ impl ControllerActor {
             decided_at_ms: self.settings.clock.now_ms(),
             records,
         };
+
         loop {
             let (responder, completed) = ProgressResponder::complete_only();
             let written = self
@@ -322,9 +346,11 @@ impl ControllerActor {
                 .responder(responder)
                 .with_leader(term)
                 .await;
+
             if written.is_err() {
                 return Err(OperationError::Stopped);
             }
+
             let outcome = async move {
                 match completed.await {
                     Ok(Ok(response)) if response.data == ApplyResult::Replayed => {
@@ -336,6 +362,7 @@ impl ControllerActor {
                     Ok(_) => EntryOutcome::Rejected,
                 }
             };
+
             let mut entry = outcome.boxed().shared();
             let unconfirmed = OperationError::Unconfirmed(entry.clone());
             let outcome = loop {
@@ -349,10 +376,12 @@ impl ControllerActor {
                     }
                     () = sleep(MAJORITY_CHECK), if !self.metrics.is_alone() => {}
                 }
+
                 if self.leading() != Some(term) {
                     return Err(unconfirmed);
                 }
             };
+
             match outcome {
                 EntryOutcome::Committed => {
                     self.metrics
@@ -381,6 +410,7 @@ fn decide_batch(
         .into_iter()
         .collect();
     let mut drained = false;
+
     // A broker epoch must not exceed the index of its entry: Apache Kafka, to which a voter may return, takes them
     // from offsets.
     let has_room = |controller: &Controller| {
@@ -388,6 +418,7 @@ fn decide_batch(
         controller.batch_size() < BATCH_RECORDS_MAX
             && image.next_broker_epoch() <= image.metadata_offset()
     };
+
     while !drained
         && (has_room(controller) || controller.batch_size() == 0)
         && answers.len() < BATCH_RECORDS_MAX
@@ -397,10 +428,12 @@ fn decide_batch(
             Err(_) => drained = true,
         }
     }
+
     // Only when no heartbeats are waiting: a broker that has just sent one must not be fenced.
     while drained
         && controller.batch_size() < BATCH_RECORDS_MAX
         && controller.fence_expired_broker(now)
     {}
+
     answers
 }

@@ -84,6 +84,7 @@ impl ControllerCall {
         } else {
             Q::KEY.flexible_from().unwrap_or(0).max(Q::MIN_VERSION)
         };
+
         let encode = Arc::new(move |writer: &mut Writer, version| request.encode(writer, version));
         Self {
             api_key: Q::KEY,
@@ -250,18 +251,22 @@ async fn send_for<Q: Request>(
         metadata_offset,
         is_repeated,
     } = link.send(call, deadline).await?;
+
     let malformed = |error| {
         QuorumError::Unreachable(format!("malformed response from the controller: {error}"))
     };
     let response = Q::Response::decode(&mut Reader::new(&body), version).map_err(malformed)?;
+
     if is_repeated && is_for_client {
         // An error such as TOPIC_ALREADY_EXISTS may only show that the first attempt has succeeded.
         let mut has_error = false;
         response.visit_errors(&mut |code| has_error |= code != ErrorCode::None.code());
+
         if has_error {
             return Err(QuorumError::OutcomeUnknown);
         }
     }
+
     Ok(CommittedResponse {
         response,
         metadata_offset,
@@ -280,6 +285,7 @@ fn last_committed(response: &ControllerResponse) -> Result<i64, QuorumError> {
         .first()
         .and_then(|topic| topic.partitions.first());
     let partition = partition.filter(|partition| partition.error_code == ErrorCode::None.code());
+
     Ok(partition
         .ok_or(QuorumError::NotController { leader: None })?
         .high_watermark
@@ -434,6 +440,7 @@ impl ControllerHandle {
         let ControllerLocation::Remote(link) = &self.location else {
             return None;
         };
+
         match self.kafka_quorum() {
             Some(quorum) => Some(quorum.kraft_version),
             None => self
@@ -500,6 +507,7 @@ impl ControllerHandle {
         decide: impl Decide<Q>,
     ) -> Result<Q::Response, QuorumError> {
         let deadline = Instant::now() + self.time_for(&request);
+
         match &self.location {
             ControllerLocation::Local { mailbox, .. } => {
                 submit(mailbox, request, requester, decide, deadline).await
@@ -536,6 +544,7 @@ impl ControllerHandle {
                     .await
                 }
             };
+
             // This replica has just been elected or replaced. Another process would look for the active controller,
             // too.
             let is_changing = matches!(answer, Err(QuorumError::NotController { .. }));
@@ -547,6 +556,7 @@ impl ControllerHandle {
                     metadata_offset,
                 });
             }
+
             sleep(ELECTION_PAUSE).await;
         }
     }
@@ -578,6 +588,7 @@ impl ControllerHandle {
                 broker_epoch,
             })
             .await?;
+
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => Ok((
                 ProducerId(response.producer_id_start),
@@ -598,11 +609,13 @@ impl ControllerHandle {
         let Some(link) = self.link() else {
             return Ok(self.image().metadata_offset());
         };
+
         let deadline = Instant::now() + self.request_timeout;
         let question = ControllerCall::new(describe_quorum_request(), None);
         let Some(kafka) = &self.kafka else {
             return last_committed(&link.send(question, deadline).await?);
         };
+
         let mut turn = 0;
         loop {
             // Kafka's leader may have answered a change before the follower has noticed that it leads. Unlike
@@ -612,6 +625,7 @@ impl ControllerHandle {
             let leader_epoch = self
                 .kafka_quorum()
                 .map_or(own_epoch, |quorum| quorum.leader_epoch);
+
             // For an offset within its log, the leader would send all records from there, once more for each waiting
             // client.
             let past_the_end = Position {
@@ -629,16 +643,19 @@ impl ControllerHandle {
                 EitherResponse::Kafka { response, .. } => Reply::of_fetch(&response)
                     .map_err(|error| QuorumError::Unreachable(error.to_string()))?,
             };
+
             if reply.error == ErrorCode::None && reply.high_watermark > 0 {
                 return Ok(reply.high_watermark - 1);
             }
             if reply.error == ErrorCode::ClusterAuthorizationFailed {
                 return Err(QuorumError::Refused(reply.error));
             }
+
             // The follower finds the leader and its epoch.
             if Instant::now() + KAFKA_ELECTION_PAUSE >= deadline {
                 return Err(QuorumError::TimedOut);
             }
+
             sleep(KAFKA_ELECTION_PAUSE).await;
             turn += 1;
         }
@@ -671,6 +688,7 @@ impl ControllerHandle {
                     controller.fence_lost_broker(broker);
                 }
             };
+
             // Sending fails only if the controller has stopped.
             drop(mailbox.send(Operation::unanswered(fence)).await);
         }
@@ -713,6 +731,7 @@ impl ControllerHandle {
         let ControllerLocation::Local { mailbox, .. } = &self.location else {
             return None;
         };
+
         let (reply, answer) = oneshot::channel();
         mailbox
             .send(Operation::unanswered(move |controller, now| {
@@ -720,6 +739,7 @@ impl ControllerHandle {
             }))
             .await
             .ok()?;
+
         answer.await.ok()
     }
 
@@ -729,6 +749,7 @@ impl ControllerHandle {
         let ControllerLocation::Local { mailbox, .. } = &self.location else {
             return false;
         };
+
         let (reply, committed) = oneshot::channel();
         mailbox
             .send(Operation::confirmed(decide, reply))
@@ -876,10 +897,12 @@ async fn submit<Q: ControllerRequest>(
                 deadline,
                 reply,
             );
+
             mailbox
                 .send(operation)
                 .await
                 .map_err(|_| QuorumError::Stopped)?;
+
             let response = match answer.await {
                 Ok(OperationReply::Final(answer)) => answer?,
                 // A client that is told NOT_CONTROLLER asks again, and its change would be made twice.
@@ -899,13 +922,16 @@ async fn submit<Q: ControllerRequest>(
                 }
                 Err(_) => return Err(QuorumError::Stopped),
             };
+
             // The response says what the request has waited for, which a timeout would not.
             if !Q::is_postponed(&response) || Instant::now() + 2 * POSTPONED_PAUSE >= deadline {
                 return Ok(response);
             }
+
             sleep(POSTPONED_PAUSE).await;
         }
     };
+
     timeout_at(deadline, asked)
         .await
         .map_err(|_| QuorumError::TimedOut)?

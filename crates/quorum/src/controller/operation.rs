@@ -360,9 +360,11 @@ impl<Q: ControllerRequest, D: Decide<Q>> PendingOperation for RequestOperation<Q
             deadline,
             reply,
         } = *self;
+
         if !Q::IS_DECIDED_LATE && deadline <= Instant::now() {
             return Box::new(move |_| drop(reply.send(Reply::Final(Err(QuorumError::TimedOut)))));
         }
+
         let response = decide(&request, controller, &requester, now);
         Box::new(move |committed| {
             drop(reply.send(match committed {

@@ -37,6 +37,7 @@ impl DecisionCounts {
             u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
             Ordering::Relaxed,
         );
+
         for record in records {
             let MetadataRecord::PartitionChange(change) = record else {
                 continue;
@@ -44,10 +45,12 @@ impl DecisionCounts {
             if change.leader < 0 {
                 continue;
             }
+
             if change.leader_recovery_state == LeaderRecoveryState::Recovering.code() {
                 self.unclean_elections.fetch_add(1, Ordering::Relaxed);
                 continue;
             }
+
             let topic = before.topic_by_id(TopicId(change.topic_id));
             let partition =
                 topic.and_then(|topic| topic.partition(PartitionIndex(change.partition_id)));
@@ -83,6 +86,7 @@ mod tests {
     fn elections_outside_the_isr_are_counted_by_their_kind() {
         let topic = TopicId(dohle_model::Uuid([1; 16]));
         let mut replay = Replay::new(Arc::default(), 1);
+
         let created: [MetadataRecord; 2] = [
             TopicRecord {
                 name: "t".to_owned(),
@@ -102,9 +106,11 @@ mod tests {
             }
             .into(),
         ];
+
         for record in &created {
             replay.apply(record).unwrap();
         }
+
         let change = |leader, leader_recovery_state| {
             let change = PartitionChangeRecord {
                 topic_id: topic.0,
@@ -113,8 +119,10 @@ mod tests {
                 leader_recovery_state,
                 ..Default::default()
             };
+
             change.into()
         };
+
         let counts = DecisionCounts::default();
         let unclean = LeaderRecoveryState::Recovering.code();
         let records = [
@@ -123,13 +131,16 @@ mod tests {
             change(3, unclean),
             change(-2, -1),
         ];
+
         counts.committed(replay.image(), &records, Duration::from_millis(3));
+
         let expected = DecisionStatistics {
             commits: 1,
             commit_time: Duration::from_millis(3),
             unclean_elections: 1,
             elections_of_eligible: 1,
         };
+
         assert_eq!(counts.load(), expected);
     }
 }

@@ -33,6 +33,7 @@ impl BrokerProgress {
         let now = Instant::now();
         let mut observers = self.0.lock();
         observers.retain(|_, observer| now - observer.fetched < SILENCE_MAX);
+
         let before = observers.get(&node).and_then(|observer| observer.caught_up);
         let caught_up = if end >= committed_end {
             Some(now)
@@ -59,9 +60,11 @@ impl BrokerProgress {
                 .chain(&quorum.observers)
                 .any(|it| it.replica.id == node)
         };
+
         let mut observers = self.0.lock();
         observers
             .retain(|node, observer| observer.fetched.elapsed() < SILENCE_MAX && !is_member(*node));
+
         let describe = |(node, observer): (&i32, &Observer)| {
             let broker = image.broker(BrokerId(*node))?;
             // The first log directory also holds the metadata, unless the broker is configured otherwise.
@@ -70,6 +73,7 @@ impl BrokerProgress {
                 .first()
                 .copied()
                 .unwrap_or(DirectoryId::UNASSIGNED);
+
             Some(ReplicaState {
                 replica: ReplicaKey {
                     id: *node,
@@ -83,6 +87,7 @@ impl BrokerProgress {
                 },
             })
         };
+
         observers.iter().filter_map(describe).collect()
     }
 }

@@ -60,10 +60,12 @@ impl MetadataFeed {
         raft: Raft,
     ) -> Self {
         publications.keep_recent_entries();
+
         let offload = Arc::clone(&environment.offload);
         let randomness = Arc::clone(&environment.randomness);
         let cluster_id = cluster_id.into();
         let shared = Arc::default();
+
         Self {
             publications,
             metrics,
@@ -91,14 +93,17 @@ impl MetadataFeed {
                 ..Default::default()
             };
         }
+
         let known = MetadataProvenance {
             offset: request.offset,
             epoch: request.entry_epoch,
             decided_at_ms: request.decided_at_ms,
         };
+
         if request.controller_id >= 0 {
             return self.for_controller(known).await;
         }
+
         if let Some(message) = self.other_history(known).await {
             tracing::error!(
                 broker = request.broker_id,
@@ -110,26 +115,31 @@ impl MetadataFeed {
                 ..Default::default()
             };
         }
+
         if request.max_wait_ms == ONLY_COMPARE && !self.publications.lacks(known) {
             let (_, end) = self.publications.image_with_point();
             return self.response(end, None, Vec::new());
         }
+
         let committed_end = self.publications.image().metadata_offset() + 1;
         self.publications.observers.on_request(
             request.broker_id,
             request.offset + 1,
             committed_end,
         );
+
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
         let mut committed = self.publications.committed_offset();
         let mut active_in = self.active_in.clone();
         let term = *active_in.borrow_and_update();
+
         // Without news, the response has no entries.
         tokio::select! {
             _ = timeout_at(Instant::now() + wait, committed.wait_for(|committed| *committed > request.offset)) => {}
             // The broker then learns which controller is the active one.
             _ = active_in.wait_for(|now| *now != term) => {}
         }
+
         if self.publications.lacks(known) {
             let (controller_id, controller_epoch) = self.metrics.leader();
             // Perhaps another controller is the active one. What this one has does not follow what the broker has.
@@ -139,6 +149,7 @@ impl MetadataFeed {
                 ..Default::default()
             };
         }
+
         self.after(request.offset).await
     }
 
@@ -149,11 +160,13 @@ impl MetadataFeed {
             .image()
             .founding()
             .and_then(Founding::rebuild);
+
         if rebuild.is_some_and(|rebuild| (0..rebuild.offset).contains(&known.offset)) {
             return Some(
                 "the metadata quorum was rebuilt, and this broker has the metadata of the former one".to_owned(),
             );
         }
+
         let lacks = self.publications.lacks(known)
             && self.is_up_to_date().await
             && self.publications.lacks(known);
@@ -173,10 +186,12 @@ impl MetadataFeed {
         if response.committed_offset < known.offset || !self.publications.lacks(known) {
             return response;
         }
+
         let message = format!(
             "the two controllers have different metadata at offset {}: one of them was probably restored from a backup",
             known.offset
         );
+
         FollowMetadataResponse {
             error_code: METADATA_LOST.code(),
             error_message: Some(message),
@@ -193,6 +208,7 @@ impl MetadataFeed {
         if !is_large(&image) {
             return self.response(end, Some(self.encode(image).await), Vec::new());
         }
+
         // Brokers that start together share one snapshot, and get the entries that have followed it.
         let mut shared = self.shared.lock().await;
         if let Some(snapshot) = &*shared
@@ -201,6 +217,7 @@ impl MetadataFeed {
         {
             return self.response(end, Some(snapshot.clone()), entries);
         }
+
         let (image, end) = self.publications.image_with_point();
         let snapshot = shared.insert(self.encode(image).await).clone();
         let shared = Arc::clone(&self.shared);
@@ -212,6 +229,7 @@ impl MetadataFeed {
                 .await
                 .take_if(|snapshot| snapshot.offset == offset);
         });
+
         self.response(end, Some(snapshot), Vec::new())
     }
 
@@ -242,10 +260,12 @@ impl MetadataFeed {
             entries,
             ..Default::default()
         };
+
         if let Some(EncodedSnapshot { offset, records }) = snapshot {
             response.snapshot_offset = offset;
             response.snapshot = Some(records);
         }
+
         response
     }
 

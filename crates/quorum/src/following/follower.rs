@@ -95,11 +95,13 @@ impl MetadataFollower {
                 .unsigned_abs()
                 .into(),
         );
+
         let files = BrokerFiles {
             disk: Arc::clone(&environment.disk),
             directory: config.metadata_log_dir.clone(),
             cluster_id: cluster_id.to_owned(),
         };
+
         let copy_work = environment.offload.pool("metadata-copy", 1);
         let copying = keep_copy(
             files.clone(),
@@ -107,8 +109,10 @@ impl MetadataFollower {
             Arc::clone(&publications),
             quorum.clone(),
         );
+
         let last_followed = Arc::default();
         link.set_founding(OwnFounding(Arc::clone(&publications)));
+
         let following = FollowerTask {
             files,
             stored_founding: None,
@@ -133,6 +137,7 @@ impl MetadataFollower {
             start_deadline: Instant::now() + start_max,
             outdated: None,
         };
+
         let task = environment.control_runtime.spawn(async move {
             let error = tokio::select! {
                 error = following.run() => error,
@@ -141,6 +146,7 @@ impl MetadataFollower {
             tracing::error!(%error, "can no longer follow the metadata");
             failed.send_replace(Some(QuorumFailure(error.to_string())));
         });
+
         let kafka = KafkaSide {
             cluster_id: cluster_id.into(),
             quorum,
@@ -152,6 +158,7 @@ impl MetadataFollower {
             last_followed,
             config,
         );
+
         Self {
             publications,
             controller,
@@ -192,15 +199,19 @@ async fn keep_copy(
         // Changes come in bursts, and during one the disk and the processor have better things to do.
         sleep(COPY_PAUSE).await;
         committed.mark_unchanged();
+
         let (image, point) = publications.image_with_point();
         let files = files.clone();
+
         if kafka_quorum.borrow().is_some() || image.is_empty() {
             continue;
         }
+
         let written = offload.run(move || files.write_copy(&image, point)).await;
         if let Some(error) = written.as_ref().err().filter(|_| !has_failed) {
             tracing::warn!(%error, "cannot store a copy of the metadata, which only `dohle recover` would need");
         }
+
         has_failed = written.is_err();
         sleep(Duration::from_secs(
             written.unwrap_or(0) / COPY_BYTES_PER_SECOND,
@@ -260,6 +271,7 @@ impl FollowerTask {
             }
             Err(error) => return FollowError::FormerFounding(error),
         }
+
         loop {
             let (_, end) = self.publications.image_with_point();
             let dohle = self.question(end, i32::try_from(WAIT_MAX.as_millis()).unwrap_or(i32::MAX));
@@ -279,7 +291,9 @@ impl FollowerTask {
                 }
                 Err(error) => Ok(Outcome::NoController(error.to_string())),
             };
+
             let mut delay = RETRY;
+
             match outcome {
                 Err(error) => return error,
                 Ok(Outcome::Followed(kind)) => {
@@ -287,6 +301,7 @@ impl FollowerTask {
                         let offset = self.publications.image().metadata_offset();
                         tracing::info!(controllers = ?kind, offset, "following the controller's metadata");
                     }
+
                     self.failures = 0;
                     self.after_refusal.reset();
                     self.outdated = None;
@@ -310,10 +325,13 @@ impl FollowerTask {
                     delay = self.after_refusal.next_pause();
                 }
             }
+
             self.failures = self.failures + 1;
             self.followed = None;
+
             let now = Instant::now();
             let next = now + delay + jitter(RETRY_JITTER, &*self.environment.randomness);
+
             // A start that fails should end with the controller's reason.
             sleep_until(if now < self.start_deadline {
                 next.min(self.start_deadline)
@@ -344,9 +362,11 @@ impl FollowerTask {
                 }
                 files.write_founding(founding)
             };
+
             self.environment.offload.run(store).await?;
             self.stored_founding = founding;
         }
+
         Ok(())
     }
 
@@ -367,6 +387,7 @@ impl FollowerTask {
         if !self.is_unreported("no controller") {
             return;
         }
+
         if self.has_metadata() {
             tracing::warn!(%error, "lost the controller; continuing with the last metadata");
         } else {
@@ -385,6 +406,7 @@ impl FollowerTask {
             decided_at_ms: last.decided_at_ms,
             controller_id: -1,
         };
+
         ControllerCall::new(request, None)
     }
 
@@ -405,6 +427,7 @@ impl FollowerTask {
                 return Ok(true);
             }
         };
+
         let response = self
             .link
             .send(
@@ -412,14 +435,17 @@ impl FollowerTask {
                 Instant::now() + ANSWER_MAX,
             )
             .await;
+
         let Ok(response) = response else {
             return Ok(false);
         };
+
         let Ok(answer) =
             FollowMetadataResponse::decode(&mut Reader::new(&response.body), response.version)
         else {
             return Ok(false);
         };
+
         match ErrorCode::from_code(answer.error_code) {
             Some(METADATA_LOST) => Err(FollowError::CopyIsAhead(
                 answer.error_message.unwrap_or_default(),
@@ -458,7 +484,9 @@ impl FollowerTask {
                 )));
             }
         };
+
         let reason = answer.error_message.as_deref().unwrap_or_default();
+
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) => {}
             Some(METADATA_LOST) => {
@@ -476,7 +504,9 @@ impl FollowerTask {
             }
             error => return Ok(Outcome::NoController(format!("{error:?}: {reason}"))),
         }
+
         let before = self.publications.image();
+
         // The lost voters may return, and not even a power failure may let this broker obey them again. The history
         // of a rebuilt quorum begins with a snapshot.
         let size_bytes = answer
@@ -486,12 +516,15 @@ impl FollowerTask {
             .map(|it| it.len());
         let is_long = size_bytes.sum::<usize>() >= MANY_BYTES;
         let offload = Arc::clone(&self.environment.offload);
+
         if is_long {
             // The time of the replay is no silence of the controller.
             *self.last_followed.lock() = Some(Instant::now() + ANSWER_MAX);
         }
+
         let image = Arc::clone(&before);
         let entry_epoch = answer.entry_epoch;
+
         let replay = move || replay_snapshot(image, &answer).map(|snapshot| (snapshot, answer));
         let (snapshot, answer) = offload_if(is_long, &*offload, replay).await?;
         if let Some(rebuilt) = snapshot
@@ -504,6 +537,7 @@ impl FollowerTask {
                 "cannot store that this broker has joined the rebuilt quorum: {error}"
             )));
         }
+
         // Only now, because joining a rebuilt quorum has set the copy of the former one aside.
         let is_first_metadata =
             !self.has_metadata() && (snapshot.is_some() || !answer.entries.is_empty());
@@ -512,7 +546,9 @@ impl FollowerTask {
                 "it has not confirmed the metadata in this broker's copy".to_owned(),
             ));
         }
+
         self.kafka_quorum.send_replace(None);
+
         let image = Arc::clone(&before);
         let publications = Arc::clone(&self.publications);
         let replay = move || {
@@ -535,10 +571,12 @@ impl FollowerTask {
                 );
             })
         };
+
         let after = offload_if(is_long, &*offload, replay).await?;
         if !Arc::ptr_eq(&before, &after) {
             self.observer = KafkaObserver::new(&self.cluster_id, after, entry_epoch);
         }
+
         Ok(Outcome::Followed(ControllerKind::Dohle))
     }
 
@@ -549,6 +587,7 @@ impl FollowerTask {
     ) -> Result<Outcome, FollowError> {
         let asked_epoch = self.observer.view().leader_epoch;
         let observation = self.observer.on_response(response)?;
+
         // The broker no longer waits, and must not register with Kafka before it has judged the metadata.
         if !self.has_metadata() && Instant::now() >= self.start_deadline {
             return Err(FollowError::StartTimedOut(match observation {
@@ -557,15 +596,18 @@ impl FollowerTask {
                 Observation::Redirected { .. } | Observation::Outdated => StartDelay::NoLeader,
             }));
         }
+
         let (leader, outcome) = match observation {
             Observation::Followed(change) => {
                 // Before the change, so that its subscribers know whose it is.
                 self.kafka_quorum.send_replace(Some(self.observer.view()));
                 self.link.set_voters(self.observer.voters(&self.listener));
                 self.link.on_kafka_response(address, Some(address.clone()));
+
                 if let Some((delta, end)) = change {
                     self.publications.publish(delta, end, None);
                 }
+
                 return Ok(Outcome::Followed(ControllerKind::Kafka));
             }
             Observation::Redirected { leader } => {
@@ -580,6 +622,7 @@ impl FollowerTask {
             }
             Observation::Failed(error) => (None, Outcome::Refused(error.to_string())),
         };
+
         self.link.on_kafka_response(address, leader);
         Ok(outcome)
     }
@@ -591,9 +634,11 @@ impl FollowerTask {
             .filter(|(_, seen)| now - *seen < OUTDATED_MAX / 2)
             .map_or(now, |(since, _)| since);
         self.outdated = Some((since, now));
+
         if now - since < OUTDATED_MAX {
             return Ok(());
         }
+
         Err(FollowError::OutdatedLeader)
     }
 }
@@ -636,6 +681,7 @@ fn replay_snapshot(
     let Some(snapshot) = &answer.snapshot else {
         return Ok(None);
     };
+
     let offset = answer.snapshot_offset;
     let mut replay = Replay::new(Arc::default(), offset);
     let mut replayed = Ok(());
@@ -645,6 +691,7 @@ fn replay_snapshot(
         }
     })?;
     replayed.map_err(|error| ResponseReplayError::Snapshot { offset, error })?;
+
     Ok(Some(Delta::to_snapshot(image, replay.finish().to)))
 }
 
@@ -658,6 +705,7 @@ fn replay_entries(
         image = Arc::clone(&delta.to);
         changed(delta);
     }
+
     for entry in &answer.entries {
         let records = codec::decode_records(&entry.records)?;
         let mut replay = Replay::new(image, entry.offset);
@@ -669,9 +717,11 @@ fn replay_entries(
                     error,
                 })?;
         }
+
         let delta = replay.finish();
         image = Arc::clone(&delta.to);
         changed(delta);
     }
+
     Ok(image)
 }

@@ -65,6 +65,7 @@ impl RecentEntries {
         };
         self.entries.push_back((entry, records.len()));
         self.record_count += records.len();
+
         let enough = RECENT_MAX.max(image.partition_counts().all / 2);
         while let Some((_, count)) = self.entries.front()
             && (self.record_count - count >= enough || self.entries.len() > RECENT_MAX)
@@ -80,6 +81,7 @@ impl RecentEntries {
         self.entries
             .front()
             .filter(|(first, _)| first.offset <= offset + 1)?;
+
         let known = self
             .entries
             .partition_point(|(entry, _)| entry.offset <= offset);
@@ -118,10 +120,13 @@ impl History {
         if records.is_none() {
             self.points.clear();
         }
+
         self.points.push_back(end);
+
         if self.points.len() > POINTS_MAX {
             self.points.pop_front();
         }
+
         match (&mut self.recent, records) {
             (Some(recent), Some(records)) => recent.push(image, &records),
             (Some(recent), None) => *recent = RecentEntries::default(),
@@ -139,16 +144,19 @@ impl History {
         if other.epoch < 0 {
             return false;
         }
+
         // Epochs never fall, which tells something about the offsets on either side of the kept points.
         if other.offset > self.end().offset {
             return other.epoch < self.end().epoch;
         }
+
         let Some(own) = self.point_at(other.offset) else {
             return self
                 .points
                 .front()
                 .is_some_and(|first| other.epoch > first.epoch);
         };
+
         // A broker that comes from Apache Kafka's controllers knows only the epoch, and so does a voter that was
         // adopted from them.
         let are_times_known = own.decided_at_ms >= 0 && other.decided_at_ms >= 0;
@@ -274,10 +282,12 @@ impl Publications {
         if offset >= end.offset {
             return (end, MissingMetadata::Entries(Vec::new()));
         }
+
         let entries = history
             .recent
             .as_ref()
             .and_then(|recent| recent.after(offset));
+
         (
             end,
             entries.map_or_else(
@@ -311,16 +321,19 @@ impl Publications {
         let mut history = self.history.lock();
         history.push(&delta.to, end, records);
         self.image.store(Arc::clone(&delta.to));
+
         slots.retain(|slot| {
             let Some(slot) = slot.upgrade() else {
                 return false;
             };
+
             let mut pending = slot.pending.lock();
             pending.delta = Some(match pending.delta.take() {
                 Some(earlier) => earlier.then(delta.clone()),
                 None => delta.clone(),
             });
             slot.ready.notify_one();
+
             true
         });
     }
@@ -377,6 +390,7 @@ impl DeltaSubscription {
                     return None;
                 }
             }
+
             self.slot.ready.notified().await;
         }
     }

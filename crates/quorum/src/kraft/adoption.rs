@@ -160,8 +160,10 @@ impl Adoption {
         let Some(adopted) = adopted.filter(|adopted| !adopted.is_finalized) else {
             return Ok(());
         };
+
         let OwnLog { end, .. } = OwnLog::read(disk, &folder, open_store)?;
         let is_alone = end.contents.membership.voter_ids().count() == 1;
+
         // Only a leader of this broker adds entries. Its term may be one that Apache Kafka's last voter has reached in
         // vain.
         let has_followed = end.last.leader_id.term > adopted.last.leader_id.term
@@ -192,6 +194,7 @@ impl Adoption {
             }
             Err(other) => return Err(AdoptionError::Damaged(other.to_string())),
         };
+
         Ok(Self {
             disk: Arc::clone(disk),
             folder,
@@ -207,6 +210,7 @@ impl Adoption {
         } = self.found.as_ref()?;
         let image = &metadata.image;
         let new_level = |name: &str| image.feature_level(name).unwrap_or(0);
+
         Some(AdoptedMetadata {
             end_offset: metadata.last.index + 1,
             epoch: *epoch,
@@ -240,12 +244,14 @@ impl Adoption {
         open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
     ) -> Result<(), AdoptionError> {
         let storage = AdoptionError::storage(&self.folder);
+
         if let Some(found) = &self.found {
             self.prepare(found, open_store).map_err(&storage)?;
             self.disk
                 .replace_file(&self.folder.join(KAFKAS_VOTE), OWNED)
                 .map_err(&storage)?;
         }
+
         self.complete().map_err(&storage)
     }
 
@@ -265,30 +271,37 @@ impl Adoption {
         let kept = folder.join(KEPT_FOLDER);
         let adoption = folder.join(ADOPTION_FOLDER);
         let store_folder = adoption.join(STORE_FOLDER);
+
         // Earlier attempts, and an earlier release, may have left a part of these.
         for path in [&folder.join(RELEASE_FOLDER), &kept, &adoption] {
             remove_folder(&**disk, path)?;
         }
+
         disk.create_directories(&kept)?;
         copy_files(&**disk, folder, &kept)?;
         copy(&**disk, &folder.join(KAFKAS_VOTE), &kept.join(KAFKAS_VOTE))?;
         disk.sync_directory(&kept)?;
 
         disk.create_directories(&store_folder)?;
+
         // The vote is spent, because Apache Kafka may have given it.
         let mut values = vec![(
             StoredValue::Vote,
             codec::encode_vote(&Vote::new(*epoch, *key)),
         )];
+
         if let Some((last, contents)) = &converted.snapshot {
             snapshot::write(disk, &adoption, Some(last), contents)?;
             values.push((StoredValue::Purged, codec::encode_log_id(last)));
         }
+
         let end = synced_end::encode(Some(position(&metadata.last)));
         disk.replace_file(&adoption.join(synced_end::FILE), end.as_bytes())?;
+
         if let Some(adopted) = adopted {
             adopted.write(&**disk, &adoption)?;
         }
+
         write_store(
             &*open_store(&store_folder)?,
             Change {
@@ -297,9 +310,11 @@ impl Adoption {
                 values,
             },
         )?;
+
         for path in [&store_folder, &adoption, folder] {
             disk.sync_directory(path)?;
         }
+
         Ok(())
     }
 
@@ -308,6 +323,7 @@ impl Adoption {
         let disk = &self.disk;
         let folder = &self.folder;
         let adoption = folder.join(ADOPTION_FOLDER);
+
         // Without a snapshot, the store of a voter has the whole log.
         if snapshot::newest(disk, &adoption, true)?.is_none()
             && AdoptedVoter::read(&**disk, &adoption)?.is_none()
@@ -315,6 +331,7 @@ impl Adoption {
             let reason = format!("the snapshot in {} is missing", adoption.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
+
         replace_files(&**disk, &adoption, folder)?;
         disk.rename(&adoption.join(STORE_FOLDER), &folder.join(STORE_FOLDER))?;
         disk.sync_directory(folder)?;
@@ -344,11 +361,13 @@ fn find(
         .iter()
         .flat_map(|record| &record.voters)
         .map(|voter| voter.voter_id);
+
     let voters: BTreeSet<i32> = vote.voters.iter().copied().chain(logged).collect();
     // The list is empty if only the configuration names the voters.
     if voters.iter().any(|voter| *voter != replica.id) {
         return Err(AdoptionError::Voters(voters.into_iter().collect()));
     }
+
     let others = metadata
         .image
         .brokers()
@@ -358,7 +377,9 @@ fn find(
     if !others.is_empty() {
         return Err(AdoptionError::OtherBrokers(others));
     }
+
     check_no_topic_is_tiered(&metadata.image)?;
+
     let members = BTreeMap::from([(replica, Member::default())]);
     let membership = Membership::new(vec![BTreeSet::from([replica])], members)
         .expect("the only voter is a member");
@@ -371,6 +392,7 @@ fn find(
         snapshot: Some((metadata.last, contents)),
         entries: Vec::new(),
     };
+
     let epoch = vote.epoch.max(metadata.last.leader_id.term);
     Ok(AdoptionSource {
         metadata,
@@ -396,6 +418,7 @@ fn check_no_topic_is_tiered(image: &Image) -> Result<(), AdoptionError> {
     let Some(topic) = image.topics().find(is_tiered) else {
         return Ok(());
     };
+
     Err(AdoptionError::Unserved {
         found: format!("tiered storage ({REMOTE_STORAGE} of {})", topic.name),
     })
@@ -436,6 +459,7 @@ fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
         if bytes.is_empty() {
             return target.sync();
         }
+
         target.write_vectored_at(&[IoSlice::new(&bytes)], position)?;
         position += bytes.len() as u64;
     }

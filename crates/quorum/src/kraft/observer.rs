@@ -119,6 +119,7 @@ impl KafkaObserver {
             offset: image.metadata_offset() + 1,
             epoch: i32::try_from(epoch.max(0)).unwrap_or(i32::MAX),
         };
+
         Self {
             cluster_id: cluster_id.to_owned(),
             published: image,
@@ -144,11 +145,13 @@ impl KafkaObserver {
         if let Some(own) = self.unconfirmed {
             return messages::probe(&self.cluster_id, self.leader_epoch, own);
         }
+
         let wait_ms = if self.held.is_empty() || self.does_commit_end_wait {
             WAIT_MS
         } else {
             WAIT_FOR_COMMIT_MS
         };
+
         messages::fetch(
             &self.cluster_id,
             self.leader_epoch,
@@ -197,6 +200,7 @@ impl KafkaObserver {
                 )));
             }
         }
+
         match reply.contents {
             Contents::Diverging => self.on_divergence()?,
             Contents::Snapshot(id) => self.on_snapshot(id)?,
@@ -211,13 +215,16 @@ impl KafkaObserver {
             Contents::Batches(_) if self.unconfirmed.is_some() => self.unconfirmed = None,
             Contents::Batches(bytes) => {
                 self.does_commit_end_wait = response.version >= COMMIT_ENDS_WAIT_FROM;
+
                 if let Err(error) = self.hold(bytes) {
                     return Ok(Observation::Failed(error));
                 }
+
                 self.commit(reply.high_watermark)?;
                 return self.take_change().map(Observation::Followed);
             }
         }
+
         Ok(Observation::Followed(None))
     }
 
@@ -240,6 +247,7 @@ impl KafkaObserver {
             .voters
             .iter()
             .flat_map(|record| &record.voters);
+
         let endpoints = voters
             .flat_map(|voter| &voter.endpoints)
             .filter(|it| it.name.eq_ignore_ascii_case(listener));
@@ -270,6 +278,7 @@ impl KafkaObserver {
                 Observation::Outdated
             };
         }
+
         if reply.leader_epoch != self.leader_epoch {
             self.leader_epoch = reply.leader_epoch;
             self.high_watermark = -1;
@@ -277,6 +286,7 @@ impl KafkaObserver {
             self.held.clear();
             self.download = None;
         }
+
         Observation::Redirected {
             leader: reply.leader,
         }
@@ -295,12 +305,14 @@ impl KafkaObserver {
         if id != own && (id.offset <= own.offset || id.epoch < own.epoch) {
             return Err(self.lost());
         }
+
         self.unconfirmed = None;
         self.held.clear();
         self.download = Some(Download {
             id,
             bytes: BytesMut::new(),
         });
+
         Ok(())
     }
 
@@ -328,11 +340,14 @@ impl KafkaObserver {
         else {
             return Ok(Observation::Failed(KafkaResponseError::WrongSnapshotPart));
         };
+
         download.bytes.extend_from_slice(piece);
+
         if usize::try_from(size_bytes).is_ok_and(|size_bytes| download.bytes.len() < size_bytes) {
             self.download = Some(download);
             return Ok(Observation::Followed(None));
         }
+
         let batches: Vec<Bytes> = match whole_batches(download.bytes.freeze()) {
             Ok(batches) => batches.into_iter().map(|(_, bytes)| bytes).collect(),
             Err(error) => {
@@ -341,6 +356,7 @@ impl KafkaObserver {
                 )));
             }
         };
+
         self.translator =
             Translator::from_checkpoint(id.offset, id.epoch, &batches).map_err(|error| {
                 ObserverError::UnreadableSnapshot {
@@ -348,6 +364,7 @@ impl KafkaObserver {
                     error,
                 }
             })?;
+
         (self.unpublished, self.epoch_min) = (Unpublished::Everything, self.leader_epoch);
         Ok(Observation::Followed(None))
     }
@@ -365,6 +382,7 @@ impl KafkaObserver {
                     offset: fetched.offset,
                 });
             };
+
             self.held.push_back(HeldBatch {
                 end: Position {
                     offset: last + 1,
@@ -373,16 +391,19 @@ impl KafkaObserver {
                 bytes,
             });
         }
+
         Ok(())
     }
 
     fn commit(&mut self, high_watermark: i64) -> Result<(), ObserverError> {
         self.high_watermark = self.high_watermark.max(high_watermark);
+
         let committed = self
             .held
             .iter()
             .take_while(|batch| batch.end.offset <= self.high_watermark)
             .count();
+
         for batch in self.held.drain(..committed) {
             let translated = self
                 .translator
@@ -397,8 +418,10 @@ impl KafkaObserver {
                 Unpublished::Change(earlier) => Unpublished::Change(earlier.then(change)),
                 Unpublished::Everything => Unpublished::Everything,
             };
+
             self.epoch_min = self.leader_epoch;
         }
+
         Ok(())
     }
 
@@ -411,12 +434,14 @@ impl KafkaObserver {
         if !has_caught_up {
             return Ok(None);
         }
+
         if let Some((feature, level)) = self.translator.lowered().first_key_value() {
             return Err(ObserverError::UnsupportedLevel {
                 feature: feature.clone(),
                 level: *level,
             });
         }
+
         let change = match std::mem::replace(&mut self.unpublished, Unpublished::Nothing) {
             Unpublished::Nothing => return Ok(None),
             Unpublished::Change(change) => change,
@@ -424,11 +449,14 @@ impl KafkaObserver {
                 Delta::to_snapshot(Arc::clone(&self.published), Arc::clone(image))
             }
         };
+
         assert!(
             Arc::ptr_eq(&change.from, &self.published),
             "a change starts at the broker's metadata"
         );
+
         self.published = Arc::clone(&change.to);
+
         // Converted voters may give the entry another time than Kafka's.
         let offset = image.metadata_offset();
         let epoch = self.translator.epoch().into();
@@ -456,7 +484,9 @@ fn whole_batches(mut bytes: Bytes) -> Result<Vec<(BatchHeader, Bytes)>, KafkaRes
                 base_offset: header.base_offset,
             });
         }
+
         batches.push((header, batch));
     }
+
     Ok(batches)
 }

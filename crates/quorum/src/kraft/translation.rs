@@ -112,6 +112,7 @@ impl Translator {
         if end_offset < 0 || epoch < 0 {
             return Err(damaged("its offset or its epoch is negative"));
         }
+
         let mut translator = Self {
             epoch,
             ..Self::default()
@@ -123,24 +124,29 @@ impl Translator {
             for record in records_of(batch)? {
                 is_complete = is_control
                     && translator.read_control(&record)? == Some(SnapshotFooterRecord::TYPE);
+
                 // The records of the initial checkpoint are only what the first leader has to write to the log.
                 if !is_control && end_offset > 0 {
                     records.push((record.offset, decode(&record)?));
                 }
             }
         }
+
         if !is_complete {
             return Err(damaged("it has no end"));
         }
+
         // Kafka orders brokers by id. Replay requires that their epochs increase, as in the log.
         records.sort_by_key(|(_, record)| match record {
             MetadataRecord::RegisterBroker(record) => record.broker_epoch.saturating_add(1),
             _ => 0,
         });
         translator.advance(end_offset - 1, records)?;
+
         if translator.is_in_transaction() {
             return Err(damaged("it ends within a metadata transaction"));
         }
+
         Ok(translator)
     }
 
@@ -160,12 +166,14 @@ impl Translator {
         if last_offset < base_offset {
             return Ok(None);
         }
+
         if header.base_offset > base_offset {
             return Err(damaged(format!(
                 "the records from offset {base_offset} to {} are missing",
                 header.base_offset
             )));
         }
+
         let mut records = Vec::new();
         let mut voters = None;
         for record in records_of(batch)?
@@ -178,9 +186,11 @@ impl Translator {
                 voters.clone_from(&self.quorum.voters);
             }
         }
+
         let (change, records) = self.advance(last_offset, records)?;
         self.epoch = self.epoch.max(header.partition_leader_epoch);
         self.last_written_at_ms = self.last_written_at_ms.max(header.max_timestamp);
+
         let epoch = self.epoch;
         let timestamp_ms = header.max_timestamp;
         Ok(Some(TranslatedBatch {
@@ -258,6 +268,7 @@ impl Translator {
                 .apply(record)
                 .map_err(|source| TranslationError::Record { offset, source })
         };
+
         for (offset, record) in records {
             match (record, self.transaction.take()) {
                 (MetadataRecord::BeginTransaction(_), None) => self.transaction = Some(Vec::new()),
@@ -278,6 +289,7 @@ impl Translator {
                 (record, None) => apply((offset, record))?,
             }
         }
+
         let (change, records) = translation.finish();
         self.image = Arc::clone(&change.to);
         Ok((change, records))
@@ -288,7 +300,9 @@ impl Translator {
         let Some((kind, value)) = parse_control_record(record) else {
             return Ok(None);
         };
+
         let reader = &mut Reader::new(value);
+
         match kind {
             SnapshotHeaderRecord::TYPE => {
                 let header = SnapshotHeaderRecord::decode(reader, 0).map_err(damaged)?;
@@ -305,6 +319,7 @@ impl Translator {
             // The epochs of the batches reflect the changes of the leader.
             _ => {}
         }
+
         Ok(Some(kind))
     }
 }
@@ -326,6 +341,7 @@ fn decode(record: &Record) -> Result<MetadataRecord, TranslationError> {
     let mut reader = Reader::new(&value);
     let decoded = MetadataRecord::decode_frame(&mut reader)
         .and_then(|record| reader.finish().map(|()| record));
+
     decoded.map_err(|error| match error {
         DecodeError::UnknownRecord { kind, version } => TranslationError::UnknownRecord {
             offset: record.offset,

@@ -97,6 +97,7 @@ impl Recovery {
         if let Some(interrupted) = Self::interrupted_rebuild(node)? {
             return Ok(interrupted);
         }
+
         let options = RebuildOptions {
             id,
             node_id: config.node_id.0,
@@ -104,6 +105,7 @@ impl Recovery {
             changed_at_ms: stale.decided_at_ms,
             now_ms,
         };
+
         let image = rebuilt_image(&stale.image, options)?;
         Ok(Self::found((node, config, directory), image, now_ms))
     }
@@ -123,6 +125,7 @@ impl Recovery {
             epoch.unsigned_abs().into(),
             image.metadata_offset().unsigned_abs(),
         );
+
         let is_static = config.static_voters.len() > 1 && !features::has_upgraded_quorum(&image);
         let voter = ReplicaKey {
             id: config.node_id.0,
@@ -132,6 +135,7 @@ impl Recovery {
                 directory
             },
         };
+
         let members = Membership::new(
             vec![BTreeSet::from([voter])],
             BTreeMap::from([(voter, Member::default())]),
@@ -143,6 +147,7 @@ impl Recovery {
             membership,
             last_decided_at_ms: now_ms,
         };
+
         let bootstrap = bootstrap(node, config, is_static);
         Self {
             node: node.clone(),
@@ -166,6 +171,7 @@ impl Recovery {
                 work: Work::JoinAsBroker,
             });
         }
+
         let work = || Work::Join {
             bootstrap: bootstrap(node, config, config.static_voters.len() > 1),
         };
@@ -188,6 +194,7 @@ impl Recovery {
     pub fn carry_out(&self, open_store: Opener<'_>) -> Result<PathBuf, RecoveryError> {
         let node = &self.node;
         let folder = self.node.folder();
+
         let done = match &self.work {
             Work::Complete(command) => self.complete(command),
             Work::Rebuild {
@@ -204,6 +211,7 @@ impl Recovery {
                 .set_aside()
                 .map(|()| node.directory.clone()),
         };
+
         done.map_err(RecoveryError::storage(folder))
     }
 
@@ -217,15 +225,18 @@ impl Recovery {
         let folder = self.node.folder();
         let unfinished = folder.join(UNFINISHED);
         remove_folder(disk, &unfinished)?;
+
         let old = unfinished.join(OLD);
         let new = unfinished.join(NEW);
         disk.create_directories(&old)?;
         disk.create_directories(&new)?;
         write(&new)?;
         bootstrap.write(disk, &unfinished)?;
+
         for path in [&old, &new, &unfinished, &folder, &self.node.directory] {
             disk.sync_directory(path)?;
         }
+
         disk.rename(&unfinished, &folder.join(command))?;
         disk.sync_directory(&folder)?;
         self.complete(command)
@@ -240,17 +251,21 @@ impl Recovery {
         let old = work.join(OLD);
         let new = work.join(NEW);
         let ready = work.join(READY);
+
         if disk.facts(&new)?.is_some() {
             let former = list(disk, &folder)?.into_iter().map(|entry| entry.name);
             for name in former.filter(|name| name != command && !name.starts_with(BEFORE_RECOVERY))
             {
                 move_entry(disk, &folder.join(&name), &old.join(&name))?;
             }
+
             move_entry(disk, &new, &ready)?;
         }
+
         for entry in list(disk, &ready)? {
             move_entry(disk, &ready.join(&entry.name), &folder.join(&entry.name))?;
         }
+
         if disk.facts(&work.join(new_cluster::FILE))?.is_some() {
             move_entry(
                 disk,
@@ -258,11 +273,15 @@ impl Recovery {
                 &directory.join(new_cluster::FILE),
             )?;
         }
+
         self.node.broker_files().set_aside()?;
+
         let kept = |number: u32| folder.join(format!("{BEFORE_RECOVERY}{number}"));
+
         if disk.facts(&old)?.is_some() {
             move_entry(disk, &old, &kept(last_recovery(disk, &folder)? + 1))?;
         }
+
         remove_folder(disk, &work)?;
         disk.sync_directory(&folder)?;
         Ok(kept(last_recovery(disk, &folder)?))
@@ -273,11 +292,13 @@ impl Recovery {
 /// list of voters in there.
 fn bootstrap(node: &StoppedNode, config: &ServerConfig, is_static: bool) -> NewCluster {
     let mut bootstrap = NewCluster::read(&node.disk, &node.directory).unwrap_or_default();
+
     if is_static {
         bootstrap.found_with_static_voters(config);
     } else {
         bootstrap.set_founders(Vec::new());
     }
+
     bootstrap
 }
 
@@ -294,8 +315,10 @@ fn write_log(
         synced_end::encode(Some(position(last))).as_bytes(),
     )?;
     disk.replace_file(&folder.join(KAFKAS_VOTE), OWNED)?;
+
     let store_folder = folder.join(STORE_FOLDER);
     disk.create_directories(&store_folder)?;
+
     let vote = codec::encode_vote(&Vote::new(last.leader_id.term, voter));
     let values = vec![
         (StoredValue::Vote, vote),
@@ -308,6 +331,7 @@ fn write_log(
             ..Change::default()
         },
     )?;
+
     disk.sync_directory(&store_folder)
 }
 
@@ -320,6 +344,7 @@ fn move_entry(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
         disk.replace_file(to, &disk.read_to_end(from)?)?;
         disk.remove_file(from)?;
     }
+
     [to, from]
         .into_iter()
         .filter_map(Path::parent)

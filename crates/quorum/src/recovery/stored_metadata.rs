@@ -109,6 +109,7 @@ impl StoppedNode {
             directory,
             cluster_id,
         } = self.clone();
+
         BrokerFiles {
             disk,
             directory,
@@ -129,6 +130,7 @@ impl StoppedNode {
             .read_copy()
             .map_err(RecoveryError::storage(&self.directory));
         let copy = copy.map(|copy| copy.map(StoredMetadata::of_copy));
+
         // A node that has changed its roles may have both.
         match (
             self.of_controller(open_store)
@@ -161,6 +163,7 @@ impl StoppedNode {
             entries.sort_by_key(|entry| recovery_number(&entry.name));
             paths.extend(entries.iter().map(|entry| folder.join(&entry.name)));
         }
+
         Ok(paths)
     }
 
@@ -169,6 +172,7 @@ impl StoppedNode {
     #[must_use]
     pub fn directory_of_set_aside(path: &Path) -> Option<&Path> {
         recovery_number(path.file_name()?.to_str()?)?;
+
         let parent = path.parent()?;
         if parent.ends_with(METADATA_FOLDER) {
             parent.parent()
@@ -197,6 +201,7 @@ impl StoppedNode {
                 .map_err(RecoveryError::storage(&self.directory))?;
             return Ok(copy.map(StoredMetadata::of_copy));
         }
+
         let store =
             list(&*self.disk, &path.join(STORE_FOLDER)).map_err(RecoveryError::storage(path))?;
         let found = if store.is_empty() {
@@ -211,11 +216,13 @@ impl StoppedNode {
         } else {
             self.of_log(path, open_store)?
         };
+
         Ok(found.filter(|found| !found.image.is_empty()))
     }
 
     fn of_controller(&self, open_store: Opener<'_>) -> Result<Option<StoredMetadata>, QuorumError> {
         let folder = self.folder();
+
         match owner(&*self.disk, &self.directory)? {
             Owner::Dohle => self.of_log(&folder, open_store),
             Owner::StoreMissing => self
@@ -257,10 +264,12 @@ impl StoppedNode {
                     last,
                 })
             });
+
         let reason = match &error {
             QuorumError::StoreMissing { .. } => "it is missing".to_owned(),
             other => other.to_string(),
         };
+
         snapshot
             .map(|snapshot| StoredMetadata::of(MetadataOrigin::Snapshot(reason), snapshot))
             .ok_or(error)
@@ -286,6 +295,7 @@ impl StoppedNode {
             .ok_or_else(|| RecoveryError::NoLog(self.directory.clone()))?
             .end
             .contents;
+
         let members = contents.membership.membership();
         let is_upgraded =
             has_recorded_directories(members) || features::has_upgraded_quorum(&contents.image);
@@ -293,6 +303,7 @@ impl StoppedNode {
         if !is_upgraded && !listed.is_empty() {
             return Err(RecoveryError::StaticQuorum);
         }
+
         let mut moves = Vec::new();
         for (id, new) in addresses {
             let Some(voter) = members.voter_ids().find(|voter| voter.id == *id) else {
@@ -301,6 +312,7 @@ impl StoppedNode {
                     voters: members.voter_ids().map(|it| it.id).collect(),
                 });
             };
+
             // A voter that has always been alone has no address, and needs none.
             let recorded = listed
                 .endpoints_of(voter, members.get_node(&voter), is_upgraded)
@@ -313,6 +325,7 @@ impl StoppedNode {
                     .filter(|it| it.1 != it.2),
             );
         }
+
         Ok(moves)
     }
 

@@ -29,6 +29,7 @@ impl<G: Send + Sync + 'static> StoreBuilder<Types, LogStore, StateMachine, G> fo
             let environment = world(0, SimulatedDisk::new(0));
             let folder = PathBuf::from("/conformance");
             environment.disk.create_directories(&folder)?;
+
             let disk = environment.disk;
             let offload = environment.offload;
             let synced_end = SyncedEnd::open(Arc::clone(&disk), Arc::clone(&offload), &folder)?;
@@ -42,8 +43,10 @@ impl<G: Send + Sync + 'static> StoreBuilder<Types, LogStore, StateMachine, G> fo
                 publications,
                 watch::channel(0).0,
             )?;
+
             Ok((guard, log, machine))
         })();
+
         built.map_err(|error: io::Error| {
             StorageError::from_io_error(ErrorSubject::Store, ErrorVerb::Read, error)
         })

@@ -66,6 +66,7 @@ impl Contents {
             self.entries.split_off(&removed.start);
             self.entries.extend(rest);
         }
+
         self.entries.extend(change.appended);
         self.values.extend(change.values);
     }
@@ -96,9 +97,11 @@ impl FileStore {
         let path: PathBuf = folder.join(FILE);
         let existed = disk.facts(&path)?.is_some();
         let mut file = disk.open(&path, OpenMode::CreateOrOpen)?;
+
         if !existed {
             disk.sync_directory(folder)?;
         }
+
         let bytes = Bytes::from(disk.read_to_end(&path)?);
         let (contents, mut size_bytes) = replay(&bytes)?;
         if size_bytes < bytes.len() as u64 {
@@ -109,6 +112,7 @@ impl FileStore {
             file.set_size(size_bytes)?;
             file.sync()?;
         }
+
         if size_bytes > COMPACTED_FROM_BYTES {
             let compacted = frame(&contents.as_change());
             if (compacted.len() as u64) < size_bytes / 2 {
@@ -117,6 +121,7 @@ impl FileStore {
                 size_bytes = compacted.len() as u64;
             }
         }
+
         let state = State {
             file,
             size_bytes,
@@ -125,6 +130,7 @@ impl FileStore {
             syncing: false,
             failed: None,
         };
+
         Ok(Self(Arc::new(Shared {
             offload,
             state: Mutex::new(state),
@@ -147,6 +153,7 @@ fn replay(file: &Bytes) -> io::Result<(Contents, u64)> {
         else {
             break;
         };
+
         let body = file.slice(start..end);
         let change = if crc32c::crc32c(&body) == word(4) {
             decode_change(&body).ok()
@@ -159,33 +166,42 @@ fn replay(file: &Bytes) -> io::Result<(Contents, u64)> {
                 format!("{FILE} is damaged at byte {position}, before its end"),
             ));
         };
+
         contents.apply(change);
         position = end;
     }
+
     Ok((contents, position as u64))
 }
 
 fn frame(change: &Change) -> Bytes {
     let mut body = Writer::new();
     body.bool(change.removed.is_some());
+
     if let Some(removed) = &change.removed {
         write_index(&mut body, removed.start);
         write_index(&mut body, removed.end);
     }
+
     body.array_length(change.appended.len(), true);
+
     for (index, entry) in &change.appended {
         write_index(&mut body, *index);
         body.bytes(entry, true);
     }
+
     body.array_length(change.values.len(), true);
+
     for (value, bytes) in &change.values {
         body.string(value.name(), true);
         body.bytes(bytes, true);
     }
+
     let mut frame = Writer::with_capacity(FRAME_HEADER_BYTES + body.len());
     frame.uint32(u32::try_from(body.len()).expect("a change is smaller than 4 GiB"));
     frame.uint32(crc32c::crc32c(body.as_slice()));
     frame.raw(body.as_slice());
+
     frame.into_bytes()
 }
 
@@ -202,16 +218,19 @@ fn decode_change(body: &Bytes) -> Result<Change, DecodeError> {
         None
     };
     let appended = reader.array(true, |reader| Ok((index(reader)?, reader.bytes(true)?)))?;
+
     let values = reader.array(true, |reader| {
         let name = reader.string(true)?;
         let value = StoredValue::ALL
             .into_iter()
             .find(|value| value.name() == name);
+
         Ok((
             value.ok_or(DecodeError::Malformed("a stored value has an unknown name"))?,
             reader.bytes(true)?,
         ))
     })?;
+
     reader.finish()?;
     Ok(Change {
         removed,
@@ -257,6 +276,7 @@ impl Shared {
                 Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
             });
         }
+
         let mut state = self.state.lock();
         if state.waiting.is_empty() {
             state.syncing = false;
@@ -273,9 +293,11 @@ impl MetadataLogStore for FileStore {
         let state = self.0.state.lock();
         let mut size_bytes = 0_usize;
         let mut entries = Vec::new();
+
         if indexes.start >= indexes.end {
             return Ok(entries);
         }
+
         for entry in state
             .contents
             .entries
@@ -288,6 +310,7 @@ impl MetadataLogStore for FileStore {
             }
             entries.push(entry.clone());
         }
+
         Ok(entries)
     }
 
@@ -311,18 +334,21 @@ impl MetadataLogStore for FileStore {
         let frame = frame(&change);
         let mut state = self.0.state.lock();
         state.check()?;
+
         let written = state
             .file
             .write_vectored_at(&[io::IoSlice::new(&frame)], state.size_bytes);
         state.remember(written)?;
         state.size_bytes += frame.len() as u64;
         state.contents.apply(change);
+
         Ok(())
     }
 
     fn sync(&self, when_durable: SyncCallback) {
         let mut state = self.0.state.lock();
         state.waiting.push_back(when_durable);
+
         if !std::mem::replace(&mut state.syncing, true) {
             drop(state);
             let shared = Arc::clone(&self.0);
@@ -337,8 +363,10 @@ impl MetadataLogStore for FileStore {
             let result = state.check().and(state.remember(synced));
             let closed = io::Error::new(io::ErrorKind::BrokenPipe, "the store is closed");
             let _ = state.remember(Err(closed));
+
             (std::mem::take(&mut state.waiting), result)
         };
+
         for when_durable in waiting {
             when_durable(match &result {
                 Ok(()) => Ok(()),

@@ -65,6 +65,7 @@ pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner,
             .map(|files| !files.is_empty())
             .map_err(QuorumError::storage(path))
     };
+
     let files = list(disk, &folder).map_err(QuorumError::storage(&folder))?;
     if let Some(command) = [REBUILD, JOIN]
         .into_iter()
@@ -75,9 +76,11 @@ pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner,
             command,
         });
     }
+
     if has_files(&folder.join(STORE_FOLDER))? {
         return Ok(Owner::Dohle);
     }
+
     let vote = folder.join(KAFKAS_VOTE);
     if files.iter().any(|file| file.name == KAFKAS_VOTE)
         && disk
@@ -95,6 +98,7 @@ pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner,
             },
         );
     }
+
     // Segments also tell where `quorum-state` was lost.
     if files
         .iter()
@@ -102,6 +106,7 @@ pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner,
     {
         return Ok(Owner::Kafka);
     }
+
     let is_trace = |name: &str| {
         name == synced_end::FILE || name.ends_with(".checkpoint") && name != INITIAL_SNAPSHOT
     };
@@ -119,6 +124,7 @@ pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner,
 /// changing hands, [`QuorumError::StoreMissing`] where only traces of a log are left, or the disk's error.
 pub fn has_metadata_log(disk: &dyn Disk, metadata_directory: &Path) -> Result<bool, QuorumError> {
     let folder = metadata_directory.join(METADATA_FOLDER);
+
     match owner(disk, metadata_directory)? {
         Owner::Nobody => Ok(false),
         Owner::Dohle => Ok(true),
@@ -195,6 +201,7 @@ mod tests {
             disk.create_directories(path.parent().unwrap()).unwrap();
             disk.replace_file(&path, b"x").unwrap();
         }
+
         has_metadata_log(&*disk, Path::new("/d"))
     }
 
@@ -215,6 +222,7 @@ mod tests {
             found(&["quorum/CURRENT", "quorum-state"]).unwrap(),
             "an earlier release has taken the folder over"
         );
+
         for trace in [
             "log-end-checkpoint",
             "00000000000000000007-0000000001.checkpoint",

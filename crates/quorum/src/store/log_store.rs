@@ -62,6 +62,7 @@ impl LogStore {
             ("write", &self.syncs),
             ("read", &self.reads),
         ];
+
         kinds
             .map(|(name, progress)| (name, Arc::clone(progress)))
             .into()
@@ -124,7 +125,9 @@ impl LogStore {
             let Some(end) = entries.last().map(|entry| entry.log_id.index) else {
                 return Ok(last);
             };
+
             next = end + 1;
+
             for entry in entries {
                 if let Payload::Membership(membership) = entry.payload {
                     last = Some(StoredMembership::new(Some(entry.log_id), membership));
@@ -140,6 +143,7 @@ impl LogStore {
             (StoredValue::Purged, value.clone()),
             (StoredValue::Committed, value),
         ];
+
         self.store.write(Change {
             removed: Some(0..u64::MAX),
             values,
@@ -158,6 +162,7 @@ impl LogStore {
                 }
                 _ => error,
             })?;
+
         let entries: Vec<Entry> = stored
             .iter()
             .map(codec::decode_entry)
@@ -194,6 +199,7 @@ fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
         Bound::Excluded(before) => before.saturating_add(1),
         Bound::Unbounded => 0,
     };
+
     let end = match range.end_bound() {
         Bound::Included(last) => last.saturating_add(1),
         Bound::Excluded(end) => *end,
@@ -239,6 +245,7 @@ impl RaftLogStorage<Types> for LogStore {
                 last_log_id: log.end()?,
             })
         };
+
         self.offloaded(&self.reads, state).await
     }
 
@@ -253,6 +260,7 @@ impl RaftLogStorage<Types> for LogStore {
             ..Change::default()
         })
         .await?;
+
         self.sync().await
     }
 
@@ -261,6 +269,7 @@ impl RaftLogStorage<Types> for LogStore {
         let Some(committed) = committed else {
             return Ok(());
         };
+
         let values = vec![(StoredValue::Committed, codec::encode_log_id(&committed))];
         self.write(Change {
             values,
@@ -292,6 +301,7 @@ impl RaftLogStorage<Types> for LogStore {
             ..Change::default()
         })
         .await?;
+
         let synced_end = Arc::clone(&self.synced_end);
         let generation = self.synced_end.generation();
         self.call_when_synced(Box::new(move |result| {
@@ -300,6 +310,7 @@ impl RaftLogStorage<Types> for LogStore {
             }
             callback.io_completed(result);
         }));
+
         Ok(())
     }
 
@@ -307,6 +318,7 @@ impl RaftLogStorage<Types> for LogStore {
         self.synced_end
             .truncate(last_log_id.as_ref().map(position))
             .await?;
+
         let start = last_log_id.map_or(0, |last| last.index + 1);
         self.write(Change {
             removed: Some(start..u64::MAX),

@@ -36,6 +36,7 @@ impl BrokerFiles {
         let Some(bytes) = self.read(&path)? else {
             return Ok(None);
         };
+
         let text = String::from_utf8_lossy(&bytes);
         match text
             .split_once('\n')
@@ -64,6 +65,7 @@ impl BrokerFiles {
                 .remove_file(&path)
                 .and_then(|()| self.disk.sync_directory(&self.directory)),
         };
+
         written.map_err(|error| named(&path, &error))
     }
 
@@ -96,12 +98,14 @@ impl BrokerFiles {
         let Some(bytes) = self.read(path)?.map(Bytes::from) else {
             return Ok(None);
         };
+
         if bytes
             .split_first_chunk()
             .is_none_or(|(crc, rest)| u32::from_be_bytes(*crc) != crc32c::crc32c(rest))
         {
             return Err(damaged(path, "its checksum is wrong"));
         }
+
         let (cluster_id, point, records) = codec::decode(&bytes.slice(4..), COPY_FILE, |reader| {
             let cluster_id = reader.bytes(true)?;
             let point = MetadataProvenance {
@@ -111,12 +115,14 @@ impl BrokerFiles {
             };
             Ok((cluster_id, point, reader.bytes(true)?))
         })?;
+
         Ok((cluster_id == self.cluster_id).then_some((point, records)))
     }
 
     /// Returns the size of the file in bytes.
     pub(crate) fn write_copy(&self, image: &Image, point: MetadataProvenance) -> io::Result<u64> {
         let path = self.directory.join(COPY_FILE);
+
         let body = codec::encode(|writer| {
             writer.bytes(self.cluster_id.as_bytes(), true);
             [point.offset, point.epoch, point.decided_at_ms]
@@ -124,12 +130,14 @@ impl BrokerFiles {
                 .for_each(|number| writer.int64(number));
             writer.bytes(&codec::encode_records(image.records()), true);
         });
+
         let bytes = [&crc32c::crc32c(&body).to_be_bytes(), &body[..]].concat();
         let has_room =
             SnapshotSpace::of(&self.disk, &self.directory).and_then(|room| room.check(bytes.len()));
         has_room
             .and_then(|()| self.disk.replace_file(&path, &bytes))
             .map_err(|error| named(&path, &error))?;
+
         Ok(bytes.len() as u64)
     }
 
@@ -150,8 +158,10 @@ impl BrokerFiles {
                     .directory
                     .join(format!("{COPY_FILE}.{BEFORE_RECOVERY}{number}")),
             )?;
+
             self.disk.sync_directory(&self.directory)?;
         }
+
         Ok(())
     }
 

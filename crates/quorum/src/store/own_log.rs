@@ -75,6 +75,7 @@ impl OwnLog {
                 .map(|bytes| codec::decode_log_id(&bytes))
                 .transpose()
         };
+
         let purged = position(StoredValue::Purged)?;
         let committed_end = position(StoredValue::Committed)?;
         let mut contents = SnapshotContents {
@@ -84,10 +85,12 @@ impl OwnLog {
         };
         let mut last = None;
         let mut committed = None;
+
         if let Some((meta, snapshot)) = snapshot::newest(disk, folder, purged.is_some())?
             && let Some(end) = meta.last_log_id
         {
             contents = snapshot.read(&end)?;
+
             (last, committed) = (
                 Some(end),
                 Some(Prefix {
@@ -96,6 +99,7 @@ impl OwnLog {
                 }),
             );
         }
+
         let damaged = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason.to_owned());
         'reading: loop {
             let next = last.map_or(0, |last: LogId| last.index + 1);
@@ -103,17 +107,21 @@ impl OwnLog {
             if entries.is_empty() {
                 break;
             }
+
             for (entry, index) in entries.iter().zip(next..) {
                 let entry = codec::decode_entry(entry)?;
                 if entry.log_id.index != index {
                     return Err(damaged("the metadata log has a gap"));
                 }
+
                 // The replica has received a snapshot, and ended before it removed its diverging entries.
                 if Some(entry.log_id) < last {
                     break 'reading;
                 }
+
                 contents.apply(entry.log_id, entry.payload)?;
                 last = Some(entry.log_id);
+
                 if last == committed_end {
                     committed = Some(Prefix {
                         last: entry.log_id,
@@ -122,9 +130,11 @@ impl OwnLog {
                 }
             }
         }
+
         if last.is_none() && purged.is_none() {
             return Ok(None);
         }
+
         let last = last.filter(|last| purged.is_none_or(|purged| purged.index <= last.index));
         let last = last.ok_or_else(|| damaged(END_MISSING))?;
         let vote = store
@@ -134,6 +144,7 @@ impl OwnLog {
         let term = vote
             .map_or(0, |vote| vote.leader_id.term)
             .max(last.leader_id.term);
+
         Ok(Some(Self {
             end: Prefix { last, contents },
             committed,

@@ -102,6 +102,7 @@ pub(crate) fn newest(
             path: folder.join(file_name(Some(&last))),
         };
         let last_membership = file.check()?;
+
         io::Result::Ok((
             SnapshotMeta {
                 last_log_id: Some(last),
@@ -110,6 +111,7 @@ pub(crate) fn newest(
             file,
         ))
     });
+
     let found = match found.transpose() {
         Err(error) if error.kind() == io::ErrorKind::InvalidData && !is_needed => {
             tracing::warn!(%error, "the metadata is read from its log instead");
@@ -117,12 +119,14 @@ pub(crate) fn newest(
         }
         other => other?,
     };
+
     for name in names
         .iter()
         .filter(|name| parse_file_name(name).is_some_and(|last| Some(last) != newest))
     {
         disk.remove_file(&folder.join(name))?;
     }
+
     delete_unfinished(&**disk, folder)?;
     Ok(found)
 }
@@ -178,8 +182,10 @@ pub(crate) fn prepare(
             epoch,
             room: Some(room),
         };
+
         writer.write(contents)
     })?;
+
     Ok(PreparedSnapshot { unfinished, path })
 }
 
@@ -209,12 +215,14 @@ pub(crate) fn write_bootstrap(
             epoch: 0,
             room: None,
         };
+
         let mut header = BatchBuilder::default().control();
         let value = encode(&SnapshotHeaderRecord {
             version: 0,
             last_contained_log_timestamp: 0,
         });
         control_record(&mut header, 0, SnapshotHeaderRecord::TYPE, &value);
+
         if let Some(founders) = founders {
             let voters = founders
                 .iter()
@@ -227,6 +235,7 @@ pub(crate) fn write_bootstrap(
                 &encode(&VotersRecord { version: 0, voters }),
             );
         }
+
         writer.batch(header)?;
         writer.records(0, records)?;
         writer.footer(0)
@@ -251,6 +260,7 @@ pub(crate) fn write_for_kafka(
             epoch: last.leader_id.term,
             room: None,
         };
+
         let mut header = BatchBuilder::default().control();
         let value = encode(&SnapshotHeaderRecord {
             version: 0,
@@ -262,6 +272,7 @@ pub(crate) fn write_for_kafka(
             SnapshotHeaderRecord::TYPE,
             &value,
         );
+
         if quorum.kraft_version > 0 {
             let version = KRaftVersionRecord {
                 version: 0,
@@ -274,6 +285,7 @@ pub(crate) fn write_for_kafka(
                 &encode(&version),
             );
         }
+
         if let Some(voters) = &quorum.voters {
             control_record(
                 &mut header,
@@ -282,6 +294,7 @@ pub(crate) fn write_for_kafka(
                 &encode(voters),
             );
         }
+
         writer.batch(header)?;
         writer.frames(last_decided_at_ms, records.iter().cloned())?;
         writer.footer(last_decided_at_ms)
@@ -308,6 +321,7 @@ fn write_unfinished(
 ) -> io::Result<PathBuf> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(UNFINISHED);
+
     let unfinished = PathBuf::from(unfinished);
     let file = disk.open(&unfinished, OpenMode::CreateOrOpen)?;
     let written = file
@@ -315,11 +329,13 @@ fn write_unfinished(
         .and_then(|()| write(&*file))
         .and_then(|()| file.sync());
     drop(file);
+
     if let Err(error) = written {
         // A start deletes what cannot be deleted now.
         let _ = disk.remove_file(&unfinished);
         return Err(error);
     }
+
     Ok(unfinished)
 }
 
@@ -334,6 +350,7 @@ fn delete_older(disk: &dyn Disk, folder: &Path, path: &Path) -> io::Result<()> {
             disk.remove_file(&folder.join(&entry.name))?;
         }
     }
+
     Ok(())
 }
 
@@ -349,6 +366,7 @@ pub(crate) fn delete_unfinished(disk: &dyn Disk, folder: &Path) -> io::Result<()
             disk.remove_file(&folder.join(&entry.name))?;
         }
     }
+
     Ok(())
 }
 
@@ -371,6 +389,7 @@ impl SnapshotWriter<'_> {
             SnapshotHeaderRecord::TYPE,
             &encode_header(contents),
         );
+
         let version = KRaftVersionRecord {
             version: 0,
             k_raft_version: KRAFT_VERSION,
@@ -381,12 +400,14 @@ impl SnapshotWriter<'_> {
             KRaftVersionRecord::TYPE,
             &encode(&version),
         );
+
         control_record(
             &mut header,
             timestamp,
             VotersRecord::TYPE,
             &encode(&voters(&contents.membership)),
         );
+
         self.batch(header)?;
         self.records(timestamp, contents.image.records())?;
         self.footer(timestamp)
@@ -413,9 +434,11 @@ impl SnapshotWriter<'_> {
                 self.batch(std::mem::take(&mut batch))?;
             }
         }
+
         if batch.count() > 0 {
             self.batch(batch)?;
         }
+
         Ok(())
     }
 
@@ -427,15 +450,18 @@ impl SnapshotWriter<'_> {
             SnapshotFooterRecord::TYPE,
             &encode(&SnapshotFooterRecord { version: 0 }),
         );
+
         self.batch(footer)
     }
 
     fn batch(&mut self, batch: BatchBuilder) -> io::Result<()> {
         let count = batch.count();
         let batch = batch.build();
+
         if let Some(room) = &self.room {
             room.check(batch.len())?;
         }
+
         let header = BatchHeader::decode(&batch).map_err(io::Error::other)?;
         let epoch = i32::try_from(self.epoch).map_err(io::Error::other)?;
         let prefix = header.patched_prefix(self.next_offset, epoch);
@@ -446,6 +472,7 @@ impl SnapshotWriter<'_> {
         self.file.write_vectored_at(&parts, self.position)?;
         self.position += batch.len() as u64;
         self.next_offset += i64::from(count);
+
         Ok(())
     }
 }
@@ -471,12 +498,14 @@ fn encode_header(contents: &SnapshotContents) -> Bytes {
     };
     let known = encode(&header);
     let mut writer = Writer::new();
+
     // Everything except the number of tagged fields, which is 0.
     writer.raw(&known[..known.len() - 1]);
     writer.unsigned_varint(1);
     writer.tagged_field(MEMBERSHIP_TAG, |field| {
         field.raw(&codec::encode_stored_membership(&contents.membership))
     });
+
     writer.into_bytes()
 }
 
@@ -486,6 +515,7 @@ fn voters(membership: &StoredMembership) -> VotersRecord {
         let member = membership.get_node(&key).unwrap_or(&unknown);
         voter(&member.identify(key), &member.endpoints)
     };
+
     VotersRecord {
         version: 0,
         voters: membership.voter_ids().map(voter).collect(),
@@ -498,6 +528,7 @@ pub(crate) fn voter(key: &ReplicaKey, Endpoints(endpoints): &Endpoints) -> Voter
         host: endpoint.host.clone(),
         port: endpoint.port,
     });
+
     Voter {
         voter_id: key.id,
         voter_directory_id: key.directory.0,
@@ -518,6 +549,7 @@ pub(crate) fn founder(voter: Voter) -> (ReplicaKey, Endpoints) {
             host: endpoint.host,
             port: endpoint.port,
         });
+
     let key = ReplicaKey {
         id: voter.voter_id,
         directory: DirectoryId(voter.voter_directory_id),
@@ -558,12 +590,14 @@ impl SnapshotFile {
                     Err(self.damaged(&"unexpected control record"))
                 };
             }
+
             for record in self.metadata_records(&batch)? {
                 replay
                     .apply(&record)
                     .map_err(|error| self.damaged(&error))?;
             }
         }
+
         Err(self.damaged(&"it has no footer"))
     }
 
@@ -579,6 +613,7 @@ impl SnapshotFile {
                 records.extend(self.metadata_records(&batch)?);
                 continue;
             }
+
             for record in record_batch::records(&batch).map_err(|error| self.damaged(&error))? {
                 if let Some((VotersRecord::TYPE, value)) = parse_control_record(&record) {
                     let record = VotersRecord::decode(&mut Reader::new(value), 0)
@@ -587,11 +622,13 @@ impl SnapshotFile {
                 }
             }
         }
+
         Ok((records, founders))
     }
 
     fn metadata_records(&self, batch: &Bytes) -> io::Result<Vec<MetadataRecord>> {
         let records = record_batch::records(batch).map_err(|error| self.damaged(&error))?;
+
         let decode = |record: record_batch::Record| {
             let value = record.value.unwrap_or_default();
             let mut reader = Reader::new(&value);
@@ -601,6 +638,7 @@ impl SnapshotFile {
             });
             record.map_err(|error| self.damaged(&error))
         };
+
         records.into_iter().map(decode).collect()
     }
 
@@ -608,10 +646,12 @@ impl SnapshotFile {
     pub(crate) fn check(&self) -> io::Result<StoredMembership> {
         let mut batches = self.batches()?;
         let (_, membership) = self.read_header(&mut batches)?;
+
         let mut ends_with_footer = false;
         while let Some((header, _)) = batches.next()? {
             ends_with_footer = header.is_control();
         }
+
         if ends_with_footer {
             Ok(membership)
         } else {
@@ -633,12 +673,14 @@ impl SnapshotFile {
         let Some((_, batch)) = batches.next()? else {
             return Err(self.damaged(&"it is empty"));
         };
+
         let records = record_batch::records(&batch).map_err(|error| self.damaged(&error))?;
         let header = records.first().and_then(parse_control_record);
         let Some((_, value)) = header.filter(|(kind, _)| *kind == SnapshotHeaderRecord::TYPE)
         else {
             return Err(self.damaged(&"it has no header"));
         };
+
         let mut reader = Reader::new(value);
         let mut membership = None;
         let timestamp = reader
@@ -651,8 +693,10 @@ impl SnapshotFile {
                     }
                     Ok(tag == MEMBERSHIP_TAG)
                 })?;
+
                 Ok(timestamp)
             });
+
         let timestamp = timestamp.map_err(|error| self.damaged(&error))?;
         let membership = membership.ok_or_else(|| self.damaged(&"the voters are missing"))?;
         Ok((
@@ -694,6 +738,7 @@ impl Batches<'_> {
         if self.position == self.size_bytes {
             return Ok(None);
         }
+
         let mut front = [0; BatchHeader::SIZE_BYTES];
         let read = self.file.read_at(&mut front, self.position)?;
         let header =
@@ -702,6 +747,7 @@ impl Batches<'_> {
         if size > BATCH_BYTES_MAX || size as u64 > self.size_bytes - self.position {
             return Err(self.snapshot.damaged(&"a batch is truncated"));
         }
+
         let mut batch = vec![0; size];
         let read = self.file.read_at(&mut batch, self.position)?;
         if read < size || !record_batch::crc_is_right(&batch) {
@@ -710,6 +756,7 @@ impl Batches<'_> {
                 self.position
             )));
         }
+
         self.position += size as u64;
         Ok(Some((header, batch.into())))
     }

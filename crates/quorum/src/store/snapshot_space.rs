@@ -38,6 +38,7 @@ impl SnapshotSpace {
         if usable_bytes.saturating_sub(size_bytes as u64) >= self.kept_bytes {
             return Ok(());
         }
+
         let reason =
             format!("the disk has {usable_bytes} bytes left, which the metadata log may need");
         Err(io::Error::new(io::ErrorKind::StorageFull, reason))

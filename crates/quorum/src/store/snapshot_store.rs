@@ -67,6 +67,7 @@ impl SnapshotStore {
         let work = move || {
             // A file that a newer one has just deleted must not pass for a lost one.
             let _replacing = store.replacing.lock();
+
             if *store.is_damaged.borrow() {
                 return false;
             }
@@ -76,14 +77,17 @@ impl SnapshotStore {
             let Err(error) = file.check() else {
                 return true;
             };
+
             tracing::warn!(
                 path = %file.path.display(),
                 %error,
                 "the snapshot of the metadata cannot be read: this controller writes a new one, and keeps that file aside"
             );
             store.is_damaged.send_replace(true);
+
             false
         };
+
         self.offload.run(work).await
     }
 
@@ -117,8 +121,10 @@ impl SnapshotStore {
                 meta.last_log_id.as_ref(),
                 &contents,
             )?;
+
             store.replace(meta, prepared)
         };
+
         self.offload.run(work).await
     }
 
@@ -149,8 +155,10 @@ impl SnapshotStore {
                 };
                 store.replace(meta, prepared)?;
             }
+
             Ok::<_, io::Error>(contents)
         };
+
         self.offload.run(work).await
     }
 
@@ -161,6 +169,7 @@ impl SnapshotStore {
         prepared: PreparedSnapshot,
     ) -> io::Result<Option<SnapshotFile>> {
         let _replacing = self.replacing.lock();
+
         if let Some((current, file)) = self.current() {
             let is_damaged = *self.is_damaged.borrow();
             let is_newer = meta.last_log_id > current.last_log_id;
@@ -169,10 +178,12 @@ impl SnapshotStore {
                 prepared.discard(&*self.disk)?;
                 return Ok(None);
             }
+
             if is_damaged {
                 file.set_aside()?;
             }
         }
+
         let file = prepared.finish(&self.disk, &self.folder)?;
         *self.current.lock() = Some((meta, file.clone()));
         self.is_damaged.send_replace(false);

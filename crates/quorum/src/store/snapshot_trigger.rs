@@ -22,6 +22,7 @@ const REPAIR_AGAIN: Duration = Duration::from_secs(60);
 pub(crate) async fn run(raft: Raft, config: Arc<ServerConfig>, mut bytes: watch::Receiver<u64>) {
     let bytes_max =
         u64::try_from(config.metadata_log_max_record_bytes_between_snapshots).unwrap_or(u64::MAX);
+
     // 0 means never.
     let interval = u64::try_from(config.metadata_log_max_snapshot_interval_ms)
         .ok()
@@ -33,7 +34,9 @@ pub(crate) async fn run(raft: Raft, config: Arc<ServerConfig>, mut bytes: watch:
         if bytes.wait_for(|bytes| *bytes > 0).await.is_err() {
             return;
         }
+
         let deadline = Instant::now() + interval;
+
         // The counter drops to 0 when a snapshot from another replica is installed.
         let reached = bytes.wait_for(|bytes| *bytes == 0 || *bytes >= bytes_max);
         let reached = timeout_at(deadline, reached)
@@ -44,9 +47,11 @@ pub(crate) async fn run(raft: Raft, config: Arc<ServerConfig>, mut bytes: watch:
             Ok(Err(_)) => return,
             Ok(Ok(_)) | Err(_) => {}
         }
+
         if raft.trigger().snapshot().await.is_err() {
             return;
         }
+
         sleep(RETRY).await;
     }
 }
@@ -62,6 +67,7 @@ pub(crate) async fn repair(raft: Raft, snapshots: SnapshotStore) {
             is_damaged.wait_for(|is_damaged| *is_damaged),
         )
         .await;
+
         while !snapshots.verify().await {
             if raft.trigger().snapshot().await.is_err() {
                 return;

@@ -24,6 +24,7 @@ pub(crate) async fn watch(
     let interval = limit / CHECKS;
     loop {
         sleep(interval).await;
+
         let mut kinds = operations
             .iter()
             .map(|(name, progress)| (name, progress.intervals_without_progress()));

@@ -81,11 +81,13 @@ impl SyncedEnd {
     /// longer considered too short.
     pub(crate) async fn truncate(&self, end: Option<Position>) -> io::Result<()> {
         let mut written = self.written.lock().await;
+
         {
             let mut now = self.now.lock();
             now.generation += 1;
             now.end = now.end.min(end);
         }
+
         if *written > end {
             self.write(&mut written, end).await
         } else {
@@ -132,6 +134,7 @@ impl SyncedEnd {
             .run(move || disk.replace_file(&path, encode(end).as_bytes()))
             .await?;
         *written = end;
+
         Ok(())
     }
 }
@@ -154,6 +157,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Position>>
         );
         return Ok(None);
     }
+
     let malformed = || {
         let reason = "does not contain a log position. Delete it only if the metadata log is known to be complete";
         io::Error::new(
@@ -161,6 +165,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Position>>
             format!("{} {reason}", path.display()),
         )
     };
+
     let text = String::from_utf8(bytes).map_err(|_| malformed())?;
     match text.lines().collect::<Vec<_>>()[..] {
         ["0", "0"] => Ok(None),

@@ -84,6 +84,7 @@ impl Log {
             record.encode_frame(&mut frame);
             batch.record(1_700_000_000_000, None, Some(frame.as_slice()), &[]);
         }
+
         let count = batch.count();
         let batch = batch.build();
         self.bytes.extend(
@@ -117,12 +118,14 @@ fn topic(name: &str, id: u8) -> Vec<MetadataRecord> {
         directories: vec![DIRECTORY.0],
         ..Default::default()
     };
+
     let config = ConfigRecord {
         resource_type: 2,
         resource_name: name.to_owned(),
         name: "retention.ms".to_owned(),
         value: Some("1000".to_owned()),
     };
+
     vec![
         TopicRecord {
             name: name.to_owned(),
@@ -148,11 +151,13 @@ fn usual_log() -> Log {
         ("later.version", 1),
         ("transaction.version", 2),
     ];
+
     log.push(
         [begin()]
             .into_iter()
             .chain(levels.map(|(name, level)| feature(name, level))),
     );
+
     let broker = RegisterBrokerRecord {
         broker_id: 1,
         broker_epoch: 5,
@@ -160,9 +165,11 @@ fn usual_log() -> Log {
         log_dirs: vec![DIRECTORY.0],
         ..Default::default()
     };
+
     log.push([EndTransactionRecord::default().into(), broker.into()]);
     log.push(topic("orders", 1));
     log.push([begin()].into_iter().chain(topic("aborted", 2)));
+
     log.push([
         AbortTransactionRecord::default().into(),
         ProducerIdsRecord {
@@ -173,6 +180,7 @@ fn usual_log() -> Log {
         .into(),
         begin(),
     ]);
+
     log.push(topic("payments", 3));
     log.push([EndTransactionRecord::default().into()]);
     log
@@ -215,6 +223,7 @@ fn release_to(disk: &Arc<SimulatedDisk>, target: &ReleaseTarget) -> Result<(), S
         target,
         &open_store(disk),
     );
+
     release
         .and_then(|release| release.carry_out())
         .map_err(|error| error.to_string())
@@ -243,6 +252,7 @@ fn lasting(image: &Image) -> Vec<MetadataRecord> {
                 | MetadataRecord::ProducerIds(_)
         )
     };
+
     without_founding(image)
         .to_records()
         .into_iter()
@@ -271,6 +281,7 @@ fn quorum_continues_where_kafka_has_stopped() {
             machine.try_start().await.unwrap_err(),
             QuorumError::KafkasLog { .. }
         ));
+
         let plan = plan(&machine.disk).unwrap();
         let found = plan.found().unwrap();
         assert_eq!(
@@ -283,6 +294,7 @@ fn quorum_continues_where_kafka_has_stopped() {
             "aborted changes do not count"
         );
         assert_eq!(found.lowered, [("later.version".to_owned(), 1, 0)]);
+
         plan.carry_out(&open_store(&machine.disk)).unwrap();
 
         let shared = Arc::clone(&machine.disk) as Arc<dyn Disk>;
@@ -292,12 +304,14 @@ fn quorum_continues_where_kafka_has_stopped() {
             found.end_offset - 1,
             "Apache Kafka's own files are kept"
         );
+
         let quorum = machine.start().await;
         assert_eq!(
             quorum.active_in().borrow().unwrap(),
             5,
             "Apache Kafka's last epoch was 4"
         );
+
         let image = quorum.controller().image();
         assert!(
             image.metadata_offset() >= log.next_offset,
@@ -313,9 +327,12 @@ fn quorum_continues_where_kafka_has_stopped() {
             create_topic(&quorum.controller(), "orders").await.unwrap(),
             ErrorCode::TopicAlreadyExists
         );
+
         quorum.shutdown().await;
+
         let again = machine.start().await;
         assert_eq!(contents(&again.controller().image()), contents(&image));
+
         again.shutdown().await;
         let refused = adopt(&machine.disk).unwrap_err();
         assert!(refused.contains("belongs to Dohle already"), "{refused}");
@@ -328,11 +345,13 @@ fn checkpoint_and_log_after_it_are_read() {
     let disk = SimulatedDisk::new(2);
     let log = usual_log();
     write_folder(&disk, &log);
+
     let expected = kafkas_image(&disk).unwrap();
 
     // Everything up to the registration, and the first topic.
     let mut start = usual_log();
     let first = 11;
+
     let records = expected
         .to_records()
         .into_iter()
@@ -343,6 +362,7 @@ fn checkpoint_and_log_after_it_are_read() {
             MetadataRecord::ProducerIds(_) => false,
             _ => true,
         });
+
     let frames = records.map(|record| {
         let mut frame = Writer::new();
         record.encode_frame(&mut frame);
@@ -359,11 +379,13 @@ fn checkpoint_and_log_after_it_are_read() {
         &frames,
     )
     .unwrap();
+
     assert_eq!(
         kafkas_image(&disk).unwrap(),
         expected,
         "the log repeats the beginning"
     );
+
     // Segments before the checkpoint are deleted after a while.
     let position = {
         let mut position = 0;
@@ -376,8 +398,10 @@ fn checkpoint_and_log_after_it_are_read() {
                 .unwrap()
                 .size_bytes();
         }
+
         position
     };
+
     write(
         &disk,
         "00000000000000000011.log",
@@ -386,8 +410,10 @@ fn checkpoint_and_log_after_it_are_read() {
     disk.remove_file(&folder.join("00000000000000000000.log"))
         .unwrap();
     assert_eq!(kafkas_image(&disk).unwrap(), expected);
+
     let missing = snapshot_name(first);
     disk.remove_file(&folder.join(missing)).unwrap();
+
     let error = kafkas_image(&disk).unwrap_err();
     assert!(
         error.contains("the records from offset 0 to 11 are missing"),
@@ -406,6 +432,7 @@ fn settings_of_deleted_topics_in_a_checkpoint_count_only_for_a_new_topic_of_the_
             .filter(|record| !matches!(record, MetadataRecord::Config(_))),
     );
     write_folder(&disk, &log);
+
     let setting = |name| topic(name, 9).pop().unwrap();
     let frames = [
         feature("metadata.version", 30),
@@ -417,6 +444,7 @@ fn settings_of_deleted_topics_in_a_checkpoint_count_only_for_a_new_topic_of_the_
         record.encode_frame(&mut frame);
         frame.into_bytes()
     });
+
     snapshot::write_for_kafka(
         &*disk,
         &Machine::folder(),
@@ -426,12 +454,14 @@ fn settings_of_deleted_topics_in_a_checkpoint_count_only_for_a_new_topic_of_the_
         &frames,
     )
     .unwrap();
+
     let records = kafkas_image(&disk).unwrap().to_records();
     let settings: Vec<_> = records
         .into_iter()
         .filter(|record| matches!(record, MetadataRecord::Config(_)))
         .collect();
     assert_eq!(settings, [setting("again")]);
+
     adopt(&disk).unwrap();
 }
 
@@ -462,6 +492,7 @@ fn acls_and_accounts_are_kept() {
         key: "producer_byte_rate".to_owned(),
         ..Default::default()
     };
+
     let disk = SimulatedDisk::new(3);
     let mut log = usual_log();
     log.push(vec![
@@ -479,9 +510,12 @@ fn acls_and_accounts_are_kept() {
         }
         .into(),
     ]);
+
     write_folder(&disk, &log);
+
     let found = plan(&disk).unwrap().found().unwrap();
     assert_eq!(Vec::from_iter(found.ineffective_networks), ["10.0.0.0/8"]);
+
     let image = kafkas_image(&disk).unwrap();
     assert!(image.acls().len() == 1 && image.accounts().credential("bob", 1).is_some());
     assert!(image.accounts().token("t-1").is_some());
@@ -495,6 +529,7 @@ fn unserved_metadata_is_refused_by_name_and_nothing_is_changed() {
         name: "remote.storage.enable".to_owned(),
         value: Some("true".to_owned()),
     };
+
     let cases: [(Vec<MetadataRecord>, Option<&str>); 6] = [
         (
             vec![tiered.into()],
@@ -525,17 +560,21 @@ fn unserved_metadata_is_refused_by_name_and_nothing_is_changed() {
             Some("the cluster has other brokers ([2])"),
         ),
     ];
+
     for (records, refusal) in cases {
         let disk = SimulatedDisk::new(3);
         let mut log = usual_log();
         log.push(records);
         write_folder(&disk, &log);
+
         let names = disk.list(&Machine::folder()).unwrap();
+
         match (plan(&disk), refusal) {
             (Ok(_), None) => {}
             (Err(error), Some(words)) => assert!(error.contains(words), "{error}"),
             (result, expected) => panic!("{result:?} instead of {expected:?}"),
         }
+
         assert_eq!(disk.list(&Machine::folder()).unwrap(), names);
     }
 }
@@ -587,6 +626,7 @@ fn adoption_can_be_interrupted_at_every_step() {
         write_folder(&disk, &log);
         kafkas_image(&disk).unwrap()
     };
+
     let mut seen = Vec::new();
     for changes in 0.. {
         for loses_power in [false, true] {
@@ -594,11 +634,14 @@ fn adoption_can_be_interrupted_at_every_step() {
                 let mut machine = Machine::new(changes);
                 write_folder(&machine.disk, &log);
                 machine.disk.fail_after(Some(changes));
+
                 let result = adopt(&machine.disk);
                 machine.disk.fail_after(None);
+
                 if loses_power {
                     machine.disk.power_loss();
                 }
+
                 let now = owner_of(&machine.disk);
                 match now {
                     Owner::Kafka => assert_eq!(
@@ -610,22 +653,27 @@ fn adoption_can_be_interrupted_at_every_step() {
                     Owner::Dohle => assert!(plan(&machine.disk).is_err()),
                     other => panic!("step {changes}: {other:?}"),
                 }
+
                 if now != Owner::Dohle {
                     check_refusal(&machine.disk, "adopt");
                     adopt(&machine.disk).unwrap();
                 }
+
                 if !seen.contains(&now) {
                     seen.push(now);
                 }
+
                 let quorum = machine.start().await;
                 assert_eq!(
                     lasting(&quorum.controller().image()),
                     lasting(&expected),
                     "step {changes}"
                 );
+
                 quorum.shutdown().await;
                 result.is_ok()
             });
+
             if is_complete && loses_power {
                 assert_eq!(seen, [Owner::Kafka, Owner::Adopting, Owner::Dohle]);
                 return;
@@ -644,21 +692,26 @@ fn release_can_be_interrupted_at_every_step() {
                 let mut machine = Machine::new(changes);
                 write_folder(&machine.disk, &log);
                 adopt(&machine.disk).unwrap();
+
                 let quorum = machine.start().await;
                 super::join(&quorum.controller(), 2).await;
                 assert_eq!(
                     create_topic(&quorum.controller(), "new").await.unwrap(),
                     ErrorCode::None
                 );
+
                 let expected = quorum.controller().image();
                 quorum.shutdown().await;
 
                 machine.disk.fail_after(Some(changes));
+
                 let result = release(&machine.disk);
                 machine.disk.fail_after(None);
+
                 if loses_power {
                     machine.disk.power_loss();
                 }
+
                 let now = owner_of(&machine.disk);
                 match now {
                     Owner::Dohle => {
@@ -671,18 +724,22 @@ fn release_can_be_interrupted_at_every_step() {
                     Owner::Kafka => assert!(plan(&machine.disk).is_ok()),
                     other => panic!("step {changes}: {other:?}"),
                 }
+
                 if result.is_err() {
                     release(&machine.disk).unwrap();
                 }
+
                 if !seen.contains(&now) {
                     seen.push(now);
                 }
+
                 let names = machine
                     .disk
                     .list(&Machine::folder())
                     .unwrap()
                     .into_iter()
                     .map(|entry| entry.name);
+
                 let names: Vec<_> = names.collect();
                 assert!(
                     names.len() == 2
@@ -690,12 +747,14 @@ fn release_can_be_interrupted_at_every_step() {
                         && names[1] == "quorum-state",
                     "{names:?}"
                 );
+
                 let image = kafkas_image(&machine.disk).unwrap();
                 assert_eq!(
                     contents(&image),
                     contents(&without_founding(&expected)),
                     "step {changes}"
                 );
+
                 let plan = plan(&machine.disk).unwrap().found().unwrap();
                 assert_eq!(
                     plan.lowered.len(),
@@ -706,7 +765,9 @@ fn release_can_be_interrupted_at_every_step() {
                     i64::try_from(plan.end_offset).unwrap() > expected.metadata_offset()
                         && plan.epoch >= 5
                 );
+
                 adopt(&machine.disk).unwrap();
+
                 let quorum = machine.start().await;
                 let again = quorum.controller().image();
                 assert_eq!(
@@ -714,9 +775,11 @@ fn release_can_be_interrupted_at_every_step() {
                     contents(&without_founding(&expected))
                 );
                 assert!(again.founding().is_some() && again.founding() != expected.founding());
+
                 quorum.shutdown().await;
                 result.is_ok()
             });
+
             if is_complete && loses_power {
                 assert_eq!(seen, [Owner::Dohle, Owner::Releasing, Owner::Kafka]);
                 return;
@@ -730,7 +793,9 @@ fn only_metadata_of_this_broker_is_released() {
     let disk = SimulatedDisk::new(5);
     let error = release(&disk).unwrap_err();
     assert!(error.contains("nothing to release"), "{error}");
+
     write_folder(&disk, &usual_log());
+
     let error = release(&disk).unwrap_err();
     assert!(
         error.contains("the metadata of an Apache Kafka already"),
@@ -758,6 +823,7 @@ fn release_refuses_tiered_topics_and_leaves_out_their_deletions() {
             .ask(registration_with_bucket(2))
             .await
             .unwrap();
+
         let name = "remote.storage.enable".to_owned();
         let value = Some("true".to_owned());
         let (name, configs) = ("old".to_owned(), vec![CreatableTopicConfig { name, value }]);
@@ -768,6 +834,7 @@ fn release_refuses_tiered_topics_and_leaves_out_their_deletions() {
             configs,
             ..Default::default()
         };
+
         let request = CreateTopicsRequest {
             topics: vec![topic],
             timeout_ms: 30_000,
@@ -777,6 +844,7 @@ fn release_refuses_tiered_topics_and_leaves_out_their_deletions() {
             quorum.controller().ask(request).await.unwrap().topics[0].error_message,
             None
         );
+
         quorum.shutdown().await;
         assert!(
             release(&machine.disk)
@@ -793,6 +861,7 @@ fn release_refuses_tiered_topics_and_leaves_out_their_deletions() {
         };
         quorum.controller().ask(request).await.unwrap();
         assert_eq!(quorum.controller().image().deleted_remote_topics().len(), 1);
+
         quorum.shutdown().await;
         release(&machine.disk).unwrap();
         assert_eq!(
@@ -810,33 +879,41 @@ fn release_of_a_founded_cluster_can_be_interrupted_at_every_step() {
             NewCluster::default()
                 .write(&*machine.disk, Path::new("/data"))
                 .unwrap();
+
             let quorum = machine.start().await;
             super::join(&quorum.controller(), 2).await;
             assert_eq!(
                 create_topic(&quorum.controller(), "new").await.unwrap(),
                 ErrorCode::None
             );
+
             quorum.shutdown().await;
+
             let target = ReleaseTarget {
                 is_at_least_4_4: None,
                 has_dynamic_quorum: true,
                 endpoints: machine.endpoints(),
             };
             machine.disk.fail_after(Some(changes));
+
             let result = release_to(&machine.disk, &target);
             machine.disk.fail_after(None);
             machine.disk.power_loss();
+
             if owner_of(&machine.disk) == Owner::Dohle {
                 machine.start().await.shutdown().await;
             }
+
             if result.is_err() {
                 release_to(&machine.disk, &target).unwrap();
             }
+
             let released = read_kafkas(
                 &(Arc::clone(&machine.disk) as Arc<dyn Disk>),
                 &Machine::folder(),
             )
             .unwrap();
+
             assert!(
                 machine
                     .disk
@@ -857,8 +934,10 @@ fn release_of_a_founded_cluster_can_be_interrupted_at_every_step() {
                 released.quorum.voters.unwrap().voters[0].voter_directory_id,
                 DIRECTORY.0
             );
+
             result.is_ok()
         });
+
         if is_complete {
             return;
         }
@@ -868,6 +947,7 @@ fn release_of_a_founded_cluster_can_be_interrupted_at_every_step() {
 #[test]
 fn dead_letter_queues_are_released_only_to_a_kafka_that_has_them() {
     const NAME: &str = "errors.deadletterqueue.topic.name";
+
     for (adopted_at, is_at_least_4_4, level, keeps_setting) in [
         (1, None, 1, false),
         (2, None, 2, true),
@@ -889,9 +969,12 @@ fn dead_letter_queues_are_released_only_to_a_kafka_that_has_them() {
             }
             .into(),
         ]);
+
         write_folder(&disk, &log);
+
         simulate(6, async {
             adopt(&disk).unwrap();
+
             release_to(
                 &disk,
                 &ReleaseTarget {
@@ -901,6 +984,7 @@ fn dead_letter_queues_are_released_only_to_a_kafka_that_has_them() {
             )
             .unwrap();
         });
+
         let image = kafkas_image(&disk).unwrap();
         let found = (
             image.feature_level("share.version"),
@@ -927,6 +1011,7 @@ fn metadata_of_kafka_4_4_is_released_to_4_3_unless_acls_for_networks_would_lose_
             name,
             value: Some("1000".to_owned()),
         };
+
         log.push(
             [feature("metadata.version", 33), limit.into()]
                 .into_iter()
@@ -934,6 +1019,7 @@ fn metadata_of_kafka_4_4_is_released_to_4_3_unless_acls_for_networks_would_lose_
         );
         write_folder(&disk, &log);
         adopt(&disk).unwrap();
+
         release_to(
             &disk,
             &ReleaseTarget {
@@ -941,6 +1027,7 @@ fn metadata_of_kafka_4_4_is_released_to_4_3_unless_acls_for_networks_would_lose_
                 ..Default::default()
             },
         )?;
+
         let image = kafkas_image(&disk)?;
         let settings = image.topic_overrides(&"orders".into()).len();
         Ok::<_, String>((
@@ -949,11 +1036,13 @@ fn metadata_of_kafka_4_4_is_released_to_4_3_unless_acls_for_networks_would_lose_
             image.acls().len(),
         ))
     };
+
     assert_eq!(
         released(None, Some(acl_for_a_network())),
         Ok((Some(33), 2, 1))
     );
     assert_eq!(released(Some(false), None), Ok((Some(30), 1, 0)));
+
     let refusal = released(Some(false), Some(acl_for_a_network())).unwrap_err();
     assert!(
         refusal.contains("would ignore the ACLs for these networks: 10.0.0.0/8"),
@@ -970,6 +1059,7 @@ fn cluster_is_founded_with_the_levels_and_users_that_kafka_4_4_has_formatted() {
             mechanism: 1,
             ..Default::default()
         };
+
         let initial = Machine::folder().join(INITIAL_SNAPSHOT);
         for machine in &machines {
             NewCluster::remove(&*machine.disk, Path::new("/data")).unwrap();
@@ -977,6 +1067,7 @@ fn cluster_is_founded_with_the_levels_and_users_that_kafka_4_4_has_formatted() {
             let records = [feature("metadata.version", 32), admin.clone().into()];
             snapshot::write_bootstrap(&*machine.disk, &initial, records.into_iter(), None).unwrap();
         }
+
         let quorums = super::voters::start_all(&mut machines).await;
         let controller = quorums[super::voters::leader(&quorums).await]
             .as_ref()
@@ -1008,6 +1099,7 @@ fn records_have_the_versions_of_their_metadata_version() {
             features::partition_version(&image),
         )
     };
+
     let found = [7, 8, 16, 17, 22, 23, 29, 30].map(versions);
     assert_eq!(
         found,
@@ -1032,8 +1124,10 @@ fn release_refuses_mirrors_and_read_only_topics_and_leaves_out_stopped_entries()
         log.push([feature(features::DOHLE_VERSION, 2), record.into()]);
         write_folder(&disk, &log);
         adopt(&disk).unwrap();
+
         release(&disk).and_then(|()| kafkas_image(&disk))
     };
+
     let topic_id = Uuid([1; 16]);
     let state = MirrorState::Stopped.code();
     let mirrors = vec![MirrorEntry {
@@ -1049,6 +1143,7 @@ fn release_refuses_mirrors_and_read_only_topics_and_leaves_out_stopped_entries()
         .unwrap_err()
         .contains("the mirror m")
     );
+
     let read_only_topics = vec![ReadOnlyEntry {
         topic_id,
         is_read_only: true,
@@ -1059,6 +1154,7 @@ fn release_refuses_mirrors_and_read_only_topics_and_leaves_out_stopped_entries()
     })
     .unwrap_err();
     assert!(refusal.contains("orders is read-only"), "{refusal}");
+
     let topics = vec![TopicEntry {
         topic_id,
         state,

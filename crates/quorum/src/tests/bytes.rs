@@ -35,6 +35,7 @@ fn memberships() -> impl Strategy<Value = Membership> {
             host,
             port,
         });
+
     let directory = proptest::option::weighted(
         0.2,
         (1..=u8::MAX).prop_map(|byte| DirectoryId(Uuid([byte; 16]))),
@@ -47,6 +48,7 @@ fn memberships() -> impl Strategy<Value = Membership> {
             endpoints,
             directory,
         });
+
     let nodes = proptest::collection::btree_map(replicas(), member, 1..6);
     (nodes, proptest::collection::vec(any::<u8>(), 1..3)).prop_map(
         |(nodes, picks): (BTreeMap<_, _>, Vec<u8>)| {

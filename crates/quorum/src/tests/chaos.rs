@@ -96,6 +96,7 @@ impl Observed {
         if self.is_void {
             return;
         }
+
         let offset = image.metadata_offset();
         let known = self
             .images
@@ -133,6 +134,7 @@ pub(super) fn machine(seed: u64, node: u16, wire: &Arc<Wire>) -> Machine {
         wire: Arc::clone(wire),
         ..Machine::new((seed << 8) + u64::from(node))
     };
+
     format(&machine);
     machine
 }
@@ -147,6 +149,7 @@ fn format(machine: &Machine) {
     let founder = |node: u16| (founder(node), Endpoints(vec![endpoint(node)]));
     let mut new_cluster = NewCluster::default();
     new_cluster.set_founders(FOUNDERS.map(founder).into());
+
     new_cluster
         .write(&*machine.disk, Path::new("/data"))
         .unwrap();
@@ -202,18 +205,21 @@ impl World {
         let quorum = self.machines.get_mut(&node).unwrap().start().await;
         self.wire.connect(node, quorum.service());
         self.wire.feed_brokers(node, quorum.feed());
+
         let observed = Arc::clone(&self.observed);
         observed
             .lock()
             .controllers
             .insert(node, quorum.controller());
         observed.lock().full.remove(&node);
+
         let mut deltas = quorum.subscribe();
         let mut active = quorum.active_in();
         let failed = quorum.failed();
         let disk_hangs = Arc::clone(&self.machines[&node].disk_hangs);
         let watching = tokio::spawn(async move {
             tokio::pin!(failed);
+
             loop {
                 tokio::select! {
                     failure = &mut failed => {
@@ -232,6 +238,7 @@ impl World {
                 }
             }
         });
+
         self.lives.insert(node, Life { quorum, watching });
     }
 
@@ -240,6 +247,7 @@ impl World {
         let Some(Life { quorum, watching }) = self.lives.remove(&node) else {
             return;
         };
+
         self.wire.disconnect(node);
         self.observed.lock().controllers.remove(&node);
         self.machines[&node]
@@ -248,8 +256,10 @@ impl World {
         drop(quorum);
         sleep(ENDING).await;
         check_watcher(watching).await;
+
         let machine = &self.machines[&node];
         machine.disk_hangs.store(false, Ordering::Relaxed);
+
         if loses_power {
             machine.disk.power_loss();
         }
@@ -264,9 +274,11 @@ impl World {
         if self.machines[&node].disk_hangs.load(Ordering::Relaxed) || has_failed {
             return self.crash(node, false).await;
         }
+
         let Some(Life { quorum, watching }) = self.lives.remove(&node) else {
             return;
         };
+
         quorum.hand_over().await;
         self.wire.disconnect(node);
         self.observed.lock().controllers.remove(&node);
@@ -280,6 +292,7 @@ impl World {
             while self.leader().is_none() {
                 sleep(Duration::from_millis(10)).await;
             }
+
             let request = BrokerRegistrationRequest {
                 broker_id: CHANGED_BROKER,
                 ..registration(1)
@@ -291,6 +304,7 @@ impl World {
                 .await
                 .unwrap();
         };
+
         timeout(HEALING_MAX, registered)
             .await
             .expect("the founders elect a leader");
@@ -308,20 +322,24 @@ impl World {
         let Some(changes) = self.leader().map(|quorum| quorum.service().changes) else {
             return;
         };
+
         let voters = changes.metrics.voter_keys();
         let voter_id = i32::from(node);
         let voter_directory_id = self.key(node).directory.0;
         let is_voter = voters.contains(&self.key(node));
+
         // The others might be no majority any more.
         if is_voter && self.lost_voters(&voters) > 0 {
             return;
         }
+
         let error = if is_voter {
             let request = RemoveRaftVoterRequest {
                 cluster_id: None,
                 voter_id,
                 voter_directory_id,
             };
+
             timeout(Duration::from_secs(2), changes.respond(&request))
                 .await
                 .map(|response| response.error_code)
@@ -340,10 +358,12 @@ impl World {
                 listeners,
                 ..Default::default()
             };
+
             timeout(Duration::from_secs(2), changes.respond(&request))
                 .await
                 .map(|response| response.error_code)
         };
+
         self.log(&format!(
             "{} voter {node}: {error:?}",
             if is_voter { "removed" } else { "added" }
@@ -352,6 +372,7 @@ impl World {
 
     async fn fault(&mut self) {
         let node = self.any_node();
+
         match self.below(16) {
             kind @ 0..=2 => {
                 self.log(&format!(
@@ -415,6 +436,7 @@ impl World {
             .lives
             .iter()
             .find(|(_, life)| life.quorum.active_in().borrow().is_some())?;
+
         let reaches = |from, to| !self.wire.is_cut(from, to);
         let is_sound = |node: &u16| !self.machines[node].disk_hangs.load(Ordering::Relaxed);
         let (vote, last) = {
@@ -422,6 +444,7 @@ impl World {
             let metrics = metrics.borrow_watched();
             (metrics.vote, metrics.last_log_index)
         };
+
         let leads = &life.quorum;
         let knows = leads.raft.metrics().borrow_watched().vote == vote
             && leads.service().changes.metrics.progress_of(self.key(node)) == last;
@@ -438,12 +461,14 @@ impl World {
         let Some(copy) = self.copies.remove(&node) else {
             return;
         };
+
         let end = self.lives[&node]
             .quorum
             .service()
             .changes
             .metrics
             .last_index();
+
         self.log(&format!(
             "{node} restored from a backup, while {leader} leads"
         ));
@@ -451,6 +476,7 @@ impl World {
         sleep(DELIVERY_MAX).await;
         self.machines.get_mut(&node).unwrap().disk = copy;
         self.start(node).await;
+
         let service = self.lives[&node].quorum.service();
         let heard = async {
             while service.lost_entries.end().is_none() && service.changes.metrics.last_index() < end
@@ -458,6 +484,7 @@ impl World {
                 sleep(Duration::from_millis(5)).await;
             }
         };
+
         if timeout(CONTACT_MAX, heard).await.is_err() {
             self.log("it does not hear from the leader");
             self.observed.lock().is_void = true;
@@ -469,10 +496,12 @@ impl World {
         let Some((leader, quorum)) = self.leader_that_knows(node) else {
             return;
         };
+
         let metrics = quorum.service().changes.metrics;
         let voters = metrics.voter_keys();
         let end = metrics.last_index();
         let leads = self.key(leader);
+
         let others = voters.iter().filter(|voter| **voter != self.key(node));
         let have_everything = others
             .filter(|voter| **voter == leads || metrics.progress_of(**voter) == end)
@@ -481,8 +510,10 @@ impl World {
         {
             return;
         }
+
         self.log(&format!("{node} gets a new disk"));
         self.crash(node, false).await;
+
         let new = self.randomness.next();
         let machine = self.machines.get_mut(&node).unwrap();
         machine.disk = SimulatedDisk::new(new);
@@ -492,6 +523,7 @@ impl World {
                 .try_into()
                 .unwrap(),
         ));
+
         format(machine);
         self.copies.remove(&node);
     }
@@ -504,15 +536,18 @@ impl World {
                     self.wire.mend(node, other);
                 }
             }
+
             // A disk that has hung does not finish what was lost meanwhile: the replica has to begin again.
             if self.machines[&node].disk_hangs.load(Ordering::Relaxed)
                 && (all || self.below(2) == 0)
             {
                 self.crash(node, false).await;
             }
+
             // A node whose disk was full ends, or goes on.
             if all || self.below(2) == 0 {
                 self.machines[&node].disk.set_capacity_bytes(None);
+
                 if self
                     .lives
                     .get(&node)
@@ -521,6 +556,7 @@ impl World {
                     self.crash(node, false).await;
                 }
             }
+
             if !self.lives.contains_key(&node) && (all || self.below(3) == 0) {
                 self.machines[&node].disk.set_capacity_bytes(None);
                 self.log(&format!("start of {node}"));
@@ -545,6 +581,7 @@ impl World {
                             .map(|(key, _)| *key)
                             .collect()
                     };
+
                     let is_equal = |node: &u16| {
                         let offset = self.lives[node]
                             .quorum
@@ -553,6 +590,7 @@ impl World {
                             .metadata_offset();
                         !members.contains(&self.key(*node)) || offset == end
                     };
+
                     let voters = leader.service().changes.metrics.voter_keys();
                     let has_joined = |node: &u16| {
                         !self.machines[node].joins || voters.contains(&self.key(*node))
@@ -561,9 +599,11 @@ impl World {
                         return leader.controller().image();
                     }
                 }
+
                 sleep(Duration::from_millis(10)).await;
             }
         };
+
         let joining_max = if self.machines[&1].joins {
             2 * HEALING_MAX
         } else {
@@ -581,6 +621,7 @@ impl World {
                 ));
             }
         }
+
         healed.expect("the quorum heals")
     }
 }
@@ -600,11 +641,13 @@ async fn change_settings(client: u64, seed: u64, observed: Arc<Mutex<Observed>>)
     let randomness = SeededRandomness::new(seed);
     for number in 0_u32.. {
         sleep(Duration::from_millis(randomness.next() % 40)).await;
+
         let controller = {
             let observed = observed.lock();
             if observed.is_over {
                 return;
             }
+
             let count = observed.controllers.len().max(1) as u64;
             observed
                 .controllers
@@ -612,9 +655,11 @@ async fn change_settings(client: u64, seed: u64, observed: Arc<Mutex<Observed>>)
                 .nth(usize::try_from(randomness.next() % count).unwrap())
                 .cloned()
         };
+
         let Some(controller) = controller else {
             continue;
         };
+
         let name = format!("setting-{client}-{number}");
         let size = if randomness.next().is_multiple_of(20) {
             5000
@@ -631,6 +676,7 @@ async fn change_settings(client: u64, seed: u64, observed: Arc<Mutex<Observed>>)
             resource_name: CHANGED_BROKER.to_string(),
             configs: vec![config],
         };
+
         let request = IncrementalAlterConfigsRequest {
             resources: vec![resource],
             validate_only: false,
@@ -640,6 +686,7 @@ async fn change_settings(client: u64, seed: u64, observed: Arc<Mutex<Observed>>)
             controller.ask_here(request, Requester::Node),
         )
         .await;
+
         if let Ok(Ok(response)) = answer {
             assert_eq!(response.responses[0].error_code, 0, "{response:?}");
             observed.lock().acknowledged.insert(name);
@@ -661,6 +708,7 @@ fn broker(seed: u64, number: u16, world: &World) -> (MetadataFollower, JoinHandl
     let observed = Arc::clone(&world.observed);
     let watching = tokio::spawn(async move {
         tokio::pin!(failed);
+
         loop {
             tokio::select! {
                 failure = &mut failed => {
@@ -674,6 +722,7 @@ fn broker(seed: u64, number: u16, world: &World) -> (MetadataFollower, JoinHandl
             }
         }
     });
+
     (follower, watching)
 }
 
@@ -686,6 +735,7 @@ fn vary(machines: &mut BTreeMap<u16, Machine>, randomness: &SeededRandomness, wi
     wire.delay_snapshots(Duration::from_millis(
         [0, 0, 300, 1000][usize::try_from(below(4)).unwrap()],
     ));
+
     for machine in machines.values_mut() {
         machine
             .config
@@ -704,8 +754,10 @@ async fn run(seed: u64, observed: Arc<Mutex<Observed>>) -> usize {
         randomness.next(),
         Duration::from_millis([1, 5, 30][usize::try_from(seed % 3).unwrap()]),
     );
+
     let mut machines = NODES.map(|node| (node, machine(seed, node, &wire))).into();
     vary(&mut machines, &randomness, &wire);
+
     let mut world = World {
         randomness,
         started: Instant::now(),
@@ -715,11 +767,14 @@ async fn run(seed: u64, observed: Arc<Mutex<Observed>>) -> usize {
         copies: BTreeMap::new(),
         observed: Arc::clone(&observed),
     };
+
     for node in NODES {
         world.start(node).await;
     }
+
     world.register().await;
     let brokers = BROKERS.map(|number| broker(seed, number, &world));
+
     let clients: Vec<_> = (0..CLIENTS)
         .map(|client| {
             tokio::spawn(change_settings(
@@ -729,23 +784,29 @@ async fn run(seed: u64, observed: Arc<Mutex<Observed>>) -> usize {
             ))
         })
         .collect();
+
     for _ in 0..FAULTS {
         sleep(Duration::from_millis(world.below(PAUSE_MAX))).await;
         world.fault().await;
         world.heal(false).await;
+
         if observed.lock().is_void {
             break;
         }
     }
+
     world.heal(true).await;
     world.log("healing");
     observed.lock().is_over = true;
+
     for client in clients {
         client.await.unwrap();
     }
+
     if observed.lock().is_void {
         return 0;
     }
+
     let image = world.healed().await;
     for (follower, watching) in brokers {
         let has_everything = async {
@@ -758,15 +819,19 @@ async fn run(seed: u64, observed: Arc<Mutex<Observed>>) -> usize {
             .expect("the brokers have all metadata");
         check_watcher(watching).await;
     }
+
     let settings =
         contents(&image).overrides(&ConfigResource::Broker(Some(BrokerId(CHANGED_BROKER))));
+
     for node in NODES {
         world.stop(node).await;
     }
+
     for node in NODES {
         world.start(node).await;
         world.stop(node).await;
     }
+
     let observed = observed.lock();
     let lost: Vec<_> = observed
         .acknowledged
@@ -774,6 +839,7 @@ async fn run(seed: u64, observed: Arc<Mutex<Observed>>) -> usize {
         .filter(|name| !settings.contains_key(*name))
         .collect();
     assert!(lost.is_empty(), "acknowledged, but lost: {lost:?}");
+
     observed.acknowledged.len()
 }
 
@@ -791,9 +857,11 @@ fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) -> u64 {
         let acknowledged = catch_unwind(AssertUnwindSafe(|| simulate(seed, run)));
         let observed = observed.lock();
         void_count += u64::from(observed.is_void);
+
         if shows_events || acknowledged.is_err() {
             println!("{}", observed.events);
         }
+
         match acknowledged {
             Ok(count) => println!(
                 "seed {seed}: {count} changes acknowledged, {} terms",
@@ -805,11 +873,13 @@ fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) -> u64 {
             }
         }
     }
+
     assert!(
         failed.is_empty(),
         "these seeds failed: {failed:?}; to replay one: make simulate-quorum SEED={}",
         failed[0]
     );
+
     void_count
 }
 
@@ -833,6 +903,7 @@ fn simulate_quorum() {
             .filter(|value| !value.is_empty())
             .map(|value| value.parse().unwrap())
     };
+
     let seeds = match (number("SEED"), number("FROM").unwrap_or(0)) {
         (Some(seed), _) => seed..seed + 1,
         (None, from) => from..from + number("SEEDS").unwrap_or(1000),
@@ -841,6 +912,7 @@ fn simulate_quorum() {
         seeds.start..seeds.start + u64::div_ceil(seeds.end - seeds.start, 10),
         number("SEED").is_some(),
     );
+
     let void_count = run_all(seeds, number("SEED").is_some());
     println!("{void_count} seeds say nothing");
 }

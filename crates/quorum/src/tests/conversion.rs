@@ -66,18 +66,21 @@ impl History {
     fn on_committed(&mut self, image: &Image) {
         let offset = image.metadata_offset();
         let names = settings(image);
+
         if let Some((earlier, known)) = self.committed.range(..=offset).next_back() {
             assert!(
                 known.is_subset(&names),
                 "offset {offset} lacks settings of offset {earlier}"
             );
         }
+
         if let Some((later, known)) = self.committed.range(offset..).next() {
             assert!(
                 names.is_subset(known),
                 "offset {later} lacks settings of offset {offset}"
             );
         }
+
         self.committed.insert(offset, names);
     }
 
@@ -111,6 +114,7 @@ impl Cluster {
     /// All voters run Apache Kafka.
     fn new(seed: u64, size: u16, is_dynamic: bool, history: Arc<Mutex<History>>) -> Self {
         let wire = Arc::<Wire>::default();
+
         let addresses = (1..=size).map(|node| {
             if is_dynamic {
                 format!("h:{node}")
@@ -118,6 +122,7 @@ impl Cluster {
                 format!("{node}@h:{node}")
             }
         });
+
         let addresses = addresses.collect::<Vec<_>>().join(",");
         let property = if is_dynamic {
             "bootstrap.servers"
@@ -133,6 +138,7 @@ impl Cluster {
                 ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
                     .unwrap()
                     .0;
+
             let directory = founder(node).directory;
             let wire = Arc::clone(&wire);
             (
@@ -146,10 +152,12 @@ impl Cluster {
                 },
             )
         };
+
         let machines = (1..=size).map(machine).collect();
         let kraft = Kraft::found(size, is_dynamic, Arc::clone(&wire), Arc::clone(&history));
         let randomness = SeededRandomness::new(seed);
         let started = Instant::now();
+
         Self {
             randomness,
             started,
@@ -192,16 +200,20 @@ impl Cluster {
             self.kraft.voters.insert(node, voter);
             return;
         }
+
         let quorum = self.machines.get_mut(&node).unwrap().start().await;
         self.wire.connect(node, quorum.service());
         self.wire.feed_brokers(node, quorum.feed());
+
         let mut deltas = quorum.subscribe();
         let mut active = quorum.active_in();
         let failed = quorum.failed();
         let history = Arc::clone(&self.history);
         history.lock().on_committed(&deltas.image());
+
         let watching = tokio::spawn(async move {
             tokio::pin!(failed);
+
             loop {
                 tokio::select! {
                     failure = &mut failed => panic!("node {node} has failed: {failure}"),
@@ -215,15 +227,18 @@ impl Cluster {
                 }
             }
         });
+
         self.dohle.insert(node, (quorum, watching));
     }
 
     /// Like SIGTERM.
     async fn stop(&mut self, node: u16) {
         self.kraft.stop(node, &self.disk(node));
+
         let Some((quorum, watching)) = self.dohle.remove(&node) else {
             return;
         };
+
         quorum.hand_over().await;
         self.wire.disconnect(node);
         quorum.shutdown().await;
@@ -233,9 +248,11 @@ impl Cluster {
     /// Like a power failure. The model of KRaft loses nothing by it.
     async fn crash(&mut self, node: u16) {
         self.kraft.stop(node, &self.disk(node));
+
         let Some((quorum, watching)) = self.dohle.remove(&node) else {
             return;
         };
+
         self.wire.disconnect(node);
         drop(quorum);
         sleep(STEP).await;
@@ -252,6 +269,7 @@ impl Cluster {
             founder(node),
             config,
         );
+
         adoption
             .and_then(|adoption| adoption.carry_out(&open_store(&disk)))
             .map_err(|error| error.to_string())
@@ -267,6 +285,7 @@ impl Cluster {
             config,
             &open_store(&self.disk(node)),
         );
+
         let released = release.and_then(|release| {
             release
                 .carry_out()
@@ -307,8 +326,10 @@ impl Cluster {
     /// Asks every leader for another setting, and waits for none.
     fn change(&mut self) {
         self.changes += 1;
+
         let name = format!("setting-{}", self.changes);
         self.kraft.change(&name, self.randomness.next());
+
         for (quorum, _) in self
             .dohle
             .values()
@@ -329,6 +350,7 @@ impl Cluster {
                 validate_only: false,
             };
             let controller = quorum.controller();
+
             // What becomes of it shows in the history.
             tokio::spawn(async move {
                 drop(timeout(PROGRESS_MAX, controller.ask_here(request, Requester::Node)).await)
@@ -350,6 +372,7 @@ impl Cluster {
         loop {
             self.change();
             self.pass(6).await;
+
             let history = self.history.lock();
             let last = history.committed.last_key_value().map(|(_, names)| names);
             if last.is_some_and(|names| {
@@ -357,8 +380,10 @@ impl Cluster {
             }) {
                 break;
             }
+
             assert!(Instant::now() < deadline, "neither side commits");
         }
+
         self.pass(6).await;
     }
 }
@@ -367,12 +392,14 @@ impl Cluster {
 fn files(disk: &SimulatedDisk, folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let contents = |entry: dohle_seams::DirectoryEntry| {
         let path = folder.join(&entry.name);
+
         if entry.is_directory {
             files(disk, &path)
         } else {
             BTreeMap::from([(path.clone(), disk.read_to_end(&path).unwrap())])
         }
     };
+
     disk.list(folder)
         .unwrap()
         .into_iter()

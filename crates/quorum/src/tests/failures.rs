@@ -31,6 +31,7 @@ fn batch_decided_in_another_term_is_ignored() {
             records: vec![EndTransactionRecord::default().into()],
         };
         assert_eq!(propose(&quorum, batch).await, Some(ApplyResult::Ignored));
+
         let after = quorum.controller().image();
         assert_eq!(*after, before.at(before.metadata_offset() + 1));
     });
@@ -49,8 +50,10 @@ fn record_that_cannot_be_replayed_stops_the_replica_for_good() {
             records,
         };
         assert_eq!(propose(&quorum, batch).await, None);
+
         let reason = quorum.failed().await.to_string();
         assert!(reason.contains("EndTransactionRecord"), "{reason}");
+
         let asked = create_topic(&quorum.controller(), "t").await;
         assert!(
             matches!(
@@ -59,7 +62,9 @@ fn record_that_cannot_be_replayed_stops_the_replica_for_good() {
             ),
             "{asked:?}"
         );
+
         quorum.shutdown().await;
+
         // The entry is committed, so every restart meets it again.
         let error = machine.try_start().await.unwrap_err().to_string();
         assert!(error.contains("EndTransactionRecord"), "{error}");
@@ -73,6 +78,7 @@ fn failed_disk_stops_the_replica() {
         let quorum = machine.start().await;
         join(&quorum.controller(), 1).await;
         machine.disk.set_capacity_bytes(Some(0));
+
         let asked = create_topic(&quorum.controller(), "t").await;
         assert!(
             matches!(
@@ -81,6 +87,7 @@ fn failed_disk_stops_the_replica() {
             ),
             "{asked:?}"
         );
+
         timeout(Duration::from_secs(1), quorum.failed())
             .await
             .unwrap();
@@ -105,9 +112,11 @@ fn observer_restarts_before_its_log_names_it() {
         machine.start().await.shutdown().await;
         machine.config.node_id = BrokerId(2);
         machine.directory = DirectoryId(Uuid([8; 16]));
+
         let quorum = machine.start().await;
         sleep(Duration::from_secs(10)).await;
         assert_eq!(*quorum.active_in().borrow(), None, "it has no vote");
+
         quorum.shutdown().await;
     });
 }
@@ -119,10 +128,12 @@ fn log_that_lost_its_end_is_rejected() {
         let quorum = machine.start().await;
         join(&quorum.controller(), 1).await;
         quorum.shutdown().await;
+
         // Remove half of the file. The file alone does not show that anything is missing.
         let path = Machine::folder().join("quorum/quorum.log");
         let file = machine.disk.open(&path, OpenMode::ReadWrite).unwrap();
         file.set_size(file.size_bytes().unwrap() / 2).unwrap();
+
         let error = machine.try_start().await.unwrap_err();
         assert!(matches!(error, QuorumError::LogLost { .. }), "{error}");
     });
@@ -135,6 +146,7 @@ fn durable_end_of_the_log_is_recorded_within_seconds() {
         let quorum = machine.start().await;
         join(&quorum.controller(), 1).await;
         sleep(Duration::from_secs(2)).await;
+
         let noted = machine
             .disk
             .read_to_end(&Machine::folder().join("log-end-checkpoint"))
@@ -144,6 +156,7 @@ fn durable_end_of_the_log_is_recorded_within_seconds() {
             quorum.controller().image().metadata_offset()
         );
         assert_eq!(String::from_utf8(noted).unwrap(), expected);
+
         machine.disk.power_loss();
         drop(quorum);
         sleep(Duration::from_millis(5)).await;
@@ -160,11 +173,13 @@ fn an_empty_note_says_nothing_and_a_log_without_its_store_is_refused() {
             .disk
             .replace_file(&Machine::folder().join("log-end-checkpoint"), b"")
             .unwrap();
+
         machine.start().await.shutdown().await;
         machine
             .disk
             .remove_directory_all(&Machine::folder().join("quorum"))
             .unwrap();
+
         let error = machine.try_start().await.unwrap_err();
         assert!(matches!(error, QuorumError::StoreMissing { .. }), "{error}");
         assert_eq!(
@@ -183,11 +198,13 @@ fn malformed_log_end_checkpoint_is_rejected() {
     simulate(7, async {
         let mut machine = Machine::new(7);
         machine.start().await.shutdown().await;
+
         let path = Machine::folder().join("log-end-checkpoint");
         machine
             .disk
             .replace_file(Path::new(&path), b"0\n1\n1 ")
             .unwrap();
+
         let error = machine.try_start().await.unwrap_err();
         assert!(matches!(error, QuorumError::Damaged { .. }), "{error}");
     });

@@ -47,10 +47,12 @@ impl ControllerLink for Link {
         let ControllerCall {
             api_key, client, ..
         } = call;
+
         Box::pin(async move {
             if *self.is_cut.lock() {
                 return Err(QuorumError::Unreachable("cut".to_owned()));
             }
+
             let mut reader = Reader::new(&body);
             let (feed, controller) = self.end.lock().clone();
             let answer = async {
@@ -61,6 +63,7 @@ impl ControllerLink for Link {
                     }
                     ApiKey::CreateTopics => {
                         *self.last_client.lock() = client;
+
                         let request = CreateTopicsRequest::decode(&mut reader, version).unwrap();
                         Ok(encode(
                             &controller.ask_here(request, Requester::Node).await?,
@@ -77,6 +80,7 @@ impl ControllerLink for Link {
                             partitions,
                             ..Default::default()
                         }];
+
                         Ok(encode(
                             &DescribeQuorumResponse {
                                 topics,
@@ -88,6 +92,7 @@ impl ControllerLink for Link {
                     other => panic!("{other:?}"),
                 }
             };
+
             let body = timeout_at(deadline, answer)
                 .await
                 .map_err(|_| QuorumError::TimedOut)??;
@@ -116,6 +121,7 @@ impl Cluster {
             is_cut: Mutex::new(false),
             last_client: Mutex::default(),
         };
+
         Self {
             machine,
             quorum,
@@ -147,6 +153,7 @@ impl Cluster {
     async fn restore(&mut self, disk: Arc<SimulatedDisk>) {
         *self.link.is_cut.lock() = true;
         self.machine.disk = disk;
+
         let restored = self.machine.start().await;
         *self.link.end.lock() = (restored.feed(), restored.controller());
         std::mem::replace(&mut self.quorum, restored)
@@ -177,6 +184,7 @@ fn follower_has_the_same_metadata_as_the_quorum() {
             let cluster = Cluster::start(seed).await;
             let controller = cluster.quorum.controller();
             join(&controller, 1).await;
+
             let early = cluster.follower(CLUSTER_ID);
             for n in 0..60 {
                 create_topic(&controller, &format!("t{n}")).await.unwrap();
@@ -184,6 +192,7 @@ fn follower_has_the_same_metadata_as_the_quorum() {
                     cluster.caught_up(&early).await;
                 }
             }
+
             // The first entries are no longer kept, so this follower starts with a snapshot.
             let late = cluster.follower(CLUSTER_ID);
             cluster.caught_up(&late).await;
@@ -200,6 +209,7 @@ fn large_entry_is_kept_until_half_as_many_records_as_partitions_have_followed() 
         let controller = cluster.quorum.controller();
         let feed = cluster.quorum.feed();
         join(&controller, 1).await;
+
         let offset = controller.image().metadata_offset();
         let request = FollowMetadataRequest {
             cluster_id: CLUSTER_ID.to_owned(),
@@ -213,6 +223,7 @@ fn large_entry_is_kept_until_half_as_many_records_as_partitions_have_followed() 
                 replication_factor: 1,
                 ..Default::default()
             };
+
             let topics = CreateTopicsRequest {
                 topics: vec![topic],
                 timeout_ms: 30_000,
@@ -222,10 +233,13 @@ fn large_entry_is_kept_until_half_as_many_records_as_partitions_have_followed() 
                 controller.ask(topics).await.unwrap().topics[0].error_code,
                 0
             );
+
             feed.follow(request.clone()).await
         };
+
         let first = create("a", 400).await;
         assert_eq!((first.entries.len(), first.snapshot), (1, None));
+
         let second = create("b", 300).await;
         assert_eq!((second.entries.len(), second.snapshot), (2, None));
         assert_eq!(
@@ -244,9 +258,11 @@ fn brokers_that_start_together_share_a_snapshot_and_get_the_later_entries() {
         let controller = cluster.quorum.controller();
         let feed = cluster.link.end.lock().0.clone();
         join(&controller, 1).await;
+
         for n in 0..60 {
             create_topic(&controller, &format!("t{n}")).await.unwrap();
         }
+
         let request = FollowMetadataRequest {
             cluster_id: CLUSTER_ID.to_owned(),
             offset: -1,
@@ -255,6 +271,7 @@ fn brokers_that_start_together_share_a_snapshot_and_get_the_later_entries() {
         let (first, second) =
             tokio::join!(feed.follow(request.clone()), feed.follow(request.clone()));
         create_topic(&controller, "later").await.unwrap();
+
         let third = feed.follow(request.clone()).await;
         let address =
             |response: &FollowMetadataResponse| response.snapshot.as_ref().unwrap().as_ptr();
@@ -263,9 +280,11 @@ fn brokers_that_start_together_share_a_snapshot_and_get_the_later_entries() {
             (third.entries.len(), third.committed_offset),
             (1, controller.image().metadata_offset())
         );
+
         cluster.caught_up(&cluster.follower(CLUSTER_ID)).await;
 
         sleep(Duration::from_secs(31)).await;
+
         let fourth = feed.follow(request).await;
         assert!(
             address(&fourth) != address(&first) && fourth.entries.is_empty(),
@@ -280,14 +299,17 @@ fn follower_keeps_its_metadata_without_a_controller_and_catches_up_later() {
         let cluster = Cluster::start(7).await;
         let controller = cluster.quorum.controller();
         join(&controller, 1).await;
+
         let follower = cluster.follower(CLUSTER_ID);
         cluster.caught_up(&follower).await;
+
         let known = follower.controller().image();
         *cluster.link.is_cut.lock() = true;
         sleep(Duration::from_secs(2)).await;
         create_topic(&controller, "meanwhile").await.unwrap();
         sleep(Duration::from_secs(2)).await;
         assert_eq!(follower.controller().image(), known);
+
         *cluster.link.is_cut.lock() = false;
         cluster.caught_up(&follower).await;
     });
@@ -298,9 +320,11 @@ fn committed_offset_covers_changes_made_through_a_link() {
     simulate(8, async {
         let cluster = Cluster::start(8).await;
         join(&cluster.quorum.controller(), 1).await;
+
         let follower = cluster.follower(CLUSTER_ID);
         let controller = follower.controller();
         create_topic(&controller, "orders").await.unwrap();
+
         let committed = controller.committed_offset().await.unwrap();
         assert!(
             committed
@@ -311,6 +335,7 @@ fn committed_offset_covers_changes_made_through_a_link() {
                     .topic("orders")
                     .map_or(i64::MAX, |_| 0)
         );
+
         cluster.caught_up(&follower).await;
         assert!(controller.image().metadata_offset() >= committed);
         assert!(controller.image().topic("orders").is_some());
@@ -322,6 +347,7 @@ fn only_forwarded_requests_name_a_client() {
     simulate(10, async {
         let cluster = Cluster::start(10).await;
         join(&cluster.quorum.controller(), 1).await;
+
         let follower = cluster.follower(CLUSTER_ID);
         let controller = follower.controller();
         let alice = ClientIdentity {
@@ -330,6 +356,7 @@ fn only_forwarded_requests_name_a_client() {
             address: Ipv4Addr::LOCALHOST.into(),
             client_id: Some("console".to_owned()),
         };
+
         let request = CreateTopicsRequest {
             timeout_ms: 1000,
             ..CreateTopicsRequest::default()
@@ -342,7 +369,9 @@ fn only_forwarded_requests_name_a_client() {
             )
             .await
             .unwrap();
+
         assert_eq!(*cluster.link.last_client.lock(), Some(alice));
+
         controller.ask(request).await.unwrap();
         assert_eq!(*cluster.link.last_client.lock(), None);
     });
@@ -371,14 +400,17 @@ fn follower_stops_if_the_controller_has_lost_metadata_that_it_has() {
             let below = |end: u64| randomness.next() % end;
             let mut cluster = Cluster::start(seed).await;
             join(&cluster.quorum.controller(), 1).await;
+
             for number in 0..below(3) {
                 create_topic(&cluster.quorum.controller(), &format!("kept-{number}"))
                     .await
                     .unwrap();
             }
+
             let broker = Machine::new(seed);
             let follower = cluster.broker(&broker);
             cluster.caught_up(&follower).await;
+
             let copy = copy_of(&cluster.machine.disk, seed);
             let lost = below(4);
             for number in 0..lost {
@@ -386,16 +418,21 @@ fn follower_stops_if_the_controller_has_lost_metadata_that_it_has() {
                     .await
                     .unwrap();
             }
+
             cluster.caught_up(&follower).await;
             cluster.restore(copy).await;
+
             for number in 0..below(50) {
                 create_topic(&cluster.quorum.controller(), &format!("new-{number}"))
                     .await
                     .unwrap();
             }
+
             *cluster.link.is_cut.lock() = false;
+
             let failure = timeout(Duration::from_secs(2), follower.failed()).await;
             assert_eq!(failure.is_ok(), lost > 0, "seed {seed}: {failure:?}");
+
             match failure {
                 Ok(failure) => assert!(
                     failure
@@ -405,6 +442,7 @@ fn follower_stops_if_the_controller_has_lost_metadata_that_it_has() {
                 ),
                 Err(_) => cluster.caught_up(&follower).await,
             }
+
             drop(follower);
             let restarted = cluster.broker(&broker);
             let failure = timeout(Duration::from_secs(2), restarted.failed()).await;
@@ -413,9 +451,11 @@ fn follower_stops_if_the_controller_has_lost_metadata_that_it_has() {
                 lost > 0,
                 "seed {seed}, after a restart: {failure:?}"
             );
+
             u32::from(lost > 0)
         });
     }
+
     assert!(
         (10..60).contains(&stopped),
         "{stopped} of 60 runs lost metadata"
@@ -439,16 +479,19 @@ fn files_of(broker: &Machine) -> BrokerFiles {
 async fn restored_behind_its_broker(seed: u64) -> (Cluster, Machine) {
     let mut cluster = Cluster::start(seed).await;
     join(&cluster.quorum.controller(), 1).await;
+
     let backup = copy_of(&cluster.machine.disk, seed);
     create_topic(&cluster.quorum.controller(), "lost")
         .await
         .unwrap();
+
     let broker = Machine::new(seed);
     let follower = cluster.broker(&broker);
     sleep(UNTIL_COPIED).await;
     drop(follower);
     cluster.restore(backup).await;
     *cluster.link.is_cut.lock() = false;
+
     (cluster, broker)
 }
 
@@ -462,6 +505,7 @@ fn broker_whose_copy_is_ahead_of_the_controller_does_not_start_until_it_joins() 
                     .await
                     .unwrap();
             }
+
             let refused = cluster.broker(&broker);
             let failure = timeout(UNTIL_COPIED, refused.failed())
                 .await
@@ -472,11 +516,14 @@ fn broker_whose_copy_is_ahead_of_the_controller_does_not_start_until_it_joins() 
                 "{failure}"
             );
             assert!(refused.controller().image().is_empty());
+
             sleep(UNTIL_COPIED).await;
+
             let (copy, _) = files_of(&broker).read_copy().unwrap().unwrap();
             assert!(copy.topic("lost").is_some());
 
             files_of(&broker).set_aside().unwrap();
+
             let BrokerFiles {
                 disk,
                 directory,
@@ -500,6 +547,7 @@ fn broker_whose_copy_is_ahead_of_the_controller_does_not_start_until_it_joins() 
                     .image,
                 copy
             );
+
             cluster.caught_up(&cluster.broker(&broker)).await;
         });
     }
@@ -523,17 +571,20 @@ fn broker_whose_copy_is_old_or_damaged_starts() {
     simulate(3, async {
         let cluster = Cluster::start(3).await;
         join(&cluster.quorum.controller(), 1).await;
+
         let broker = Machine::new(3);
         for round in 0..3 {
             let follower = cluster.broker(&broker);
             cluster.caught_up(&follower).await;
             sleep(UNTIL_COPIED).await;
             drop(follower);
+
             for number in 0..60 {
                 create_topic(&cluster.quorum.controller(), &format!("t{round}-{number}"))
                     .await
                     .unwrap();
             }
+
             if round == 1 {
                 broker
                     .disk

@@ -22,6 +22,7 @@ pub(super) fn batch(base_offset: i64, epoch: i32, records: &[MetadataRecord]) ->
         record.encode_frame(&mut frame);
         batch.record(1, None, Some(frame.as_slice()), &[]);
     }
+
     placed(batch, base_offset, epoch)
 }
 
@@ -33,6 +34,7 @@ pub(super) fn control_batch(base_offset: i64, epoch: i32, kind: i16, value: &[u8
         Some(value),
         &[],
     );
+
     placed(batch, base_offset, epoch)
 }
 
@@ -41,6 +43,7 @@ fn placed(batch: BatchBuilder, base_offset: i64, epoch: i32) -> Bytes {
     let prefix = BatchHeader::decode(&batch)
         .unwrap()
         .patched_prefix(base_offset, epoch);
+
     [&prefix[..], &batch[BatchHeader::PREFIX_BYTES..]]
         .concat()
         .into()
@@ -101,8 +104,10 @@ impl KraftLeader {
     /// Elects a voter whose log ends at `end_offset`.
     pub(super) fn elect(&mut self, id: i32, end_offset: i64) {
         assert!(end_offset >= self.committed);
+
         self.batches.retain(|batch| batch.end_offset <= end_offset);
         (self.id, self.epoch, self.epoch_start) = (id, self.epoch + 1, self.end_offset());
+
         let change = encode(
             &LeaderChangeMessage {
                 leader_id: id,
@@ -110,12 +115,14 @@ impl KraftLeader {
             },
             0,
         );
+
         let bytes = control_batch(
             self.epoch_start,
             self.epoch,
             LeaderChangeMessage::TYPE,
             &change,
         );
+
         self.batches.push(Batch {
             end_offset: self.epoch_start + 1,
             epoch: self.epoch,
@@ -131,6 +138,7 @@ impl KraftLeader {
             .find(|batch| batch.end_offset == self.committed)
             .unwrap()
             .epoch;
+
         let bytes = checkpoint(epoch, records).concat().into();
         self.snapshot = Some(Snapshot {
             end_offset: self.committed,
@@ -160,6 +168,7 @@ impl KraftLeader {
             (-1, -1),
             "a voter's id would acknowledge"
         );
+
         let asked = &request.topics[0].partitions[0];
         let offset = asked.fetch_offset;
         let epoch = asked.last_fetched_epoch;
@@ -167,6 +176,7 @@ impl KraftLeader {
             offset >= 0 && (0..=asked.current_leader_epoch).contains(&epoch),
             "Kafka refuses {asked:?}"
         );
+
         let mut partition = fetch_response::PartitionData {
             error_code: self.refusal(voter, asked.current_leader_epoch).code(),
             high_watermark: if self.committed > self.epoch_start && voter == self.id {
@@ -180,6 +190,7 @@ impl KraftLeader {
             },
             ..Default::default()
         };
+
         let last_of_epoch = self.batches.iter().rfind(|batch| batch.epoch <= epoch);
         let (known_epoch, known_end) =
             last_of_epoch.map_or((0, 0), |batch| (batch.epoch, batch.end_offset));
@@ -188,6 +199,7 @@ impl KraftLeader {
                 || epoch < it.epoch
                 || (offset == it.end_offset && epoch != it.epoch)
         };
+
         if partition.error_code != 0 {
             partition.high_watermark = -1;
         } else if let Some(snapshot) = self.snapshot.as_ref().filter(is_needed) {
@@ -210,12 +222,14 @@ impl KraftLeader {
             records.truncate(size_bytes.max(later.first().map_or(0, Bytes::len)));
             partition.records = Some(records.into());
         }
+
         let port = i32::from(FIRST_PORT) + self.id;
         let endpoint = (self.id >= 0).then(|| fetch_response::NodeEndpoint {
             node_id: self.id,
             port,
             ..Default::default()
         });
+
         FetchResponse {
             responses: vec![fetch_response::FetchableTopicResponse {
                 partitions: vec![partition],
@@ -236,6 +250,7 @@ impl KraftLeader {
             request.replica_id, -1,
             "a voter's id would keep the leader in office"
         );
+
         let asked = &request.topics[0].partitions[0];
         let end_offset = asked.snapshot_id.end_offset;
         let epoch = asked.snapshot_id.epoch;
@@ -249,6 +264,7 @@ impl KraftLeader {
             position: asked.position,
             ..Default::default()
         };
+
         match self
             .snapshot
             .as_ref()
@@ -263,10 +279,12 @@ impl KraftLeader {
                     bytes.slice(start..bytes.len().min(start + size_bytes));
             }
         }
+
         let topic = fetch_snapshot_response::TopicSnapshot {
             partitions: vec![partition],
             ..Default::default()
         };
+
         FetchSnapshotResponse {
             topics: vec![topic],
             ..Default::default()

@@ -39,6 +39,7 @@ async fn upgrade(quorum: &Quorum) -> Option<String> {
         min_supported_version: 0,
         max_supported_version: 1,
     };
+
     for controller_id in 1..=3 {
         let request = ControllerRegistrationRequest {
             controller_id,
@@ -47,16 +48,19 @@ async fn upgrade(quorum: &Quorum) -> Option<String> {
         };
         quorum.controller().ask(request).await.unwrap();
     }
+
     let update = FeatureUpdateKey {
         feature: KRAFT_VERSION.to_owned(),
         max_version_level: 1,
         upgrade_type: 1,
         ..Default::default()
     };
+
     let request = UpdateFeaturesRequest {
         feature_updates: vec![update],
         ..Default::default()
     };
+
     quorum
         .controller()
         .ask(request)
@@ -71,6 +75,7 @@ async fn upgraded(seed: u64) -> (Vec<Machine>, Vec<Option<Quorum>>) {
     for machine in &mut machines {
         machine.joins = true;
     }
+
     let quorums = start_all(&mut machines).await;
     let first = active(&quorums).await;
     join(&first.controller(), 1).await;
@@ -85,6 +90,7 @@ async fn upgraded(seed: u64) -> (Vec<Machine>, Vec<Option<Quorum>>) {
             .all(|voter| voter.directory.0.is_zero())
     );
     assert_eq!(upgrade(first).await, None);
+
     (machines, quorums)
 }
 
@@ -119,6 +125,7 @@ async fn add(quorum: &Quorum, voter: ReplicaKey) {
             .iter()
             .any(|it| it.replica == voter)
     };
+
     let observes = async {
         while !is_observer() {
             sleep(Duration::from_millis(10)).await;
@@ -127,6 +134,7 @@ async fn add(quorum: &Quorum, voter: ReplicaKey) {
     timeout(Duration::from_secs(30), observes)
         .await
         .expect("it becomes an observer");
+
     let voter_id = voter.id;
     let voter_directory_id = voter.directory.0;
     let request = AddRaftVoterRequest {
@@ -136,6 +144,7 @@ async fn add(quorum: &Quorum, voter: ReplicaKey) {
         voter_directory_id,
         ..Default::default()
     };
+
     let response = quorum.service().changes.respond(&request).await;
     assert_eq!((response.error_code, response.error_message), (0, None));
 }
@@ -146,6 +155,7 @@ fn former_static_voters_keep_their_directory_ids_through_snapshots_and_restarts_
         simulate(seed, async {
             let (mut machines, quorums) = upgraded(seed).await;
             wait_for_equal_images(&quorums).await;
+
             quorums[0]
                 .as_ref()
                 .unwrap()
@@ -154,7 +164,9 @@ fn former_static_voters_keep_their_directory_ids_through_snapshots_and_restarts_
                 .snapshot()
                 .await
                 .unwrap();
+
             create(Some(active(&quorums).await), "before").await;
+
             for (machine, quorum) in machines.iter_mut().zip(quorums.into_iter().flatten()) {
                 stop(machine, quorum);
                 machine.config.static_voters.clear();
@@ -166,14 +178,17 @@ fn former_static_voters_keep_their_directory_ids_through_snapshots_and_restarts_
             let other = key(&machines[(position + 1) % 3]);
             let all: Vec<ReplicaKey> = machines.iter().map(key).collect();
             assert_eq!(voters(leads), all, "seed {seed}");
+
             let wrong = ReplicaKey {
                 directory: DirectoryId(Uuid([99; 16])),
                 ..other
             };
             assert_eq!(remove(leads, wrong).await, ErrorCode::VoterNotFound.code());
             assert_eq!(remove(leads, other).await, 0);
+
             create(Some(leads), "two-voters").await;
             assert_eq!(voters(leads).len(), 2);
+
             add(leads, other).await;
             wait_for_equal_images(&quorums).await;
             assert_eq!(voters(leads), all, "seed {seed}");
@@ -196,8 +211,10 @@ fn former_static_voter_that_was_dropped_as_an_observer_can_return() {
             remove(active(&quorums).await, key(&machines[away])).await,
             0
         );
+
         wait_for_equal_images(&quorums).await;
         stop(&machines[away], quorums[away].take().unwrap());
+
         let changes = active(&quorums).await.service().changes;
         let dropped = openraft::ChangeMembers::RemoveNodes(changes.metrics.observer_keys());
         changes
@@ -211,6 +228,7 @@ fn former_static_voter_that_was_dropped_as_an_observer_can_return() {
         quorums[away] = Some(start(&mut machines[away]).await);
         add(active(&quorums).await, key(&machines[away])).await;
         wait_for_equal_images(&quorums).await;
+
         let former_static = ReplicaKey {
             directory: DirectoryId::UNASSIGNED,
             ..key(&machines[away])
@@ -230,12 +248,15 @@ fn former_static_voter_with_a_new_disk_has_no_vote_until_it_is_added() {
         let replaced = (leads + 1) % 3;
         let third = (leads + 2) % 3;
         let old = key(&machines[replaced]);
+
         for position in [replaced, third] {
             stop(&machines[position], quorums[position].take().unwrap());
         }
+
         machines[replaced].directory = DirectoryId(Uuid([99; 16]));
         machines[replaced].disk = SimulatedDisk::new(99);
         found(&machines[replaced]);
+
         let impostor = start(&mut machines[replaced]).await;
         create_topic(
             &quorums[leads].as_ref().unwrap().controller(),
@@ -243,21 +264,27 @@ fn former_static_voter_with_a_new_disk_has_no_vote_until_it_is_added() {
         )
         .await
         .unwrap_err();
+
         assert!(impostor.controller().image().is_empty());
+
         stop(&machines[replaced], impostor);
 
         machines[replaced].disk = SimulatedDisk::new(100);
+
         let mut joining = NewCluster::default();
         joining.set_founders(Vec::new());
         joining
             .write(&*machines[replaced].disk, Path::new("/data"))
             .unwrap();
+
         for position in [replaced, third] {
             quorums[position] = Some(start(&mut machines[position]).await);
         }
+
         let leads = active(&quorums).await;
         create(Some(leads), "majority").await;
         assert_eq!(remove(leads, old).await, 0);
+
         add(leads, key(&machines[replaced])).await;
         wait_for_equal_images(&quorums).await;
         assert_eq!(voters(leads), machines.iter().map(key).collect::<Vec<_>>());

@@ -34,16 +34,19 @@ fn restart_restores_the_image_without_waiting_for_an_election() {
         let quorum = machine.start().await;
         let controller = quorum.controller();
         join(&controller, 1).await;
+
         for name in ["a", "b", "c"] {
             assert_eq!(
                 create_topic(&controller, name).await.unwrap(),
                 ErrorCode::None
             );
         }
+
         assert_eq!(
             create_topic(&controller, "a").await.unwrap(),
             ErrorCode::TopicAlreadyExists
         );
+
         let before = controller.image();
         quorum.shutdown().await;
         assert!(matches!(
@@ -58,6 +61,7 @@ fn restart_restores_the_image_without_waiting_for_an_election() {
             "{:?}",
             started.elapsed()
         );
+
         let after = quorum.controller().image();
         assert!(
             after.metadata_offset() > before.metadata_offset(),
@@ -72,12 +76,14 @@ fn acknowledged_changes_survive_power_loss() {
     for seed in 0..40 {
         simulate(seed, async move {
             let mut machine = Machine::new(seed);
+
             if seed % 2 == 1 {
                 // Every life writes snapshots and truncates the log before them.
                 machine
                     .config
                     .metadata_log_max_record_bytes_between_snapshots = 2000;
             }
+
             let random = SeededRandomness::new(seed);
             let mut answered = BTreeSet::<String>::new();
             let mut next_producer_id = 0;
@@ -91,11 +97,14 @@ fn acknowledged_changes_survive_power_loss() {
                         "seed {seed}: {name} is lost"
                     );
                 }
+
                 assert!(
                     controller.image().next_producer_id() >= next_producer_id,
                     "seed {seed}"
                 );
+
                 join(&controller, life).await;
+
                 let names: Vec<_> = (0..random.next() % 20)
                     .map(|n| format!("topic-{life}-{n}"))
                     .collect();
@@ -106,15 +115,19 @@ fn acknowledged_changes_survive_power_loss() {
                     {
                         assert_eq!(result.unwrap(), ErrorCode::None);
                     }
+
                     answered.extend(chunk.iter().cloned());
+
                     let (first, count) =
                         controller.allocate_producer_ids(BrokerId(1)).await.unwrap();
                     assert!(
                         first.0 >= next_producer_id,
                         "seed {seed}: a producer id was allocated twice"
                     );
+
                     next_producer_id = first.0 + i64::from(count);
                 }
+
                 // One request that may never be answered.
                 let unanswered =
                     tokio::spawn(
@@ -123,9 +136,11 @@ fn acknowledged_changes_survive_power_loss() {
                 sleep(Duration::from_micros(random.next() % 3000)).await;
                 machine.disk.power_loss();
                 drop(quorum);
+
                 if unanswered.await.unwrap() {
                     answered.insert("unanswered".to_owned());
                 }
+
                 sleep(Duration::from_millis(5)).await;
             }
         });
@@ -139,17 +154,21 @@ fn same_seed_gives_the_same_run() {
             let mut machine = Machine::new(9);
             let quorum = machine.start().await;
             join(&quorum.controller(), 1).await;
+
             for n in 0..20 {
                 create_topic(&quorum.controller(), &format!("t{n}"))
                     .await
                     .unwrap();
             }
+
             quorum.shutdown().await;
+
             let started = Instant::now();
             let quorum = machine.start().await;
             (started.elapsed(), quorum.controller().image())
         })
     };
+
     assert_eq!(run(), run());
 }
 
@@ -160,6 +179,7 @@ fn waiting_requests_share_entries() {
         let quorum = machine.start().await;
         let controller = quorum.controller();
         join(&controller, 1).await;
+
         let before = controller.image().metadata_offset();
         let results = join_all((0..200).map(|n| {
             let controller = controller.clone();
@@ -171,6 +191,7 @@ fn waiting_requests_share_entries() {
                 .into_iter()
                 .all(|result| matches!(result, Ok(ErrorCode::None)))
         );
+
         let entries = controller.image().metadata_offset() - before;
         assert!(entries <= 3, "{entries} entries for 200 requests");
         assert_eq!(controller.image().topic_count(), 200);
@@ -183,12 +204,15 @@ fn broker_without_heartbeats_is_fenced_when_its_session_expires() {
         let mut machine = Machine::new(4);
         let quorum = machine.start().await;
         let controller = quorum.controller();
+
         // The session begins with the last heartbeat, before its response.
         let started = Instant::now();
         join(&controller, 1).await;
+
         let mut subscription = quorum.subscribe();
         let delta = subscription.next().await.unwrap();
         assert!(delta.to.broker(BrokerId(1)).unwrap().fenced);
+
         let timeout =
             Duration::from_millis(u64::try_from(machine.config.broker_session_timeout_ms).unwrap());
         let waited = started.elapsed();
@@ -208,18 +232,23 @@ fn subscription_merges_changes_that_arrive_between_reads() {
         let mut subscription = quorum.subscribe();
         let beginning = subscription.image();
         join(&controller, 1).await;
+
         for n in 0..5 {
             create_topic(&controller, &format!("t{n}")).await.unwrap();
         }
+
         let merged = subscription.next().await.unwrap();
         assert_eq!(merged.from, beginning);
         assert_eq!(merged.to, controller.image());
         assert_eq!(merged.touched.topics().count(), 5);
+
         create_topic(&controller, "later").await.unwrap();
+
         let next = subscription.next().await.unwrap();
         assert_eq!(next.from, merged.to);
         assert_eq!(next.touched.topics().count(), 1);
         assert_eq!(subscription.image(), next.to);
+
         quorum.shutdown().await;
         assert!(subscription.next().await.is_none());
     });
@@ -255,6 +284,7 @@ fn only_registered_brokers_get_producer_ids() {
             ),
             "{refused:?}"
         );
+
         join(&controller, 1).await;
         assert_eq!(
             controller.allocate_producer_ids(BrokerId(1)).await.unwrap(),

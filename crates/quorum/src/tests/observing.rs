@@ -96,6 +96,7 @@ impl Controllers {
             denials: None,
             has_resigned: false,
         };
+
         controllers.elect(1, 0);
         controllers.append(&[level(features::METADATA_VERSION, 21)], Meaning::default());
         controllers.commit_all();
@@ -119,6 +120,7 @@ impl Controllers {
             .as_mut()
             .unwrap_or(&mut meaning.topics)
             .insert(self.next_topic);
+
         self.append(
             &[NoOpRecord::default().into(), topic(self.next_topic)],
             meaning,
@@ -140,8 +142,10 @@ impl Controllers {
     fn elect(&mut self, id: i32, end_offset: i64) {
         self.log.elect(id, end_offset);
         self.meanings.retain(|end, _| *end <= end_offset);
+
         let mut meaning = self.meanings[&end_offset].clone();
         self.meanings.insert(end_offset + 1, meaning.clone());
+
         if meaning.transaction.take().is_some() {
             self.append(&[AbortTransactionRecord::default().into()], meaning);
         }
@@ -157,6 +161,7 @@ impl Controllers {
             .iter()
             .copied()
             .map(topic);
+
         [level(features::METADATA_VERSION, 21)]
             .into_iter()
             .chain(topics)
@@ -177,6 +182,7 @@ impl Controllers {
         } else {
             ControllerKind::Kafka
         };
+
         if self.kind == ControllerKind::Kafka {
             self.take_snapshot();
             self.elect(self.log.id, self.log.end_offset());
@@ -190,6 +196,7 @@ impl Controllers {
             .map(|(end, _)| *end)
             .collect();
         let some_end = ends[usize::try_from(random.below(ends.len() as u64)).unwrap()];
+
         match random.below(24) {
             0..=7 => self.create_topic(),
             8..=10 => self.begin_or_end_transaction(),
@@ -217,11 +224,13 @@ impl Controllers {
                 .find(|it| it.end_offset == end)
                 .map_or(-1, |it| it.epoch.into())
         };
+
         assert_eq!(
             request.entry_epoch,
             epoch_at(request.offset + 1),
             "the broker names the epoch of its last entry"
         );
+
         let missing: Vec<_> = self
             .meanings
             .range(request.offset + 1..=self.log.committed)
@@ -234,12 +243,14 @@ impl Controllers {
                 .copied()
                 .map(topic)
                 .collect();
+
             records.push(level(features::METADATA_VERSION, 21));
             MetadataEntry {
                 offset: pair[1].0 - 1,
                 records: codec::encode_records(&records),
             }
         });
+
         FollowMetadataResponse {
             entries: entries.collect(),
             committed_offset: self.log.committed - 1,
@@ -288,8 +299,10 @@ impl Link {
             .active
             .lock()
             .unwrap_or(u16::try_from(call.turn % usize::from(VOTERS)).unwrap());
+
         if let Some(denials) = &mut controllers.denials {
             *denials += 1;
+
             let error_code = ErrorCode::ClusterAuthorizationFailed.code();
             let version = self.fetch_version;
             let body = encode(
@@ -299,17 +312,20 @@ impl Link {
                 },
                 version,
             );
+
             let response = ControllerResponse {
                 body,
                 version,
                 metadata_offset: None,
                 is_repeated: false,
             };
+
             return EitherResponse::Kafka {
                 address: (String::new(), FIRST_PORT + voter),
                 response,
             };
         }
+
         let deposed = controllers
             .deposed
             .as_ref()
@@ -334,11 +350,13 @@ impl Link {
                 is_repeated: false,
             });
         }
+
         let answers_as = if controllers.has_resigned {
             -1
         } else {
             voter.into()
         };
+
         let size_bytes = 40 + usize::try_from(self.random.below(600)).unwrap();
         let version = if call.kafka.api_key == ApiKey::Fetch {
             self.fetch_version
@@ -365,12 +383,14 @@ impl Link {
             }
             other => panic!("{other:?} was meant for Kafka"),
         };
+
         let response = ControllerResponse {
             body,
             version,
             metadata_offset: None,
             is_repeated: false,
         };
+
         EitherResponse::Kafka {
             address: (String::new(), FIRST_PORT + voter),
             response,
@@ -386,6 +406,7 @@ impl Link {
                 subscription.next().await.unwrap();
             }
         };
+
         tokio::select! {
             outcome = timeout(Duration::from_secs(10), caught_up) => outcome.expect("the follower catches up"),
             failure = follower.failed() => panic!("{failure}"),
@@ -410,6 +431,7 @@ impl ControllerLink for Link {
         Box::pin(async move {
             let answer = self.answer(&call);
             sleep(Duration::from_millis(1 + self.random.below(30))).await;
+
             let is_lost =
                 self.random.below(30) == 0 && call.dohle.api_key == ApiKey::FollowMetadata;
             if is_lost {
@@ -448,6 +470,7 @@ async fn follow_through_faults(seed: u64) {
                 controllers.meanings[&end].topics,
                 "seed {seed}, offset {end}"
             );
+
             let touched: BTreeSet<_> = delta.touched.topics().collect();
             let is_told = |id| touched.contains(&id) || delta.from.topic_by_id(id).is_some();
             assert!(
@@ -456,11 +479,13 @@ async fn follow_through_faults(seed: u64) {
             );
         }
     };
+
     let faults = async {
         for _ in 0..150 {
             link.controllers.lock().step(&link.random);
             sleep(Duration::from_millis(link.random.below(60))).await;
         }
+
         {
             let mut controllers = link.controllers.lock();
             controllers.deposed = None;
@@ -468,8 +493,10 @@ async fn follow_through_faults(seed: u64) {
             controllers.create_topic();
             controllers.commit_all();
         }
+
         link.caught_up(&follower).await;
     };
+
     tokio::select! {
         biased;
         () = checks => panic!("seed {seed}: the subscription has ended"),
@@ -500,14 +527,19 @@ fn broker_stops_if_kafka_lacks_what_it_has() {
             link.controllers.lock().create_topic();
             link.controllers.lock().elect(1, 4);
             link.controllers.lock().commit_all();
+
             let follower = link.follower();
             link.caught_up(&follower).await;
+
             let before = follower.controller().image();
+
             for _ in 0..elections {
                 backup.elect(1, backup.log.end_offset());
             }
+
             backup.commit_all();
             *link.controllers.lock() = backup;
+
             let failure = timeout(Duration::from_secs(100), follower.failed())
                 .await
                 .unwrap()
@@ -531,9 +563,11 @@ fn only_the_current_feature_levels_can_stop_a_broker() {
             controllers.commit_all();
         };
         [1, 0].into_iter().for_each(set);
+
         let follower = link.follower();
         link.caught_up(&follower).await;
         set(2);
+
         let failure = timeout(Duration::from_secs(10), follower.failed())
             .await
             .unwrap()
@@ -553,6 +587,7 @@ fn denied_broker_asks_rarely_and_goes_on_once_it_is_allowed() {
         link.caught_up(&follower).await;
         link.controllers.lock().denials = Some(0);
         sleep(Duration::from_secs(100)).await;
+
         {
             let mut controllers = link.controllers.lock();
             let denials = controllers.denials.take().unwrap();
@@ -560,6 +595,7 @@ fn denied_broker_asks_rarely_and_goes_on_once_it_is_allowed() {
             controllers.create_topic();
             controllers.commit_all();
         }
+
         link.caught_up(&follower).await;
     });
 }
@@ -572,6 +608,7 @@ fn leader_that_has_resigned_is_not_taken_for_the_active_controller() {
         link.caught_up(&follower).await;
         link.controllers.lock().has_resigned = true;
         sleep(Duration::from_millis(100)).await;
+
         let before = *link.confirmations.lock();
         sleep(Duration::from_secs(2)).await;
         assert_eq!(*link.confirmations.lock(), before);
@@ -583,6 +620,7 @@ fn start_of_a_denied_broker_ends_with_the_remedy() {
     simulate(0, async {
         let link = Link::new(0);
         link.controllers.lock().denials = Some(0);
+
         let follower = link.follower();
         let failure = timeout(Duration::from_secs(61), follower.failed())
             .await
@@ -598,6 +636,7 @@ fn committed_offset_is_the_high_watermark_of_the_next_leader() {
         let link = Link::new(0);
         let follower = link.follower();
         link.caught_up(&follower).await;
+
         {
             let mut controllers = link.controllers.lock();
             controllers.create_topic();
@@ -605,6 +644,7 @@ fn committed_offset_is_the_high_watermark_of_the_next_leader() {
             controllers.commit_all();
             controllers.create_topic();
         }
+
         assert_eq!(follower.controller().committed_offset().await.unwrap(), 4);
         assert_eq!(follower.controller().kafka_quorum().unwrap().leader_id, 0);
     });

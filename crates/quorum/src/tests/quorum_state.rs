@@ -12,10 +12,12 @@ fn sole_voter_leads_and_has_all_entries() {
             let quorum = machine.start().await;
             let controller = quorum.controller();
             join(&controller, life).await;
+
             for number in 0..3 {
                 create_topic(&controller, &format!("topic-{life}-{number}"))
                     .await
                     .unwrap();
+
                 let state = controller.quorum_state().unwrap();
                 let end = controller.image().metadata_offset() + 1;
                 assert_eq!(
@@ -23,6 +25,7 @@ fn sole_voter_leads_and_has_all_entries() {
                     (1, end),
                     "acknowledged changes are committed"
                 );
+
                 let replica = ReplicaKey {
                     id: 1,
                     directory: DIRECTORY,
@@ -35,11 +38,15 @@ fn sole_voter_leads_and_has_all_entries() {
                     log_end_offset: Some(end),
                     progress,
                 };
+
                 assert_eq!((state.voters, state.observers), (vec![voter], vec![]));
+
                 let now = (state.leader_epoch, state.high_watermark);
                 assert!(last < now, "{last:?}, then {now:?}");
+
                 last = now;
             }
+
             quorum.shutdown().await;
         }
     });

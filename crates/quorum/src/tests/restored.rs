@@ -29,28 +29,35 @@ fn controller_restored_from_an_older_copy_catches_up() {
         simulate(seed, async {
             let randomness = SeededRandomness::new(seed);
             let mut machines = machines(seed);
+
             if seed % 2 == 0 {
                 // The others remove what it lacks from their logs, and send a snapshot.
                 machines.iter_mut().for_each(|it| {
                     it.config.metadata_log_max_record_bytes_between_snapshots = 2000
                 });
             }
+
             let mut quorums = start_all(&mut machines).await;
             let leads = leader(&quorums).await;
             join(&quorums[leads].as_ref().unwrap().controller(), 1).await;
             create(quorums[leads].as_ref(), "before").await;
+
             let restored = (leads + 1) % 3;
             wait_for_equal_images(&quorums).await;
+
             let copy = copy_of(&machines[restored].disk, seed);
+
             for number in 0..=randomness.next() % 60 {
                 create(quorums[leads].as_ref(), &format!("after-{number}")).await;
             }
+
             wait_for_equal_images(&quorums).await;
             stop(&machines[restored], quorums[restored].take().unwrap());
             machines[restored].disk = copy;
             quorums[restored] = Some(start(&mut machines[restored]).await);
             create(quorums[leads].as_ref(), "with-three").await;
             wait_for_equal_images(&quorums).await;
+
             // The restored one can replace another that is lost.
             let other = (leads + 2) % 3;
             stop(&machines[other], quorums[other].take().unwrap());
@@ -78,11 +85,13 @@ async fn tell(
         body,
         ..ConsensusRequest::default()
     };
+
     let response = quorum
         .service()
         .answer(message, Ipv4Addr::LOCALHOST.into())
         .await;
     assert_eq!(response.error_code, 0, "{response:?}");
+
     response
 }
 
@@ -94,13 +103,16 @@ fn restored_controller_votes_as_if_it_had_what_it_has_lost() {
         let leads = leader(&quorums).await;
         join(&quorums[leads].as_ref().unwrap().controller(), 1).await;
         wait_for_equal_images(&quorums).await;
+
         let restored = (leads + 1) % 3;
         let copy = copy_of(&machines[restored].disk, 1);
         let before = last_log_id(quorums[restored].as_ref().unwrap()).await;
         create(quorums[leads].as_ref(), "committed").await;
         wait_for_equal_images(&quorums).await;
+
         let confirmed = last_log_id(quorums[restored].as_ref().unwrap()).await;
         assert!(confirmed > before);
+
         let vote = quorums[leads]
             .as_ref()
             .unwrap()
@@ -108,22 +120,26 @@ fn restored_controller_votes_as_if_it_had_what_it_has_lost() {
             .metrics()
             .borrow_watched()
             .vote;
+
         for (machine, quorum) in machines.iter().zip(&mut quorums) {
             stop(machine, quorum.take().unwrap());
         }
 
         machines[restored].disk = copy;
+
         let key = ReplicaKey {
             id: machines[restored].config.node_id.0,
             directory: DirectoryId::UNASSIGNED,
         };
         let quorum = machines[restored].start().await;
+
         let heartbeat = AppendEntriesRequest {
             vote,
             prev_log_id: confirmed,
             entries: Vec::new(),
             leader_commit: None,
         };
+
         tell(
             &quorum,
             key,
@@ -132,6 +148,7 @@ fn restored_controller_votes_as_if_it_had_what_it_has_lost() {
             peer_codec::encode_append(&heartbeat),
         )
         .await;
+
         let candidate = ReplicaKey {
             id: machines[(leads + 2) % 3].config.node_id.0,
             directory: DirectoryId::UNASSIGNED,
@@ -139,6 +156,7 @@ fn restored_controller_votes_as_if_it_had_what_it_has_lost() {
         let would_elect = async |quorum: &Quorum, end: Option<LogId>| {
             // Until it gives up the leader.
             sleep(Duration::from_secs(5)).await;
+
             let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, candidate), end);
             let mut granted = Vec::new();
             for kind in [Kind::PreVote, Kind::Vote] {
@@ -150,14 +168,17 @@ fn restored_controller_votes_as_if_it_had_what_it_has_lost() {
                     peer_codec::encode_vote_request(&request),
                 )
                 .await;
+
                 granted.push(
                     peer_codec::decode_vote_response(&response.body)
                         .unwrap()
                         .vote_granted,
                 );
             }
+
             granted
         };
+
         assert_eq!(
             would_elect(&quorum, before).await,
             [false, false],
@@ -168,7 +189,9 @@ fn restored_controller_votes_as_if_it_had_what_it_has_lost() {
             vote,
             "it does not stand for election itself"
         );
+
         quorum.shutdown().await;
+
         let quorum = machines[restored].start().await;
         assert_eq!(
             would_elect(&quorum, before).await,
@@ -176,6 +199,7 @@ fn restored_controller_votes_as_if_it_had_what_it_has_lost() {
             "nor after a restart"
         );
         assert_eq!(would_elect(&quorum, confirmed).await, [true, true]);
+
         quorum.shutdown().await;
     });
 }
@@ -195,6 +219,7 @@ fn snapshots(machine: &Machine) -> Vec<String> {
         .unwrap()
         .into_iter()
         .map(|entry| entry.name);
+
     names.filter(|name| name.ends_with(".checkpoint")).collect()
 }
 
@@ -206,13 +231,16 @@ fn controller_without_its_last_snapshot_continues_from_an_older_one() {
         machines
             .iter_mut()
             .for_each(|it| it.config.metadata_log_max_record_bytes_between_snapshots = 2000);
+
         let mut quorums = start_all(&mut machines).await;
         let leads = leader(&quorums).await;
         join(&quorums[leads].as_ref().unwrap().controller(), 1).await;
+
         let damaged = (leads + 1) % 3;
         let mut old = None;
         for number in 0..2 * MANY {
             create(quorums[leads].as_ref(), &format!("t{number}")).await;
+
             if let (None, Some(name)) = (&old, snapshots(&machines[damaged]).first()) {
                 old = Some((
                     name.clone(),
@@ -223,11 +251,13 @@ fn controller_without_its_last_snapshot_continues_from_an_older_one() {
                 ));
             }
         }
+
         sleep(Duration::from_secs(3)).await;
         quorums[damaged].take().unwrap().shutdown().await;
         machines[damaged]
             .wire
             .disconnect(u16::try_from(machines[damaged].config.node_id.0).unwrap());
+
         let (name, bytes) = old.unwrap();
         for newer in snapshots(&machines[damaged]) {
             assert!(newer > name);
@@ -236,6 +266,7 @@ fn controller_without_its_last_snapshot_continues_from_an_older_one() {
                 .remove_file(&Machine::folder().join(newer))
                 .unwrap();
         }
+
         machines[damaged]
             .disk
             .replace_file(&Machine::folder().join(name), &bytes)
@@ -257,20 +288,26 @@ fn controller_with_a_new_disk_takes_its_place_again_however_long_the_snapshot_ta
             machine.config.controller_quorum_auto_join_enable = true;
             machine.joins = true;
         }
+
         let mut quorums = start_all(&mut machines).await;
         let leads = leader(&quorums).await;
         join(&quorums[leads].as_ref().unwrap().controller(), 1).await;
+
         for number in 0..MANY {
             create(quorums[leads].as_ref(), &format!("t{number}")).await;
         }
+
         sleep(Duration::from_secs(3)).await;
+
         let renewed = (leads + 1) % 3;
         stop(&machines[renewed], quorums[renewed].take().unwrap());
+
         let founders = NewCluster::read(
             &(Arc::clone(&machines[renewed].disk) as Arc<dyn Disk>),
             "/data".as_ref(),
         )
         .unwrap();
+
         machines[renewed].disk = SimulatedDisk::new(99);
         machines[renewed].directory = DirectoryId(Uuid([99; 16]));
         founders
@@ -278,6 +315,7 @@ fn controller_with_a_new_disk_takes_its_place_again_however_long_the_snapshot_ta
             .unwrap();
         wire.delay_snapshots(Duration::from_millis(1500));
         quorums[renewed] = Some(start(&mut machines[renewed]).await);
+
         let key = ReplicaKey {
             id: machines[renewed].config.node_id.0,
             directory: machines[renewed].directory,
@@ -295,9 +333,11 @@ fn controller_with_a_new_disk_takes_its_place_again_however_long_the_snapshot_ta
                 sleep(Duration::from_millis(10)).await;
             }
         };
+
         timeout(Duration::from_secs(9), joined)
             .await
             .expect("it becomes a voter with the first snapshot");
+
         assert_eq!(
             quorums[leads]
                 .as_ref()
@@ -319,11 +359,14 @@ fn leader_replaces_its_damaged_snapshot_instead_of_sending_it() {
         let mut quorums = start_all(&mut machines).await;
         let leads = leader(&quorums).await;
         join(&quorums[leads].as_ref().unwrap().controller(), 1).await;
+
         let behind = (leads + 1) % 3;
         stop(&machines[behind], quorums[behind].take().unwrap());
+
         for number in 0..MANY {
             create(quorums[leads].as_ref(), &format!("t{number}")).await;
         }
+
         quorums[leads]
             .as_ref()
             .unwrap()
@@ -332,12 +375,16 @@ fn leader_replaces_its_damaged_snapshot_instead_of_sending_it() {
             .snapshot()
             .await
             .unwrap();
+
         sleep(Duration::from_secs(3)).await;
+
         let path = Machine::folder().join(&snapshots(&machines[leads])[0]);
         machines[leads].disk.flip_bit(&path, 1000);
+
         let damaged = machines[leads].disk.read_to_end(&path).unwrap();
         quorums[behind] = Some(start(&mut machines[behind]).await);
         wait_for_equal_images(&quorums).await;
+
         assert_eq!(
             machines[leads]
                 .disk
@@ -362,6 +409,7 @@ fn controller_with_damaged_files_advises_joining_which_mends_it() {
                 .unwrap()
         },
     ];
+
     for damage in damages {
         simulate(6, async {
             let mut machines = machines(6);
@@ -369,14 +417,17 @@ fn controller_with_damaged_files_advises_joining_which_mends_it() {
             let leads = leader(&quorums).await;
             join(&quorums[leads].as_ref().unwrap().controller(), 1).await;
             wait_for_equal_images(&quorums).await;
+
             let damaged = (leads + 1) % 3;
             quorums[damaged].take().unwrap().shutdown().await;
             damage(&machines[damaged].disk);
+
             let error = machines[damaged].try_start().await.unwrap_err().to_string();
             assert!(
                 error.contains("run `dohle recover join` for this node"),
                 "{error}"
             );
+
             machines[damaged].set_metadata_aside();
             quorums[damaged] = Some(start(&mut machines[damaged]).await);
             wait_for_equal_images(&quorums).await;
@@ -407,13 +458,17 @@ async fn majority_restored(seed: u64, elections: u64, lost: u64) -> Vec<Machine>
         1,
     )
     .await;
+
     wait_for_equal_images(&quorums).await;
+
     let backups = [0, 1].map(|at| copy_of(&machines[at].disk, seed));
+
     for _ in 0..elections {
         stop_all(&machines, &mut quorums).await;
         quorums = start_all(&mut machines).await;
         leader(&quorums).await;
     }
+
     for number in 0..lost {
         create(
             quorums[leader(&quorums).await].as_ref(),
@@ -421,11 +476,14 @@ async fn majority_restored(seed: u64, elections: u64, lost: u64) -> Vec<Machine>
         )
         .await;
     }
+
     wait_for_equal_images(&quorums).await;
     stop_all(&machines, &mut quorums).await;
+
     for (machine, backup) in machines.iter_mut().zip(backups) {
         machine.disk = backup;
     }
+
     machines
 }
 
@@ -436,6 +494,7 @@ fn controller_stops_with_its_metadata_if_a_restored_majority_leads() {
         simulate(seed, async {
             let randomness = SeededRandomness::new(seed);
             let mut machines = majority_restored(seed, seed % 2, 1 + randomness.next() % 30).await;
+
             let stored = |machine: &Machine| {
                 machine
                     .stopped()
@@ -444,6 +503,7 @@ fn controller_stops_with_its_metadata_if_a_restored_majority_leads() {
                     .unwrap()
                     .image
             };
+
             let before = stored(&machines[2]);
             let quorums = start_all(&mut machines[..2]).await;
             for number in 0..=randomness.next() % 40 {
@@ -453,6 +513,7 @@ fn controller_stops_with_its_metadata_if_a_restored_majority_leads() {
                 )
                 .await;
             }
+
             for attempt in 1..=2 {
                 let intact = start(&mut machines[2]).await;
                 let failure = timeout(Duration::from_secs(10), intact.failed()).await;
@@ -464,6 +525,7 @@ fn controller_stops_with_its_metadata_if_a_restored_majority_leads() {
                         .contains("restored from an older backup"),
                     "seed {seed}: {failure}"
                 );
+
                 machines[2].wire.disconnect(3);
                 intact.shutdown().await;
                 assert_eq!(stored(&machines[2]), before, "seed {seed}");
@@ -486,8 +548,10 @@ fn one_side_stops_if_a_restored_majority_has_a_lower_term() {
                 )
                 .await;
             }
+
             quorums.push(Some(start(&mut machines[2]).await));
             sleep(Duration::from_secs(10)).await;
+
             let running = quorums
                 .iter()
                 .flatten()
@@ -520,6 +584,7 @@ fn single_node_that_is_rebuilt_after_each_restore_gives_out_no_producer_id_again
     simulate(4, async {
         let mut machine = Machine::new(4);
         machine.start().await.shutdown().await;
+
         // The numbers of a recent rebuild are ahead of the clock.
         machine.rebuild();
         let backup = copy_of(&machine.disk, 4);
@@ -530,12 +595,14 @@ fn single_node_that_is_rebuilt_after_each_restore_gives_out_no_producer_id_again
                 quorum.controller().image().next_producer_id() >= used_end,
                 "at start {incarnation}"
             );
+
             join(&quorum.controller(), incarnation).await;
             quorum
                 .controller()
                 .allocate_producer_ids(BrokerId(1))
                 .await
                 .unwrap();
+
             used_end = quorum.controller().image().next_producer_id();
             quorum.shutdown().await;
             sleep(Duration::from_secs(60)).await;

@@ -22,6 +22,7 @@ fn checkpoints(machine: &Machine) -> Vec<String> {
         .unwrap()
         .into_iter()
         .map(|entry| entry.name);
+
     names.filter(|name| name.contains(".checkpoint")).collect()
 }
 
@@ -32,6 +33,7 @@ fn snapshot_is_written_after_a_number_of_bytes_and_used_by_the_next_start() {
         machine
             .config
             .metadata_log_max_record_bytes_between_snapshots = 20_000;
+
         let quorum = machine.start().await;
         let controller = quorum.controller();
         join(&controller, 1).await;
@@ -39,18 +41,24 @@ fn snapshot_is_written_after_a_number_of_bytes_and_used_by_the_next_start() {
             create_topic(&controller, "kept").await.unwrap(),
             ErrorCode::None
         );
+
         // More entries than are kept before a snapshot.
         for _ in 0..600 {
             controller.allocate_producer_ids(BrokerId(1)).await.unwrap();
         }
+
         sleep(Duration::from_secs(5)).await;
+
         let metrics = quorum.raft.metrics().borrow_watched().clone();
         let purged = metrics.purged.map(|log_id| log_id.index);
         assert!(purged.is_some_and(|purged| purged > 0), "{purged:?}");
+
         let before = controller.image();
         let names = checkpoints(&machine);
         assert_eq!(names.len(), 1, "{names:?}");
+
         quorum.shutdown().await;
+
         let quorum = machine.start().await;
         assert_eq!(contents(&quorum.controller().image()), contents(&before));
         assert_eq!(
@@ -59,6 +67,7 @@ fn snapshot_is_written_after_a_number_of_bytes_and_used_by_the_next_start() {
         );
         drop(quorum);
         sleep(Duration::from_millis(5)).await;
+
         let bytes = machine
             .disk
             .read_to_end(&Machine::folder().join(&names[0]))
@@ -67,22 +76,27 @@ fn snapshot_is_written_after_a_number_of_bytes_and_used_by_the_next_start() {
             .disk
             .remove_file(&Machine::folder().join(&names[0]))
             .unwrap();
+
         let error = machine.try_start().await.unwrap_err().to_string();
         assert!(
             error.contains("snapshot") && error.contains("missing"),
             "{error}"
         );
+
         machine
             .disk
             .replace_file(&Machine::folder().join(&names[0]), &bytes)
             .unwrap();
+
         let quorum = machine.start().await;
         // Repeat with a snapshot followed by further entries.
         join(&quorum.controller(), 2).await;
+
         let before = quorum.controller().image();
         machine.disk.power_loss();
         drop(quorum);
         sleep(Duration::from_millis(5)).await;
+
         let quorum = machine.start().await;
         assert_eq!(contents(&quorum.controller().image()), contents(&before));
     });
@@ -95,10 +109,13 @@ fn snapshot_is_written_after_an_interval_if_anything_changed() {
         let quorum = machine.start().await;
         sleep(Duration::from_secs(59 * 60)).await;
         assert_eq!(checkpoints(&machine), Vec::<String>::new());
+
         sleep(Duration::from_secs(2 * 60)).await;
+
         let first = checkpoints(&machine);
         // Offsets 0 to 2 are the membership, the leader's own entry, and the feature level.
         assert_eq!(first, ["00000000000000000003-0000000001.checkpoint"]);
+
         sleep(Duration::from_secs(3 * 60 * 60)).await;
         assert_eq!(checkpoints(&machine), first, "nothing has changed since");
         drop(quorum);
@@ -114,16 +131,21 @@ fn a_damaged_snapshot_is_passed_over_while_the_log_is_whole() {
             join(&quorum.controller(), 1).await;
             create_topic(&quorum.controller(), "t").await.unwrap();
             sleep(Duration::from_secs(61 * 60)).await;
+
             let before = quorum.controller().image();
             quorum.shutdown().await;
+
             let names = checkpoints(&machine);
             assert_eq!(names.len(), 1, "{names:?}");
+
             machine
                 .disk
                 .replace_file(&Machine::folder().join(&names[0]), damage)
                 .unwrap();
+
             let quorum = machine.start().await;
             assert_eq!(contents(&quorum.controller().image()), contents(&before));
+
             quorum.shutdown().await;
         }
     });
@@ -136,10 +158,12 @@ fn damage_to_a_snapshot_is_always_detected() {
         let quorum = machine.start().await;
         join(&quorum.controller(), 1).await;
         create_topic(&quorum.controller(), "t").await.unwrap();
+
         let image = quorum.controller().image();
         let environment = machine.environment();
         let folder = PathBuf::from("/snapshots");
         environment.disk.create_directories(&folder).unwrap();
+
         let last = log_id(3, 9);
         let contents = SnapshotContents {
             image: Arc::new(image.at(9)),
@@ -152,15 +176,19 @@ fn damage_to_a_snapshot_is_always_detected() {
             (&read.image, read.last_decided_at_ms),
             (&contents.image, 1234)
         );
+
         let size = machine.disk.read_to_end(&file.path).unwrap().len();
         for at in 0..size {
             machine.disk.flip_bit(&file.path, at);
+
             // The base offset and leader epoch of a batch are not covered by its CRC, and are not used here.
             if let Ok(read) = file.read(&last) {
                 assert_eq!(read.image, contents.image, "byte {at}");
             }
+
             machine.disk.flip_bit(&file.path, at);
         }
+
         let opened = machine
             .disk
             .open(&file.path, dohle_seams::OpenMode::ReadWrite)
@@ -179,16 +207,19 @@ fn unfinished_and_older_snapshots_are_deleted() {
         let environment = machine.environment();
         let folder = PathBuf::from("/snapshots");
         environment.disk.create_directories(&folder).unwrap();
+
         let contents = SnapshotContents {
             image: Arc::default(),
             membership: StoredMembership::default(),
             last_decided_at_ms: 0,
         };
+
         assert!(
             snapshot::newest(&environment.disk, &folder, true)
                 .unwrap()
                 .is_none()
         );
+
         for index in [4, 8] {
             snapshot::write(
                 &environment.disk,
@@ -198,6 +229,7 @@ fn unfinished_and_older_snapshots_are_deleted() {
             )
             .unwrap();
         }
+
         for name in [
             "00000000000000000003-0000000001.checkpoint.part",
             "other.checkpoint.part",
@@ -207,10 +239,12 @@ fn unfinished_and_older_snapshots_are_deleted() {
                 .replace_file(&folder.join(name), b"")
                 .unwrap();
         }
+
         let (meta, _) = snapshot::newest(&environment.disk, &folder, true)
             .unwrap()
             .unwrap();
         assert_eq!(meta.last_log_id, Some(log_id(1, 8)));
+
         let names: Vec<_> = environment
             .disk
             .list(&folder)
@@ -218,6 +252,7 @@ fn unfinished_and_older_snapshots_are_deleted() {
             .into_iter()
             .map(|entry| entry.name)
             .collect();
+
         assert_eq!(
             names,
             [
@@ -237,39 +272,47 @@ fn snapshot_never_replaces_a_newer_one() {
             let offload = &environment.offload;
             let folder = PathBuf::from("/snapshots");
             let elsewhere = PathBuf::from("/elsewhere");
+
             let contents = |offset: i64| SnapshotContents {
                 image: Arc::new(dohle_metadata::Image::default().at(offset)),
                 membership: StoredMembership::default(),
                 last_decided_at_ms: 0,
             };
+
             for path in [&folder, &elsewhere] {
                 disk.create_directories(path).unwrap();
             }
+
             let open = || {
                 SnapshotStore::open(Arc::clone(disk), Arc::clone(offload), folder.clone(), true)
                     .unwrap()
             };
             let store = open();
+
             let meta = |index| SnapshotMeta {
                 last_log_id: Some(log_id(1, index)),
                 ..SnapshotMeta::default()
             };
             let sent =
                 snapshot::write(disk, &elsewhere, Some(&log_id(1, 9)), &contents(9)).unwrap();
+
             let received = SnapshotFile {
                 disk: Arc::clone(disk),
                 path: received_path(&folder),
             };
             disk.replace_file(&received.path, &disk.read_to_end(&sent.path).unwrap())
                 .unwrap();
+
             let (written, installed) = tokio::join!(
                 store.write(meta(5), contents(5)),
                 store.install(meta(9), received)
             );
             assert_eq!(installed.unwrap().image.metadata_offset(), 9);
+
             // It may have been complete before the newer one arrived.
             drop(written.unwrap());
             assert!(store.write(meta(7), contents(7)).await.unwrap().is_none());
+
             for store in [store, open()] {
                 assert_eq!(
                     store.current().unwrap().0.last_log_id,
@@ -277,12 +320,14 @@ fn snapshot_never_replaces_a_newer_one() {
                     "seed {seed}"
                 );
             }
+
             let names: Vec<_> = disk
                 .list(&folder)
                 .unwrap()
                 .into_iter()
                 .map(|entry| entry.name)
                 .collect();
+
             assert_eq!(names, ["00000000000000000010-0000000001.checkpoint"]);
         });
     }
@@ -293,17 +338,22 @@ fn replica_continues_if_a_snapshot_does_not_fit_on_the_disk() {
     simulate(6, async {
         let mut machine = Machine::new(6);
         machine.config.metadata_log_max_snapshot_interval_ms = 60_000;
+
         let quorum = machine.start().await;
         let controller = quorum.controller();
         join(&controller, 1).await;
+
         for number in 0..100 {
             create_topic(&controller, &format!("t{number}"))
                 .await
                 .unwrap();
         }
+
         sleep(Duration::from_secs(100)).await;
+
         let before = checkpoints(&machine);
         assert_eq!(before.len(), 1, "{before:?}");
+
         let size = machine
             .disk
             .read_to_end(&Machine::folder().join(&before[0]))
@@ -312,6 +362,7 @@ fn replica_continues_if_a_snapshot_does_not_fit_on_the_disk() {
         machine
             .disk
             .set_capacity_bytes(Some(machine.disk.used_bytes() + size));
+
         for attempt in 1..3 {
             controller.allocate_producer_ids(BrokerId(1)).await.unwrap();
             sleep(Duration::from_secs(100)).await;
@@ -321,11 +372,14 @@ fn replica_continues_if_a_snapshot_does_not_fit_on_the_disk() {
                 "nothing is left of attempt {attempt}"
             );
         }
+
         machine.disk.set_capacity_bytes(None);
         controller.allocate_producer_ids(BrokerId(1)).await.unwrap();
         sleep(Duration::from_secs(100)).await;
+
         let after = checkpoints(&machine);
         assert!(after.len() == 1 && after != before, "{after:?}");
+
         quorum.shutdown().await;
     });
 }
@@ -337,23 +391,29 @@ fn damaged_or_lost_snapshot_is_replaced_within_a_day() {
             let mut machine = Machine::new(7);
             let quorum = machine.start().await;
             join(&quorum.controller(), 1).await;
+
             // More entries than are kept before a snapshot, so that a start needs it.
             for number in 0..40 {
                 create_topic(&quorum.controller(), &format!("t{number}"))
                     .await
                     .unwrap();
             }
+
             sleep(Duration::from_secs(3 * 60 * 60)).await;
+
             let mut expected = checkpoints(&machine);
             let path = Machine::folder().join(&expected[0]);
+
             if is_lost {
                 machine.disk.remove_file(&path).unwrap();
             } else {
                 machine.disk.flip_bit(&path, 1000);
                 expected.push(format!("{}.damaged", expected[0]));
             }
+
             sleep(Duration::from_secs(24 * 60 * 60)).await;
             assert_eq!(checkpoints(&machine), expected);
+
             let before = quorum.controller().image();
             quorum.shutdown().await;
             assert_eq!(

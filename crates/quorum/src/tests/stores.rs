@@ -53,22 +53,26 @@ fn durable_entries_survive_power_loss_and_the_log_has_no_gaps() {
         simulate(seed, async move {
             let disk = SimulatedDisk::new(seed);
             let store = open(&disk).unwrap();
+
             let random = SeededRandomness::new(seed);
             let mut next = 0;
             let mut durable = 0;
             for _ in 0..random.next() % 40 {
                 store.write(append(next)).unwrap();
                 next += 1;
+
                 if random.next().is_multiple_of(3) {
                     sync(&store).await.unwrap();
                     durable = next;
                 }
             }
+
             disk.power_loss();
             assert!(
                 store.write(append(next)).is_err(),
                 "files opened before the power loss no longer work"
             );
+
             let store = open(&disk).unwrap();
             let entries = store.entries(0..u64::MAX, usize::MAX).unwrap();
             assert!(
@@ -76,6 +80,7 @@ fn durable_entries_survive_power_loss_and_the_log_has_no_gaps() {
                 "seed {seed}: {} of {durable}",
                 entries.len()
             );
+
             for (index, entry) in entries.iter().enumerate() {
                 assert_eq!(entry, &format!("entry {index}"), "seed {seed}");
             }
@@ -91,6 +96,7 @@ fn ranges_are_removed_from_both_ends() {
         for index in 0..10 {
             store.write(append(index)).unwrap();
         }
+
         let values = vec![(StoredValue::Purged, Bytes::from("3"))];
         store
             .write(Change {
@@ -99,15 +105,18 @@ fn ranges_are_removed_from_both_ends() {
                 ..Change::default()
             })
             .unwrap();
+
         store
             .write(Change {
                 removed: Some(8..u64::MAX),
                 ..append(8)
             })
             .unwrap();
+
         store.close();
         assert!(store.write(append(9)).is_err());
         assert!(sync(&store).await.is_err());
+
         let store = open(&disk).unwrap();
         assert_eq!(
             store.entries(0..u64::MAX, usize::MAX).unwrap().len(),
@@ -137,17 +146,20 @@ fn torn_tail_is_cut_off_and_earlier_damage_is_rejected() {
         for index in 0..10 {
             store.write(append(index)).unwrap();
         }
+
         store.close();
         let path = Path::new(FOLDER).join("quorum.log");
         let file = disk.open(&path, OpenMode::ReadWrite).unwrap();
         let size = file.size_bytes().unwrap();
         file.set_size(size - 3).unwrap();
+
         let store = open(&disk).unwrap();
         assert_eq!(
             store.last_entry().unwrap().unwrap(),
             "entry 8",
             "the last entry was torn"
         );
+
         store.close();
         disk.flip_bit(&path, 60);
         assert_eq!(

@@ -31,6 +31,7 @@ fn translate(translator: &mut Translator, records: &[MetadataRecord]) -> Vec<Met
         .try_for_each(|record| replay.apply(record))
         .unwrap();
     assert_eq!(replay.image(), &**translator.image());
+
     translated.records
 }
 
@@ -94,6 +95,7 @@ fn eligible_replicas_are_cleared_even_without_an_isr() {
             eligible_leader_replicas: Some(vec![2]),
             ..partition(0)
         };
+
         let clear = ClearElrRecord {
             topic_name: name.to_owned(),
         };
@@ -101,8 +103,10 @@ fn eligible_replicas_are_cleared_even_without_an_isr() {
             &mut translator,
             &[topic(), offline.into(), partition(1).into(), clear.into()],
         );
+
         let cleared = partition_of(translator.image(), 0);
         let other = partition_of(translator.image(), 1);
+
         assert_eq!(
             (
                 cleared.eligible_leader_replicas.len(),
@@ -120,6 +124,7 @@ fn settings_of_a_deleted_topic_wait_for_the_next_one_of_its_name() {
     let mut translator =
         Translator::from_checkpoint(9, 1, &checkpoint(1, &[setting(TOPIC, "t")])).unwrap();
     assert_eq!(translator.image().configured().count(), 0);
+
     translate(&mut translator, &[topic()]);
     assert_eq!(
         translator
@@ -141,7 +146,9 @@ fn second_record_for_a_partition_replaces_it_and_nothing_else() {
             partition(1).into(),
         ],
     );
+
     let before = Arc::clone(translator.image());
+
     translate(
         &mut translator,
         &[PartitionRecord {
@@ -150,6 +157,7 @@ fn second_record_for_a_partition_replaces_it_and_nothing_else() {
         }
         .into()],
     );
+
     assert_eq!(partition_of(translator.image(), 0).partition_epoch.0, 9);
     assert_eq!(
         partition_of(translator.image(), 1),
@@ -167,6 +175,7 @@ fn second_record_for_a_partition_replaces_it_and_nothing_else() {
 fn replicas_change_without_directories_while_none_is_known() {
     let mut translator = Translator::default();
     translate(&mut translator, &[topic(), partition(0).into()]);
+
     for (replicas, directories) in [
         (vec![1, 2, 3], None),
         (vec![1], None),
@@ -182,6 +191,7 @@ fn replicas_change_without_directories_while_none_is_known() {
             directories,
             ..Default::default()
         };
+
         translate(&mut translator, &[change.into()]);
         assert_eq!(partition_of(translator.image(), 0).directories, expected);
     }
@@ -190,6 +200,7 @@ fn replicas_change_without_directories_while_none_is_known() {
 #[test]
 fn records_without_effect_in_kafka_only_take_offsets() {
     let mut translator = Translator::default();
+
     let records = [
         NoOpRecord::default().into(),
         FeatureLevelRecord {
@@ -211,6 +222,7 @@ fn records_without_effect_in_kafka_only_take_offsets() {
         ProducerIdsRecord::default().into(),
         setting(BROKER, "-1"),
     ];
+
     assert_eq!(translate(&mut translator, &records), []);
     assert_eq!(translator.end_offset(), 7);
 }
@@ -229,6 +241,7 @@ fn acl_with_a_known_id_replaces_the_other() {
             permission_type: 3,
         })
     };
+
     let mut translator = Translator::default();
     translate(&mut translator, &[acl("first"), acl("second")]);
     assert_eq!(translator.image().to_records(), [acl("second")]);
@@ -238,6 +251,7 @@ fn acl_with_a_known_id_replaces_the_other() {
 fn past_of_a_migration_from_zookeeper_does_not_count() {
     let state =
         |zk_migration_state| MetadataRecord::from(ZkMigrationStateRecord { zk_migration_state });
+
     let version = |feature_level| {
         FeatureLevelRecord {
             name: features::METADATA_VERSION.to_owned(),
@@ -245,6 +259,7 @@ fn past_of_a_migration_from_zookeeper_does_not_count() {
         }
         .into()
     };
+
     let mut translator = Translator::default();
     let migrating = RegisterBrokerRecord {
         is_migrating_zk_broker: true,
@@ -253,6 +268,7 @@ fn past_of_a_migration_from_zookeeper_does_not_count() {
     translate(&mut translator, &[version(1), state(1), migrating.into()]);
     assert!(translator.is_migrating());
     assert_eq!(translator.lowered()[features::METADATA_VERSION], 1);
+
     translate(
         &mut translator,
         &[broker(1, 3).into(), state(3), version(21)],
@@ -270,6 +286,7 @@ fn transaction_comes_whole_with_its_end() {
     ];
     assert_eq!(translate(&mut translator, &first), first[..1]);
     assert!(translator.is_in_transaction());
+
     let last = [partition(0).into(), EndTransactionRecord::default().into()];
     assert_eq!(
         translate(&mut translator, &last),
@@ -293,6 +310,7 @@ fn voters_with_different_checkpoints_replay_the_same_registration() {
             gone.into(),
         ],
     );
+
     let by_id = checkpoint(1, &[broker(1, 8).into(), broker(2, 4).into()]);
     let epoch = Translator::from_checkpoint(4, 1, &by_id)
         .unwrap()
@@ -311,6 +329,7 @@ fn gaps_and_incomplete_checkpoints_are_refused() {
         error.to_string(),
         "the records from offset 0 to 3 are missing"
     );
+
     let error = Translator::from_checkpoint(1, 1, &checkpoint(1, &[topic()])[..1]).unwrap_err();
     assert_eq!(error.to_string(), "it has no end");
 }

@@ -34,6 +34,7 @@ pub(super) fn machines(seed: u64) -> Vec<Machine> {
             ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
                 .unwrap()
                 .0;
+
         let directory = DirectoryId(Uuid([u8::try_from(id).unwrap(); 16]));
         let machine = Machine {
             config,
@@ -41,9 +42,11 @@ pub(super) fn machines(seed: u64) -> Vec<Machine> {
             wire: Arc::clone(&wire),
             ..Machine::new(seed + u64::from(id))
         };
+
         found(&machine);
         machine
     };
+
     VOTERS.map(machine).into()
 }
 
@@ -86,13 +89,16 @@ pub(super) async fn leader(quorums: &[Option<Quorum>]) -> usize {
                 .as_ref()
                 .is_some_and(|it| it.active_in().borrow().is_some())
         };
+
         if let Some(leader) = quorums.iter().position(is_active) {
             return leader;
         }
+
         assert!(
             started.elapsed() < Duration::from_secs(5),
             "no replica leads"
         );
+
         sleep(Duration::from_millis(1)).await;
     }
 }
@@ -114,6 +120,7 @@ pub(super) async fn wait_for_equal_images(quorums: &[Option<Quorum>]) {
             .map(|quorum| quorum.controller().image())
             .collect::<Vec<_>>()
     };
+
     let is_equal = async {
         while images()
             .windows(2)
@@ -122,6 +129,7 @@ pub(super) async fn wait_for_equal_images(quorums: &[Option<Quorum>]) {
             sleep(Duration::from_millis(1)).await;
         }
     };
+
     timeout(Duration::from_secs(5), is_equal)
         .await
         .expect("all replicas catch up");
@@ -150,12 +158,15 @@ fn another_voter_takes_over_and_the_old_leader_catches_up_with_a_snapshot() {
                 "seed {seed}: a leader after {:?}",
                 killed.elapsed()
             );
+
             for number in 0..MANY {
                 create(quorums[second].as_ref(), &format!("after-{number}")).await;
             }
+
             // The entries that the old leader lacks are removed.
             for quorum in quorums.iter().flatten() {
                 quorum.raft.trigger().snapshot().await.unwrap();
+
                 let mut metrics = quorum.raft.metrics();
                 while metrics.borrow_watched().purged.is_none() {
                     timeout(Duration::from_secs(5), metrics.changed())
@@ -164,10 +175,12 @@ fn another_voter_takes_over_and_the_old_leader_catches_up_with_a_snapshot() {
                         .unwrap();
                 }
             }
+
             create(quorums[second].as_ref(), "last").await;
 
             quorums[first] = Some(start(&mut machines[first]).await);
             wait_for_equal_images(&quorums).await;
+
             let image = quorums[first].as_ref().unwrap().controller().image();
             assert_eq!(image.topics().count(), MANY + 2);
         });
@@ -183,6 +196,7 @@ fn hanging_disk_of_the_leader_delays_no_decision_and_ends_the_replica() {
             let first = leader(&quorums).await;
             join(&quorums[first].as_ref().unwrap().controller(), 1).await;
             machines[first].disk_hangs.store(true, Ordering::Relaxed);
+
             let hung = Instant::now();
             let active = leader(&quorums).await;
             timeout(
@@ -191,12 +205,14 @@ fn hanging_disk_of_the_leader_delays_no_decision_and_ends_the_replica() {
             )
             .await
             .expect("decided in time");
+
             let failure = timeout(
                 Duration::from_secs(20),
                 quorums[first].as_ref().unwrap().failed(),
             )
             .await
             .unwrap();
+
             assert!(
                 hung.elapsed() > Duration::from_secs(9),
                 "after {:?}",
@@ -220,8 +236,10 @@ fn planned_stop_hands_over_at_once() {
         let first = leader(&quorums).await;
         join(&quorums[first].as_ref().unwrap().controller(), 1).await;
         create(quorums[first].as_ref(), "before").await;
+
         let began = Instant::now();
         quorums[first].as_ref().unwrap().hand_over().await;
+
         let stopped = quorums[first].take().unwrap();
         let second = leader(&quorums).await;
         create(quorums[second].as_ref(), "after").await;
@@ -230,6 +248,7 @@ fn planned_stop_hands_over_at_once() {
             "took {:?}",
             began.elapsed()
         );
+
         stopped.shutdown().await;
     });
 }
@@ -244,6 +263,7 @@ fn leader_that_loses_its_vote_hands_over_and_follows_as_an_observer() {
             let quorums = start_all(&mut machines).await;
             let mut active = leader(&quorums).await;
             join(&quorums[active].as_ref().unwrap().controller(), 1).await;
+
             for topic in ["two-voters", "one-voter"] {
                 let removed = quorums[active].as_ref().unwrap();
                 let key = chaos::founder(VOTERS[active]);
@@ -257,6 +277,7 @@ fn leader_that_loses_its_vote_hands_over_and_follows_as_an_observer() {
                     0,
                     "seed {seed}"
                 );
+
                 let mut active_in = removed.active_in();
                 let resigned = timeout(
                     Duration::from_millis(300),
@@ -264,6 +285,7 @@ fn leader_that_loses_its_vote_hands_over_and_follows_as_an_observer() {
                 )
                 .await
                 .is_ok();
+
                 assert!(resigned, "seed {seed}: the removed voter still leads");
 
                 active = leader(&quorums).await;
@@ -282,9 +304,11 @@ fn minority_decides_nothing_and_says_so() {
         let left = leader(&quorums).await;
         join(&quorums[left].as_ref().unwrap().controller(), 1).await;
         create(quorums[left].as_ref(), "before").await;
+
         for other in (0..3).filter(|other| *other != left) {
             stop(&machines[other], quorums[other].take().unwrap());
         }
+
         let controller = quorums[left].as_ref().unwrap().controller();
         let began = Instant::now();
         let refused = create_topic(&controller, "alone").await;
@@ -304,6 +328,7 @@ fn minority_decides_nothing_and_says_so() {
 
         let other = (left + 1) % 3;
         quorums[other] = Some(start(&mut machines[other]).await);
+
         let leader = leader(&quorums).await;
         create(quorums[leader].as_ref(), "together").await;
         wait_for_equal_images(&quorums).await;
@@ -319,12 +344,14 @@ fn voter_with_an_empty_disk_catches_up() {
         let leads = leader(&quorums).await;
         join(&quorums[leads].as_ref().unwrap().controller(), 1).await;
         create(quorums[leads].as_ref(), "before").await;
+
         let other = (leads + 1) % 3;
         stop(&machines[other], quorums[other].take().unwrap());
         machines[other].disk = SimulatedDisk::new(99);
         machines[other].directory = DirectoryId(Uuid([99; 16]));
         found(&machines[other]);
         quorums[other] = Some(start(&mut machines[other]).await);
+
         let leads = leader(&quorums).await;
         create(quorums[leads].as_ref(), "after").await;
         wait_for_equal_images(&quorums).await;
@@ -343,14 +370,17 @@ fn second_voter_is_added_over_a_slow_network() {
                 host: "h".to_owned(),
                 port: 1,
             };
+
             let mut alone = NewCluster::default();
             alone.set_founders(vec![(chaos::founder(1), Endpoints(vec![endpoint]))]);
             machines
                 .iter()
                 .for_each(|machine| alone.write(&*machine.disk, Path::new("/data")).unwrap());
+
             let first = start(&mut machines[0]).await;
             let _second = start(&mut machines[1]).await;
             wire.delay(seed, Duration::from_millis(200));
+
             let second = chaos::founder(2);
             let request = AddRaftVoterRequest {
                 cluster_id: None,
@@ -364,6 +394,7 @@ fn second_voter_is_added_over_a_slow_network() {
                 }],
                 ..Default::default()
             };
+
             let changes = first.service().changes;
             let response = changes.respond(&request).await;
             assert_eq!(
@@ -389,6 +420,7 @@ fn new_cluster_starts_at_the_levels_that_all_running_voters_support() {
             let mut machines = machines(7);
             // With two earlier voters, every possible leader meets one.
             machines[0].wire.earlier.lock().extend(&earlier);
+
             let quorums = start_all(&mut machines[..running]).await;
             let image = quorums[leader(&quorums).await]
                 .as_ref()

@@ -76,6 +76,7 @@ impl Wire {
         let mut active = services
             .iter()
             .filter(|(_, service)| service.changes.metrics.leads());
+
         active
             .next()
             .map(|(port, service)| (*port, service.clone()))
@@ -108,6 +109,7 @@ impl Wire {
         if let Some(delay) = delay {
             sleep(delay).await;
         }
+
         if self.cuts.lock().contains(&(from, to)) {
             sleep_until(deadline).await;
         }
@@ -134,14 +136,18 @@ impl ReplicaLink for Line {
                 let delay = *self.wire.snapshot_delay.lock();
                 sleep(delay).await;
             }
+
             self.wire.pass(self.from, to.port, deadline).await;
+
             let service = self.wire.services.lock().get(&to.port).cloned();
             let service =
                 service.ok_or_else(|| QuorumError::Unreachable("no such replica".to_owned()))?;
             let response = service.answer(message, Ipv4Addr::LOCALHOST.into()).await;
             self.wire.pass(to.port, self.from, deadline).await;
+
             Ok(response)
         };
+
         Box::pin(async move {
             timeout_at(deadline, exchange)
                 .await
@@ -160,6 +166,7 @@ impl ReplicaLink for Line {
         let known = SUPPORTED
             .into_iter()
             .filter(|(name, _)| !is_earlier || ![SHARE_VERSION, STREAMS_VERSION].contains(name));
+
         let highest = |name: &str, max: i16| {
             if is_earlier && name == METADATA_VERSION {
                 30
@@ -167,6 +174,7 @@ impl ReplicaLink for Line {
                 max
             }
         };
+
         let levels = known
             .map(|(name, range)| (name.to_owned(), highest(name, range.max)))
             .collect();
@@ -184,6 +192,7 @@ impl ReplicaLink for Line {
             (-1, -1),
             "Apache Kafka would count it as a vote"
         );
+
         let leader = self
             .wire
             .kafka_leaders
@@ -191,6 +200,7 @@ impl ReplicaLink for Line {
             .get(&of.port)
             .copied()
             .filter(|_| !self.wire.is_cut(self.from, of.port));
+
         let response = leader.map(
             |KafkaLeader {
                  id,
@@ -213,6 +223,7 @@ impl ReplicaLink for Line {
                     },
                     ..Default::default()
                 };
+
                 FetchResponse {
                     responses: vec![FetchableTopicResponse {
                         partitions: vec![partition],
@@ -228,6 +239,7 @@ impl ReplicaLink for Line {
                 }
             },
         );
+
         Box::pin(std::future::ready(response))
     }
 }
@@ -246,6 +258,7 @@ impl ControllerLink for Line {
             let nobody = || QuorumError::Unreachable("no controller is active".to_owned());
             let (port, service) = self.wire.active().ok_or_else(nobody)?;
             self.wire.pass(self.from, port, deadline).await;
+
             let mut reader = Reader::new(&body);
             let answer = match api_key {
                 ApiKey::FollowMetadata => {
@@ -256,6 +269,7 @@ impl ControllerLink for Line {
                         .get(&port)
                         .cloned()
                         .ok_or_else(nobody)?;
+
                     encode(
                         &feed
                             .follow(Message::decode(&mut reader, version).unwrap())
@@ -281,6 +295,7 @@ impl ControllerLink for Line {
                 }
                 other => panic!("{other:?}"),
             };
+
             self.wire.pass(port, self.from, deadline).await;
             Ok(ControllerResponse {
                 body: answer,
@@ -289,6 +304,7 @@ impl ControllerLink for Line {
                 is_repeated: false,
             })
         };
+
         Box::pin(async move {
             timeout_at(deadline, sent)
                 .await

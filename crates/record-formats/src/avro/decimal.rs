@@ -15,12 +15,14 @@ pub(super) fn unscaled(
         .parse()
         .map_err(|_| "the exponent is out of range")?;
     let magnitude = mantissa.trim_start_matches('-');
+
     let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
     let written = format!("{whole}{fraction}");
     let digits = written.trim_matches('0');
     if digits.is_empty() {
         return Ok(vec![0]);
     }
+
     let written_zeros = written.len() - written.trim_end_matches('0').len();
     let zeros =
         i128::from(exponent) + i128::from(scale) + written_zeros as i128 - fraction.len() as i128;
@@ -29,6 +31,7 @@ pub(super) fn unscaled(
             "expected a number with at most {scale} decimal places"
         ));
     }
+
     let digits_max = precision
         .filter(|it| (1..DIGITS_MAX).contains(it))
         .unwrap_or(DIGITS_MAX);
@@ -37,6 +40,7 @@ pub(super) fn unscaled(
             "expected a number with at most {digits_max} digits, of which {scale} are decimal places"
         ));
     }
+
     let all_digits = digits
         .bytes()
         .map(|digit| digit - b'0')
@@ -54,13 +58,16 @@ fn twos_complement(digits: impl Iterator<Item = u8>, is_negative: bool) -> Vec<u
             i32::from(digit)
         };
         bytes.push(sign_extension(&bytes[bytes.len() - 1..]));
+
         for byte in &mut bytes {
             carry += i32::from(*byte) * 10;
             *byte = carry as u8;
             carry >>= 8;
         }
     }
+
     bytes.reverse();
+
     let needless_count = bytes
         .windows(2)
         .take_while(|pair| pair[0] == sign_extension(&pair[1..]))

@@ -26,12 +26,14 @@ pub(crate) fn encode(schema: &Schema, json: &Json) -> Result<Vec<u8>, EncodeErro
     if schema.is_mere_bytes() {
         return base64(json).map_err(EncodeError::of_whole_value);
     }
+
     let mut encoder = Encoder {
         schema,
         bytes: Vec::new(),
         path: Vec::new(),
         step_count: 0,
     };
+
     match encoder.value(schema.model.root(), json, 0) {
         Ok(()) => Ok(encoder.bytes),
         Err(problem) => Err(EncodeError {
@@ -59,6 +61,7 @@ struct Encoder<'a> {
 impl<'a> Encoder<'a> {
     fn step(&mut self, depth: usize) -> Encoded {
         self.step_count += 1;
+
         if depth >= DEPTH_MAX {
             Err(format!(
                 "values are nested more than {DEPTH_MAX} levels deep"
@@ -99,17 +102,21 @@ impl<'a> Encoder<'a> {
         if !items.is_empty() {
             self.count(items.len());
         }
+
         for (position, item) in items.iter().enumerate() {
             encode(self, position, item)?;
         }
+
         self.count(0);
         Ok(())
     }
 
     fn value(&mut self, index: usize, json: &'a Json, depth: usize) -> Encoded {
         self.step(depth)?;
+
         let (kind, presentation) = self.schema.get(index);
         let depth = depth + 1;
+
         match (kind, json) {
             (Type::Null, Json::Null) => {}
             (Type::Boolean, Json::Bool(value)) => self.bytes.push(u8::from(*value)),
@@ -154,6 +161,7 @@ impl<'a> Encoder<'a> {
             (Type::Map(_) | Type::Record(_), _) => return Err("expected an object".to_owned()),
             (Type::Reference(target), _) => self.value(*target, json, depth)?,
         }
+
         Ok(())
     }
 
@@ -163,12 +171,14 @@ impl<'a> Encoder<'a> {
             self.with_length(text.as_bytes());
             return Ok(());
         };
+
         let unknown = || {
             format!(
                 "expected one of the symbols {}",
                 choices(symbols.symbols.iter())
             )
         };
+
         self.count(symbols.position(text).ok_or_else(unknown)?);
         Ok(())
     }
@@ -182,6 +192,7 @@ impl<'a> Encoder<'a> {
             Type::Fixed(size) => return Err(format!("expected {size} bytes, not {}", bytes.len())),
             _ => self.with_length(bytes),
         }
+
         Ok(())
     }
 
@@ -200,6 +211,7 @@ impl<'a> Encoder<'a> {
             self.path.push(Segment::Member(unknown));
             return Err("the schema has no such field".to_owned());
         }
+
         let values: HashMap<&str, &T> = members
             .iter()
             .map(|(name, value)| (name.as_str(), value))
@@ -212,6 +224,7 @@ impl<'a> Encoder<'a> {
                 }
             })?;
         }
+
         Ok(())
     }
 
@@ -246,6 +259,7 @@ impl<'a> Encoder<'a> {
             }
             _ => (None, None, json),
         };
+
         let Some(position) = position else {
             let names = choices(branches.iter().map(|it| name_of(*it)));
             let form = if needs_name {
@@ -257,8 +271,10 @@ impl<'a> Encoder<'a> {
                 "expected {form} one of the union's branches: {names}"
             ));
         };
+
         self.step_count += position;
         self.count(position);
+
         match name {
             Some(name) => self.within(Segment::Member(name), |encoder| {
                 encoder.value(branches[position], value, depth)
@@ -278,10 +294,12 @@ impl<'a> Encoder<'a> {
     /// Unlike the decoder, a schema writes its defaults without Base64, logical types or the names of branches.
     fn default(&mut self, index: usize, default: &'a DefaultValue, depth: usize) -> Encoded {
         self.step(depth)?;
+
         let kind = self.schema.get(index).0;
         let depth = depth + 1;
         let unusable =
             |problem| format!("the field is missing, and its default is not valid: {problem}");
+
         match (kind, default) {
             (_, DefaultValue::Null) => {}
             (_, DefaultValue::Boolean(value)) => self.bytes.push(u8::from(*value)),
@@ -316,6 +334,7 @@ impl<'a> Encoder<'a> {
             }
             _ => return Err(unusable("it does not fit the type".to_owned())),
         }
+
         Ok(())
     }
 }
@@ -329,6 +348,7 @@ fn integer(kind: &Type, presentation: Presentation, json: &Json) -> Encoded<i64>
         ),
         _ => json.as_i64(),
     };
+
     let range = if matches!(kind, Type::Int) {
         i32::MIN.into()..=i32::MAX.into()
     } else {
@@ -341,6 +361,7 @@ fn integer(kind: &Type, presentation: Presentation, json: &Json) -> Encoded<i64>
             range.end()
         )
     };
+
     value
         .filter(|it| range.contains(it))
         .ok_or_else(out_of_range)
@@ -354,6 +375,7 @@ fn floating<T: std::str::FromStr + Copy>(json: &Json, is_finite: fn(T) -> bool) 
         }
         _ => None,
     };
+
     value.ok_or_else(|| "expected a number within the range of its type".to_owned())
 }
 
@@ -366,9 +388,11 @@ fn binary(kind: &Type, presentation: Presentation, json: &Json) -> Encoded<Vec<u
             } else {
                 0
             };
+
             if size > BYTES_MAX {
                 return Err("the value is too large".to_owned());
             }
+
             let padding =
                 vec![decimal::sign_extension(&unscaled); size.saturating_sub(unscaled.len())];
             Ok([padding, unscaled].concat())
@@ -415,5 +439,6 @@ fn path_text(path: &[Segment<'_>]) -> String {
         }
         .expect("a string takes any text");
     }
+
     text
 }

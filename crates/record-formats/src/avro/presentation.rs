@@ -33,6 +33,7 @@ impl Schema {
             .iter()
             .map(|it| presentation(&model, it))
             .collect();
+
         Self {
             model,
             presentations,
@@ -79,5 +80,6 @@ fn presentation(model: &avro::Schema, declaration: &Declaration) -> Presentation
         }
         _ => None,
     };
+
     special.unwrap_or(Presentation::Plain)
 }

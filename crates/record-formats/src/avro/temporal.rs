@@ -19,6 +19,7 @@ impl Temporal {
         if name == "date" {
             return Some(Self::Date);
         }
+
         let (kind, unit) = name.rsplit_once('-')?;
         let per_second = match unit {
             "millis" => 1_000,
@@ -26,6 +27,7 @@ impl Temporal {
             "nanos" => NANOSECONDS_PER_SECOND,
             _ => return None,
         };
+
         match kind {
             "time" => Some(Self::Time(per_second)),
             "timestamp" => Some(Self::Timestamp(per_second)),
@@ -46,6 +48,7 @@ impl Temporal {
                 .naive_utc(),
             )
         };
+
         Some(match self {
             Self::Date => DateTime::from_timestamp(value.checked_mul(SECONDS_PER_DAY)?, 0)?
                 .date_naive()
@@ -96,6 +99,7 @@ impl Temporal {
             Self::Timestamp(per_second) => ("2026-01-31T09:30:00Z", per_second),
             Self::LocalTimestamp(per_second) => ("2026-01-31T09:30:00", per_second),
         };
+
         format!(
             "a time such as \"{example}\", with at most {} decimal places",
             per_second.ilog10()
@@ -111,6 +115,7 @@ fn units(time: NaiveDateTime, per_second: i64) -> Option<i64> {
     if is_leap_second || nanoseconds % unit != 0 {
         return None;
     }
+
     let whole = i128::from(time.and_utc().timestamp()) * i128::from(per_second);
     i64::try_from(whole + i128::from(nanoseconds / unit)).ok()
 }

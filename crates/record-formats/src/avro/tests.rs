@@ -70,6 +70,7 @@ fn what_is_shown_can_be_sent_again() {
             &["7E3", "-128E3"],
         ),
     ];
+
     for (text, values) in cases {
         let schema = schema(text);
         for value in values {
@@ -107,6 +108,7 @@ fn any_date_or_time_keeps_its_bytes() {
             );
         }
     }
+
     let timestamp = schema("{'type':'long','logicalType':'timestamp-millis'}");
     assert_eq!(
         encoded(&timestamp, "'1970-01-01T01:00:00.001+01:00'"),
@@ -120,6 +122,7 @@ fn any_decimal_keeps_its_bytes() {
     for bytes in integers().map(i64::to_be_bytes) {
         assert_eq!(encoded(&schema, &decoded(&schema, &bytes)).unwrap(), bytes);
     }
+
     assert_eq!(
         encoded(&schema, "1.500000e-2").unwrap(),
         150_i64.to_be_bytes()
@@ -136,6 +139,7 @@ fn defaults_are_filled_in() {
             {'name':'f','type':{'type':'enum','name':'E','symbols':['A','B']},'default':'B'},
             {'name':'g','type':{'type':'map','values':'double'}}]}}}",
     );
+
     let expected =
         "{'a':'/w==','b':{'string':'x'},'c':'1970-01-02','d':'NaN','e':[{'f':'B','g':{'k':2.0}}]}";
     assert_eq!(
@@ -154,6 +158,7 @@ fn an_error_names_the_field() {
         {'name':'d','type':{'type':'bytes','logicalType':'decimal','precision':3,'scale':1},'default':''},
         {'name':'t','type':{'type':'int','logicalType':'time-millis'},'default':0}",
     );
+
     let cases = [
         ("[]", "expected an object"),
         (
@@ -185,6 +190,7 @@ fn an_error_names_the_field() {
             "t: expected a time such as \"09:30:00\", with at most 3 decimal places",
         ),
     ];
+
     for (value, problem) in cases {
         let error = encoded(&schema, value).unwrap_err();
         assert!(error.starts_with(problem), "{error}");
@@ -203,6 +209,7 @@ fn defaults_within_defaults_cannot_become_endless_bytes() {
             {{'name':'b','default':{{}},'type':'R{level}'}}"
         )
     };
+
     let schema = record(&(0..50).fold(innermost, doubled));
     assert!(
         encoded(&schema, "{}")

@@ -15,10 +15,13 @@ pub(crate) fn write(schema: &Schema, bytes: &[u8], output: &mut Output) -> Writt
         input: bytes,
         output,
     };
+
     if schema.is_mere_bytes() {
         return reader.output.base64(bytes);
     }
+
     reader.value(schema.model.root(), 0)?;
+
     if reader.input.is_empty() {
         Ok(())
     } else {
@@ -36,6 +39,7 @@ impl<'a> Reader<'a> {
     fn value(&mut self, index: usize, depth: usize) -> Written {
         let schema = self.schema;
         let depth = deeper(depth)?;
+
         let (kind, presentation) = schema.get(index);
         match kind {
             Type::Null => self.output.push("null"),
@@ -50,6 +54,7 @@ impl<'a> Reader<'a> {
                 } else {
                     None
                 };
+
                 match text {
                     Some(text) => self.output.string(&text),
                     None => self.output.literal(value),
@@ -87,6 +92,7 @@ impl<'a> Reader<'a> {
                     .fields
                     .iter()
                     .try_for_each(|field| self.member(&field.name, field.type_index, depth))?;
+
                 self.output.push("}")
             }
             Type::Union(branches) => {
@@ -96,6 +102,7 @@ impl<'a> Reader<'a> {
                 if !needs_name {
                     return self.value(branch, depth);
                 }
+
                 self.output.push("{")?;
                 self.member(&schema.model.definition(branch).name, branch, depth)?;
                 self.output.push("}")
@@ -145,15 +152,18 @@ impl<'a> Reader<'a> {
         mut item: impl FnMut(&mut Self) -> Written,
     ) -> Written {
         self.output.push(open)?;
+
         loop {
             let count = varint::signed(&mut self.input)?;
             if count == 0 {
                 return self.output.push(close);
             }
+
             // A negative count announces the size of the block.
             if count < 0 {
                 varint::signed(&mut self.input)?;
             }
+
             (0..count.unsigned_abs()).try_for_each(|_| item(self))?;
         }
     }

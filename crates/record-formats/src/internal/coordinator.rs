@@ -47,6 +47,7 @@ impl CoordinatorLog {
             Self::Transaction => ["transaction-key", "transaction-value"],
             Self::Share => ["share-key", "share-value"],
         };
+
         Some(RecordType {
             key: RecordSchema::find(key, number.into())?,
             value: RecordSchema::find(value, number.into())?,
@@ -101,6 +102,7 @@ fn json_in(log: CoordinatorLog, payload: &Payload<'_>) -> Result<String, FormatE
     let unknown = FormatError::Malformed("this release does not know the type of the record");
     let record_type = log.record_type(key.int16()?).ok_or(unknown)?;
     let key_json = record_type.key_json(&mut key)?;
+
     match (payload.part, payload.value) {
         _ if key.remaining() > 0 => Err(FormatError::TrailingBytes(key.remaining())),
         (Part::Key, _) => Ok(format!(

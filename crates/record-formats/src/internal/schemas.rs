@@ -73,6 +73,7 @@ fn schemas(table: &'static str) -> Vec<RecordSchema> {
         else {
             continue;
         };
+
         if schemas.last().is_none_or(|last| last.name != name) {
             let kind = id.parse().ok();
             let versions = range(versions);
@@ -86,6 +87,7 @@ fn schemas(table: &'static str) -> Vec<RecordSchema> {
                 fields: Vec::new(),
             });
         }
+
         let mut fields = &mut schemas.last_mut().expect("there is one now").fields;
         for _ in path.matches('.') {
             fields = &mut fields
@@ -93,6 +95,7 @@ fn schemas(table: &'static str) -> Vec<RecordSchema> {
                 .expect("a struct precedes its fields")
                 .fields;
         }
+
         let (initial, rest) = path.rsplit('.').next().unwrap_or(path).split_at(1);
         // A record without fields has one row without a type.
         fields.extend((kind != "-").then(|| Field {
@@ -104,6 +107,7 @@ fn schemas(table: &'static str) -> Vec<RecordSchema> {
             fields: Vec::new(),
         }));
     }
+
     schemas
 }
 
@@ -143,6 +147,7 @@ impl RecordSchema {
                 "this release does not know the version of the record",
             ));
         }
+
         let is_flexible = self.flexible_from.is_some_and(|first| version >= first);
         Translation {
             version,
@@ -169,9 +174,11 @@ impl Translation {
             .filter(|it| it.versions.contains(&self.version))
             .map(|it| (it, None))
             .collect();
+
         for (field, value) in members.iter_mut().filter(|(field, _)| field.tag.is_none()) {
             *value = Some(self.value(field, field.kind, reader)?);
         }
+
         if self.is_flexible {
             reader.tagged_fields(|tag, reader| {
                 let Some((field, value)) =
@@ -179,10 +186,12 @@ impl Translation {
                 else {
                     return Ok(false);
                 };
+
                 *value = Some(self.value(field, field.kind, reader)?);
                 Ok(true)
             })?;
         }
+
         let members = members
             .into_iter()
             .filter_map(|(field, value)| Some(format!("\"{}\":{}", field.name, value?)));
@@ -197,15 +206,18 @@ impl Translation {
         reader: &mut Reader<'_>,
     ) -> Result<String, DecodeError> {
         let null = || "null".to_owned();
+
         if let Some(element) = kind.strip_prefix("[]") {
             let Some(count) = reader.array_length(self.is_flexible)? else {
                 return Ok(null());
             };
+
             let elements: Result<Vec<_>, _> = (0..count)
                 .map(|_| self.value(field, element, reader))
                 .collect();
             return Ok(format!("[{}]", elements?.join(",")));
         }
+
         Ok(match kind {
             "bool" => reader.bool()?.to_string(),
             "int8" => reader.int8()?.to_string(),
@@ -233,6 +245,7 @@ impl Translation {
                 } else {
                     Reader::presence
                 };
+
                 if field.is_nullable && kind == field.kind && !presence(reader)? {
                     null()
                 } else {
@@ -249,6 +262,7 @@ impl Translation {
             "assignment" if self.has_consumers => "ConsumerProtocolAssignment",
             _ => return None,
         };
+
         let mut reader = Reader::new(bytes);
         let version = reader.int16().ok()?;
         SCHEMAS
@@ -271,6 +285,7 @@ mod tests {
         ];
         let mut fields: Vec<&Field> = SCHEMAS.iter().flat_map(|schema| &schema.fields).collect();
         assert!(!fields.is_empty());
+
         while let Some(field) = fields.pop() {
             assert_eq!(
                 known.contains(&field.kind.trim_start_matches("[]")),
@@ -278,6 +293,7 @@ mod tests {
                 "{}",
                 field.name
             );
+
             fields.extend(&field.fields);
         }
     }

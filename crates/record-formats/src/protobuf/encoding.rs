@@ -39,12 +39,14 @@ pub(crate) fn encode(
 /// A message behind its indexes, as it follows the id in a payload.
 pub(crate) fn with_indexes((indexes, message): (Vec<usize>, Vec<u8>)) -> Vec<u8> {
     let mut bytes = Vec::new();
+
     // The first message has the abbreviation of an empty list.
     let indexes = if indexes == [0] { Vec::new() } else { indexes };
     for number in [indexes.len()].into_iter().chain(indexes) {
         // These are zigzag integers, and none is negative.
         wire::put_untagged(&mut bytes, Value::Varint(2 * number as u64));
     }
+
     bytes.extend(message);
     bytes
 }
@@ -61,6 +63,7 @@ fn within(step: &str, mut error: EncodeError) -> EncodeError {
         "."
     };
     error.path = format!("{step:.200}{dot}{}", error.path);
+
     error
 }
 
@@ -71,6 +74,7 @@ struct Encoder<'a> {
 impl Encoder<'_> {
     fn message(&self, message: &Message, json: &Json, depth: usize) -> Encoded {
         let depth = deeper(depth).map_err(|error| problem(error.to_string()))?;
+
         match (Shape::of(message), json) {
             (Shape::Any, Json::Object(members)) if json.get("@type").is_some() => {
                 self.any(members, depth)
@@ -106,6 +110,7 @@ impl Encoder<'_> {
         let message = message_of_url(self.schema, url);
         let message =
             message.ok_or_else(|| within("@type", problem("the schema has no such message")))?;
+
         let others: Vec<_> = members.iter().filter(|(name, _)| name != "@type").collect();
         let value = match (Shape::of(message), others.as_slice()) {
             (Shape::Object, _) => self.members(message, others.into_iter(), depth)?,
@@ -114,6 +119,7 @@ impl Encoder<'_> {
                 .map_err(|error| within(name, error))?,
             _ => return Err(problem("expected only the members @type and value")),
         };
+
         let mut bytes = Vec::new();
         wire::put(&mut bytes, 1, Value::Bytes(url.as_bytes()));
         wire::put(&mut bytes, 2, Value::Bytes(&value));
@@ -136,6 +142,7 @@ impl Encoder<'_> {
                     problem(format!("{} has no such field", message.full_name)),
                 )
             };
+
             let field = message
                 .field_named(name)
                 .or_else(by_json_name)
@@ -143,15 +150,19 @@ impl Encoder<'_> {
             if *json == Json::Null && !self.takes_null(field) {
                 continue;
             }
+
             if let Some(other) = field.oneof.and_then(|oneof| oneofs.insert(oneof, name)) {
                 return Err(within(
                     name,
                     problem(format!("{other} is set, too, and they are in one oneof")),
                 ));
             }
+
             given.push((field, json));
         }
+
         given.sort_by_key(|(field, _)| field.number);
+
         if let Some(pair) = given
             .windows(2)
             .find(|pair| pair[0].0.number == pair[1].0.number)
@@ -161,22 +172,26 @@ impl Encoder<'_> {
                 problem("the field is given by both of its names"),
             ));
         }
+
         let is_missing = |field: &Field| {
             given
                 .binary_search_by_key(&field.number, |(it, _)| it.number)
                 .is_err()
         };
+
         if let Some(field) = message.required_fields().find(|it| is_missing(it)) {
             return Err(within(
                 &field.name,
                 problem("the required field is missing"),
             ));
         }
+
         let mut bytes = Vec::new();
         for (field, json) in given {
             self.field(&mut bytes, field, json, depth)
                 .map_err(|error| within(&field.name, error))?;
         }
+
         Ok(bytes)
     }
 
@@ -206,12 +221,14 @@ impl Encoder<'_> {
                     .number(field, json)
                     .is_ok_and(|value| value == field.kind.zero()),
             };
+
             return if field.has_presence || !is_zero() {
                 self.value(bytes, field, json, depth)
             } else {
                 Ok(())
             };
         }
+
         if let Some(entry) = self
             .schema
             .message_of(field.kind)
@@ -226,8 +243,10 @@ impl Encoder<'_> {
                     .map_err(|error| within(key, error))?;
                 wire::put(bytes, field.number, Value::Bytes(&pair));
             }
+
             return Ok(());
         }
+
         let mut packed = Vec::new();
         for (index, item) in json
             .as_array()
@@ -241,11 +260,14 @@ impl Encoder<'_> {
             } else {
                 self.value(bytes, field, item, depth)
             };
+
             written.map_err(|error| within(&format!("[{index}]"), error))?;
         }
+
         if !packed.is_empty() {
             wire::put(bytes, field.number, Value::Bytes(&packed));
         }
+
         Ok(())
     }
 
@@ -253,6 +275,7 @@ impl Encoder<'_> {
         let (Some(key_field), Some(value_field)) = (entry.field(1), entry.field(2)) else {
             return Err(problem("the schema gives the map no key or no value"));
         };
+
         let key = match (key_field.kind, key.parse()) {
             (Type::Bool, Ok(key)) => Json::Bool(key),
             _ => Json::from(key),
@@ -260,6 +283,7 @@ impl Encoder<'_> {
         let mut bytes = Vec::new();
         self.value(&mut bytes, key_field, &key, depth)?;
         self.value(&mut bytes, value_field, value, depth)?;
+
         Ok(bytes)
     }
 
@@ -291,12 +315,14 @@ impl Encoder<'_> {
                     .map(|value| wire::put(bytes, field.number, value));
             }
         };
+
         let value = if field.is_delimited {
             Value::Group(&content)
         } else {
             Value::Bytes(&content)
         };
         wire::put(bytes, field.number, value);
+
         Ok(())
     }
 
@@ -312,6 +338,7 @@ impl Encoder<'_> {
                     .parse::<f64>()
                     .ok()
                     .filter(|it| it.is_finite() || may_be_infinite);
+
                 (
                     number.map(|it| Value::Fixed64(it.to_le_bytes())),
                     "a number in the range of a double",
@@ -322,6 +349,7 @@ impl Encoder<'_> {
                     .parse::<f32>()
                     .ok()
                     .filter(|it| it.is_finite() || may_be_infinite);
+
                 (
                     number.map(|it| Value::Fixed32(it.to_le_bytes())),
                     "a number in the range of a float",
@@ -338,6 +366,7 @@ impl Encoder<'_> {
             }
             _ => (integer(), "an integer in the range of the field's type"),
         };
+
         value.ok_or_else(|| problem(format!("expected {expected}")))
     }
 }
@@ -347,6 +376,7 @@ fn wrapped_field<'a>(wrapper: &'a Message, json: &Json) -> Option<&'a Field> {
     if wrapper.full_name != "google.protobuf.Value" {
         return wrapper.field(1);
     }
+
     wrapper.field_named(match json {
         Json::Null => "null_value",
         Json::Number(_) => "number_value",

@@ -56,6 +56,7 @@ fn well_known_types_have_their_own_forms() {
         r#""any":[{"@type":"t/shop.Order.Line","weight":2.0},{"@type":"t/google.protobuf.Duration","value":"3s"},{}],"#,
         r#""prices":[0,-1.28,1.28,-0.005,7E3,-123456789012345678901234567890123456789012.5]}"#
     );
+
     assert_round_trip(ORDER, Some("Known"), json);
 }
 
@@ -137,6 +138,7 @@ fn a_refusal_names_the_field() {
             "is missing",
         ),
     ];
+
     for (text, name, json, path, problem) in cases {
         let error = encode(&schema(text), Some(name), &Json::parse(json).unwrap()).unwrap_err();
         assert!(

@@ -37,6 +37,7 @@ pub(crate) fn write(
             .find(|message| fits(schema, message, bytes))
             .unwrap_or(first),
     };
+
     write_as(schema, message, bytes, output)
 }
 
@@ -79,6 +80,7 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn message(&mut self, message: &Message, entries: Vec<Entry<'_>>, depth: usize) -> Written {
         let depth = deeper(depth)?;
+
         match Shape::of(message) {
             Shape::Any => {
                 if let (Some(Value::Bytes(url)), value) = (last(&entries, 1), last(&entries, 2)) {
@@ -88,6 +90,7 @@ impl Writer<'_> {
                         depth,
                     );
                 }
+
                 if entries.is_empty() {
                     return self.output.push("{}");
                 }
@@ -127,6 +130,7 @@ impl Writer<'_> {
                 let Some((number, _)) = entries.first() else {
                     return self.output.push(empty);
                 };
+
                 if let Some(field) = message
                     .field(*number)
                     .filter(|_| entries.iter().all(|it| it.0 == *number))
@@ -136,6 +140,7 @@ impl Writer<'_> {
             }
             Shape::Object => {}
         }
+
         self.object(Some(message), entries, depth)
     }
 
@@ -144,6 +149,7 @@ impl Writer<'_> {
         self.output.push("{")?;
         self.output.name("@type")?;
         self.output.string(url)?;
+
         match message_of_url(self.schema, url) {
             Some(message) if Shape::of(message) == Shape::Object => {
                 let entries = self.nested_entries(value)?;
@@ -159,6 +165,7 @@ impl Writer<'_> {
                 self.unknown(value, depth)?;
             }
         }
+
         self.output.push("}")
     }
 
@@ -180,6 +187,7 @@ impl Writer<'_> {
         depth: usize,
     ) -> Written {
         entries.sort_by_key(|(number, _)| *number);
+
         let mut defaults = message
             .into_iter()
             .flat_map(Message::fields_without_presence)
@@ -191,6 +199,7 @@ impl Writer<'_> {
                     self.default(field, depth)?;
                 }
             }
+
             if let Some(field) = message.and_then(|message| message.field(number)) {
                 self.output.name(&field.name)?;
                 self.field(field, values, depth)?;
@@ -202,6 +211,7 @@ impl Writer<'_> {
                 }
             }
         }
+
         defaults.try_for_each(|field| self.default(field, depth))
     }
 
@@ -234,6 +244,7 @@ impl Writer<'_> {
 
     fn array(&mut self, kind: Type, values: &[Entry<'_>], depth: usize) -> Written {
         self.output.push("[")?;
+
         for (_, value) in values {
             match (*value, kind.zero()) {
                 (
@@ -252,6 +263,7 @@ impl Writer<'_> {
                 }
             }
         }
+
         self.output.push("]")
     }
 
@@ -277,7 +289,9 @@ impl Writer<'_> {
             }
             _ => "\"",
         };
+
         self.output.push("{")?;
+
         for (_, pair) in values {
             let pair = self.nested_entries(*pair)?;
             self.output.separator()?;
@@ -285,18 +299,21 @@ impl Writer<'_> {
             self.value(key_type, last(&pair, 1).unwrap_or(key_type.zero()), depth)?;
             self.output.push(quote)?;
             self.output.push(":")?;
+
             self.value(
                 value_type,
                 last(&pair, 2).unwrap_or(value_type.zero()),
                 depth,
             )?;
         }
+
         self.output.push("}")
     }
 
     fn value(&mut self, kind: Type, value: Value<'_>, depth: usize) -> Written {
         let schema = self.schema;
         let output = &mut *self.output;
+
         match (kind, value) {
             (Type::Double, Value::Fixed64(bytes)) => output.double(f64::from_le_bytes(bytes)),
             (Type::Float, Value::Fixed32(bytes)) => output.float(f32::from_le_bytes(bytes)),
@@ -356,10 +373,12 @@ impl Writer<'_> {
             }
             Value::Bytes(bytes) | Value::Group(bytes) => bytes,
         };
+
         let text = str::from_utf8(bytes).ok();
         let is_message = matches!(value, Value::Group(_))
             || (text.is_none_or(|text| text.contains(char::is_control))
                 && is_likely_message(bytes));
+
         match text {
             _ if is_message && depth < DEPTH_MAX => {
                 let entries = self.nested_entries(value)?;
@@ -395,11 +414,13 @@ fn duration_text(seconds: i64, nanoseconds: i64) -> Option<String> {
     if nanoseconds.unsigned_abs() >= 1_000_000_000 || seconds.signum() * nanoseconds.signum() < 0 {
         return None;
     }
+
     let sign = if seconds < 0 || nanoseconds < 0 {
         "-"
     } else {
         ""
     };
+
     let places = format!("{:09}", nanoseconds.unsigned_abs());
     let places = places.trim_end_matches("000");
     Some(format!(

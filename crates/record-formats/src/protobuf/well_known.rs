@@ -39,6 +39,7 @@ pub(super) fn duration(json: &Json) -> Option<Vec<u8>> {
     if places.len() > 9 || !is_digits(places) {
         return None;
     }
+
     let nanoseconds: i64 = format!("{places:0<9}").parse().ok()?;
     let sign = if text.starts_with('-') { -1 } else { 1 };
     Some(seconds_and_nanoseconds(
@@ -62,8 +63,10 @@ pub(super) fn field_mask(json: &Json) -> Option<Vec<u8>> {
             snake_case.extend(character.is_ascii_uppercase().then_some('_'));
             snake_case.push(character.to_ascii_lowercase());
         }
+
         wire::put(&mut bytes, 1, Value::Bytes(snake_case.as_bytes()));
     }
+
     Some(bytes)
 }
 
@@ -71,12 +74,14 @@ pub(super) fn field_mask(json: &Json) -> Option<Vec<u8>> {
 pub(super) fn decimal(json: &Json) -> Option<Vec<u8>> {
     let text = number_text(json)?;
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+
     let magnitude = mantissa.strip_prefix('-').unwrap_or(mantissa);
     let (whole, places) = magnitude.split_once('.').unwrap_or((magnitude, ""));
     let digits = [whole, places].concat();
     if !(1..=DECIMAL_DIGITS_MAX).contains(&digits.len()) || !is_digits(&digits) {
         return None;
     }
+
     let scale = i32::try_from(places.len())
         .ok()?
         .checked_sub(exponent.parse().ok()?)?;
@@ -87,6 +92,7 @@ pub(super) fn decimal(json: &Json) -> Option<Vec<u8>> {
         Value::Bytes(&twos_complement(&digits, mantissa.starts_with('-'))),
     );
     put_unless_zero(&mut bytes, 3, scale.into());
+
     Some(bytes)
 }
 
@@ -102,6 +108,7 @@ fn twos_complement(digits: &str, is_negative: bool) -> Vec<u8> {
             carry >>= 8;
         }
     }
+
     let is_redundant = |pair: &&[u8]| matches!(pair, [0, 0..=0x7f] | [0xff, 0x80..=0xff]);
     let redundant_count = bytes.windows(2).take_while(is_redundant).count();
     bytes.split_off(redundant_count)

@@ -23,6 +23,7 @@ impl ReplicaManager {
                 true
             }
         };
+
         if due && directory.failure().is_none() {
             let manager = Arc::clone(self);
             let at = Arc::clone(directory);
@@ -76,6 +77,7 @@ impl ReplicaManager {
                 {
                     directory.fail(&error);
                 }
+
                 for checkpoint in Checkpoint::ALL {
                     if directory.failure().is_none() && manager.is_stale(directory, checkpoint) {
                         // Already reported: a failure has taken the directory offline.
@@ -84,6 +86,7 @@ impl ReplicaManager {
                 }
             }
         };
+
         self.environment().offload.run(replace).await;
     }
 
@@ -92,6 +95,7 @@ impl ReplicaManager {
         if found.is_empty() {
             return false;
         }
+
         let now: BTreeMap<_, _> = self.offsets_in(directory, checkpoint).into_iter().collect();
         found
             .iter()
@@ -115,6 +119,7 @@ impl ReplicaManager {
                 Some(partition.reader().cleaned_end()).filter(|end| end.0 > 0)
             }
         };
+
         // A replica that is about to arrive is listed before it counts: a crash may follow. Determined first, so that a
         // replica that arrives meanwhile is not missed.
         // Kafka's cleaner stops at a partition that two directories list, and a missing entry only repeats a
@@ -128,9 +133,11 @@ impl ReplicaManager {
         let entry = |partition: &Arc<Partition>| {
             Some((partition.topic_partition().clone(), offset(partition)?))
         };
+
         if arriving.is_empty() {
             return hosted.iter().filter_map(entry).collect();
         }
+
         let offsets: BTreeMap<_, _> = arriving.iter().chain(&hosted).filter_map(entry).collect();
         offsets.into_iter().collect()
     }
@@ -147,7 +154,9 @@ impl ReplicaManager {
     pub async fn shutdown(self: &Arc<Self>, broker_epoch: i64) {
         // No client waits for the disk any more, and giving it up costs a recovery at the next start.
         const STALL_FACTOR: u64 = 2;
+
         self.stop_maintenance();
+
         tokio::select! {
             biased;
             () = self.close_directories(broker_epoch) => {}
@@ -164,6 +173,7 @@ impl ReplicaManager {
                 "a replica on its way to another log directory waits for a disk; shutting down anyway"
             );
         }
+
         let closing: Vec<_> = self
             .directories()
             .iter()
@@ -173,6 +183,7 @@ impl ReplicaManager {
                 async move { manager.close_directory(&directory, broker_epoch).await }
             })
             .collect();
+
         futures_util::future::join_all(closing).await;
     }
 
@@ -197,11 +208,14 @@ impl ReplicaManager {
                         .filter(|partition| close_or_tell(partition).is_err())
                         .count()
                 };
+
                 async move { self.work_in(directory, close).await.unwrap_or(count) }
             })
             .collect();
+
         let unclosed: usize = futures_util::future::join_all(jobs).await.into_iter().sum();
         let path = directory.log_directory().path().display().to_string();
+
         if unclosed > 0 || directory.failure().is_some() {
             tracing::warn!(
                 directory = path,
@@ -209,6 +223,7 @@ impl ReplicaManager {
             );
             return;
         }
+
         let manager = Arc::clone(self);
         let at = Arc::clone(directory);
         let finish = move || {
@@ -218,6 +233,7 @@ impl ReplicaManager {
             }
             at.log_directory().mark_clean_shutdown(broker_epoch)
         };
+
         if let Some(Err(error)) = self.work_in(directory, finish).await {
             tracing::error!(directory = path, %error, "cannot mark a log directory as cleanly shut down");
         }
@@ -229,6 +245,7 @@ fn close_or_tell(partition: &Partition) -> io::Result<()> {
         // The directory will not be marked as cleanly shut down anyway.
         return Ok(());
     }
+
     partition.close_log().inspect_err(|error| {
         tracing::error!(topic_partition = %partition.topic_partition(), %error, "cannot close a log cleanly");
     })

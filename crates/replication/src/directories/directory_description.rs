@@ -105,6 +105,7 @@ impl ReplicaManager {
                     (None, Some((_, Some(content)))) => content.clone(),
                     (None, _) => Err(DescribeDirectoryError::NoAnswer),
                 };
+
                 let path = self.absolute(directory.path());
                 DirectoryDescription {
                     path,
@@ -113,6 +114,7 @@ impl ReplicaManager {
                 }
             })
             .collect();
+
         // Inserted in ascending order of position, so that each ends up in its configured place.
         for UnopenedDirectory {
             position,
@@ -129,6 +131,7 @@ impl ReplicaManager {
             };
             described.insert((*position).min(described.len()), offline);
         }
+
         described
     }
 
@@ -140,19 +143,23 @@ impl ReplicaManager {
         // A failure to read the free space does not take the directory offline: the next write will show whether the
         // disk works.
         let space = space.map_err(|error| DescribeDirectoryError::Space(Arc::new(error)));
+
         if let Some(reason) = directory.failure() {
             return Err(DescribeDirectoryError::Offline(Arc::clone(reason)));
         }
+
         let mut replicas: Vec<_> = self
             .partitions_in(directory)
             .iter()
             .map(|it| describe_replica(it))
             .collect();
+
         let future = self.moves().describe_future(directory);
         if !future.is_empty() {
             replicas.extend(future);
             replicas.sort_by(|a, b| a.topic_partition.cmp(&b.topic_partition));
         }
+
         Ok(DirectoryContent {
             space: space?,
             disposable_bytes: directory.truncated_sizes().disposable_bytes(),

@@ -132,10 +132,12 @@ impl Move {
         if let Phase::Switching { is_cancelled } = &mut *phase {
             *is_cancelled = true;
         }
+
         if *phase == Phase::Copying {
             *phase = Phase::Cancelled;
             self.cancelled.notify_one();
         }
+
         *phase == Phase::Cancelled
     }
 
@@ -218,6 +220,7 @@ impl DirectoryMoves {
                 it.cancel();
             });
         }
+
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         while tasks.join_next().await.is_some() {}
     }
@@ -251,6 +254,7 @@ impl DirectoryMoves {
             offset_lag: it.lag(),
             is_future: true,
         };
+
         self.to(directory).iter().map(describe).collect()
     }
 
@@ -292,21 +296,26 @@ impl ReplicaManager {
     fn move_replica(self: &Arc<Self>, partition: &Arc<Partition>, target: &Arc<HostedDirectory>) {
         let moves = self.moves();
         let mut running = moves.running.lock();
+
         if moves.is_stopped.load(Ordering::Relaxed) {
             return;
         }
+
         let key = (partition.topic_id(), partition.index());
         let mut stays = true;
+
         if let Some(before) = running.get(&key).filter(|before| !before.is_over()) {
             if Arc::ptr_eq(&before.target, target) {
                 return;
             }
             stays = before.cancel();
         }
+
         if stays && Arc::ptr_eq(partition.directory(), target) {
             running.remove(&key);
             return;
         }
+
         let unique = hex::encode(self.environment().randomness.uuid().0);
         let started = Arc::new(Move {
             partition: Arc::clone(partition),
@@ -318,9 +327,12 @@ impl ReplicaManager {
             copied_bytes: AtomicU64::new(0),
             copied_end: AtomicI64::new(partition.reader().first_base_offset().0),
         });
+
         running.insert(key, Arc::clone(&started));
+
         let mut tasks = moves.tasks.lock();
         while tasks.try_join_next().is_some() {}
+
         let run = run(Arc::downgrade(self), Arc::clone(&moves.slots), started);
         tasks.spawn_on(run, &self.environment().control_runtime);
     }
@@ -367,11 +379,13 @@ impl ReplicaManager {
             .partition
             .with_open_log(|log| log.copy_source(now_ms))
             .ok_or(MoveError::Stopped)?;
+
         if let Some(reason) = it.target.failure() {
             return Err(MoveError::Target(io::Error::other(
                 Arc::clone(reason).to_string(),
             )));
         }
+
         if it.is_over() {
             return Err(MoveError::Stopped);
         }
@@ -379,9 +393,11 @@ impl ReplicaManager {
             // An earlier move was about to end when this one replaced it, and has failed.
             return Ok(NextStep::Done);
         }
+
         if it.target.is_almost_full() {
             return Ok(NextStep::Wait);
         }
+
         let step = self.try_to_advance(it, copy, &source, attempts);
         match step {
             Err(MoveError::Source(error) | MoveError::Target(error))
@@ -416,6 +432,7 @@ impl ReplicaManager {
                 self.make_future_folder(it).map_err(MoveError::Target)?,
             )),
         };
+
         // At most what the limit permits in a second, so that the rate is even.
         let limit = self
             .moves()
@@ -427,6 +444,7 @@ impl ReplicaManager {
         let progress = copy.advance(source, step_bytes)?;
         drop(operation);
         it.note(&progress);
+
         if progress.missing_bytes == 0
             || (progress.missing_bytes <= LOCKED_BYTES_MAX && *attempts > 0)
         {
@@ -435,6 +453,7 @@ impl ReplicaManager {
                 return Ok(NextStep::Done);
             }
         }
+
         Ok(NextStep::Continue {
             copied_bytes: progress.copied_bytes,
         })
@@ -463,6 +482,7 @@ impl ReplicaManager {
                 topic_id: it.partition.topic_id(),
                 placed_by: None,
             });
+
         let target = it.target.log_directory();
         target.make_future_folder(topic_partition, &it.unique, &metadata, &self.record_of(it))
     }
@@ -480,6 +500,7 @@ impl ReplicaManager {
             partition, target, ..
         } = it;
         copy.prepare(source)?;
+
         let from = Arc::clone(partition.directory());
         let old_folder = from
             .log_directory()
@@ -488,23 +509,29 @@ impl ReplicaManager {
         if MoveRecord::read(disk, &old_folder).map_err(MoveError::Source)? != Some(record) {
             record.write(disk, &old_folder).map_err(MoveError::Source)?;
         }
+
         it.is_arriving.store(true, Ordering::Relaxed);
+
         for checkpoint in Checkpoint::ALL {
             self.write_checkpoint(target, checkpoint)
                 .map_err(MoveError::Target)?;
         }
+
         // Held until the new names are durable.
         let flushing = partition.flushing.lock();
+
         // If the target hangs now, the partition does, too, until the target counts as failed.
         let operation = target.operation();
         let Some((old_folder, pause)) = self.switch(it, copy, is_in_haste)? else {
             return Ok(Switch::TooMuchMissing);
         };
+
         for directory in [&from, target] {
             if let Err(error) = directory.log_directory().sync_names() {
                 directory.fail(&error);
             }
         }
+
         if from.failure().is_none()
             && let Err(error) = MoveRecord::remove(
                 disk,
@@ -515,22 +542,28 @@ impl ReplicaManager {
         {
             tracing::debug!(%error, "cannot remove the record of a move; it does no harm");
         }
+
         drop((operation, flushing));
+
         // Already reported: a failure has taken the directory offline.
         let _ = partition.flush_log();
+
         for checkpoint in Checkpoint::ALL {
             if from.failure().is_none() {
                 let _ = self.write_checkpoint(&from, checkpoint);
             }
         }
+
         if target.failure().is_none() {
             let _ = self.write_checkpoint(target, Checkpoint::CleanedEnds);
         }
+
         let delay_ms = partition
             .config()
             .file_delete_delay_ms
             .max(OLD_FOLDER_KEPT_MS);
         self.delete_folders_later(&from, vec![old_folder], delay_ms);
+
         tracing::info!(
             topic_partition = %partition.topic_partition(),
             from = %from.path().display(),
@@ -539,6 +572,7 @@ impl ReplicaManager {
             pause_us = pause.as_micros(),
             "moved a replica to another log directory"
         );
+
         Ok(Switch::Done)
     }
 
@@ -561,11 +595,14 @@ impl ReplicaManager {
             &source,
             usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits"),
         )?);
+
         let mut log = partition.lock_log();
         let locked = Instant::now();
+
         if partition.is_closed() {
             return Err(MoveError::Stopped);
         }
+
         if is_in_haste {
             let source = log.copy_source(now_ms);
             copy.advance(
@@ -574,23 +611,28 @@ impl ReplicaManager {
             )?;
             copy.prepare(&source)?;
         }
+
         if !log.complete_copy(copy, LOCKED_BYTES_MAX, now_ms)? {
             return Ok(None);
         }
+
         {
             let mut phase = it.phase.lock();
             if *phase != Phase::Copying {
                 return Err(MoveError::Stopped);
             }
+
             *phase = Phase::Switching {
                 is_cancelled: false,
             };
         }
+
         let (aside, folder) = self
             .rename_folders(it, copy)
             .inspect_err(|_| it.end_switch(false))?;
         log.continue_in(copy, folder);
         partition.set_directory(target);
+
         // Only now, so that at any time one of the two directories has the partition in its checkpoints.
         it.end_switch(true);
         Ok(Some((aside, locked.elapsed())))
@@ -608,17 +650,21 @@ impl ReplicaManager {
                 running.remove(&it.key());
             }
         }
+
         let Err(error) = ended else {
             moves.note_directory(it.partition.topic_id());
             return;
         };
+
         if it.is_arriving.load(Ordering::Relaxed) {
             // These entries must not apply to a later partition with the same name.
             self.write_all_checkpoints(&it.target);
         }
+
         let topic_partition = it.partition.topic_partition();
         let from = it.partition.directory().path().display();
         let to = it.target.path().display();
+
         match &error {
             MoveError::Stopped => {
                 tracing::info!(%topic_partition, %to, "stopped the move of a replica")
@@ -627,6 +673,7 @@ impl ReplicaManager {
                 tracing::error!(%topic_partition, %from, %to, %error, "cannot move a replica; it stays where it is")
             }
         }
+
         match &error {
             MoveError::Source(error) if Fault::of(error) == Fault::Disk => it.partition.fail(error),
             // A full disk still serves its partitions.
@@ -639,12 +686,14 @@ impl ReplicaManager {
             }
             _ => {}
         }
+
         // The next start completes a move whose copy is the only log.
         let is_only_log = matches!(error, MoveError::Stranded(_));
         if it.target.failure().is_some() || moves.is_stopped.load(Ordering::Relaxed) || is_only_log
         {
             return;
         }
+
         match self.remove_folder(
             &it.target,
             topic_partition,
@@ -669,6 +718,7 @@ impl ReplicaManager {
         } = it;
         let source = partition.directory();
         let topic_partition = partition.topic_partition();
+
         let removal = FolderRemoval::FinishedMove {
             successor: copy.path(),
             unique: Some(&it.unique),
@@ -682,12 +732,14 @@ impl ReplicaManager {
             Ok(new_folder) => return Ok((old_folder, new_folder)),
             Err(error) => error,
         };
+
         if let RemovedFolder::Renamed(path) = &old_folder
             && let Err(source_error) = source.log_directory().adopt(path, topic_partition)
         {
             partition.fail(&halfway(source_error));
             return Err(MoveError::Stranded(error));
         }
+
         Err(MoveError::Target(error))
     }
 
@@ -721,6 +773,7 @@ impl ReplicaManager {
                 }));
             }
         }
+
         Ok(None)
     }
 
@@ -750,6 +803,7 @@ impl ReplicaManager {
                 let removed = manager.remove_folder(directory, topic_partition, removal);
                 removed.map_err(|error| manager.storage(directory, error.into()))?;
             }
+
             let mut interrupted = Vec::new();
             for directory in manager.directories() {
                 let storage = |error| manager.storage(directory, error);
@@ -759,6 +813,7 @@ impl ReplicaManager {
                     .map_err(storage)?;
                 for folder in &folders {
                     let topic_partition = &folder.partition;
+
                     if manager.is_only_log(folder, &image).map_err(storage)? {
                         tracing::info!(%topic_partition, path = %directory.path().display(), "completing a move");
                         directory
@@ -774,12 +829,15 @@ impl ReplicaManager {
                         interrupted.push((topic_partition.clone(), Arc::clone(directory)));
                     }
                 }
+
                 if !folders.is_empty() {
                     directory.log_directory().sync_names().map_err(storage)?;
                 }
             }
+
             Ok(interrupted)
         };
+
         self.environment().offload.run(finish).await
     }
 
@@ -790,6 +848,7 @@ impl ReplicaManager {
         let Some(record) = MoveRecord::read(&*self.environment().disk, &folder.path)? else {
             return Ok(false);
         };
+
         let partition = image
             .topic_by_id(record.topic_id)
             .filter(|topic| topic.name == topic_partition.topic);
@@ -797,17 +856,20 @@ impl ReplicaManager {
         if partition.is_none_or(|partition| !partition.replicas.contains(&self.node_id())) {
             return Ok(false);
         }
+
         let mut is_set_aside = false;
         for directory in self.directories() {
             let log_directory = directory.log_directory();
             if log_directory.has_partition(topic_partition)? {
                 return Ok(false);
             }
+
             let aside = log_directory.folders_with_suffix("delete")?;
             is_set_aside |= aside
                 .iter()
                 .any(|it| it.partition == *topic_partition && it.unique == folder.unique);
         }
+
         Ok(is_set_aside)
     }
 
@@ -849,6 +911,7 @@ impl ReplicaManager {
         let Ok(folders) = directory.log_directory().folders_with_suffix("delete") else {
             return false;
         };
+
         for folder in folders
             .iter()
             .filter(|folder| folder.partition == *topic_partition)
@@ -864,6 +927,7 @@ impl ReplicaManager {
                 return true;
             }
         }
+
         false
     }
 }
@@ -892,6 +956,7 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
         if it.is_over() {
             break Err(MoveError::Stopped);
         }
+
         let blocked_until = manager.moves().limit.blocked_until();
         let pause = if let Some(until) = blocked_until {
             until.min(Instant::now() + THROTTLE_CHECK)
@@ -904,8 +969,10 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
                     (copy, attempts, next)
                 }
             };
+
             let next;
             (copy, attempts, next) = manager.moves().pool.run(step).await;
+
             match next {
                 Ok(NextStep::Continue { copied_bytes }) => {
                     manager.moves().limit.record(copied_bytes);
@@ -917,12 +984,14 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
             }
         };
         drop(manager);
+
         tokio::select! {
             () = tokio::time::sleep_until(pause) => {}
             () = it.cancelled.notified() => {}
         }
     };
     drop((slot, copy));
+
     if let Some(manager) = manager.upgrade() {
         let end = {
             let manager = Arc::clone(&manager);

@@ -78,8 +78,10 @@ impl AbandonedReads {
                 return None;
             }
         }
+
         let asked = Arc::new(());
         let held = Arc::clone(&asked);
+
         let mut seen = progress();
         let answer = pool.run(move || {
             let answer = question();
@@ -91,12 +93,15 @@ impl AbandonedReads {
             if let Ok(answer) = timeout(patience, &mut answer).await {
                 return Some(answer);
             }
+
             let now = progress();
             if now == seen {
                 break;
             }
+
             seen = now;
         }
+
         self.0.lock().push(Arc::downgrade(&asked));
         None
     }
@@ -157,6 +162,7 @@ impl HostedDirectory {
             Fetcher::Consumer => (&pools.fetches, &pools.consumer_reads),
             Fetcher::Follower => (&pools.reads, &pools.follower_reads),
         };
+
         match patience {
             Some(patience) => self
                 .unless_failed(questions.ask(&**pool, patience, || self.finished_reads(), read))
@@ -195,6 +201,7 @@ impl ReplicaManager {
             let at = Arc::clone(directory);
             let question = question.clone();
             let question = move || question(&manager, &at);
+
             async move {
                 let answer = match patience {
                     Some(patience) => directory.pools().ask(patience, question).await,
@@ -203,6 +210,7 @@ impl ReplicaManager {
                 (Arc::clone(directory), answer)
             }
         });
+
         join_all(asked).await
     }
 }
@@ -228,7 +236,9 @@ pub async fn run_by_directory<A: Send + 'static, T: Send + 'static>(
             done.push(Some(work(item)));
             continue;
         };
+
         done.push(None);
+
         match groups
             .iter_mut()
             .find(|(known, _)| Arc::ptr_eq(known, &directory))
@@ -237,6 +247,7 @@ pub async fn run_by_directory<A: Send + 'static, T: Send + 'static>(
             None => groups.push((directory, vec![(number, item)])),
         }
     }
+
     let running = groups.into_iter().map(|(directory, items)| {
         let pool = Arc::clone(pool_of(directory.pools()));
         let work = work.clone();
@@ -246,11 +257,14 @@ pub async fn run_by_directory<A: Send + 'static, T: Send + 'static>(
                 .map(|(number, item)| (number, work(item)))
                 .collect()
         };
+
         async move { pool.run(work_on_all).await }
     });
+
     for (number, result) in join_all(running).await.into_iter().flatten() {
         done[number] = Some(result);
     }
+
     done.into_iter()
         .map(|result| result.expect("every item was worked on"))
         .collect()
@@ -269,6 +283,7 @@ pub async fn run_for_topics<N, A: Send + 'static, T: Send + 'static>(
         names.push((name, partitions.len()));
         items.extend(partitions);
     }
+
     let mut results = run_by_directory(items, partition_of, pool_of, work)
         .await
         .into_iter();

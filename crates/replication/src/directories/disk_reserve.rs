@@ -192,9 +192,11 @@ impl HostedDirectory {
         if self.reserve().set(space, is_short) {
             self.notify();
         }
+
         let directory = self.path().display();
         let free_bytes = space.usable_bytes;
         let needed_bytes = space.resume_bytes();
+
         if is_short && !was_short {
             tracing::warn!(
                 %directory,
@@ -206,6 +208,7 @@ impl HostedDirectory {
         } else if was_short && !is_short {
             tracing::info!(%directory, free_bytes, needed_bytes, "the disk has room again; producers may continue");
         }
+
         next_sample(space, is_short)
     }
 }
@@ -241,6 +244,7 @@ pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
         if directory.failure().is_some() {
             return;
         }
+
         let upkeep = Arc::clone(&directory.pools().upkeep);
         let counts_truncated = std::mem::take(&mut is_first_look);
         let look = move || {
@@ -253,24 +257,29 @@ pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
             let Ok(mut space) = directory.read_space(disk) else {
                 return SAMPLE_INTERVAL_MAX;
             };
+
             if counts_truncated || directory.has_truncated_in_the_way(space) {
                 directory.delete_truncated_for_room(manager.environment(), space);
                 space = directory.read_space(disk).unwrap_or(space);
             }
+
             let pause = directory.on_space(space, || {
                 // Entries of partitions that were deleted meanwhile must not apply to new ones of the same name.
                 Checkpoint::ALL
                     .into_iter()
                     .all(|checkpoint| manager.write_checkpoint(&directory, checkpoint).is_ok())
             });
+
             if spare_space::is_needed(space.of_disk()) {
                 spare_space::release_if_needed(disk, directory.path());
             } else if space.usable_bytes >= space.resume_bytes() {
                 // Without it, a node whose disk is filled by other programs may have to wait for space when it starts.
                 let _ = spare_space::set_aside(disk, directory.path(), space.of_disk());
             }
+
             pause
         };
+
         let pause = upkeep.run(look).await;
         tokio::time::sleep(pause).await;
     }
@@ -298,6 +307,7 @@ mod tests {
             (40 * GIB, 2 * GIB),
             (8000 * GIB, 2 * GIB),
         ];
+
         for (total, reserve) in cases {
             assert_eq!(space(total, 0).reserve_bytes, reserve, "of {total}");
         }
@@ -342,11 +352,13 @@ mod tests {
     fn free_space_is_read_before_producers_can_use_up_the_reserve() {
         let total = 100 * GIB;
         let mut usable = total;
+
         // The fastest producer, seen by the sampler only.
         while !is_short(space(total, usable), false) {
             let pause = next_sample(space(total, usable), false);
             usable -= u64::try_from(pause.as_millis()).unwrap() * WRITTEN_BYTES_PER_MS_MAX;
         }
+
         assert!(usable > 2 * GIB * 8 / 10, "{usable} bytes are left");
         assert_eq!(next_sample(space(total, usable), true), SAMPLE_INTERVAL_MAX);
     }

@@ -202,6 +202,7 @@ impl HostedDirectory {
             self.report_shortage(error);
             return;
         }
+
         if self
             .failure
             .set(with_path(self.path(), error).into())
@@ -245,10 +246,12 @@ impl HostedDirectory {
             if intervals == 0 || self.failure().is_some() {
                 continue;
             }
+
             let reason = format!(
                 "no {kind} has finished for {} s",
                 interval.as_secs_f64() * intervals as f64
             );
+
             if intervals >= limit {
                 self.fail(&io::Error::new(io::ErrorKind::TimedOut, reason));
             } else if intervals == 1 {
@@ -266,8 +269,11 @@ impl HostedDirectory {
         if reported.is_some_and(|at| at.elapsed() < SHORTAGE_REPORT_INTERVAL) {
             return;
         }
+
         *reported = Some(Instant::now());
+
         let directory = self.log_directory.path().display();
+
         if is_no_space(error) {
             tracing::warn!(
                 %directory,
@@ -294,14 +300,17 @@ impl HostedDirectory {
         if !self.unreadable.lock().insert(file.to_owned()) {
             return;
         }
+
         if let Some(base_offset) = file
             .file_stem()
             .and_then(|name| name.to_str()?.parse().ok())
         {
             partition.suspect_damage(Offset(base_offset));
         }
+
         let topic_partition = partition.topic_partition();
         let file = file.display();
+
         let error = without_path(error);
         if Fault::of(error) == Fault::File {
             tracing::error!(
@@ -352,6 +361,7 @@ impl HostedDirectory {
                     .into_iter()
                     .collect()
             };
+
             let mut offsets = last.cloned().unwrap_or_else(found);
             offsets.retain(|(partition, _)| partition != topic_partition);
             offsets
@@ -374,6 +384,7 @@ impl HostedDirectory {
                 .map(|(name, offset)| (name.clone(), *offset))
                 .collect()
         };
+
         let is_higher = match last {
             Some(last) => last
                 .iter()
@@ -383,12 +394,14 @@ impl HostedDirectory {
                 .get(partition)
                 .is_some_and(|stored| *stored > offset),
         };
+
         if is_higher {
             let mut offsets: CheckpointOffsets = last.clone().unwrap_or_else(found);
             offsets
                 .iter_mut()
                 .filter(|(name, _)| name == partition)
                 .for_each(|(_, stored)| *stored = offset);
+
             // Already reported: the directory is offline or full, and takes no records.
             let _ = self.store_checkpoint(checkpoint, last, offsets);
         }
@@ -416,6 +429,7 @@ impl HostedDirectory {
         if last.as_ref() == Some(&offsets) {
             return Ok(());
         }
+
         self.store_checkpoint(checkpoint, last, offsets)
     }
 
@@ -433,12 +447,14 @@ impl HostedDirectory {
             Checkpoint::CleanedEnds => self.log_directory.write_cleaned_ends(&offsets),
         };
         drop(operation);
+
         if let Err(error) = result {
             self.fail(&error);
             // For the next attempt, if there is one.
             self.high_watermark_moved();
             return Err(error);
         }
+
         *last = Some(offsets);
         Ok(())
     }

@@ -53,6 +53,7 @@ impl Partition {
     fn yields_leadership(&self, local: BrokerId, image: &PartitionImage, cluster: &Image) -> bool {
         let withdrawn = without_room(self.directory().id());
         let has_led = image.leader == Some(local) || image.directory_of(local) == Some(withdrawn);
+
         // The other one may have yielded as well since it was asked.
         let may_lead = |id: &BrokerId| match (image.directory_of(*id), cluster.broker(*id)) {
             (Some(directory), Some(broker)) => {
@@ -61,6 +62,7 @@ impl Partition {
             (None, broker) => broker.is_some(),
             (Some(_), None) => false,
         };
+
         has_led && image.leader.is_some() && self.better_leaders(image).iter().any(may_lead)
     }
 
@@ -69,6 +71,7 @@ impl Partition {
     fn may_have_lost_end(&self, cluster: &Image) -> bool {
         let log_directory = self.directory().log_directory();
         let name = self.topic_partition();
+
         // A power cut takes records below the high watermark, too. That must not need an operator.
         let had_committed =
             || compares_logs(cluster) && log_directory.high_watermark(name) > Offset(0);
@@ -87,6 +90,7 @@ impl Partition {
             .replicas
             .iter()
             .filter(|id| **id != local && cluster.broker(**id).is_some());
+
         if image.leader.is_some() || self.config().unclean_leader_election_enable {
             false
         } else if image.isr == [local] {
@@ -110,9 +114,11 @@ impl Partition {
         cluster: &Image,
     ) -> DirectoryId {
         let directory = self.directory().id();
+
         if !image.isr.iter().any(|id| *id != local) {
             return directory;
         }
+
         if self.has_lost_files() {
             DirectoryId::LOST
         } else if self.must_leave_isr(image) || self.yields_leadership(local, image, cluster) {
@@ -151,6 +157,7 @@ impl ReplicaManager {
             else {
                 continue;
             };
+
             for partition in hosted.partitions() {
                 let Some(placed) = topic.partition(partition.index()) else {
                     continue;
@@ -158,11 +165,13 @@ impl ReplicaManager {
                 let Some(recorded) = placed.directory_of(self.node_id()) else {
                     continue;
                 };
+
                 if recorded == DirectoryId::LOST
                     && partition.awaits_other_replicas(self.node_id(), placed, image)
                 {
                     continue;
                 }
+
                 let directory = partition.reported_directory(self.node_id(), placed, image);
                 // A leader may have added it again just before it learned of the report.
                 let is_withdrawn = directory != partition.directory().id();
@@ -183,6 +192,7 @@ impl ReplicaManager {
                 }
             }
         }
+
         // Without this, the controller would take such a replica for one in a directory that is online.
         for (id, index, directory) in self.moved_offline() {
             let partition = image
@@ -193,6 +203,7 @@ impl ReplicaManager {
                 found.push((directory, id, index));
             }
         }
+
         found
     }
 
@@ -215,10 +226,12 @@ impl ReplicaManager {
                     is_candidate && placed.replicas.len() > 1
                 })
         };
+
         let shortened = self
             .partitions()
             .into_iter()
             .filter(|partition| partition.may_have_lost_end(image));
+
         shortened
             .map(|partition| partition.key())
             .filter(may_be_elected)

@@ -32,6 +32,7 @@ pub(crate) fn set_aside(disk: &dyn Disk, directory: &Path, space: DiskSpace) -> 
     if bytes == 0 || disk.facts(&path)?.is_some() {
         return Ok(());
     }
+
     let allocated = disk.open(&path, OpenMode::CreateNew)?.reserve(0, bytes);
     allocated.or_else(|error| disk.remove_file(&path).and(Err(error)))
 }
@@ -42,6 +43,7 @@ pub fn release_if_needed(disk: &dyn Disk, directory: &Path) {
     if !disk.space(directory).is_ok_and(is_needed) {
         return;
     }
+
     match disk.remove_file(&directory.join(FILE)) {
         Ok(()) => tracing::warn!(
             directory = %directory.display(),
@@ -70,17 +72,20 @@ mod tests {
         disk.set_capacity_bytes(Some(100_000));
         disk.replace_file(Path::new("/data/others"), &[0; 90_000])
             .unwrap();
+
         for _ in 0..2 {
             set_aside(&*disk, directory, disk.space(directory).unwrap()).unwrap();
             release_if_needed(&*disk, directory);
             assert!(disk.facts(file).unwrap().is_some(), "10 % are free");
         }
+
         disk.replace_file(Path::new("/data/others"), &[0; 9_000])
             .unwrap();
         disk.replace_file(Path::new("/data/more"), &[0; 90_000])
             .unwrap();
         release_if_needed(&*disk, directory);
         assert_eq!(disk.facts(file).unwrap(), None, "1 % is free");
+
         release_if_needed(&*disk, directory);
     }
 }

@@ -55,6 +55,7 @@ impl<P: Copy + PartialEq> FetchSession<P> {
         if before != position {
             self.changed.insert(key);
         }
+
         before != position
     }
 
@@ -63,17 +64,21 @@ impl<P: Copy + PartialEq> FetchSession<P> {
         if self.epoch == 0 {
             self.changed = self.positions.keys().copied().collect();
         }
+
         request.session_id = self.id;
         request.session_epoch = self.epoch;
+
         while let Some((topic, index)) = self.changed.pop_first() {
             let Some(position) = self.positions.get(&(topic, index)) else {
                 forget(request, topic, index);
                 continue;
             };
+
             let partition = FetchPartition {
                 partition: index.0,
                 ..describe(*position)
             };
+
             match request
                 .topics
                 .last_mut()
@@ -96,7 +101,9 @@ impl<P: Copy + PartialEq> FetchSession<P> {
             self.reset();
             return false;
         }
+
         self.id = response.session_id;
+
         // A leader that has no room for another session still responds, with session id 0. Every request is then a full
         // one.
         self.epoch = match response.session_id {
@@ -104,6 +111,7 @@ impl<P: Copy + PartialEq> FetchSession<P> {
             _ if self.epoch == i32::MAX => 1,
             _ => self.epoch + 1,
         };
+
         true
     }
 
@@ -158,16 +166,19 @@ mod tests {
         {
             session.set_position(key, wanted.get(&key).copied());
         }
+
         session.fill(&mut request, |fetch_offset| FetchPartition {
             fetch_offset,
             ..FetchPartition::default()
         });
+
         let named = request
             .topics
             .iter()
             .flat_map(|topic| &topic.partitions)
             .map(|asked| asked.partition)
             .collect();
+
         let forgotten = request
             .forgotten_topics_data
             .iter()

@@ -118,11 +118,13 @@ impl Lane {
     /// Adds or replaces a partition; `None` removes it.
     fn set(&self, key: PartitionKey, followed: Option<FollowedPartition>) {
         let mut partitions = self.partitions.lock();
+
         match followed {
             Some(followed) => drop(partitions.insert(key, followed)),
             None if partitions.remove(&key).is_none() => return,
             None => {}
         }
+
         self.reassigned.lock().insert(key);
         self.changed.notify_one();
     }
@@ -196,12 +198,14 @@ impl ReplicaFetchers {
     pub(crate) fn assign(&self, partition: &Arc<Partition>, leader: Option<BrokerId>) {
         let key = partition.key();
         let number = self.lane_of(key);
+
         let mut lanes = self.lanes.lock();
         for ((other, _), lane) in &lanes.by_leader {
             if Some(*other) != leader {
                 lane.set(key, None);
             }
         }
+
         let Some(leader) = leader else { return };
         let lane = match lanes.by_leader.get(&(leader, number)) {
             Some(lane) => Arc::clone(lane),
@@ -212,6 +216,7 @@ impl ReplicaFetchers {
                 lane
             }
         };
+
         let partition = Arc::clone(partition);
         lane.set(
             key,
@@ -226,6 +231,7 @@ impl ReplicaFetchers {
 
     fn start_task(&self, lanes: &mut Lanes, (leader, number): (BrokerId, usize), lane: &Arc<Lane>) {
         lanes.started += 1;
+
         let copying = FetcherTask {
             leader,
             number,
@@ -245,6 +251,7 @@ impl ReplicaFetchers {
             flush_began: Instant::now(),
             starts_followed: None,
         };
+
         lanes
             .tasks
             .spawn_on(rescuable(copying.run()), &self.environment.data_runtime);
@@ -255,6 +262,7 @@ impl ReplicaFetchers {
     pub(crate) fn replace_appending_tasks(&self) {
         let mut lanes = self.lanes.lock();
         while lanes.tasks.try_join_next().is_some() {}
+
         for (key, lane) in lanes.by_leader.clone() {
             if lane.appending.swap(0, Ordering::SeqCst) != 0 {
                 self.start_task(&mut lanes, key, &lane);
@@ -267,6 +275,7 @@ impl ReplicaFetchers {
         if self.lanes_per_leader.swap(count, Ordering::Relaxed) == count {
             return;
         }
+
         let mut moving = Vec::new();
         for ((leader, _), lane) in &self.lanes.lock().by_leader {
             let partitions = std::mem::take(&mut *lane.partitions.lock());
@@ -278,6 +287,7 @@ impl ReplicaFetchers {
             );
             lane.changed.notify_one();
         }
+
         moving
             .iter()
             .for_each(|(partition, leader)| self.assign(partition, Some(*leader)));
@@ -296,9 +306,11 @@ impl ReplicaFetchers {
                 .by_leader
                 .get(&(leader, self.lane_of(key)))?,
         );
+
         if let Some(error) = lane.failure.lock().clone() {
             return Some((OutOfSyncCause::LeaderUnreachable, error));
         }
+
         let error = lane.partitions.lock().get(&key)?.failure.clone()?;
         Some((OutOfSyncCause::FetchFails, error.into()))
     }
@@ -337,11 +349,14 @@ impl AwaitedFlush {
         if !awaits_disk(partition) {
             return None;
         }
+
         partition.watch(waiter);
+
         let awaited = Self {
             partition: Arc::clone(partition),
             waiter: Arc::clone(waiter),
         };
+
         // A flush that has ended in the meantime wakes nobody.
         awaits_disk(partition).then_some(awaited)
     }
@@ -393,6 +408,7 @@ impl FetcherTask {
             for (partition, next) in ended {
                 self.schedule(partition.key(), &partition, next);
             }
+
             let obstacles = Obstacles {
                 throttle: &self.throttle,
                 backoff: self.settings.backoff,
@@ -402,17 +418,21 @@ impl FetcherTask {
             if !due.without_room.is_empty() {
                 self.follow_starts(&due.without_room).await;
             }
+
             if self.planner.session.is_empty() {
                 self.changed_until(due.next).await;
                 continue;
             }
+
             if let Err(error) = self.fetch(&due).await {
                 let was_connected = std::mem::take(&mut self.is_connected);
                 if was_connected {
                     tracing::warn!(leader = %self.leader, %error, "cannot fetch from a leader; retrying");
                 }
+
                 *self.lane.failure.lock() = Some(error.to_string());
                 self.planner.session.reset();
+
                 // The first new attempt follows at once: it shows whether the leader is gone or only the connection. A
                 // new partition means that the leader is back.
                 if !was_connected {
@@ -433,6 +453,7 @@ impl FetcherTask {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             () = self.lane.changed.notified() => {}
             () = self.flushed.woken() => {}
@@ -474,6 +495,7 @@ impl FetcherTask {
             max_bytes: settings.response_max_bytes,
             ..FetchRequest::default()
         };
+
         self.planner
             .session
             .fill(&mut request, |position| FetchPartition {
@@ -486,6 +508,7 @@ impl FetcherTask {
                 unflushed_offset: position.unflushed_offset.map_or(-1, |offset| offset.0),
                 ..FetchPartition::default()
             });
+
         let sent_at = Instant::now();
         let deadline = sent_at + settings.wait_max + settings.request_timeout;
         let response = tokio::select! {
@@ -495,13 +518,16 @@ impl FetcherTask {
                 return Ok(());
             }
         };
+
         if !std::mem::replace(&mut self.is_connected, true) {
             tracing::info!(leader = %self.leader, "fetching from a leader again");
             *self.lane.failure.lock() = None;
         }
+
         if !self.planner.session.on_response(&response) {
             return Ok(());
         }
+
         let mut flushes = Vec::new();
         for topic in response.responses {
             for answer in topic.partitions {
@@ -509,34 +535,42 @@ impl FetcherTask {
                     TopicId(topic.topic_id),
                     PartitionIndex(answer.partition_index),
                 );
+
                 // A leader may still return a partition that this request removed from the session.
                 if let Some((partition, position)) = &self.planner.fetched(key) {
                     if self.throttle.is_limited() && self.throttle.covers(partition) {
                         self.throttle
                             .record(answer.records.as_ref().map_or(0, Bytes::len));
                     }
+
                     let next = self.take(partition, position, sent_at, &answer).await;
                     self.schedule(key, partition, next);
+
                     if self.is_replaced {
                         return Ok(());
                     }
+
                     let flush = AwaitedFlush::new(partition, &self.flushed);
                     if flush.is_some() || answer.flush_offset > 0 {
                         self.flush_began = Instant::now();
                     }
+
                     flushes.extend(flush);
                 }
             }
         }
+
         if !flushes.is_empty() {
             let flushed = async {
                 while flushes.iter().any(|flush| awaits_disk(&flush.partition)) {
                     self.flushed.woken().await;
                 }
             };
+
             // The next request does without those that take longer.
             let _ = timeout(FLUSH_PATIENCE, flushed).await;
         }
+
         Ok(())
     }
 
@@ -549,7 +583,9 @@ impl FetcherTask {
         {
             return;
         }
+
         self.starts_followed = Some(Instant::now());
+
         let partitions = partitions
             .iter()
             .filter(|partition| !partition.awaits_log_change());
@@ -559,10 +595,12 @@ impl FetcherTask {
         let asked = following
             .iter()
             .map(|(partition, position)| (&***partition, position.leader_epoch));
+
         // Without an answer, the next attempt follows later.
         let Ok(answers) = self.ask_for_offsets(asked, EARLIEST).await else {
             return;
         };
+
         for (partition, position) in following {
             let start = answers
                 .get(partition.topic_partition())
@@ -571,11 +609,13 @@ impl FetcherTask {
             let Some(start) = start.filter(|start| *start > position.log_start_offset) else {
                 continue;
             };
+
             let epoch = position.leader_epoch;
             let adopt = move |partition: &Partition| {
                 if start > partition.reader().log_end_offset() {
                     return partition.restart_as_follower(epoch, start);
                 }
+
                 // Only committed records are deleted.
                 let bounds = LeaderBounds {
                     high_watermark: start,
@@ -584,6 +624,7 @@ impl FetcherTask {
                 let offset = position.offset;
                 let sent_at = Instant::now();
                 let records = Bytes::new();
+
                 partition.append_or_adopt_start(&FetchedRecords {
                     leader_epoch: epoch,
                     offset,
@@ -592,12 +633,14 @@ impl FetcherTask {
                     bounds,
                 })
             };
+
             self.change_in(&*partition.directory().pools().upkeep, partition, adopt);
         }
     }
 
     fn schedule(&mut self, key: PartitionKey, partition: &Partition, next: NextStep) {
         self.planner.activate(key);
+
         match next {
             NextStep::Fetch => {
                 if !self.failures.is_empty()
@@ -616,8 +659,10 @@ impl FetcherTask {
                 let backoff =
                     Backoff::new(FIRST_BACKOFF, self.settings.backoff).pause_after(*failures);
                 *failures += 1;
+
                 let topic_partition = partition.topic_partition();
                 tracing::debug!(%topic_partition, reason, ?backoff, "fetching again later");
+
                 if let Some(copied) = self.lane.partitions.lock().get_mut(&key) {
                     copied.retry_at = Some(Instant::now() + backoff);
                     copied.is_urgent = backoff < self.settings.backoff;
@@ -626,6 +671,7 @@ impl FetcherTask {
             }
             NextStep::Wait => {
                 self.failures.remove(&key);
+
                 let mut partitions = self.lane.partitions.lock();
                 // A change that has hung with its disk may end when the partition has a successor.
                 if partitions
@@ -645,6 +691,7 @@ impl FetcherTask {
         let Some(partition) = partition.this.upgrade() else {
             return;
         };
+
         let peers = Arc::clone(&self.peers);
         let leader = self.leader;
         partition
@@ -675,6 +722,7 @@ impl FetcherTask {
             high_watermark: Offset(answer.high_watermark),
             log_start_offset: Offset(answer.log_start_offset),
         };
+
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) if answer.diverging_epoch.epoch >= 0 => {
                 let end = Offset(answer.diverging_epoch.end_offset);
@@ -683,6 +731,7 @@ impl FetcherTask {
                         "the leader names a divergence at the offset {end}"
                     ));
                 }
+
                 let diverging = (LeaderEpoch(answer.diverging_epoch.epoch), end);
                 let start = bounds.log_start_offset;
                 let truncate = move |partition: &Partition| {
@@ -700,11 +749,13 @@ impl FetcherTask {
                     Ok(records) => records,
                     Err(next) => return next,
                 };
+
                 if answer.flush_offset > 0 {
                     partition
                         .reader()
                         .require_flush_below(Offset(answer.flush_offset));
                 }
+
                 let fetched = FetchedRecords {
                     leader_epoch: epoch,
                     offset: position.offset,
@@ -712,6 +763,7 @@ impl FetcherTask {
                     records,
                     bounds,
                 };
+
                 match position.destination {
                     Destination::Resync => {
                         let store =
@@ -758,6 +810,7 @@ impl FetcherTask {
         answer: &PartitionData,
     ) -> Result<Bytes, NextStep> {
         let records = answer.records.clone().unwrap_or_default();
+
         // The log takes the batches before one of a later epoch, while a resync takes a response as a whole.
         let checked = if position.destination == Destination::Resync {
             usize::MAX
@@ -775,7 +828,9 @@ impl FetcherTask {
             );
             return Err(self.report_damage(partition, Offset(offset), &reason));
         }
+
         drop(headers);
+
         // A leader that looks for an offset passes over its batch if damage has lowered the offset in its header.
         let begins_behind_gap = batch_headers(&records)
             .next()
@@ -790,9 +845,11 @@ impl FetcherTask {
             );
             return Err(self.report_damage(partition, position.offset, &reason));
         }
+
         let Some(doubtful) = find_doubtful_batch(&records, position.offset) else {
             return Ok(records);
         };
+
         let is_plausible = if doubtful.is_contradicted {
             false
         } else if partition.is_compacted() && doubtful.last_offset < Offset(answer.high_watermark) {
@@ -809,12 +866,14 @@ impl FetcherTask {
             let end = Box::pin(self.ask_for_offset(partition, position.leader_epoch, LATEST)).await;
             doubtful.last_offset < end.map_err(|error| NextStep::Later(error.0))?
         };
+
         if is_plausible {
             return Ok(records);
         }
         if doubtful.position > 0 {
             return Ok(records.slice(..doubtful.position));
         }
+
         let expected = doubtful.expected_offset;
         let last = doubtful.last_offset;
         let reason = format!(
@@ -832,6 +891,7 @@ impl FetcherTask {
             offset..offset.plus(1),
         ))
         .await;
+
         verified.is_some_and(|answer| answer.is_unreadable)
     }
 
@@ -840,11 +900,13 @@ impl FetcherTask {
         let error = format!(
             "{reason}. Unless the leader repairs it, elect another leader, and copy this one's replica anew"
         );
+
         if self.failures.get(&partition.key()) == Some(&FAILURES_UNTIL_REPORT) {
             let topic_partition = partition.topic_partition();
             let leader = self.leader;
             tracing::error!(%topic_partition, %leader, error, "cannot replicate a partition from its leader");
         }
+
         NextStep::Damaged(offset, error)
     }
 
@@ -872,6 +934,7 @@ impl FetcherTask {
             // The leader's log has changed in the meantime. Fetching again is enough.
             Some(_) => Ok(()),
         };
+
         Ok(self.change_in(&*partition.directory().pools().upkeep, partition, mend))
     }
 
@@ -911,6 +974,7 @@ impl FetcherTask {
                     timestamp,
                 });
         }
+
         let topics = topics
             .into_iter()
             .map(|(name, partitions)| ListOffsetsTopic {
@@ -918,22 +982,26 @@ impl FetcherTask {
                 partitions,
             })
             .collect();
+
         let request = ListOffsetsRequest {
             replica_id: self.node_id.0,
             topics,
             ..ListOffsetsRequest::default()
         };
+
         let deadline = Instant::now() + self.settings.request_timeout;
         let response = self
             .peers
             .list_offsets(self.leader, self.number, request, deadline)
             .await?;
+
         let mut answers = BTreeMap::new();
         for topic in response.topics {
             let name = TopicName::from(topic.name.as_str());
             for answer in topic.partitions {
                 let partition = PartitionIndex(answer.partition_index);
                 let error = ErrorCode::from_code(answer.error_code);
+
                 // Without a match, the offset is -1. A follower that truncated to it would give up its whole log.
                 let is_found = error == Some(ErrorCode::None) && answer.offset >= 0;
                 let offset = if is_found {
@@ -950,6 +1018,7 @@ impl FetcherTask {
                 );
             }
         }
+
         Ok(answers)
     }
 }

@@ -56,6 +56,7 @@ impl Resync {
         let lacks_room = |(needed, since): (u64, Instant)| {
             usable_bytes < needed && since.elapsed() < ROOM_WAIT_MAX
         };
+
         FollowerPosition {
             offset: state.progress.fetch_offset(),
             // DeleteRecords waits for all live replicas.
@@ -92,6 +93,7 @@ impl Partition {
         let log_end_offset = self.reader().log_end_offset().0;
         tracing::info!(%topic_partition, log_end_offset, reason, "copying a partition anew from its leader");
         log.forget_compaction();
+
         if let Role::Follower(follower) = &mut *self.role.write() {
             let progress = ResyncProgress::new(offsets.start);
             let state = Mutex::new(ResyncState {
@@ -115,6 +117,7 @@ impl Partition {
             }
             _ => None,
         };
+
         if let Some(cancelled) = cancelled {
             self.remove_copy_in_background(cancelled);
         }
@@ -125,8 +128,10 @@ impl Partition {
         let Some(this) = self.this.upgrade().filter(|this| !this.is_closed()) else {
             return;
         };
+
         self.directory().pools().deletions.spawn(Box::new(move || {
             let _flushing = this.flushing.lock();
+
             // A later resync uses the same folder, and clears it itself.
             if let Some((folder, _)) = resync.copy.lock().take()
                 && !this.is_resyncing()
@@ -147,11 +152,13 @@ impl Partition {
             self.follow_start(log, fetched.bounds.log_start_offset)?;
             Ok(log.replacement_folder(self.topic_id(), now_ms))
         })?;
+
         let current = self
             .role
             .read()
             .follower()
             .and_then(|it| Some((it.followed, it.resync.clone()?)));
+
         let (followed, resync) = current.ok_or(FollowingError::Overtaken)?;
         let mut progress = resync.state.lock().progress;
         let has_later_epoch = followed.leader_epoch > fetched.leader_epoch
@@ -160,7 +167,9 @@ impl Partition {
         if has_later_epoch || progress.fetch_offset() != fetched.offset {
             return Err(FollowingError::Overtaken);
         }
+
         self.count_resync(fetched.records.len());
+
         let mut copy = resync.copy.lock();
         let leader_start = fetched.bounds.log_start_offset;
         let stored = self.store_in_copy(&mut copy, &folder, fetched, progress.is_copying());
@@ -176,6 +185,7 @@ impl Partition {
                 required_end,
             )
         });
+
         let result = match outcome {
             Ok(Outcome::Incomplete) => {
                 *resync.state.lock() = ResyncState {
@@ -195,10 +205,12 @@ impl Partition {
                     "the leader has compacted the partition while it was copied; beginning again. If this repeats, raise \
                      delete.retention.ms or the replication throttle"
                 );
+
                 Ok(())
             }
             Err(error) => Err(error),
         };
+
         // Unless the copy has replaced the log, the next fetch begins another one.
         let awaited_room = match result {
             Err(FollowingError::NoRoomForResync { needed_bytes }) => {
@@ -206,16 +218,19 @@ impl Partition {
             }
             _ => None,
         };
+
         *resync.state.lock() = ResyncState {
             progress: progress.restart_at(leader_start),
             leader_start,
             awaited_room,
         };
         *copy = None;
+
         let result = result.and(folder.remove().map_err(FollowingError::from));
         if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
             self.fail(error);
         }
+
         result
     }
 
@@ -231,6 +246,7 @@ impl Partition {
             .as_ref()
             .map_or(0, |(_, copy)| copy.reader().size_bytes());
         self.check_room_for_copy(copied_bytes, fetched.records.len() as u64)?;
+
         let (known, copy) = match copy {
             Some(copy) => copy,
             none => {
@@ -239,17 +255,22 @@ impl Partition {
                 none.insert((folder.clone(), folder.create(fetched.offset)?))
             }
         };
+
         if !known.is_same(folder) {
             return Err(FollowingError::Overtaken);
         }
+
         let operation = self.directory().operation();
+
         if are_new {
             self.append_fetched(copy, fetched, self.environment.clock.now_ms())?;
         }
+
         if copy.take_rolled() {
             let flushed = copy.flush_work().run_reporting(|| operation.advance())?;
             copy.on_flushed(flushed);
         }
+
         Ok(())
     }
 
@@ -265,9 +286,11 @@ impl Partition {
                 .delete_replaced(&self.environment, missing_bytes);
             space = self.directory().read_space(&*self.environment.disk)?;
         }
+
         if space.usable_bytes >= required_bytes {
             return Ok(());
         }
+
         // The next attempt must get clearly further.
         let error = FollowingError::NoRoomForResync {
             needed_bytes: required_bytes + copied_bytes + copied_bytes / 4,
@@ -275,6 +298,7 @@ impl Partition {
         let topic_partition = self.topic_partition();
         let directory = self.directory().path().display();
         tracing::warn!(%topic_partition, %directory, %error, "a replica stays out of sync until its disk has room");
+
         Err(error)
     }
 
@@ -287,22 +311,27 @@ impl Partition {
     ) -> Result<(), FollowingError> {
         let operation = self.directory().operation();
         copy.close_reporting(|| operation.advance())?;
+
         self.as_follower(fetched.leader_epoch, |log| {
             log.remove(Removal::Resync(Box::new(copy)))?;
+
             if let Role::Follower(follower) = &mut *self.role.write() {
                 follower.resync = None;
                 follower.lease = lease;
             }
+
             self.follow_start(log, fetched.bounds.log_start_offset)?;
             log.follow_high_watermark(fetched.bounds.high_watermark);
             Ok(())
         })?;
+
         tracing::info!(
             topic_partition = %self.topic_partition(),
             size_bytes = self.reader().size_bytes(),
             log_end_offset = self.reader().log_end_offset().0,
             "replaced a log with its new copy"
         );
+
         Ok(())
     }
 }

@@ -78,6 +78,7 @@ impl HostedTopics {
                 .or_default()
                 .push(partition);
         }
+
         let mut changed = self.clone();
         for (id, partitions) in by_topic {
             let name = partitions[0].topic_partition().topic.clone();
@@ -86,20 +87,24 @@ impl HostedTopics {
                 .get(&id)
                 .map(|topic| topic.partitions.clone())
                 .unwrap_or_default();
+
             for partition in partitions {
                 let slot = usize::try_from(partition.index().0)
                     .expect("partition indexes are not negative");
                 if slots.len() <= slot {
                     slots.resize(slot + 1, None);
                 }
+
                 change(&mut slots[slot], partition);
             }
+
             changed.put(HostedTopic {
                 id,
                 name,
                 partitions: slots,
             });
         }
+
         changed
     }
 
@@ -107,6 +112,7 @@ impl HostedTopics {
     fn put(&mut self, topic: HostedTopic) {
         if topic.partitions().next().is_none() {
             self.by_id.remove(&topic.id);
+
             if self
                 .by_name
                 .get(&topic.name)
@@ -114,8 +120,10 @@ impl HostedTopics {
             {
                 self.by_name.remove(&topic.name);
             }
+
             return;
         }
+
         let topic = Arc::new(topic);
         self.by_id.insert(topic.id, Arc::clone(&topic));
         self.by_name.insert(topic.name.clone(), topic);

@@ -104,6 +104,7 @@ impl ReplicaManager {
                     if folder == Folder::Made && !placement.is_new {
                         missing.push(placement.topic_partition.clone());
                     }
+
                     let opened = self.open_log(&placement, directory, folder);
                     // The partition may no longer belong here when there is room again.
                     if opened.is_err() && folder == Folder::Made && directory.failure().is_none() {
@@ -112,12 +113,15 @@ impl ReplicaManager {
                             .log_directory()
                             .unmake_partition_folder(&placement.topic_partition);
                     }
+
                     opened
                 }
                 Err(error) => Err(self.storage(directory, error)),
             };
+
             (placement, opened)
         };
+
         let opened = placements.into_iter().zip(found).map(open_one).collect();
         warn_of_missing_logs(&missing);
         opened
@@ -132,6 +136,7 @@ impl ReplicaManager {
                 forgotten.map_err(|error| manager.storage(directory, error))
             })
         };
+
         self.environment().offload.run(forget).await
     }
 
@@ -160,6 +165,7 @@ impl ReplicaManager {
                 .map(|placement| (placement, Ok(Arc::clone(only))))
                 .collect();
         }
+
         let placements = Arc::new(placements);
         let asked = Arc::clone(&placements);
         let found = self.ask_directories(patience, move |_, directory| {
@@ -172,8 +178,10 @@ impl ReplicaManager {
                         false
                     })
             };
+
             asked.iter().map(has_log).collect::<Vec<_>>()
         });
+
         let found = found.await;
         let is_found = |number: usize| {
             found
@@ -188,7 +196,9 @@ impl ReplicaManager {
             .filter(is_missing)
             .map(|(number, _)| number)
             .collect();
+
         let mut elsewhere = BTreeSet::new();
+
         if some_offline && !missing.is_empty() {
             let asked = Arc::clone(&placements);
             let missing = Arc::new(missing);
@@ -201,12 +211,14 @@ impl ReplicaManager {
                         &placement.topic_partition,
                     )
                 };
+
                 missing
                     .iter()
                     .copied()
                     .filter(has_moved)
                     .collect::<Vec<_>>()
             });
+
             elsewhere.extend(
                 moved
                     .await
@@ -215,10 +227,12 @@ impl ReplicaManager {
                     .flatten(),
             );
         }
+
         let mut counts: BTreeMap<DirectoryId, usize> = BTreeMap::new();
         for partition in self.partitions() {
             *counts.entry(partition.directory().id()).or_default() += 1;
         }
+
         let is_silent = found
             .iter()
             .any(|(directory, logs)| logs.is_none() && directory.failure().is_none());
@@ -230,22 +244,26 @@ impl ReplicaManager {
                 *counts.entry(directory.id()).or_default() += 1;
                 return Some(Arc::clone(directory));
             }
+
             // The log may be in the directory that does not answer.
             if elsewhere.contains(&number) || (is_silent && !placement.is_new) {
                 return None;
             }
+
             let answering = || {
                 found
                     .iter()
                     .filter(|(_, logs)| logs.is_some())
                     .map(|(directory, _)| directory)
             };
+
             let assigned = placement.image().directory_of(self.node_id());
             let is_elsewhere = some_offline
                 && assigned.is_some_and(|id| {
                     !matches!(id, DirectoryId::UNASSIGNED | DirectoryId::MIGRATING)
                         && online.iter().all(|directory| directory.id() != id)
                 });
+
             let preferred = self.moves().take_preferred(&placement.topic_partition);
             let chosen = answering()
                 .find(|directory| Some(directory.id()) == preferred)
@@ -259,16 +277,20 @@ impl ReplicaManager {
                             counts.get(&it.id()).copied().unwrap_or(0),
                         )
                     });
+
                     // As in Kafka: a missing log may be in the offline directory. Creating an
                     // empty one here would hide it.
                     emptiest.filter(|_| !is_elsewhere && (placement.is_new || !some_offline))
                 })?;
+
             *counts.entry(chosen.id()).or_default() += 1;
             Some(Arc::clone(chosen))
         };
+
         let mut choose_or_fail = |(number, placement): (usize, &Placement)| {
             choose(number, placement).ok_or_else(|| {
                 let partition = placement.topic_partition.clone();
+
                 if is_silent {
                     StartError::Unanswered(partition)
                 } else {
@@ -276,6 +298,7 @@ impl ReplicaManager {
                 }
             })
         };
+
         let directories: Vec<_> = placements
             .iter()
             .enumerate()
@@ -296,14 +319,17 @@ impl ReplicaManager {
             // One for each folder: if none ends for a while, the disk counts as failed.
             let _operation = directory.operation();
             let _name = directory.lock_folder_name(&placement.topic_partition);
+
             if log_directory.has_partition(&placement.topic_partition)? {
                 return Ok(Folder::Found);
             }
+
             let metadata =
                 signed_metadata(directory, placement.topic.id, placement.metadata_offset);
             log_directory.make_partition_folder(&placement.topic_partition, &metadata)?;
             Ok(Folder::Made)
         };
+
         let mut folders: Vec<io::Result<Folder>> = placements.iter().map(find_or_make).collect();
         if folders
             .iter()
@@ -317,6 +343,7 @@ impl ReplicaManager {
                 *folder = Err(copy.unwrap_or_else(|| error.kind().into()));
             }
         }
+
         folders
     }
 
@@ -333,12 +360,15 @@ impl ReplicaManager {
             config,
             ..
         } = placement;
+
         let topic_id = topic.id;
         let log_directory = directory.log_directory();
         let environment = self.environment();
+
         // The folder of a new partition is there if an earlier attempt to open its log has failed.
         let existing = folder == Folder::Found && !placement.is_new;
         let is_restored = placement.awaited_founding.is_some();
+
         // The checkpoints then tell which records are missing.
         let has_lost_folder = folder == Folder::Made
             && !placement.is_new
@@ -373,6 +403,7 @@ impl ReplicaManager {
                 now_ms: environment.clock.now_ms(),
             })
         };
+
         let mut known_high_watermark = if existing {
             log_directory.high_watermark(topic_partition)
         } else {
@@ -382,10 +413,12 @@ impl ReplicaManager {
             let metadata = log_directory.partition_metadata(topic_partition);
             matches!(metadata, Ok(Some(metadata)) if was_placed_by(directory, &metadata, placement.metadata_offset))
         };
+
         let opened = open(existing);
         if let Err(LogError::TopicId { found, .. }) = &opened {
             self.check_folder_is_unused(directory, topic_partition, *found)?;
         }
+
         let opened = match opened {
             Err(LogError::TopicId { found, .. }) if is_of_deleted_topic() => {
                 tracing::warn!(%topic_partition, %topic_id, %found, "found the log of an earlier topic of this name");
@@ -396,24 +429,29 @@ impl ReplicaManager {
             }
             other => other,
         };
+
         let log = opened.map_err(|source| {
             if let LogError::Storage { source, .. } = &source {
                 directory.fail(source);
             }
+
             StartError::Log {
                 topic_partition: topic_partition.clone(),
                 source,
             }
         })?;
+
         if topic_partition.topic.is_internal() {
             // The log does not tell which records its coordinator wanted on all disks, and a follower may lack them.
             log.reader()
                 .require_flush_below(log.reader().log_end_offset());
         }
+
         let has_unsynced_segments = log.has_unsynced_segments();
         let lacks_flush = (log.may_need_flushes()
             && log.recovery_point() < log.reader().log_end_offset())
             || log.reader().unflushed_offset().is_some();
+
         let partition = Partition::new(
             topic_partition.clone(),
             Arc::clone(config),
@@ -423,8 +461,10 @@ impl ReplicaManager {
             self.traffic().of(topic_id, &topic_partition.topic),
             Arc::clone(environment),
         );
+
         partition.check_last_epoch();
         partition.note_unconfirmed_batch();
+
         if lacks_flush {
             // A killed process leaves records in the page cache, which would now count as replicated. A failure has
             // been reported, and has taken the directory offline.
@@ -433,6 +473,7 @@ impl ReplicaManager {
             // A quiet log may not roll for days. Until its segments are synced, nothing would prove their loss.
             partition.flush_in_background();
         }
+
         Ok(partition)
     }
 
@@ -453,9 +494,11 @@ impl ReplicaManager {
                 owner,
             });
         }
+
         if self.has_leaving_twin(topic_partition) {
             return Err(StartError::FolderInUse(topic_partition.clone()));
         }
+
         Ok(())
     }
 
@@ -500,20 +543,24 @@ impl ReplicaManager {
                             if let LogError::Storage { source, .. } = &source {
                                 directory.fail(source);
                             }
+
                             StartError::Log {
                                 topic_partition: topic_partition.clone(),
                                 source,
                             }
                         })?;
+
                 let topic = image.topic(&topic_partition.topic).filter(|topic| {
                     let partition = topic.partition(topic_partition.partition);
                     let is_same = metadata
                         .as_ref()
                         .is_none_or(|metadata| metadata.belongs_to(topic.id));
+
                     is_same
                         && partition
                             .is_some_and(|partition| partition.replicas.contains(&self.node_id()))
                 });
+
                 if let Some(topic) = topic {
                     if metadata.is_none_or(|metadata| metadata.placed_by.is_none()) {
                         found.unsigned.push((
@@ -522,20 +569,24 @@ impl ReplicaManager {
                             topic.id,
                         ));
                     }
+
                     if let Some(other) = placed.insert(topic_partition.clone(), directory) {
                         let replaced = self.replaced_by_move(&topic_partition, [other, directory]);
                         if let Some(replaced) = replaced.map_err(storage)? {
                             found.replaced.push(replaced);
                             continue;
                         }
+
                         let directories = [other.path().to_owned(), directory.path().to_owned()];
                         return Err(StartError::Duplicate {
                             topic_partition,
                             directories,
                         });
                     }
+
                     continue;
                 }
+
                 let is_explained = match &metadata {
                     Some(metadata)
                         if let Some(owner) =
@@ -548,6 +599,7 @@ impl ReplicaManager {
                         {
                             continue;
                         }
+
                         // Otherwise this is no copy, but the only log of that partition.
                         has_own_folder
                     }
@@ -566,20 +618,24 @@ impl ReplicaManager {
                         {
                             continue;
                         }
+
                         false
                     }
                 };
+
                 if is_explained {
                     if knows_all_topics(image)
                         && metadata.is_some_and(|it| image.topic_by_id(it.topic_id).is_none())
                     {
                         found.deleted_topics.insert(topic_partition.topic.clone());
                     }
+
                     found.strays.push((Arc::clone(directory), topic_partition));
                 } else {
                     unexplained.push(topic_partition);
                 }
             }
+
             if !unexplained.is_empty() {
                 let directory = directory.path().to_owned();
                 return Err(StartError::Unexplained {
@@ -588,6 +644,7 @@ impl ReplicaManager {
                 });
             }
         }
+
         Ok(found)
     }
 
@@ -605,6 +662,7 @@ impl ReplicaManager {
             .partition(folder.partition)?
             .replicas
             .contains(&self.node_id());
+
         is_placed.then(|| TopicPartition {
             topic: topic.name.clone(),
             partition: folder.partition,
@@ -643,6 +701,7 @@ impl ReplicaManager {
                     Err(error) => return Err(manager.storage(directory, error)),
                 }
             }
+
             for directory in manager.directories() {
                 let log_directory = directory.log_directory();
                 log_directory
@@ -651,6 +710,7 @@ impl ReplicaManager {
                 log_directory
                     .forget_outdated_stray_segments()
                     .map_err(|error| manager.storage(directory, error))?;
+
                 if !log_directory.was_cleanly_shut_down()
                     && !log_directory
                         .partitions()
@@ -661,8 +721,10 @@ impl ReplicaManager {
                     tracing::info!(directory = %path, "recovering a log directory that was not shut down cleanly");
                 }
             }
+
             Ok(())
         };
+
         self.environment().offload.run(job).await
     }
 
@@ -680,6 +742,7 @@ impl ReplicaManager {
             if unsigned.is_empty() {
                 continue;
             }
+
             directory.pools().upkeep.spawn(Box::new(move || {
                 for (directory, topic_partition, topic_id) in unsigned {
                     let metadata = signed_metadata(&directory, topic_id, metadata_offset);
@@ -731,9 +794,11 @@ fn name_some(partitions: &[TopicPartition]) -> String {
         .take(NAMED_MAX)
         .map(ToString::to_string)
         .collect();
+
     if partitions.len() > NAMED_MAX {
         names.push("...".to_owned());
     }
+
     names.join(",")
 }
 
@@ -744,6 +809,7 @@ fn warn_of_missing_logs(missing: &[TopicPartition]) {
     if missing.is_empty() {
         return;
     }
+
     tracing::warn!(
         count = missing.len(),
         partitions = name_some(missing),

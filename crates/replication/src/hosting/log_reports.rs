@@ -40,9 +40,11 @@ impl ReplicaManager {
                     last_record_epoch,
                     log_end_offset,
                 });
+
                 logs.push((topic.id, log));
             }
         }
+
         logs
     }
 }

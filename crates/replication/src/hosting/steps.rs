@@ -36,9 +36,11 @@ impl ReplicaManager {
         for (at, partitions) in steps.leaving {
             runtime.spawn(Arc::clone(self).set_partitions_aside(directory(at), partitions));
         }
+
         for (at, partitions) in steps.following {
             runtime.spawn(Arc::clone(self).follow_all(directory(at), partitions));
         }
+
         if !steps.opening.is_empty() {
             runtime.spawn(Arc::clone(self).open_all(steps.opening));
         }
@@ -56,6 +58,7 @@ impl ReplicaManager {
                 .iter()
                 .for_each(|(partition, placement)| manager.follow(partition, placement))
         };
+
         // In a directory that has failed, partitions are closed.
         let _ = directory
             .unless_failed(directory.pools().roles.run(follow))
@@ -72,18 +75,22 @@ impl ReplicaManager {
         if partition.is_closed() {
             return;
         }
+
         if *partition.config() != *placement.config {
             partition.set_config(Arc::clone(&placement.config));
         }
+
         let image = placement.image();
         if self.follow_at_once(partition, image) {
             return;
         }
+
         let is_withdrawn = partition.lacks_remote_storage();
         if is_withdrawn {
             let topic_partition = &placement.topic_partition;
             tracing::warn!(%topic_partition, "the replica of a tiered topic stays offline on a broker without remote storage");
         }
+
         match image.leader.filter(|_| !is_withdrawn) {
             Some(leader) if leader != self.node_id() => {
                 let retains_deletes = placement.leader_retains_deletes;
@@ -96,13 +103,16 @@ impl ReplicaManager {
                     retains_deletes,
                     was_in_sync,
                 });
+
                 if hands_over {
                     partition.note_hand_over();
                 }
+
                 self.replicate(partition, Some(leader));
             }
             Some(_) => {
                 self.replicate(partition, None);
+
                 let mut state = LeaderState::new(&Leadership {
                     local: self.node_id(),
                     leader_epoch: image.leader_epoch,
@@ -112,10 +122,12 @@ impl ReplicaManager {
                     min_insync_replicas: placement.config.min_insync_replicas,
                     now: Instant::now(),
                 });
+
                 state.source = placement.source;
                 state.mirror = placement.mirror.clone();
                 state.may_be_behind = partition.may_be_behind(image, placement.has_elr);
                 partition.become_leader(state);
+
                 if placement
                     .mirror
                     .as_ref()
@@ -153,11 +165,13 @@ impl ReplicaManager {
         partition
             .is_sole_replica
             .store(image.replicas.len() == 1, Ordering::Relaxed);
+
         // Without a leader, no replica misses a record.
         if image.leader.is_some() {
             self.log_ends()
                 .set_in_sync(partition, image.isr.contains(&self.node_id()));
         }
+
         match image.leader.filter(|_| !partition.lacks_remote_storage()) {
             Some(leader) if leader != self.node_id() => {
                 let followed = partition
@@ -165,6 +179,7 @@ impl ReplicaManager {
                     .read()
                     .follower()
                     .map(|follower| follower.followed);
+
                 followed
                     .is_some_and(|it| (it.leader, it.leader_epoch) == (leader, image.leader_epoch))
             }
@@ -206,6 +221,7 @@ impl ReplicaManager {
                 self.delete_folders_later(&directory, folders, delay_ms);
             }
         }
+
         self.advance(reached).await;
     }
 
@@ -219,14 +235,17 @@ impl ReplicaManager {
         let mut changed = vec![directory];
         for partition in gone {
             partition.release_files();
+
             let directory = partition.directory();
             if directory.failure().is_some() {
                 continue;
             }
+
             // A replica that was being moved when it was closed may have arrived.
             if !changed.iter().any(|known| Arc::ptr_eq(known, directory)) {
                 changed.push(Arc::clone(directory));
             }
+
             let _operation = directory.operation();
             let topic_id = partition.topic_id();
             let removal = match self.name_of_existing_topic(topic_id) {
@@ -242,6 +261,7 @@ impl ReplicaManager {
                 Err(FolderError::OtherTopic(_) | FolderError::NoSuccessor(_)) => {}
             }
         }
+
         for directory in changed
             .iter()
             .filter(|directory| directory.failure().is_none())
@@ -249,12 +269,15 @@ impl ReplicaManager {
             let operation = directory.operation();
             let synced = directory.log_directory().sync_names();
             drop(operation);
+
             if let Err(error) = synced {
                 directory.fail(&error);
             }
+
             // The checkpoint entries of these partitions must not apply to later partitions with the same names.
             self.write_all_checkpoints(directory);
         }
+
         set_aside
     }
 
@@ -267,6 +290,7 @@ impl ReplicaManager {
         };
         let patience = (!is_starting).then_some(ANSWER_MAX);
         self.restore_strays(&placements).await;
+
         let mut by_directory: BTreeMap<u16, Vec<Placement>> = BTreeMap::new();
         let mut homeless = Vec::new();
         for (placement, directory) in self.choose_directories(placements, patience).await {
@@ -278,6 +302,7 @@ impl ReplicaManager {
                 Err(error) => homeless.push((placement, Err(error))),
             }
         }
+
         for (at, placements) in by_directory {
             let share = placements.len().div_ceil(lanes.max(1));
             for chunk in placements.chunks(share) {
@@ -288,6 +313,7 @@ impl ReplicaManager {
                 self.environment().control_runtime.spawn(open);
             }
         }
+
         self.on_opened(homeless).await;
     }
 
@@ -318,6 +344,7 @@ impl ReplicaManager {
                 failures,
                 ..
             } = &mut *state;
+
             let mut added = Vec::new();
             for (placement, partition) in opened {
                 let topic_partition = placement.topic_partition.clone();
@@ -325,6 +352,7 @@ impl ReplicaManager {
                 let Some(change) = changing.get_mut(&topic_partition) else {
                     continue;
                 };
+
                 match partition {
                     Ok(partition) => {
                         let topic = newest.topic_by_id(placement.topic.id);
@@ -337,6 +365,7 @@ impl ReplicaManager {
                             partition.close(CloseReason::NotHosted);
                             change.leaving = Some(partition);
                         }
+
                         reached.push((topic_partition, None));
                     }
                     Err(error)
@@ -350,16 +379,20 @@ impl ReplicaManager {
                     }
                     Err(error) => {
                         tracing::error!(%topic_partition, error = &error as &dyn std::error::Error, "cannot open a log");
+
                         if *phase == Phase::Starting {
                             failures.push(error);
                         }
+
                         unopened.insert(placement.topic.id);
                         reached.push((topic_partition, Some(placement)));
                     }
                 }
             }
+
             self.change_hosted(&state, added, |slot, partition| *slot = Some(partition));
         }
+
         if !postponed.is_empty() {
             let manager = Arc::downgrade(self);
             self.environment().control_runtime.spawn(async move {
@@ -369,6 +402,7 @@ impl ReplicaManager {
                 }
             });
         }
+
         self.advance(reached).await;
     }
 }

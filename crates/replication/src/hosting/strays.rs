@@ -34,6 +34,7 @@ impl ReplicaManager {
                 Vec::new()
             })
         });
+
         let mut found = Vec::new();
         for (directory, strays) in listed.await {
             // A log with a later epoch could not continue in that of the rebuild.
@@ -43,6 +44,7 @@ impl ReplicaManager {
                 .filter(|it| it.latest_epoch < Some(rebuild.leader_epoch));
             found.extend(strays.map(|stray| (Arc::clone(&directory), stray)));
         }
+
         found.sort_by_key(|(_, stray)| (stray.latest_epoch, stray.size_bytes));
         found
             .into_iter()
@@ -58,9 +60,11 @@ impl ReplicaManager {
         else {
             return;
         };
+
         let Some(rebuild) = founding.rebuild() else {
             return;
         };
+
         let mut strays = self.find_strays(rebuild).await;
         for placement in placements
             .iter()
@@ -68,6 +72,7 @@ impl ReplicaManager {
         {
             let id = placement.topic.id;
             let topic_partition = placement.topic_partition.clone();
+
             // The topic has another id than the folder only if the stale metadata uses that one.
             let ids = [founding.restored_topic_id(id), id];
             let Some((directory, stray)) = ids
@@ -76,6 +81,7 @@ impl ReplicaManager {
             else {
                 continue;
             };
+
             let asked = topic_partition.clone();
             let has_log =
                 self.ask_directories(None, move |_, it| it.log_directory().has_partition(&asked));
@@ -86,6 +92,7 @@ impl ReplicaManager {
             {
                 continue;
             }
+
             let metadata = signed_metadata(&directory, id, placement.metadata_offset);
             let at = Arc::clone(&directory);
             let restore = move || match at.log_directory().restore(
@@ -101,6 +108,7 @@ impl ReplicaManager {
                     at.fail(&error);
                 }
             };
+
             directory.pools().upkeep.run(restore).await;
         }
     }

@@ -113,6 +113,7 @@ impl AppendCompletion {
                 _ => return,
             }
         }
+
         if self.unfinished.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.waker.wake();
         }
@@ -171,7 +172,9 @@ impl Future for AppendsCompleted {
         if self.0.is_complete() {
             return Poll::Ready(());
         }
+
         self.0.waker.register(context.waker());
+
         // Check again: otherwise a completion between the first check and the registration would wake nobody.
         if self.0.is_complete() {
             Poll::Ready(())

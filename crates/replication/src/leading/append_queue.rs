@@ -176,6 +176,7 @@ impl AppendQueue {
             unflushed,
             being_written,
         } = *for_disk.unwrap_or_default();
+
         let waiting = unflushed
             .into_iter()
             .chain(for_commit)
@@ -203,19 +204,23 @@ impl AppendQueue {
             append.completion.complete(append.index, Ok(appended));
             return false;
         }
+
         let mut written = self.written.lock();
         if written.leadership != Some(progress.leadership) {
             drop(written);
             refuse(append);
             return false;
         }
+
         let PendingAppend {
             batch,
             completion,
             index,
             ..
         } = append;
+
         completion.note_appended(index, &appended);
+
         let slot = Slot {
             completion,
             index,
@@ -226,6 +231,7 @@ impl AppendQueue {
             appended,
             slot,
         };
+
         if waits_for_commit {
             written.for_commit.push_back(waiting);
         } else {
@@ -235,6 +241,7 @@ impl AppendQueue {
                 .unflushed
                 .push(waiting);
         }
+
         true
     }
 
@@ -244,6 +251,7 @@ impl AppendQueue {
         if written.leadership != Some(progress.leadership) {
             return;
         }
+
         if let Some(UnflushedAppends {
             unflushed: waiting, ..
         }) = written.for_disk.as_deref_mut()
@@ -253,6 +261,7 @@ impl AppendQueue {
                 .extract_if(.., |waiting| waiting.end_offset <= progress.settled_end)
                 .for_each(DelayedAppend::complete);
         }
+
         while written
             .for_commit
             .front()

@@ -84,14 +84,17 @@ impl Partition {
     /// A partition has at most one such job in the queue of the pool, however many producers wait.
     fn drain_in_pool(&self) {
         self.refuse_if_closed();
+
         let Some(this) = self.this.upgrade() else {
             return;
         };
         if self.is_drain_queued.swap(true, Ordering::AcqRel) {
             return;
         }
+
         self.directory().pools().appends.spawn(Box::new(move || {
             this.is_drain_queued.swap(false, Ordering::AcqRel);
+
             // Other partitions may use the thread before the next write.
             if this
                 .environment
@@ -124,17 +127,22 @@ impl Partition {
             self.refuse_if_closed();
             return false;
         };
+
         let pending = self.appends.take_arrived();
         if !pending.is_empty() {
             if writer == Writer::Other {
                 self.appends.set_being_written(&pending);
             }
+
             self.append(&mut log, pending);
+
             if writer == Writer::Other {
                 self.appends.set_being_written(&[]);
             }
         }
+
         drop(log);
+
         // A caller that queued a batch while the lock was held did not wait for it, so check again after unlocking.
         !self.appends.is_empty()
     }
@@ -159,6 +167,7 @@ impl Partition {
                 .extract_if(.., is_outdated)
                 .for_each(|append| append.refuse(ProduceError::NotLeader));
             state.refuse_unwanted(&mut pending, |append, error| self.refuse(append, error));
+
             let required = state.effective_min_insync_replicas();
             (
                 state.leading_since(),
@@ -167,6 +176,7 @@ impl Partition {
                 required,
             )
         });
+
         let Some((leadership, leader_epoch, insync, required)) = standing else {
             let error = self.why_not_appending();
             pending
@@ -174,11 +184,13 @@ impl Partition {
                 .for_each(|append| self.refuse(append, error.clone()));
             return;
         };
+
         if let Some(refusal) = self.refusal_for_space() {
             // Open transactions can still end.
             let refused = pending.extract_if(.., |append| !append.batch.header.is_control());
             refused.for_each(|append| self.refuse(append, refusal.clone()));
         }
+
         if insync < required {
             let refused =
                 pending.extract_if(.., |append| append.required_acks.needs_insync_replicas());
@@ -186,26 +198,34 @@ impl Partition {
                 self.refuse(append, ProduceError::NotEnoughReplicas { insync, required })
             });
         }
+
         self.refuse_overtaking(log, &mut pending);
+
         let now_ms = self.environment.clock.now_ms();
         let batches: Vec<&ValidatedBatch> = pending.iter().map(|append| &append.batch).collect();
         let start = self.reader().log_end_offset();
+
         let may_need_flush = log.may_need_flushes();
         if may_need_flush {
             self.flushes.begin_writing(start);
         }
+
         let operation = self.directory().operation();
         let results = log.append_as_leader(&batches, leader_epoch, now_ms);
         drop(operation);
         drop(batches);
+
         let needs_flush = may_need_flush && log.needs_flush(now_ms);
+
         if may_need_flush {
             self.flushes
                 .end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
         }
+
         let rolled = log.take_rolled();
         self.traffic()
             .add(TopicCount::ProduceRequests, pending.len());
+
         let mut appended = Vec::with_capacity(pending.len());
         let mut bytes = 0;
         let mut records = 0;
@@ -231,15 +251,19 @@ impl Partition {
                 Err(error) => append.refuse(ProduceError::Append(Arc::new(error))),
             }
         }
+
         self.traffic().add(TopicCount::BytesIn, bytes);
         self.traffic().add(TopicCount::RecordsIn, records);
+
         if let Some(error) = failure {
             self.fail(&error);
         }
+
         if !appended.is_empty() {
             // Followers need not wait for the high watermark: it waits for them.
             self.wake_followers();
         }
+
         if appended
             .iter()
             .any(|(append, _)| append.batch.header.is_control())
@@ -247,9 +271,11 @@ impl Partition {
             // A marker moves the last stable offset before it is committed itself.
             self.mark();
         }
+
         if needs_flush || rolled || self.reader().unflushed_offset().is_some() {
             self.flush_in_background();
         }
+
         if !appended.is_empty() {
             self.finish_appends(leadership, appended);
         }
@@ -259,6 +285,7 @@ impl Partition {
         if !is_no_space(error) {
             return ProduceError::Append(Arc::new(AppendError::Storage(Arc::clone(error))));
         }
+
         ProduceError::NoSpace(
             format!(
                 "cannot write to {}: {error}",
@@ -281,12 +308,14 @@ impl Partition {
                 .for_each(|(append, _)| self.refuse(append, error.clone()));
             return;
         };
+
         let mut waits = false;
         for append in appended {
             waits |= self.appends.acknowledge(append, &progress, |append| {
                 self.refuse(append, self.why_not_appending())
             });
         }
+
         // They may have been committed or flushed just before they began to wait.
         if waits && let Some(progress) = self.advance_high_watermark() {
             self.appends.complete(&progress);

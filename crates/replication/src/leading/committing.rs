@@ -64,6 +64,7 @@ impl Partition {
                 return Ok(self.high_watermark());
             }
         }
+
         Err(self
             .check_leadership(Some(epoch))
             .err()
@@ -95,12 +96,14 @@ impl Partition {
         let settled_end = self.flushes.settled_end(self.reader().log_end_offset());
         let replicated_end = leader.high_watermark(settled_end).unwrap_or(Offset(0));
         let committed = self.offsets.commit(replicated_end);
+
         let progress = Progress {
             leadership: leader.leading_since(),
             high_watermark: self.high_watermark(),
             settled_end,
         };
         drop(role);
+
         let movement = committed
             .inspect_err(|violation| self.fail_check(violation))
             .ok()?;
@@ -109,6 +112,7 @@ impl Partition {
             self.appends.complete(&progress);
             self.wake_watchers();
         }
+
         Some(progress)
     }
 
@@ -143,6 +147,7 @@ impl Partition {
                 Instant::now(),
                 lag_max,
             );
+
             // Under the same lock as the high watermark: see the rule.
             (
                 was_idle,
@@ -150,15 +155,19 @@ impl Partition {
                 leader.propose_expansion(fetch.follower, self.high_watermark()),
             )
         };
+
         self.advance_high_watermark();
+
         if was_idle {
             // This fetch may be a late one from outside the session, which then has to repeat its position.
             self.mark();
         }
+
         if has_awaited_change {
             // DeleteRecords waits for the start, and a coordinator for the flush.
             self.wake_watchers();
         }
+
         proposal
     }
 
@@ -172,6 +181,7 @@ impl Partition {
                 lag_max,
             )
         };
+
         self.advance_high_watermark();
         proposal
     }

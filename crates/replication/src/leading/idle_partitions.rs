@@ -47,11 +47,13 @@ impl<T> IdlePartitions<T> {
         } else {
             AwaitedEnd::HighWatermark
         };
+
         let follower = follower.map(|(id, epoch)| IdleFollower {
             id,
             epoch,
             last_fetch: LastFetch::new(Instant::now()),
         });
+
         Self {
             waiter: FetchWaiter::with_marks(awaited),
             follower,
@@ -81,6 +83,7 @@ impl<T> IdlePartitions<T> {
         is_idle: impl FnOnce() -> bool,
     ) -> bool {
         partition.watch(&self.waiter);
+
         if !is_idle()
             || self
                 .follower
@@ -90,6 +93,7 @@ impl<T> IdlePartitions<T> {
             partition.unwatch(&self.waiter);
             return false;
         }
+
         self.partitions
             .insert(partition.key(), (Arc::downgrade(partition), value));
         true
@@ -99,6 +103,7 @@ impl<T> IdlePartitions<T> {
     pub fn remove(&mut self, key: PartitionKey) -> Option<(T, Option<Arc<Partition>>)> {
         let (partition, value) = self.partitions.remove(&key)?;
         self.unmarked_since.remove(&key);
+
         let partition = partition.upgrade();
         if let Some(partition) = &partition {
             partition.unwatch(&self.waiter);
@@ -106,6 +111,7 @@ impl<T> IdlePartitions<T> {
                 partition.end_idleness(follower);
             }
         }
+
         Some((value, partition))
     }
 
@@ -135,6 +141,7 @@ impl<T> IdlePartitions<T> {
         if !cfg!(debug_assertions) {
             return;
         }
+
         let now = Instant::now();
         let is_simulated = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
         let delay_max = if is_simulated {
@@ -142,10 +149,12 @@ impl<T> IdlePartitions<T> {
         } else {
             MARK_DELAY_MAX
         };
+
         for (key, (partition, value)) in &self.partitions {
             let Some(partition) = partition.upgrade() else {
                 continue;
             };
+
             let counts_as_caught_up = |follower: &IdleFollower| partition.is_idle_for(follower);
             // The mark follows when the log is unlocked, or the partitions of a failed directory are closed.
             let is_right = (is_idle(&partition, value)
@@ -153,6 +162,7 @@ impl<T> IdlePartitions<T> {
                 || partition.log.is_locked()
                 || partition.directory().failure().is_some()
                 || self.waiter.has_mark(*key);
+
             if is_right {
                 self.unmarked_since.remove(key);
             } else {

@@ -44,6 +44,7 @@ impl IsrChanges {
     pub(crate) async fn run(self: Arc<Self>, peers: Arc<dyn Peers>) {
         loop {
             self.ready.notified().await;
+
             let mut proposed = std::mem::take(&mut *self.waiting.lock());
             while !proposed.is_empty() {
                 match peers.alter_partition(request(&proposed)).await {
@@ -61,6 +62,7 @@ impl IsrChanges {
                         tracing::debug!(%error, "cannot reach the controller to change ISRs; retrying")
                     }
                 }
+
                 if !proposed.is_empty() {
                     sleep(RETRY).await;
                     // Proposals from leader epochs that have ended are obsolete.
@@ -68,6 +70,7 @@ impl IsrChanges {
                         partition.leader_epoch() == Some(proposal.leader_epoch)
                     });
                 }
+
                 proposed.append(&mut self.waiting.lock());
             }
         }
@@ -88,6 +91,7 @@ fn request(proposed: &BTreeMap<PartitionKey, PartitionProposal>) -> AlterPartiti
             new_isr_with_epochs: proposal.isr.iter().map(member).collect(),
             ..PartitionData::default()
         };
+
         match request
             .topics
             .last_mut()
@@ -100,6 +104,7 @@ fn request(proposed: &BTreeMap<PartitionKey, PartitionProposal>) -> AlterPartiti
             }),
         }
     }
+
     request
 }
 
@@ -132,6 +137,7 @@ fn settle_one(
     answer: &alter_partition_response::PartitionData,
 ) -> bool {
     let topic_partition = partition.topic_partition();
+
     match ErrorCode::from_code(answer.error_code) {
         Some(ErrorCode::None) => {
             let isr: Vec<BrokerId> = answer.isr.iter().copied().map(BrokerId).collect();
@@ -162,5 +168,6 @@ fn settle_one(
             return false;
         }
     }
+
     true
 }

@@ -254,6 +254,7 @@ impl LeaderState {
             min_insync_replicas,
             now,
         } = *leadership;
+
         let followers = replicas.iter().filter(|replica| **replica != local);
         Self {
             local,
@@ -280,6 +281,7 @@ impl LeaderState {
         if self.leader_epoch.0 <= before.leader_epoch.0.saturating_add(1) {
             self.leading_since = before.leading_since;
         }
+
         if let (Some(mirror), Some(before)) = (&mut self.mirror, &before.mirror)
             && mirror.base_epoch == before.base_epoch
         {
@@ -321,11 +323,14 @@ impl LeaderState {
         if partition_epoch < self.partition_epoch {
             return;
         }
+
         if partition_epoch > self.partition_epoch {
             self.proposed = None;
         }
+
         self.partition_epoch = partition_epoch;
         self.isr = isr.into();
+
         let known = std::mem::take(&mut self.followers);
         let followers = replicas.iter().filter(|replica| **replica != self.local);
         self.followers = followers
@@ -415,6 +420,7 @@ impl LeaderState {
                 && follower.end.is_some_and(|end| end >= offset)
                 && follower.log_start.is_none_or(|start| start <= offset)
         };
+
         self.followers
             .iter()
             .filter(may_serve)
@@ -439,6 +445,7 @@ impl LeaderState {
         {
             return false;
         }
+
         let is_in_isr = self.isr.contains(&fetch.follower);
         let Some(follower) = self.follower_mut(fetch.follower) else {
             return false;
@@ -446,8 +453,10 @@ impl LeaderState {
         if fetch.broker_epoch < follower.broker_epoch {
             return false;
         }
+
         follower.end_idleness();
         follower.broker_epoch = fetch.broker_epoch;
+
         if fetch.offset >= log_end_offset {
             follower.caught_up_at = Some(now);
         } else if let Some((at, leader_end)) = follower.last_fetch
@@ -456,19 +465,24 @@ impl LeaderState {
             // It has all records that the leader had at the previous fetch.
             follower.caught_up_at = follower.caught_up_at.max(Some(at));
         }
+
         follower.last_fetch = Some((now, log_end_offset));
         follower.end = Some(fetch.offset);
+
         let has_other_flush = follower.unflushed_offset() != fetch.unflushed_offset;
         if has_other_flush {
             follower.pending_flush = fetch
                 .unflushed_offset
                 .map(|offset| Box::new(PendingFlush { offset, since: now }));
         }
+
         if !is_in_isr {
             follower.catching_up_at = Some(now);
         }
+
         follower.is_joining =
             !is_in_isr && fetch.is_eligible && follower.is_caught_up(log_end_offset, now, lag_max);
+
         let has_other_start = fetch
             .log_start_offset
             .is_some_and(|start| follower.log_start.replace(start) != Some(start));
@@ -483,12 +497,14 @@ impl LeaderState {
         let Some(follower) = self.follower_mut(idle.id).filter(|it| it.idle_in.is_none()) else {
             return false;
         };
+
         let is_caught_up = is_in_isr
             && follower.end == Some(log_end_offset)
             && follower.broker_epoch == idle.epoch;
         if is_caught_up {
             follower.idle_in = Some(idle.last_fetch.clone());
         }
+
         is_caught_up
     }
 
@@ -525,6 +541,7 @@ impl LeaderState {
         {
             return None;
         }
+
         let mut isr = self.isr.to_vec();
         isr.push(follower);
         Some(self.propose(isr))
@@ -544,15 +561,18 @@ impl LeaderState {
         {
             follower.is_joining = follower.is_caught_up(log_end_offset, now, lag_max);
         }
+
         if self.proposed.is_some() {
             return None;
         }
+
         let keeps_up = |id: &BrokerId| {
             *id == self.local
                 || self
                     .follower(*id)
                     .is_some_and(|follower| follower.is_caught_up(log_end_offset, now, lag_max))
         };
+
         let isr: Vec<BrokerId> = self.isr.iter().copied().filter(keeps_up).collect();
         (isr.len() < self.isr.len()).then(|| self.propose(isr))
     }
@@ -568,6 +588,7 @@ impl LeaderState {
             isr: isr.iter().map(|id| (*id, epoch_of(id))).collect(),
         };
         self.proposed = Some(Box::new(proposal.clone()));
+
         proposal
     }
 
@@ -582,6 +603,7 @@ impl LeaderState {
             self.partition_epoch = partition_epoch;
             self.isr = isr.into();
             self.proposed = None;
+
             for member in isr {
                 if let Some(follower) = self.follower_mut(*member) {
                     follower.is_joining = false;
@@ -649,6 +671,7 @@ impl LeaderState {
         {
             return None;
         }
+
         let counts = |follower: &&Follower| follower.is_joining || self.may_be_in_isr(follower.id);
         let counting = self.followers.iter().filter(counts);
         counting
@@ -699,6 +722,7 @@ mod tests {
                 min_insync_replicas,
                 now,
             });
+
             Self {
                 state,
                 now,
@@ -782,6 +806,7 @@ mod tests {
             None,
             "broker 3 has fetched nothing yet"
         );
+
         leader.fetch(3, 7);
         assert_eq!(leader.high_watermark(), Some(7));
     }
@@ -808,6 +833,7 @@ mod tests {
 
         leader.wait(1);
         assert_eq!(leader.shrink(), Some(vec![1]));
+
         leader.committed(1, &[1]);
         assert_eq!(leader.state.unflushed_offset(), None);
     }
@@ -831,6 +857,7 @@ mod tests {
     fn fetch_of_an_earlier_registration_is_ignored() {
         let mut leader = Leader::new(&[1, 2], &[1, 2], 1);
         leader.fetch(2, 4);
+
         let late = FollowerFetch {
             follower: BrokerId(2),
             leader_epoch: None,
@@ -840,6 +867,7 @@ mod tests {
             unflushed_offset: None,
             is_eligible: true,
         };
+
         leader.fetch_as(late);
         assert_eq!(leader.high_watermark(), Some(4));
     }
@@ -848,6 +876,7 @@ mod tests {
     fn fetch_of_another_leader_epoch_is_ignored() {
         let mut leader = Leader::new(&[1, 2], &[1, 2], 1);
         leader.fetch(2, 4);
+
         for epoch in [-1, 1] {
             let late = FollowerFetch {
                 broker_epoch: Some(BrokerEpoch(1)),
@@ -868,11 +897,13 @@ mod tests {
             &[1, 2].map(BrokerId),
         );
         assert_eq!(leader.high_watermark(), Some(10));
+
         leader.state.update_replicas(
             PartitionEpoch(0),
             &[1, 2, 3].map(BrokerId),
             &[1, 2, 3].map(BrokerId),
         );
+
         assert_eq!(
             leader.state.isr(),
             &[1, 2].map(BrokerId),
@@ -891,6 +922,7 @@ mod tests {
             None,
             "the lag of broker 3 counts from the start of the epoch"
         );
+
         leader.wait(1);
         assert_eq!(leader.shrink(), Some(vec![1, 2]));
         assert_eq!(leader.shrink(), None, "one proposal at a time");
@@ -899,6 +931,7 @@ mod tests {
             Some(4),
             "the follower counts until the change is committed"
         );
+
         leader.committed(1, &[1, 2]);
         assert_eq!(leader.high_watermark(), Some(10));
     }
@@ -926,6 +959,7 @@ mod tests {
             (Some(10), None),
             "it lags"
         );
+
         leader.fetch(2, 10);
         leader.end = 15;
         assert_eq!(
@@ -940,6 +974,7 @@ mod tests {
             Some(10),
             "a proposed member counts"
         );
+
         leader.committed(1, &[1, 2]);
         leader.fetch(2, 15);
         assert_eq!(leader.high_watermark(), Some(15));
@@ -960,6 +995,7 @@ mod tests {
     fn rejected_change_may_be_proposed_again() {
         let mut leader = Leader::new(&[1, 2], &[1], 1);
         leader.fetch(2, 10);
+
         let proposal = leader
             .state
             .propose_expansion(BrokerId(2), Offset(10))
@@ -976,6 +1012,7 @@ mod tests {
                 .state
                 .low_watermark(Offset(7), |id| live.contains(&id.0))
         };
+
         let starts_at = |follower, start| FollowerFetch {
             follower: BrokerId(follower),
             leader_epoch: None,
@@ -985,6 +1022,7 @@ mod tests {
             unflushed_offset: None,
             is_eligible: true,
         };
+
         assert_eq!(
             low(&leader, &[]),
             Some(Offset(7)),
@@ -1004,6 +1042,7 @@ mod tests {
             None,
             "replicas outside the ISR count too"
         );
+
         leader.fetch_as(starts_at(2, 9));
         assert_eq!(
             low(&leader, &[2]),

@@ -47,6 +47,7 @@ impl ReplicaManager {
     #[must_use]
     pub fn out_of_sync_replicas(&self, image: &Image, topic: &TopicImage) -> Vec<OutOfSyncReplica> {
         let own = self.node_id();
+
         let first_live = || {
             image
                 .brokers()
@@ -54,6 +55,7 @@ impl ReplicaManager {
                 .map(|broker| broker.id)
                 .min()
         };
+
         let mut found = Vec::new();
         for (index, placed) in topic
             .partitions()
@@ -75,6 +77,7 @@ impl ReplicaManager {
                         Instant::now(),
                     )
                 });
+
                 let (cause, detail) = match &hosted {
                     Some(partition) if broker == own => self.own_cause(partition, placed),
                     None if broker == own && self.is_opening(topic.name.as_str(), index) => {
@@ -92,6 +95,7 @@ impl ReplicaManager {
                         )
                     }
                 };
+
                 let leader = placed.leader;
                 let is_being_added = placed.adding_replicas.contains(&broker);
                 found.push(OutOfSyncReplica {
@@ -105,6 +109,7 @@ impl ReplicaManager {
                 });
             }
         }
+
         found
     }
 
@@ -123,6 +128,7 @@ impl ReplicaManager {
                     .map(|it| it.topic_partition().clone()),
             );
         }
+
         found
     }
 
@@ -138,15 +144,18 @@ impl ReplicaManager {
         if partition.has_lost_files() {
             return (OutOfSyncCause::FilesLost, None);
         }
+
         if partition.waits_for_space() {
             return (
                 OutOfSyncCause::DiskFull,
                 Some(partition.directory().path().display().to_string()),
             );
         }
+
         let Some(leader) = placed.leader else {
             return (OutOfSyncCause::NoLeader, None);
         };
+
         let failure = self.fetchers().lock().failure(partition, leader);
         match failure {
             Some((cause, error)) => (cause, Some(error)),
@@ -180,6 +189,7 @@ fn cause_in_metadata(
     let Some(registered) = image.broker(broker).filter(|registered| !registered.fenced) else {
         return Some(OutOfSyncCause::BrokerDown);
     };
+
     match placed.directory_of(broker) {
         _ if registered.in_controlled_shutdown => Some(OutOfSyncCause::BrokerShuttingDown),
         Some(DirectoryId::LOST) => Some(OutOfSyncCause::FilesLost),

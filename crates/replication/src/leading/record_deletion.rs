@@ -52,13 +52,16 @@ impl Partition {
     /// See [`DeleteRecordsError`].
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
         self.check_leadership(None)?;
+
         if let Some(reason) = self.role.read().leader().and_then(LeaderState::read_only) {
             return Err(DeleteRecordsError::ReadOnly(reason));
         }
+
         let policy = self.config().cleanup_policy;
         if policy.compact && !policy.delete {
             return Err(DeleteRecordsError::CompactedOnly);
         }
+
         let mut log = self.lock_log();
         let high_watermark = self.high_watermark();
         let requested = before.unwrap_or(high_watermark);
@@ -68,11 +71,13 @@ impl Partition {
                 high_watermark,
             });
         }
+
         match log.remove(Removal::DeleteRecords { start: requested }) {
             Ok(()) => drop(log),
             Err(RemovalError::Outdated) => return Err(self.why_not_leading().into()),
             Err(error) => return Err(PartitionError::Offline(error.to_string().into()).into()),
         }
+
         self.wake_watchers();
         Ok(requested)
     }
@@ -87,6 +92,7 @@ impl Partition {
         is_live: impl Fn(BrokerId) -> bool,
     ) -> Result<Option<Offset>, PartitionError> {
         self.check_leadership(None)?;
+
         let start = self.reader().log_start_offset();
         let low = self
             .role

@@ -75,6 +75,7 @@ impl MirrorLeadership {
             has_own_retention,
             ..
         } = *mirrors.topic(topic)?;
+
         let failure = mirrors
             .last_failure(topic, index)
             .filter(|failure| failure.recovery_epoch == Some(epoch));
@@ -145,8 +146,10 @@ impl LeaderState {
         let Some(reason) = self.read_only() else {
             return;
         };
+
         let records = pending.extract_if(.., |append| !append.batch.header.is_control());
         records.for_each(|append| refuse(append, ProduceError::ReadOnly(reason)));
+
         if reason != ReadOnly::CutOver {
             pending
                 .drain(..)

@@ -116,6 +116,7 @@ impl RefusedBatches {
     ) {
         let now = Instant::now();
         self.expire(now);
+
         let key = (topic, index, batch.producer_id);
         if self.refusals.len() < REFUSALS_MAX || self.refusals.contains_key(&key) {
             self.refusals.insert(
@@ -147,11 +148,13 @@ impl RefusedBatches {
         let refusal = self.refusals.get_mut(key)?;
         let is_behind = refusal.batch.epoch == header.producer_epoch
             && precedes(refusal.batch.base_sequence, header.base_sequence);
+
         // The predecessor may have stayed in the log, or another leader may have written it.
         if is_behind && !log.has_predecessor_of(header) {
             refusal.batch.base_sequence = header.base_sequence;
             return Some(refusal.error);
         }
+
         self.refusals.remove(key);
         None
     }
@@ -179,13 +182,16 @@ impl ReplicaManager {
         else {
             return;
         };
+
         // An invalid name may be very long, and never gets a partition.
         if matches!(&topic, RequestedTopic::Name(name) if name.validate().is_err()) {
             return;
         }
+
         self.refused_batches()
             .lock()
             .note(topic.clone(), index, batch, error);
+
         // A partition looks for refusals at its first append, which may have happened just now.
         let hosted = match topic {
             RequestedTopic::Id(id) => self.topic_by_id(id),
@@ -208,6 +214,7 @@ impl Partition {
         let (Some(batch), Some(error)) = (batch, error_for_later_batches(error)) else {
             return;
         };
+
         let mut refused = self.directory().shared.refused_batches.lock();
         refused.note(
             RequestedTopic::Id(self.topic_id()),
@@ -215,6 +222,7 @@ impl Partition {
             batch,
             error,
         );
+
         self.may_have_refusals.store(true, Ordering::Release);
     }
 
@@ -229,26 +237,31 @@ impl Partition {
         if !self.may_have_refusals.load(Ordering::Acquire) {
             return;
         }
+
         let topics = [
             RequestedTopic::Id(self.topic_id()),
             RequestedTopic::Name(self.topic_partition().topic.clone()),
         ];
         let mut refused = self.directory().shared.refused_batches.lock();
         refused.expire(Instant::now());
+
         for append in std::mem::take(pending) {
             let header = &append.batch.header;
             let mut error = None;
+
             if let Some(batch) = BatchSequence::of(header) {
                 for topic in &topics {
                     let key = (topic.clone(), self.index(), batch.producer_id);
                     error = error.or(refused.check(&key, log, header));
                 }
             }
+
             match error {
                 Some(error) => append.refuse(ProduceError::BehindRefusedBatch(error)),
                 None => pending.push(append),
             }
         }
+
         let has_refusals = topics
             .iter()
             .any(|topic| refused.has_any(topic, self.index()));

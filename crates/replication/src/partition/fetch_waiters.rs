@@ -113,6 +113,7 @@ impl FetchWaiter {
                 return false;
             }
         }
+
         true
     }
 }
@@ -135,7 +136,9 @@ impl FetchWaiters {
         if let Err(at) = waiting.binary_search_by_key(&waiter.id, |(id, _)| *id) {
             waiting.insert(at, (waiter.id, Arc::clone(waiter)));
         }
+
         self.kinds.fetch_or(waiter.kinds(), Ordering::Relaxed);
+
         // With the fence in `wake`: either the waiter reads a change from now on, or that change finds the waiter.
         fence(Ordering::SeqCst);
     }
@@ -145,9 +148,11 @@ impl FetchWaiters {
         if let Ok(at) = waiting.binary_search_by_key(&waiter.id, |(id, _)| *id) {
             waiting.remove(at);
         }
+
         if waiting.capacity() > KEPT_CAPACITY.max(4 * waiting.len()) {
             waiting.shrink_to_fit();
         }
+
         if waiting.is_empty() {
             self.kinds.store(0, Ordering::Relaxed);
         }
@@ -170,9 +175,11 @@ impl FetchWaiters {
 
     fn wake(&self, kinds: u8, partition: PartitionKey) {
         fence(Ordering::SeqCst);
+
         if self.kinds.load(Ordering::Relaxed) & kinds == 0 {
             return;
         }
+
         let mut waiting = self.waiting.lock();
         let mut remaining = 0;
         waiting.retain(|(_, waiter)| {
@@ -202,6 +209,7 @@ mod tests {
         timeout(Duration::from_secs(1), waiter.woken())
             .await
             .expect("woken by the earlier wake");
+
         waiters.deregister(&waiter);
         waiters.wake_all(KEY);
         timeout(Duration::from_secs(1), waiter.woken())
@@ -217,6 +225,7 @@ mod tests {
         waiters.register(&consumer);
         waiters.register(&follower);
         waiters.wake_followers(KEY);
+
         timeout(Duration::from_secs(1), follower.woken())
             .await
             .expect("the log has grown");

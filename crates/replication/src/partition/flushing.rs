@@ -76,6 +76,7 @@ impl Flushes {
     /// Ends the uncertainty: `unflushed` are the written records, if they have to be on disk before they count.
     pub(crate) fn end_writing(&self, unflushed: Option<Range<Offset>>) {
         let mut state = self.0.lock();
+
         if let Some(Range { start, end }) = unflushed.filter(|unflushed| !unflushed.is_empty()) {
             state.held_from = state.held_from.min(start);
             state.held_until = end;
@@ -95,11 +96,13 @@ impl Flushes {
         if !state.requires_flush() || end <= state.held_from {
             return false;
         }
+
         state.held_from = if end >= state.held_until {
             NOWHERE
         } else {
             end
         };
+
         true
     }
 
@@ -143,19 +146,23 @@ impl Partition {
         let Some(work) = self.with_open_log(PartitionLog::flush_work) else {
             return Ok(());
         };
+
         let operation = self.directory().operation();
         let flushed = work.run_reporting(|| operation.advance());
         drop(operation);
+
         let flushed = flushed.inspect_err(|error| {
             self.with_open_log(PartitionLog::on_flush_failed);
             self.fail(error);
         })?;
         let was_requested = self.reader().unflushed_offset().is_some();
+
         let has_settled = self.with_open_log(|log| {
             log.on_flushed(flushed);
             // Under the log's lock, so that no truncation comes in between.
             self.flushes.on_durable(log.recovery_point())
         });
+
         if has_settled == Some(true) {
             match self.advance_high_watermark() {
                 Some(progress) => self.appends.complete(&progress),
@@ -163,9 +170,11 @@ impl Partition {
                 None => self.wake_watchers(),
             }
         }
+
         if was_requested {
             self.wake_watchers();
         }
+
         Ok(())
     }
 
@@ -201,6 +210,7 @@ impl Partition {
 
     fn run_flush(self: &Arc<Self>) {
         self.flushes.begin();
+
         match self.flush_log() {
             // The records are in the log, and must not be committed before they are on disk.
             Err(error) if Fault::of(&error) == Fault::Shortage && !self.is_closed() => {
@@ -216,6 +226,7 @@ impl Partition {
                 if self.reader().unflushed_offset().is_some() {
                     self.flushes.request();
                 }
+
                 if !self.is_closed() && self.flushes.end() {
                     self.queue_flush();
                 }
@@ -254,8 +265,10 @@ mod tests {
             90,
             "it is not known yet whether they need a flush"
         );
+
         flushes.end_writing(None);
         assert_eq!(settled_of_100(&flushes), 100);
+
         hold(&flushes, 50, 60);
         hold(&flushes, 60, 80);
         assert_eq!(settled_of_100(&flushes), 50);
@@ -276,6 +289,7 @@ mod tests {
         flushes.on_truncated(Offset(70));
         assert_eq!(settled_of_100(&flushes), 50);
         assert!(flushes.on_durable(Offset(70)));
+
         hold(&flushes, 70, 90);
         flushes.on_truncated(Offset(70));
         assert_eq!(settled_of_100(&flushes), 100);
@@ -286,9 +300,11 @@ mod tests {
         let flushes = Flushes::default();
         assert!(flushes.request());
         assert!(!flushes.request() && !flushes.request(), "it is queued");
+
         flushes.begin();
         assert!(!flushes.request());
         assert!(flushes.end(), "that request came after it had begun");
+
         flushes.begin();
         assert!(!flushes.end());
         assert!(flushes.request());

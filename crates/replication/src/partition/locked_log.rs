@@ -87,9 +87,11 @@ impl Drop for LockedLog<'_> {
         {
             partition.fail_check(&violation);
         }
+
         if partition.reader().log_start_offset() != self.log_start_offset {
             partition.mark();
         }
+
         let lowered = (self.has_gone_back && !partition.is_closed()).then(|| {
             [
                 (
@@ -101,18 +103,22 @@ impl Drop for LockedLog<'_> {
                 (Checkpoint::CleanedEnds, partition.reader().cleaned_end()),
             ]
         });
+
         // The periodic writer of the checkpoints locks logs.
         self.log = None;
+
         for (checkpoint, offset) in lowered.into_iter().flatten() {
             partition
                 .directory()
                 .lower_checkpoint(checkpoint, partition.topic_partition(), offset);
         }
+
         if self.has_moved_high_watermark {
             partition.directory().high_watermark_moved();
             // Consumers may read from followers (KIP-392).
             partition.wake_watchers();
         }
+
         partition.drain_appends_of_others();
     }
 }

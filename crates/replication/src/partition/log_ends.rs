@@ -42,7 +42,9 @@ impl Growth {
                 return;
             }
         }
+
         self.0.push_back(Sample { at: now, end });
+
         if self.0.len() > SAMPLES_MAX {
             // The gap that a sample leaves is the error of the ages in it.
             let error = |at: &usize| {
@@ -71,6 +73,7 @@ impl Growth {
         let Some(before) = at.checked_sub(1).and_then(|at| self.0.get(at)) else {
             return by_timestamp.map(|age| age.max(least));
         };
+
         let most = now.duration_since(before.at);
         if let Some(age) = by_timestamp
             .filter(|age| *age + TIMESTAMP_ERROR_MAX >= least && *age <= most + TIMESTAMP_ERROR_MAX)
@@ -78,6 +81,7 @@ impl Growth {
             // A follower gets a record a little after its leader, so the record may be older than `most`.
             return Some(age.max(least));
         }
+
         let grown = after.end.0 - before.end.0;
         let position = offset.0 - before.end.0;
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
@@ -86,6 +90,7 @@ impl Growth {
         } else {
             1.0
         };
+
         Some(most.saturating_sub((most - least).mul_f64(share)))
     }
 }
@@ -98,6 +103,7 @@ impl LogEnds {
     /// Begins the samples of a replica, or discards them: one that is out of sync gets records long after their append.
     pub(crate) fn set_in_sync(&self, partition: &Partition, is_in_sync: bool) {
         let mut all = self.0.lock();
+
         if !is_in_sync {
             all.remove(&partition.key());
         } else if !all
@@ -126,6 +132,7 @@ impl LogEnds {
             else {
                 return false;
             };
+
             growth.note(now, partition.reader().log_end_offset());
             true
         });
@@ -173,6 +180,7 @@ mod tests {
                 Offset(i64::from(step) * 100),
             );
         }
+
         growth
     }
 
@@ -181,6 +189,7 @@ mod tests {
         let start = Instant::now();
         let growth = steady(start, 1000);
         assert!(growth.0.len() <= SAMPLES_MAX);
+
         let now = start + 1000 * SAMPLE_INTERVAL;
         let end = Offset(100_000);
         for offset in [0, 55, 1234, 50_000, 99_899, 99_950, 99_999] {
@@ -201,7 +210,9 @@ mod tests {
                 Offset(if step < 50 { 7 } else { 8 }),
             );
         }
+
         assert_eq!(growth.0.len(), 4);
+
         let now = start + 100 * SAMPLE_INTERVAL;
         let at = |offset, end| {
             growth
@@ -218,10 +229,12 @@ mod tests {
         // One record arrives in each hour, for four days.
         let start = Instant::now();
         let hour = 360 * SAMPLE_INTERVAL;
+
         let mut growth = Growth::default();
         for step in 0..96 * 360 {
             growth.note(start + step * SAMPLE_INTERVAL, Offset((step / 360).into()));
         }
+
         for offset in 0..95 {
             let age = (95 - offset) * hour + SAMPLE_INTERVAL / 2;
             assert_eq!(
@@ -247,6 +260,7 @@ mod tests {
                 Some(8 * SAMPLE_INTERVAL)
             );
         }
+
         // Whatever was there at the first sample is at least as old as that.
         assert_eq!(
             growth.age(Offset(-1), Some(Duration::ZERO), now, Offset(1000)),
@@ -264,6 +278,7 @@ mod tests {
         for step in 0..=8640 {
             growth.note(start + step * SAMPLE_INTERVAL, end(step));
         }
+
         for step in 0..8640 {
             let found = growth
                 .age(end(step), None, start + 8640 * SAMPLE_INTERVAL, end(8640))

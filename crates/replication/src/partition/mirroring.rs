@@ -88,12 +88,14 @@ impl Partition {
             .and_then(|leader| Some((leader, leader.mirror.as_ref()?)))?;
         let committed = self.high_watermark();
         let is_copying = leader.source == RecordSource::Mirror;
+
         // A log that restarts at the start of its source takes the high watermark along, ahead of its followers.
         let stable = reader.last_stable_offset(committed);
         let replicated = leader.high_watermark(committed);
         let own_start = reader
             .end_offset_for_epoch(LeaderEpoch(mirror.base_epoch.0 - 1))
             .filter(|_| !is_copying);
+
         Some(MirrorProgress {
             leader_epoch: leader.leader_epoch(),
             mirrored_end: own_start.map_or(committed, |(_, start)| start),
@@ -113,6 +115,7 @@ impl Partition {
         if self.directory().is_almost_full() {
             return Some("The disk of the leader is almost full.");
         }
+
         let lacks_replicas = self
             .role
             .read()
@@ -154,6 +157,7 @@ impl Partition {
         if last < reader.local_log_start_offset() {
             return Ok(None);
         }
+
         let bytes = reader
             .read(last, 0, end, true, Waiting::ForDisk)
             .and_then(|slice| {
@@ -163,6 +167,7 @@ impl Partition {
                 );
                 bytes.map_err(|error| reader.slice_error(last, error))
             });
+
         Ok(BatchHeader::decode(&bytes.map_err(|error| self.read_error(error))?).ok())
     }
 
@@ -179,6 +184,7 @@ impl Partition {
         let Some(first) = batch_headers(batches).next() else {
             return Ok(at.end);
         };
+
         let reader = self.reader();
         let now_ms = self.environment.clock.now_ms();
         let end = self.as_mirror(at, |log| {
@@ -186,10 +192,12 @@ impl Partition {
                 // Such an epoch is from before a reversal.
                 log.forget_empty_epochs().map_err(FollowError::from)?;
             }
+
             let start = reader.log_start_offset();
             let appended = self.write_as_mirror(log, |log| {
                 log.append_as_follower(batches, at.leader_epoch, now_ms)
             });
+
             // Only records that are still behind the source count as those of past producers.
             let past_end = if reader.log_end_offset() < source_end {
                 source_end
@@ -197,6 +205,7 @@ impl Partition {
                 at.end
             };
             log.limit_followed_producers(at.end, past_end, now_ms);
+
             // An empty log moves back to its first batch if the source has deleted only a part of that.
             if reader.log_start_offset() < start {
                 log.fit_high_watermark();
@@ -204,12 +213,15 @@ impl Partition {
                     start: start.min(self.high_watermark()),
                 })?;
             }
+
             Ok(appended?)
         })?;
+
         let records =
             batch_headers(batches).map(|header| usize::try_from(header.record_count).unwrap_or(0));
         self.traffic().add(TopicCount::RecordsIn, records.sum());
         self.traffic().add(TopicCount::BytesIn, batches.len());
+
         Ok(end)
     }
 
@@ -237,6 +249,7 @@ impl Partition {
             .max(self.reader().leader_epoch_at(at.end.plus(-1)))
             .unwrap_or(LeaderEpoch(0));
         let batches = self.lock_log().placeholders(end, epoch, aborts);
+
         batches
             .map(|batches| self.append_mirrored(at, &batches, end))
             .transpose()
@@ -251,6 +264,7 @@ impl Partition {
                 start: start.min(self.high_watermark()),
             })
         });
+
         self.wake_watchers();
     }
 
@@ -262,15 +276,18 @@ impl Partition {
     ) -> Result<Offset, MirrorError> {
         // The lock keeps another epoch from beginning.
         let mut log = self.lock_log();
+
         if self.mirror_epoch() != Some(at.leader_epoch) || self.reader().log_end_offset() != at.end
         {
             return Err(MirrorError::Outdated);
         }
+
         let _operation = self.directory().operation();
         let changed = change(&mut log);
         if let Err(MirrorError::Append(FollowError::Storage(error))) = &changed {
             self.fail(error);
         }
+
         self.reader().confirm();
         self.wake_followers();
         self.advance_high_watermark();
@@ -285,13 +302,16 @@ impl Partition {
     ) -> T {
         let start = self.reader().log_end_offset();
         self.flushes.begin_writing(start);
+
         let written = write(log);
         let needs_flush = log.needs_flush(self.environment.clock.now_ms());
         self.flushes
             .end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
+
         if log.take_rolled() || needs_flush {
             self.flush_in_background();
         }
+
         written
     }
 
@@ -312,6 +332,7 @@ impl Partition {
         let Some(mirror) = &mut state.mirror else {
             return;
         };
+
         let is_compacted = self.config().cleanup_policy.compact;
         let recovery = mirror
             .recovery
@@ -324,10 +345,13 @@ impl Partition {
             self.resign();
             self.recover_mirror(log, cause, offset);
         }
+
         mirror.lacks_reset = self.lacks_reset(log, state.source, mirror);
+
         if mirror.lacks_reset {
             // The followers of the former epoch may be ahead, and must not commit the reset.
             self.change_mirror(|former| former.holds_high_watermark = true);
+
             if let Some(aborted) = self.reset_producers(log, epoch) {
                 mirror.lacks_reset = false;
                 mirror.aborted_transactions = aborted;
@@ -349,6 +373,7 @@ impl Partition {
             .leader_epoch_at(end.plus(-1))
             .or_else(|| reader.leader_epoch_at(end));
         let has_own_records = last_epoch.is_some_and(|epoch| epoch >= mirror.base_epoch);
+
         match source {
             RecordSource::Mirror => false,
             RecordSource::Reset => log.knows_producers(),
@@ -391,12 +416,14 @@ impl Partition {
             // More would be lost than the failure has told. The partition fails again, with the present facts.
             return;
         }
+
         let removal = if shares_records {
             Removal::MirrorTruncation { end: offset }
         } else {
             Removal::MirrorRestart { start: offset }
         };
         let from = self.reader().log_end_offset().0;
+
         // An error has taken the partition offline.
         if log.remove(removal).is_ok() {
             let topic_partition = self.topic_partition();
@@ -419,10 +446,12 @@ impl Partition {
                     .await;
             });
         }
+
         if let Ok(transactions @ 1..) = reset {
             let topic_partition = self.topic_partition();
             tracing::warn!(%topic_partition, transactions, "aborted the transactions that a stopped mirror has left open");
         }
+
         reset.ok()
     }
 
@@ -433,6 +462,7 @@ impl Partition {
             if let Some(leader) = self.role.write().leader_mut() {
                 leader.begin_at(self.reader().log_end_offset());
             }
+
             self.change_mirror(|mirror| {
                 (mirror.lacks_reset, mirror.aborted_transactions) = (false, aborted)
             });

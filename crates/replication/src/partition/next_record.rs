@@ -63,6 +63,7 @@ impl ReplicaManager {
             {
                 break;
             }
+
             // Looking at remote batches would cost a download for every idle group, again and again.
             if reader.is_remote(offset) {
                 match reader
@@ -74,14 +75,17 @@ impl ReplicaManager {
                     }
                     ControlFlow::Continue(local) => offset = local,
                 }
+
                 continue;
             }
+
             let marks_aborted = offset < stable_end;
             let upper_bound = if marks_aborted {
                 stable_end
             } else {
                 high_watermark
             };
+
             let max_bytes = LOOKUP_BYTES_MAX;
             let query = BatchQuery {
                 offset,
@@ -91,6 +95,7 @@ impl ReplicaManager {
                 at_least_one_batch: true,
                 marks_aborted,
             };
+
             let (slice, batches) = reader
                 .list_batches(&query, Waiting::ForDisk)
                 .map_err(|error| partition.read_error(error))?;
@@ -99,6 +104,7 @@ impl ReplicaManager {
                 i64::try_from(batches.len()).unwrap_or(count),
                 Ordering::Relaxed,
             );
+
             if let Some(batch) = batches
                 .iter()
                 .find(|batch| batch.has_data && !batch.is_aborted)
@@ -118,10 +124,12 @@ impl ReplicaManager {
                     is_cut_short: false,
                 });
             }
+
             offset = batches
                 .last()
                 .map_or(upper_bound, |last| last.last_offset.plus(1));
         }
+
         Ok(NextRecord {
             offset: offset.min(high_watermark),
             age: None,
@@ -137,9 +145,11 @@ impl ReplicaManager {
             .now_ms()
             .saturating_sub(batch.max_timestamp);
         let by_timestamp = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0));
+
         if batch.is_log_append_time() {
             return Some(by_timestamp);
         }
+
         // A record that is dated before its folder was either copied here, or has brought its date from elsewhere.
         // Only samples can tell which.
         let is_credible = batch.max_timestamp >= 0
@@ -158,6 +168,7 @@ impl ReplicaManager {
             offset,
             (timestamp >= 0).then(|| Duration::from_millis(age_ms)),
         );
+
         NextRecord {
             offset,
             age,

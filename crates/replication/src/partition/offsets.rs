@@ -49,10 +49,12 @@ impl fmt::Display for Offsets {
             high_watermark,
             log_end,
         } = self;
+
         write!(
             f,
             "log start {log_start}, local log start {local_log_start}, "
         )?;
+
         write!(f, "high watermark {high_watermark}, log end {log_end}")
     }
 }
@@ -127,12 +129,14 @@ impl PartitionOffsets {
         if end <= self.high_watermark() {
             return Ok(Movement::Unmoved);
         }
+
         if end > self.reader.log_end_offset() {
             return Err(DisorderedOffsets(Offsets {
                 high_watermark: end,
                 ..self.current()
             }));
         }
+
         // Ordered with the registration of waiting fetches: a fetch that registers too late to be woken reads the new
         // value.
         let before = Offset(self.high_watermark.fetch_max(end.0, Ordering::SeqCst));

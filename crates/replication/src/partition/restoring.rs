@@ -28,6 +28,7 @@ impl Partition {
         let goes_on_leading = self
             .leader_epoch()
             .is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
+
         // That includes each crash of a sole replica, whose disk looks the same as an older snapshot of it.
         let is_unclean = image.leader_recovery_state == LeaderRecoveryState::Recovering;
         (is_unclean || self.has_lost_end() || (!has_elr && self.may_have_older_disk(image)))
@@ -115,6 +116,7 @@ impl Partition {
         log.begin_restoring()
             .map_err(|error| self.storage_error(&error))?;
         drop(operation);
+
         let restarted = match start {
             RestoredStart::AfterRemote(state) => self.continue_after(&mut log, state),
             RestoredStart::At(start) => log.remove(Removal::BehindBackup { start: *start }),
@@ -134,6 +136,7 @@ impl Partition {
         let (mut log, _) = self.lock_for_restoring(epoch)?;
         let start = self.reader().log_start_offset();
         let operation = self.directory().operation();
+
         // The epochs of a mirror's batches are those of its source.
         let appended = log.append_as_follower(
             batches,
@@ -143,15 +146,19 @@ impl Partition {
         drop(operation);
         log.fit_high_watermark();
         log.follow_high_watermark(self.reader().log_end_offset());
+
         if log.take_rolled() {
             self.flush_in_background();
         }
+
         appended.map_err(|error| self.append_error(error))?;
+
         // The first batch may begin with records that were deleted.
         if self.reader().log_start_offset() < start {
             log.remove(Removal::RemoteRetention { start })
                 .map_err(|error| self.removal_error(error))?;
         }
+
         Ok(())
     }
 
@@ -165,21 +172,25 @@ impl Partition {
             self.flush_log()
                 .map_err(|error| PartitionError::Offline(error.to_string().into()))?;
         }
+
         let (mut log, mut state) = self.lock_for_restoring(epoch)?;
         let operation = self.directory().operation();
         log.end_restoring()
             .map_err(|error| self.storage_error(&error))?;
         self.begin_epoch(&mut log, &mut state);
         drop(operation);
+
         let mut role = self.role.write();
         // The log's lock admits no other role meanwhile, except that of being idle.
         if matches!(*role, Role::Restoring(_)) {
             self.change_role(&mut role, Role::Leader(*state));
         }
+
         drop(role);
         drop(log);
         self.mark();
         self.advance_high_watermark();
+
         Ok(())
     }
 
@@ -193,6 +204,7 @@ impl Partition {
         {
             return Ok(());
         }
+
         let _operation = self.directory().operation();
         log.abort_transactions(epoch, self.environment.clock.now_ms())
             .map_err(|error| self.append_error(error))

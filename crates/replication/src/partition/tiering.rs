@@ -54,6 +54,7 @@ impl Partition {
             to = state.offset.0,
             "continuing after the records in remote storage"
         );
+
         Ok(())
     }
 
@@ -78,10 +79,12 @@ impl Partition {
     ) -> Result<LogState, PartitionError> {
         let log = self.lock_log();
         self.check_leadership(Some(epoch))?;
+
         if self.reader().lacks_first_snapshot() {
             // The follower asks again, and would otherwise keep a wrong state for good.
             return Err(PartitionError::NotLeader);
         }
+
         let state = log.state_before(offset.min(self.high_watermark()));
         state.map_err(|source| {
             self.read_error(ReadError::Storage {
@@ -102,11 +105,14 @@ impl Partition {
         let changed = self.with_open_log(|log| {
             let _operation = self.directory().operation();
             let changed = change(log);
+
             if log.take_rolled() {
                 self.flush_in_background();
             }
+
             changed
         });
+
         changed
             .ok_or_else(|| self.why_not_leading())?
             .map_err(|source| {

@@ -45,6 +45,7 @@ impl<'a> Remover<'a> {
                 set_aside: None,
             };
         };
+
         let directory = partition.directory();
         let changing = directory.truncated().lock();
         let random = partition.environment.randomness.below(u64::MAX);
@@ -54,6 +55,7 @@ impl<'a> Remover<'a> {
             now_ms,
             random,
         );
+
         Self {
             partition,
             now_ms,
@@ -73,6 +75,7 @@ impl<'a> Remover<'a> {
             .directory()
             .truncated()
             .add(set_aside.cause, kept.kept_bytes);
+
         Some((set_aside.cause, kept))
     }
 
@@ -82,6 +85,7 @@ impl<'a> Remover<'a> {
         removal: Removal<'_>,
     ) -> Result<(), RemovalError> {
         let reader = self.partition.reader();
+
         match removal {
             Removal::Retention => {
                 // Only the leader decides what expires, so that no clock or setting of a follower does. A sole replica
@@ -99,6 +103,7 @@ impl<'a> Remover<'a> {
                     self.now_ms,
                     self.keeper(),
                 )?;
+
                 self.delete_later(removed);
             }
             Removal::Upload { end } => self.delete_later(log.remove_uploaded_segments(end)?),
@@ -119,7 +124,9 @@ impl<'a> Remover<'a> {
                 {
                     self.set_aside = None;
                 }
+
                 self.truncate(log, end)?;
+
                 if end < reader.local_log_start_offset() {
                     // The leader's log ends before the first segment of this one, as after the election of an empty
                     // replica. Continuing at `end` would admit this replica to the ISR without the leader's records.
@@ -164,6 +171,7 @@ impl<'a> Remover<'a> {
                 self.delete_later(removed.ok_or(RemovalError::Outdated)?);
             }
         }
+
         Ok(())
     }
 
@@ -237,13 +245,16 @@ impl<'a> Remover<'a> {
 
     fn truncate(&mut self, log: &mut PartitionLog, end: Offset) -> io::Result<()> {
         let partition = self.partition;
+
         if let Some(keeper) = self.keeper() {
             keeper.allow_copy(room_for_copy(partition).map_err(halfway)?);
         }
+
         log.truncate_and_keep(end, self.keeper()).map_err(halfway)?;
         partition
             .flushes
             .on_truncated(partition.reader().log_end_offset());
+
         Ok(())
     }
 
@@ -255,15 +266,18 @@ impl<'a> Remover<'a> {
 
     fn restart_after(&mut self, log: &mut PartitionLog, state: &LogState) -> io::Result<()> {
         self.check_room_for_restart(state.producer_snapshot.len())?;
+
         let reader = self.partition.reader();
         let kept_from = if reader.log_end_offset() > state.offset {
             state.offset
         } else {
             reader.log_start_offset()
         };
+
         if let Some(keeper) = self.keeper() {
             log.keep_segments(kept_from, keeper).map_err(halfway)?;
         }
+
         log.restart_after(state, self.now_ms).map_err(halfway)?;
         self.partition.flushes.on_truncated(Offset(0));
         Ok(())
@@ -280,11 +294,13 @@ impl<'a> Remover<'a> {
             .map_err(halfway)?;
         log_directory.sync_names().map_err(halfway)?;
         partition.flushes.on_truncated(Offset(0));
+
         if let Err(error) = keeper.keep_taken_folder() {
             let topic_partition = partition.topic_partition();
             let path = old_folder.display();
             tracing::warn!(%topic_partition, %path, %error, "a replaced log may stay until you delete it");
         }
+
         Ok(())
     }
 
@@ -295,9 +311,11 @@ impl<'a> Remover<'a> {
             .environment
             .disk
             .space(self.partition.directory().path())?;
+
         if space.usable_bytes < RESTART_BYTES + snapshot_bytes as u64 {
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         Ok(())
     }
 }
@@ -307,9 +325,11 @@ fn room_for_copy(partition: &Partition) -> io::Result<u64> {
     let space = partition
         .directory()
         .read_space(&*partition.environment.disk)?;
+
     // Some file systems do not know their size.
     if space.total_bytes == 0 {
         return Ok(u64::MAX);
     }
+
     Ok(space.usable_bytes.saturating_sub(space.resume_bytes()))
 }

@@ -109,6 +109,7 @@ impl Compactor {
             figures: Mutex::default(),
             checked_at: Mutex::new(Instant::now()),
         };
+
         compactor.set(settings, offload);
         compactor
     }
@@ -116,10 +117,12 @@ impl Compactor {
     fn set(&self, settings: CompactionSettings, offload: &dyn Offload) {
         // Larger numbers become the largest one, which stands for no limit.
         self.limit.set(settings.bytes_per_second as i64);
+
         let mut current = self.settings.lock();
         if current.threads != settings.threads {
             *self.pool.lock() = new_pool(&settings, offload);
         }
+
         *current = settings;
     }
 
@@ -143,10 +146,12 @@ pub(crate) async fn run(manager: Weak<ReplicaManager>) {
         let Some(manager) = manager.upgrade() else {
             return;
         };
+
         let settings = manager.compactor().settings();
         let has_compacted =
             settings.is_enabled && settings.threads > 0 && manager.compact_logs(&settings).await;
         drop(manager);
+
         if !has_compacted {
             tokio::time::sleep(settings.pause.max(PAUSE_MIN)).await;
         }
@@ -178,6 +183,7 @@ impl ReplicaManager {
                 .collect();
             (directory.path().to_owned(), sizes.len(), sizes.iter().sum())
         };
+
         CompactionFigures {
             uncleanable: self.directories().iter().map(in_directory).collect(),
             since_last_check_ms: u64::try_from(compactor.checked_at.lock().elapsed().as_millis())
@@ -190,10 +196,13 @@ impl ReplicaManager {
     async fn compact_logs(self: &Arc<Self>, settings: &CompactionSettings) -> bool {
         let waiting = self.logs_to_compact().await;
         *self.compactor().checked_at.lock() = Instant::now();
+
         if waiting.is_empty() {
             return false;
         }
+
         self.compare_clocks().await;
+
         let threads = settings.threads.min(waiting.len());
         let buffer_bytes = settings.buffer_bytes / settings.threads;
         let waiting = Mutex::new(waiting);
@@ -207,12 +216,14 @@ impl ReplicaManager {
                 has_compacted |= self.compact_in_pool(partition, buffer_bytes).await;
             }
         });
+
         let has_compacted = join_all(lanes).await.contains(&true);
         let written = self.directories().iter().map(|directory| {
             directory
                 .unless_failed(self.write_checkpoint_if_due(directory, Checkpoint::CleanedEnds))
         });
         join_all(written).await;
+
         has_compacted
     }
 
@@ -225,12 +236,14 @@ impl ReplicaManager {
         let compactor = self.compactor();
         let pool = Arc::clone(&compactor.pool.lock());
         let manager = Arc::clone(self);
+
         let directory = Arc::clone(partition.directory());
         let compacted = directory
             .unless_failed(pool.run(move || manager.compact_log(&partition, buffer_bytes)));
         if let Some(has_compacted) = compacted.await {
             return has_compacted;
         }
+
         // A thread may hang with the disk. The other directories need a new one.
         *compactor.pool.lock() = new_pool(&compactor.settings(), &*self.environment().offload);
         false
@@ -247,6 +260,7 @@ impl ReplicaManager {
             .flatten()
             .collect();
         waiting.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+
         let dirtiest = waiting.last().map_or(0.0, |(dirty_ratio, _)| *dirty_ratio);
         self.compactor().figures.lock().dirty_percent = dirtiest * 100.0;
         waiting
@@ -270,6 +284,7 @@ impl ReplicaManager {
             {
                 continue;
             }
+
             let end = partition
                 .reader()
                 .compactable_end(partition.high_watermark());
@@ -282,6 +297,7 @@ impl ReplicaManager {
                 Some(Ok(None)) | None => {}
             }
         }
+
         waiting
     }
 
@@ -296,7 +312,9 @@ impl ReplicaManager {
             Err(_) if partition.is_closed() => return false,
             Err(error) => error,
         };
+
         let topic_partition = partition.topic_partition();
+
         match error {
             CompactionError::Stopped => {}
             CompactionError::Storage(error) if error.kind() == std::io::ErrorKind::StorageFull => {
@@ -311,6 +329,7 @@ impl ReplicaManager {
                 if let CompactionError::Damaged { offset, .. } = error {
                     partition.suspect_damage(offset);
                 }
+
                 tracing::error!(
                     %topic_partition,
                     %error,
@@ -322,6 +341,7 @@ impl ReplicaManager {
                     .insert(identity(partition));
             }
         }
+
         false
     }
 
@@ -337,8 +357,10 @@ impl ReplicaManager {
         let Err(error) = self.rewrite(partition, &compaction, buffer_bytes) else {
             return Ok(());
         };
+
         let has_lost_segments =
             partition.with_open_log(|log| log.has_lost_segments_of(&compaction)) == Some(true);
+
         // If the files are gone, so is the reason for an error.
         Err(if has_lost_segments {
             CompactionError::Stopped
@@ -352,6 +374,7 @@ impl ReplicaManager {
     fn pace(&self, partition: &Partition, size_bytes: usize) -> bool {
         let limit = &self.compactor().limit;
         limit.record(size_bytes);
+
         // Not measured by the clock, which stands still during simulated work.
         let mut left = limit
             .blocked_until()
@@ -361,6 +384,7 @@ impl ReplicaManager {
             self.environment().offload.pause(pause);
             left -= pause;
         }
+
         !partition.is_closed()
     }
 
@@ -375,6 +399,7 @@ impl ReplicaManager {
             |size_bytes: usize| self.pace(partition, size_bytes) && !partition.is_resyncing();
         let mut seed = [0; 8];
         self.environment().randomness.fill(&mut seed);
+
         let fill_max = self.compactor().settings().buffer_fill_max;
         let memory = KeyMemory {
             bytes_max: buffer_bytes,
@@ -382,6 +407,7 @@ impl ReplicaManager {
             seed: u64::from_le_bytes(seed),
         };
         let keys = without_panic(|| compaction.read_keys(&memory, &goes_on))?;
+
         let mut transactions = CompactedTransactions::default();
         let mut size_before = 0;
         let mut size_after = 0;
@@ -389,11 +415,14 @@ impl ReplicaManager {
             let segment =
                 without_panic(|| compaction.rewrite(group, &keys, &mut transactions, &goes_on))?;
             partition.replace_segments(&segment)?;
+
             let (after, before) = segment.sizes_bytes();
             size_after += after;
             size_before += before;
         }
+
         partition.with_open_log(|log| log.on_compacted(compaction, &keys));
+
         {
             let mut figures = self.compactor().figures.lock();
             figures.recopy_percent = 100.0 * size_after as f64 / size_before.max(1) as f64;
@@ -401,6 +430,7 @@ impl ReplicaManager {
             figures.seconds = started.elapsed().as_secs_f64();
             figures.delay_seconds = compaction.delay_ms() as f64 / 1000.0;
         }
+
         tracing::info!(
             topic_partition = %partition.topic_partition(),
             end_offset = keys.end().0,
@@ -410,6 +440,7 @@ impl ReplicaManager {
             seconds = started.elapsed().as_secs_f32(),
             "compacted a log"
         );
+
         Ok(())
     }
 }
@@ -437,10 +468,12 @@ impl Partition {
         if expiry_time_ms.is_none() && self.config().min_compaction_lag_ms > 0 {
             return Ok(None);
         }
+
         let clocks = &self.directory().shared.clocks;
         let now_ms = expiry_time_ms.unwrap_or_else(|| clocks.corrected(own_ms));
         let stable_end = self.reader().compactable_end(self.last_stable_offset());
         self.flush_log()?;
+
         let choose = |log: &mut PartitionLog| {
             if self.is_resyncing() {
                 Ok(None)
@@ -448,9 +481,11 @@ impl Partition {
                 log.compaction(stable_end, now_ms)
             }
         };
+
         let Some(mut compaction) = self.with_open_log(choose).transpose()?.flatten() else {
             return Ok(None);
         };
+
         if let Some(offset) = self
             .role
             .read()
@@ -459,9 +494,11 @@ impl Partition {
         {
             compaction.retain_deletes_from(offset);
         }
+
         if expiry_time_ms.is_none() {
             compaction.retain_deletes_from(Offset(0));
         }
+
         // Tombstones keep the time of their expiry when the clock is corrected.
         compaction.retain_new_deletes_since(clocks.latest_possible(own_ms));
         Ok(Some(compaction))

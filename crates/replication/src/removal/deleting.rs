@@ -21,6 +21,7 @@ pub(super) fn delete_files_later(
     if removed.0.is_empty() {
         return;
     }
+
     run_later(environment, directory, delay_ms, move |disk| {
         for path in removed.0 {
             match disk.remove_file(&path) {

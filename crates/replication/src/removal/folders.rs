@@ -82,11 +82,13 @@ impl ReplicaManager {
         removal: FolderRemoval<'_>,
     ) -> Result<RemovedFolder, FolderError> {
         let reason = removal.reason();
+
         if let Err(error) = self.check_folder_removal(directory, topic_partition, removal) {
             let directory = directory.path().display();
             tracing::error!(%topic_partition, %reason, %directory, %error, "a check has failed; keeping a folder");
             return Err(error);
         }
+
         let removed = self.rename_or_delete(directory, topic_partition, removal)?;
         match (&removed, removal) {
             (RemovedFolder::Renamed(path), FolderRemoval::Stray) => tracing::warn!(
@@ -102,6 +104,7 @@ impl ReplicaManager {
                 tracing::info!(%topic_partition, %reason, "deleted a partition's files")
             }
         }
+
         Ok(removed)
     }
 
@@ -119,6 +122,7 @@ impl ReplicaManager {
                     .partition_metadata(topic_partition)
                     .ok()
                     .flatten();
+
                 match metadata {
                     Some(metadata) if metadata.topic_id != topic_id => {
                         Err(FolderError::OtherTopic(metadata.topic_id))
@@ -148,6 +152,7 @@ impl ReplicaManager {
         let log_directory = directory.log_directory();
         let disk = &self.environment().disk;
         let fresh_name = || hex::encode(self.environment().randomness.uuid().0);
+
         match removal {
             FolderRemoval::DeletedTopic(_) | FolderRemoval::Reassignment(_) => {
                 match log_directory.set_aside(topic_partition, &fresh_name(), "delete") {
@@ -190,6 +195,7 @@ impl ReplicaManager {
                 disk.remove_file(&folder.join(&entry.name))?;
             }
         }
+
         disk.remove_directory_all(folder)?;
         Ok(RemovedFolder::Deleted)
     }

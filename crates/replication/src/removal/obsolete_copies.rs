@@ -90,6 +90,7 @@ impl ReplicaManager {
             if is_of_deleted_topic(folder, &image, deleted) {
                 return Some(Expiry::DeletedTopic);
             }
+
             self.expiry_of_replaced(directory, folder, &image)
         });
     }
@@ -132,6 +133,7 @@ fn is_of_deleted_topic(
     deleted: &BTreeSet<TopicName>,
 ) -> bool {
     let name = &folder.partition.topic;
+
     if folder.has_cut_name() {
         return knows_all_topics(image)
             && !image
@@ -162,16 +164,19 @@ mod tests {
                 last_base_offset: Offset(10),
             },
         };
+
         let limited = TopicConfig {
             retention_ms: 500,
             retention_bytes: 100,
             ..TopicConfig::default()
         };
+
         let unlimited = TopicConfig {
             retention_ms: -1,
             retention_bytes: -1,
             ..TopicConfig::default()
         };
+
         let compacted = TopicConfig {
             cleanup_policy: CleanupPolicy {
                 compact: true,
@@ -179,12 +184,14 @@ mod tests {
             },
             ..limited.clone()
         };
+
         let live = |start, size_bytes| {
             Some(LiveLog {
                 log_start_offset: Offset(start),
                 size_bytes,
             })
         };
+
         let cases = [
             (&limited, None, Some(1500), None),
             (&limited, None, Some(1501), Some(Expiry::TopicAge)),

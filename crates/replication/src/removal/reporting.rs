@@ -53,6 +53,7 @@ impl<'a> Report<'a> {
             | Removal::BehindSource { .. }
             | Removal::MirrorRestart { .. } => Part::Whole,
         };
+
         Self {
             partition,
             reason: removal.reason(),
@@ -68,10 +69,12 @@ impl<'a> Report<'a> {
             self.log_removal();
             self.log_raised_start();
         }
+
         let Some((cause, kept)) = kept else { return };
         if kept.kept_bytes > 0 {
             self.log_kept(cause, &kept);
         }
+
         if kept.discarded_bytes > 0 && is_complete {
             tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
@@ -85,6 +88,7 @@ impl<'a> Report<'a> {
     fn removed_offsets(&self) -> Range<Offset> {
         let reader = self.partition.reader();
         let before = self.offsets;
+
         match &self.part {
             Part::Start => before.log_start..reader.log_start_offset(),
             Part::OldestSegments => self.first_base_offset..reader.first_base_offset(),
@@ -99,6 +103,7 @@ impl<'a> Report<'a> {
         if removed.is_empty() {
             return;
         }
+
         let topic_partition = self.partition.topic_partition();
         let reason = self.reason;
         let first_offset = removed.start.0;
@@ -119,6 +124,7 @@ impl<'a> Report<'a> {
                 .size_bytes
                 .saturating_sub(self.partition.reader().size_bytes()),
         };
+
         if size_bytes > 0 {
             tracing::info!(%topic_partition, %reason, first_offset, last_offset, size_bytes, "removed records from a log");
         }
@@ -132,6 +138,7 @@ impl<'a> Report<'a> {
             Part::OldestSegments => self.offsets.log_start.max(reader.first_base_offset()).0,
             Part::Within(_) | Part::Corrupt(_) | Part::End | Part::Whole => return,
         };
+
         let last_offset = reader.log_start_offset().0 - 1;
         if first_offset <= last_offset {
             let topic_partition = self.partition.topic_partition();
@@ -145,6 +152,7 @@ impl<'a> Report<'a> {
         let reason = self.reason;
         let size_bytes = kept.kept_bytes;
         let path = kept.path.display();
+
         match cause {
             TruncationCause::Retention => tracing::warn!(
                 %topic_partition,

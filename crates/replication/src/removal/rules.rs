@@ -93,12 +93,14 @@ impl Replica {
             Role::Leader(_) => Standing::Leader,
             Role::Follower(_) => Standing::Follower,
         };
+
         let was_in_sync = role
             .follower()
             .is_some_and(|follower| follower.followed.was_in_sync);
         let is_resyncing = role
             .follower()
             .is_some_and(|follower| follower.resync.is_some());
+
         let is_compared_with_leader = role
             .follower()
             .is_some_and(FollowerState::is_compared_with_leader);
@@ -158,8 +160,10 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
         config,
         ..
     } = replica;
+
     let is_leader = matches!(standing, Standing::Leader | Standing::MirrorLeader);
     let is_follower = *standing == Standing::Follower;
+
     let require = |holds: bool, offset: Offset, rule: &'static str| {
         let forbidden = ForbiddenRemoval {
             reason: removal.reason(),
@@ -167,12 +171,14 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             rule,
             offsets: *offsets,
         };
+
         if holds {
             Ok(())
         } else {
             Err(Refusal::Forbidden(forbidden))
         }
     };
+
     let only_committed = |end: Offset| {
         require(
             end <= offsets.high_watermark,
@@ -180,6 +186,7 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             "it includes uncommitted records",
         )
     };
+
     let only_forwards =
         |start: Offset| require(start >= offsets.log_end, start, "the log would end earlier");
     let not_negative =
@@ -244,8 +251,10 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
                 state.offset,
                 "the state before that offset is damaged",
             )?;
+
             // The bucket need not have the records from that offset on.
             let has_later_records = offsets.log_end > state.offset.max(offsets.local_log_start);
+
             // The other replicas are lost, so those before it may have no other copy on a disk.
             let is_last_copy =
                 *standing == Standing::Restoring && offsets.log_end > offsets.local_log_start;
@@ -279,6 +288,7 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
         Removal::MirrorTruncation { end } => {
             // The high watermark goes back, so the former leadership must have ended.
             still(*standing == Standing::Idle)?;
+
             let is_remote =
                 replica.was_tiered && config.remote_storage_enable && end >= offsets.log_start;
             require(
@@ -286,11 +296,13 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
                 end,
                 "the records there are not on this disk",
             )?;
+
             require(
                 end >= replica.cleaned_end,
                 end,
                 "the records there have replaced earlier ones",
             )?;
+
             Ok(Disposal::SetAside(TruncationCause::Divergence))
         }
         Removal::MirrorRestart { start } => {

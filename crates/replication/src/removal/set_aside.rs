@@ -133,6 +133,7 @@ impl Partition {
         let Some(first_epoch) = self.directory().truncated().recent_rebuild() else {
             return false;
         };
+
         let oldest_epoch = self
             .reader()
             .leader_epoch_at(self.reader().log_start_offset());
@@ -169,6 +170,7 @@ impl Expiry {
 /// The bytes that have to be freed before records with this cause may stay on a disk.
 fn missing_bytes(space: DirectorySpace, cause: TruncationCause) -> u64 {
     let below_share = (space.total_bytes / FREE_BESIDE_EXPIRED).saturating_sub(space.usable_bytes);
+
     match cause {
         TruncationCause::Replacement | TruncationCause::Retention => {
             space.missing_bytes().max(below_share)
@@ -253,12 +255,14 @@ impl HostedDirectory {
         judge: impl Fn(&TruncatedFolder, u64) -> Option<Expiry>,
     ) {
         let _changing = self.truncated().lock();
+
         let delete = || {
             let folders = self.log_directory().truncated_folders()?;
             let mut found = TruncatedSizes::default();
             for folder in &folders {
                 *found.of(folder.cause) += folder.segments.size_bytes;
             }
+
             *self.truncated().sizes.lock() = found;
 
             for folder in &folders {
@@ -266,6 +270,7 @@ impl HostedDirectory {
                     self.delete_folder(environment, folder, expiry)?;
                 }
             }
+
             io::Result::Ok(())
         };
 
@@ -281,16 +286,19 @@ impl HostedDirectory {
         expiry: Expiry,
     ) -> io::Result<()> {
         environment.disk.remove_directory_all(&folder.path)?;
+
         let size_bytes = folder.segments.size_bytes;
         *self.truncated().sizes.lock().of(folder.cause) -= size_bytes;
 
         let path = folder.path.display();
         let reason = expiry.explanation();
+
         if folder.cause == TruncationCause::Replacement {
             tracing::info!(%path, size_bytes, reason, "deleted a replaced log that was set aside");
         } else {
             tracing::warn!(%path, size_bytes, reason, "deleted truncated records that were set aside");
         }
+
         Ok(())
     }
 }

@@ -39,6 +39,7 @@ pub(crate) async fn run_in_turn(
     let Some(interval) = settings.check_interval else {
         return;
     };
+
     let limit = rate_limit(settings.check_bytes_per_second);
     let mut pause_min = FIRST_DELAY.min(interval);
     loop {
@@ -48,11 +49,14 @@ pub(crate) async fn run_in_turn(
         else {
             return;
         };
+
         sleep(pause.max(pause_min).max(PAUSE_MIN)).await;
         pause_min = Duration::ZERO;
+
         let Some(manager) = manager.upgrade() else {
             return;
         };
+
         let directory = Arc::clone(&manager.directories()[position]);
         if directory
             .unless_failed(manager.check_directory(&directory, &limit))
@@ -73,6 +77,7 @@ pub(crate) async fn run_requested(manager: Weak<ReplicaManager>, limit: Arc<Rate
     else {
         return;
     };
+
     let repairs = &shared.repairs;
     loop {
         let first = repairs.requested.lock().front().cloned();
@@ -80,12 +85,14 @@ pub(crate) async fn run_requested(manager: Weak<ReplicaManager>, limit: Arc<Rate
             repairs.has_request.notified().await;
             continue;
         };
+
         let next = match request.partition.upgrade() {
             Some(partition) => check_segment(&partition, request.offsets.start, &limit).await,
             None => None,
         };
         let mut requested = repairs.requested.lock();
         requested.pop_front();
+
         if let Some(next) = next.filter(|next| *next < request.offsets.end) {
             request.offsets.start = next;
             requested.push_back(request);
@@ -101,6 +108,7 @@ impl ReplicaManager {
         let Some(began_ms) = progress.began_ms.filter(|_| progress.next.is_none()) else {
             return Duration::ZERO;
         };
+
         interval.saturating_sub(self.age_of(began_ms))
     }
 
@@ -112,6 +120,7 @@ impl ReplicaManager {
         if resumed.is_none() {
             progress.began_ms = Some(clock.now_ms());
         }
+
         let mut stored_at = Instant::now();
         for partition in self.partitions_in(directory) {
             let name = partition.topic_partition();
@@ -120,12 +129,14 @@ impl ReplicaManager {
                 Some((first, offset)) if name == first => *offset,
                 _ => Offset(0),
             };
+
             // Later records wait for the next pass, or a busy partition would keep the others from being checked.
             let end = partition.reader().log_end_offset();
             while offset < end
                 && let Some(next) = check_segment(&partition, offset, limit).await
             {
                 offset = next;
+
                 if stored_at.elapsed() >= PROGRESS_INTERVAL {
                     store(
                         directory,
@@ -135,10 +146,12 @@ impl ReplicaManager {
                         },
                     )
                     .await;
+
                     stored_at = Instant::now();
                 }
             }
         }
+
         store(
             directory,
             CheckProgress {
@@ -147,6 +160,7 @@ impl ReplicaManager {
             },
         )
         .await;
+
         tracing::debug!(directory = %directory.path().display(), "checked all segments of a log directory");
     }
 }
@@ -159,6 +173,7 @@ async fn store(directory: &Arc<HostedDirectory>, progress: CheckProgress) {
             at.fail(&error);
         }
     };
+
     directory.pools().upkeep.run(write).await;
 }
 
@@ -183,11 +198,13 @@ async fn check_segment(
             }
         }
     };
+
     let end = check.end_offset();
     loop {
         let advance = move |_: &Partition| (check.advance(STEP_BYTES), check);
         let (advanced, unfinished) = on_disk(partition, advance).await?;
         check = unfinished;
+
         match advanced {
             Ok(0) => break,
             Ok(size_bytes) => pace(limit, size_bytes).await,
@@ -197,6 +214,7 @@ async fn check_segment(
             }
         }
     }
+
     on_disk(partition, move |it| it.on_checked(check)).await?;
     Some(end)
 }
@@ -233,6 +251,7 @@ impl Partition {
                     of_batch,
                 },
             );
+
             self.suspect_damage(log_end_offset.plus(-1));
         }
     }
@@ -247,6 +266,7 @@ impl Partition {
             .lock()
             .get(&self.key())
             .copied();
+
         let doubted = doubted.filter(|it| it.log_end_offset == end && it.listed == listed);
         doubted.map_or(listed, |doubted| listed.min(Some(doubted.of_batch)))
     }
@@ -261,9 +281,11 @@ impl Partition {
         if rebuilt != RebuiltFiles::default() {
             self.count_repair();
         }
+
         if rebuilt.has_leader_epochs {
             self.request_check(Offset(0)..self.reader().log_end_offset());
         }
+
         self.note_damage();
     }
 }

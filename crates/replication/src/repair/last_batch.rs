@@ -11,10 +11,12 @@ impl Partition {
     /// Looks at the last batch of a log that has just been opened. Blocks.
     pub(crate) fn note_unconfirmed_batch(&self) {
         self.take_unconfirmed_batch();
+
         let log_directory = self.directory().log_directory();
         let is_end_confirmed = log_directory.was_cleanly_shut_down()
             || log_directory.high_watermark(self.topic_partition())
                 == self.reader().log_end_offset();
+
         // A segment that cannot be read is checked when a reader needs it.
         if let Ok(Some(batch)) = self.reader().unconfirmed_last_batch(is_end_confirmed) {
             self.repairs()
@@ -48,6 +50,7 @@ impl Partition {
         else {
             return (epoch, end);
         };
+
         let epoch = batch
             .earlier_epoch
             .map_or(epoch, |earlier| epoch.min(Some(earlier)));
@@ -71,11 +74,13 @@ impl Partition {
         else {
             return;
         };
+
         tracing::info!(
             topic_partition = %self.topic_partition(),
             offset = batch.previous_end.0,
             "nothing confirms the offset or the leader epoch of the last batch; fetching it again"
         );
+
         // Already reported: a failure has taken the partition or its directory offline.
         let _ = self.truncate_as_follower(followed.leader_epoch, || batch.previous_end);
     }

@@ -60,23 +60,28 @@ pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
     else {
         return;
     };
+
     let repairs = &shared.repairs;
     let mut rounds = 0;
     loop {
         let Some(manager) = manager.upgrade() else {
             return;
         };
+
         let mut patients = Vec::new();
         for partition in manager.damaged_partitions() {
             patients.extend(manager.examine(partition).await);
         }
+
         for patient in patients {
             if patient.repair(&limit).await > 0 {
                 rounds = 0;
             }
         }
+
         let is_healthy = manager.damaged_partitions().is_empty();
         drop(manager);
+
         let pause = if is_healthy {
             Duration::MAX
         } else {
@@ -102,15 +107,18 @@ impl ReplicaManager {
             let Some(partition) = partition.upgrade().filter(|it| !it.is_closed()) else {
                 return false;
             };
+
             if !partition.needs_repair() {
                 self.compactor().on_repaired(&partition);
                 // It may lead again.
                 partition.directory().notify();
                 return false;
             }
+
             remaining.push(partition);
             true
         });
+
         remaining
     }
 
@@ -136,12 +144,14 @@ impl ReplicaManager {
             .iter()
             .flat_map(|segment| segment.unreadable.clone())
             .collect();
+
         let mut diagnosis = Diagnosis::default();
         let mut repairable: Vec<_> = segments
             .iter()
             .filter(|it| it.unreadable.is_empty())
             .cloned()
             .collect();
+
         if let (Some(first), Some(last)) = (holes.first(), holes.last()) {
             let is_compacted = partition.is_compacted();
             // A compacted log is copied as a whole, so a replica that ends before one of the holes is of no use.
@@ -152,6 +162,7 @@ impl ReplicaManager {
                     first.start
                 })
                 .await;
+
             let is_healthy = |(id, answer): &&(BrokerId, FetchRepairResponse)| {
                 let is_whole_compacted_log =
                     is_compacted && (answer.is_gap || placed.isr.contains(id));
@@ -162,8 +173,10 @@ impl ReplicaManager {
                 .filter(is_healthy)
                 .map(|(id, _)| *id)
                 .collect();
+
             // Apache Kafka and earlier releases never answer, and are more likely to be whole than this replica.
             diagnosis.better_leaders = healthy.iter().chain(&sources.absent).copied().collect();
+
             if !is_compacted {
                 repairable
                     .extend(survey(&partition, &segments, &mut sources, &mut diagnosis).await?);
@@ -180,6 +193,7 @@ impl ReplicaManager {
                     .await;
                 diagnosis.obstacle = copying.err().map(str::to_owned);
             }
+
             let running = sources
                 .absent
                 .iter()
@@ -191,13 +205,16 @@ impl ReplicaManager {
                      this replica anew"
                 ));
             }
+
             diagnosis.absent.clone_from(&sources.absent);
             diagnosis.absent.sort_unstable();
         }
+
         if !repairable.is_empty() && diagnosis.obstacle.is_none() {
             // That of the last attempt holds until another one has ended.
             diagnosis.obstacle = partition.diagnosis().obstacle;
         }
+
         partition.set_diagnosis(diagnosis);
         Some(Patient {
             partition,
@@ -227,9 +244,11 @@ impl ReplicaManager {
                 "a compacted log is copied anew once a healthy replica leads, or its leader's loss is accepted",
             );
         };
+
         if partition.is_resyncing() {
             return Ok(());
         }
+
         let own = self.node_id();
         if placed.isr.contains(&own) {
             if answers
@@ -238,6 +257,7 @@ impl ReplicaManager {
             {
                 return Err("another damaged replica is copied anew first");
             }
+
             if !partition.can_leave_isr(placed)
                 && partition.reader().size_bytes() > QUICK_RESYNC_BYTES
             {
@@ -246,6 +266,7 @@ impl ReplicaManager {
                 );
             }
         }
+
         let leader_epoch = placed.leader_epoch;
         let begin = move |partition: &Partition| {
             // If the leader has changed, the next round begins again.
@@ -255,6 +276,7 @@ impl ReplicaManager {
             });
             partition.directory().notify();
         };
+
         on_disk(partition, begin).await;
         Ok(())
     }
@@ -313,10 +335,12 @@ async fn survey(
                         end
                     }
                 };
+
                 hole.start = end;
             }
         }
     }
+
     Some(repairable)
 }
 
@@ -331,11 +355,13 @@ impl Patient {
                 Err(error) => Some(error.to_string()),
             };
             count += usize::from(obstacle.is_none());
+
             self.partition.set_diagnosis(Diagnosis {
                 obstacle,
                 ..self.partition.diagnosis()
             });
         }
+
         count
     }
 
@@ -355,10 +381,12 @@ impl Patient {
             }
             Err(error) => Err(error),
         };
+
         if result.is_err() {
             // The folder of a closed partition may belong to another one by now. The next start removes these files.
             on_disk(&self.partition, move |_| plan.discard()).await;
         }
+
         result
     }
 
@@ -376,6 +404,7 @@ impl Patient {
             };
             let (step, unfinished) = self.on_disk(advance).await?;
             repair = unfinished;
+
             let hole = match step {
                 RepairStep::Complete => return self.on_disk(move |_| Ok(repair.finish()?)).await,
                 RepairStep::Copied(size_bytes) => {
@@ -384,11 +413,13 @@ impl Patient {
                 }
                 RepairStep::Lacks(hole) => hole,
             };
+
             let committed = hole.start..hole.end.min(self.partition.confirmed_end());
             if committed.is_empty() {
                 repair.leave_out(hole.end);
                 continue;
             }
+
             match self.sources.supply(&committed).await {
                 Supply::Unfit(end) | Supply::Nothing { end, .. } => repair.leave_out(end),
                 Supply::Unknown(_) => repair.leave_out(committed.end),
@@ -419,7 +450,9 @@ impl Partition {
         if before == diagnosis {
             return;
         }
+
         let topic_partition = self.topic_partition();
+
         if diagnosis.absent.is_empty()
             && (before.lost != diagnosis.lost || !before.absent.is_empty())
         {
@@ -432,6 +465,7 @@ impl Partition {
                 );
             }
         }
+
         if let Some(obstacle) = diagnosis
             .obstacle
             .as_ref()
@@ -439,10 +473,13 @@ impl Partition {
         {
             tracing::warn!(%topic_partition, obstacle, "the repair of a replica has to wait");
         }
+
         let has_other_leaders = before.better_leaders != diagnosis.better_leaders;
+
         if let Some((_, known)) = self.repairs().damaged.lock().get_mut(&self.key()) {
             *known = diagnosis;
         }
+
         if has_other_leaders {
             self.directory().notify();
         }
@@ -474,6 +511,7 @@ impl Partition {
             .read()
             .follower()
             .map(|follower| follower.followed.leader_epoch);
+
         if let Some(leader_epoch) = leader_epoch.filter(|_| self.is_resyncing()) {
             self.cancel_resync(leader_epoch);
             self.mark();
@@ -489,11 +527,13 @@ impl Partition {
             .damage()
             .iter()
             .any(|damage| damage.kind == DamageKind::LostEnd);
+
         let is_compared = self
             .role
             .read()
             .follower()
             .is_some_and(|it| it.is_compared_with_leader());
+
         if has_lost_end && is_compared && !self.lags() {
             match log.forget_lost_end() {
                 Ok(()) => {
@@ -516,9 +556,11 @@ impl Partition {
             last_offset = offsets.end.0 - 1,
             "gave up damaged offsets, as an operator has decided or because all other replicas have a gap there"
         );
+
         if offsets.end >= self.reader().log_end_offset() {
             self.append_placeholder();
         }
+
         self.wake_watchers();
         self.note_damage();
         Ok(())
@@ -527,6 +569,7 @@ impl Partition {
     /// A reader only passes a gap when it gets the batch behind it. Has no effect unless this replica leads.
     fn append_placeholder(&self) {
         let mut bytes = encode_placeholder(1, self.environment.clock.now_ms());
+
         if self.topic_partition().topic.is_internal() {
             // Kafka's transaction coordinator would try to parse the marker.
             let header = BatchHeader::decode(&bytes).expect("built here");
@@ -537,6 +580,7 @@ impl Partition {
                 ..header
             });
         }
+
         let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).expect("built here");
         self.enqueue_append(
             batch,
@@ -545,12 +589,14 @@ impl Partition {
             0,
             None,
         );
+
         self.drain_appends_of_others();
     }
 
     /// Seals and syncs a damaged segment, so that it can be replaced. Blocks.
     fn plan_repair(&self, segment: &DamagedSegment) -> Result<RepairPlan, RepairError> {
         self.check_room_for_repair(segment.size_bytes)?;
+
         let now_ms = self.environment.clock.now_ms();
         let base_offset = segment.offsets.start;
         if self.reader().sealed_segment(base_offset).is_none() {
@@ -559,6 +605,7 @@ impl Partition {
                 .transpose()
                 .inspect_err(|error| self.fail(error))?;
         }
+
         self.flush_log()?;
         self.with_open_log(|log| log.plan_repair(base_offset, now_ms))
             .flatten()
@@ -587,6 +634,7 @@ impl Partition {
             }
             Err(RemovalError::Storage(error)) => return Err(error.into()),
         }
+
         self.count_repair();
         self.wake_watchers();
         Ok(())

@@ -95,6 +95,7 @@ impl ReplicaManager {
             .values()
             .filter_map(|(it, _)| it.upgrade())
             .collect();
+
         damaged
             .iter()
             .filter(|it| !it.is_closed())
@@ -159,6 +160,7 @@ impl Partition {
         let lost = Prospect::Lost {
             absent: diagnosis.absent,
         };
+
         let mut reports: Vec<DamageReport> = Vec::new();
         let mut add = |offsets: Range<Offset>, prospect: &Prospect| match reports.last_mut() {
             _ if offsets.is_empty() => {}
@@ -174,8 +176,10 @@ impl Partition {
                 });
             }
         };
+
         for damage in self.reader().damage() {
             let Range { mut start, end } = damage.offsets;
+
             match damage.kind {
                 DamageKind::Accepted => {}
                 DamageKind::Reused => add(start..end, &Prospect::Reused),
@@ -194,10 +198,12 @@ impl Partition {
                         add(start.max(offsets.start)..offsets.end.min(end), &lost);
                         start = start.max(offsets.end);
                     }
+
                     add(start..end, &repair);
                 }
             }
         }
+
         reports
     }
 

@@ -34,6 +34,7 @@ pub(crate) async fn ask(
         start_offset: offsets.start.0,
         end_offset: offsets.end.0,
     };
+
     let response = peers
         .fetch_repair(broker, request, Instant::now() + REQUEST_TIMEOUT)
         .await
@@ -93,6 +94,7 @@ impl Sources {
                     .map(|answer| (broker, answer)),
             );
         }
+
         answers
     }
 
@@ -110,7 +112,9 @@ impl Sources {
                 self.answering.sort_by_key(|other| *other != broker);
                 return Supply::Records(answer.records);
             }
+
             has_unfit |= !answer.records.is_empty();
+
             let unfit_end = batch_headers(&answer.records)
                 .last()
                 .map(|last| last.last_offset().saturating_add(1));
@@ -120,6 +124,7 @@ impl Sources {
             is_accepted |= answer.is_accepted;
             gap_count += usize::from(answer.is_gap);
         }
+
         match self.ask_bucket(hole.start).await {
             Ok(records) if self.partition.reader().fitting_end(&records, hole) > hole.start => {
                 return Supply::Records(records);
@@ -127,9 +132,11 @@ impl Sources {
             Ok(_) => {}
             Err(error) => return Supply::Unknown(error.to_string()),
         }
+
         if has_unfit {
             return Supply::Unfit(end);
         }
+
         let is_gap = gap_count > 0 && gap_count == self.answering.len() && self.absent.is_empty();
         Supply::Nothing {
             end,
@@ -142,6 +149,7 @@ impl Sources {
         if !self.partition.reader().was_tiered() {
             return Ok(Bytes::new());
         }
+
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
             let read = move |partition: &Partition| {
@@ -155,6 +163,7 @@ impl Sources {
                     return Err(RemoteError::Unavailable("the replica is offline".into()).into());
                 }
             }
+
             sleep(DOWNLOAD_PAUSE).await;
         }
     }
@@ -186,12 +195,14 @@ impl Partition {
         if self.is_closed() {
             return Err(self.why_not_leading());
         }
+
         let reader = self.reader();
         let mut response = FetchRepairResponse {
             log_start_offset: reader.log_start_offset().0,
             has_damage: reader.has_unreadable_records() || self.is_resyncing(),
             ..FetchRepairResponse::default()
         };
+
         match reader
             .read_intact(offsets, RESPONSE_BYTES)
             .map_err(|error| self.read_error(error))?
@@ -207,6 +218,7 @@ impl Partition {
                 response.is_accepted = is_accepted;
                 response.is_unreadable = !is_accepted;
                 response.has_damage |= !is_accepted;
+
                 if !reader
                     .damage()
                     .iter()
@@ -216,6 +228,7 @@ impl Partition {
                 }
             }
         }
+
         Ok(response)
     }
 }

@@ -18,11 +18,13 @@ async fn sole_replica_commits_appends_immediately() {
         .await
         .unwrap();
     assert_eq!(appended.base_offset, Offset(0));
+
     let appended = append(&fixture.partition, "b", RequiredAcks::Leader)
         .await
         .unwrap();
     assert_eq!(appended.base_offset, Offset(1));
     assert_eq!(fixture.partition.high_watermark(), Offset(2));
+
     let slice = fixture.partition.read(Offset(1), None, 1000, true).unwrap();
     assert!(slice.size_bytes > 0);
 }
@@ -36,7 +38,9 @@ async fn appends_queued_while_the_log_is_locked_are_written_on_unlock() {
     assert!(!left.is_complete());
     drop(log);
     assert!(left.is_complete());
+
     partition.close(crate::partition::CloseReason::NotHosted);
+
     let log = partition.lock_log();
     let late = start_append(partition, "b", RequiredAcks::Leader);
     drop(log);
@@ -52,10 +56,12 @@ async fn result_after_a_timeout_is_ignored() {
     let partition = &fixture.partition;
     let impatient = start_append(partition, "a", RequiredAcks::All);
     impatient.expire();
+
     assert!(matches!(
         impatient.take_results()[..],
         [Err(ProduceError::TimedOut { appended: Some(_) })]
     ));
+
     // The flush finishes only now and completes the expired append.
     let next = timeout(
         Duration::from_secs(60),
@@ -63,6 +69,7 @@ async fn result_after_a_timeout_is_ignored() {
     )
     .await
     .expect("completed");
+
     assert_eq!(next.unwrap().base_offset, Offset(1));
     assert_eq!(partition.high_watermark(), Offset(2));
 }
@@ -72,11 +79,13 @@ async fn acks_all_waits_for_the_followers() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
     lead(partition, &[1, 2], &[1, 2], 1);
+
     let all = start_append(partition, "a", RequiredAcks::All);
     assert!(!all.is_complete());
     assert!(start_append(partition, "b", RequiredAcks::Leader).is_complete());
     assert!(start_append(partition, "c", RequiredAcks::AllToldEarly).is_complete());
     assert_eq!(partition.high_watermark(), Offset(0));
+
     fetched(partition, 2, 1, None);
     assert!(all.is_complete());
     assert_eq!(all.take_results().remove(0).unwrap().base_offset, Offset(0));
@@ -85,6 +94,7 @@ async fn acks_all_waits_for_the_followers() {
         Offset(1),
         "no further than the follower"
     );
+
     partition.update_replicas(PartitionEpoch(2), &[1, 2].map(BrokerId), &[1].map(BrokerId));
     assert_eq!(
         partition.high_watermark(),
@@ -101,6 +111,7 @@ async fn acks_all_requires_min_insync_replicas() {
     });
     let partition = &fixture.partition;
     lead(partition, &[1, 2], &[1], 1);
+
     for acks in [RequiredAcks::All, RequiredAcks::AllToldEarly] {
         let refused = append(partition, "a", acks).await.unwrap_err();
         assert!(
@@ -114,7 +125,9 @@ async fn acks_all_requires_min_insync_replicas() {
             "{refused:?}"
         );
     }
+
     assert_eq!(end(partition), Offset(0));
+
     append(partition, "b", RequiredAcks::Leader).await.unwrap();
     assert_eq!(
         partition.high_watermark(),
@@ -137,6 +150,7 @@ async fn with_flush_messages_records_are_acknowledged_and_visible_only_once_on_d
         (end(partition), partition.high_watermark()),
         (Offset(2), Offset(0))
     );
+
     first.wait().await;
     second.wait().await;
     assert_eq!(partition.high_watermark(), Offset(2));
@@ -150,6 +164,7 @@ async fn records_that_may_need_a_flush_are_not_committed_early() {
         ..TopicConfig::default()
     });
     let partition = &fixture.partition;
+
     // The state while an append is being written: the log has grown, but it is not yet known
     // whether a flush must follow.
     {
@@ -159,9 +174,11 @@ async fn records_that_may_need_a_flush_are_not_committed_early() {
             .remove(0)
             .unwrap();
         assert_eq!(end(partition), Offset(1));
+
         partition.update_replicas(PartitionEpoch(1), &[BrokerId(1)], &[BrokerId(1)]);
         assert_eq!(partition.high_watermark(), Offset(0));
     }
+
     append(partition, "b", RequiredAcks::All).await.unwrap();
     assert_eq!(
         (partition.high_watermark(), partition.recovery_point()),
@@ -175,8 +192,10 @@ async fn timeout_reports_the_position_of_the_batch() {
     let partition = &fixture.partition;
     lead(partition, &[1, 2], &[1, 2], 1);
     append(partition, "a", RequiredAcks::Leader).await.unwrap();
+
     let all = start_append(partition, "b", RequiredAcks::All);
     all.expire();
+
     match all.take_results().remove(0) {
         Err(ProduceError::TimedOut {
             appended: Some(appended),
@@ -190,12 +209,14 @@ async fn commit_wakes_a_waiting_fetch() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
     lead(partition, &[1, 2], &[1, 2], 1);
+
     let waiter = FetchWaiter::new(AwaitedEnd::HighWatermark);
     partition.watch(&waiter);
     append(partition, "a", RequiredAcks::Leader).await.unwrap();
     timeout(Duration::from_secs(1), waiter.woken())
         .await
         .expect_err("not committed yet");
+
     fetched(partition, 2, 1, None);
     timeout(Duration::from_secs(1), waiter.woken())
         .await

@@ -37,6 +37,7 @@ fn orders() -> Metadata {
     ];
     records.extend(settings.map(|(name, value)| set("orders", name, value)));
     metadata.change(&records);
+
     metadata
 }
 
@@ -86,6 +87,7 @@ fn values(partition: &Partition) -> Vec<String> {
                 .read_region(slice.position, slice.size_bytes)
                 .unwrap(),
         );
+
         while let Ok(header) = BatchHeader::decode(&bytes) {
             let batch = bytes.split_to(header.size_bytes());
             let values = records(&batch)
@@ -96,6 +98,7 @@ fn values(partition: &Partition) -> Vec<String> {
             offset = Offset(header.last_offset() + 1);
         }
     }
+
     found
 }
 
@@ -110,6 +113,7 @@ async fn fill_with(partition: &Partition, count: usize, padding: usize) -> Vec<S
     for value in &sent {
         append(partition, value, RequiredAcks::All).await.unwrap();
     }
+
     sent
 }
 
@@ -129,6 +133,7 @@ async fn replica_moves_while_it_is_written() {
     let partition_before = partition(&manager);
     let mut sent = fill(&partition_before, 40).await;
     request(&manager, &partition_before, "/b").await;
+
     let mut during = 0;
     while folder(&partition_before) == "/a" {
         let value = format!("during-{during}");
@@ -138,10 +143,13 @@ async fn replica_moves_while_it_is_written() {
         sent.push(value);
         during += 1;
         assert!(during < 1000, "the move does not end");
+
         sleep(Duration::from_micros(100)).await;
     }
+
     assert!(during > 0);
     assert_eq!(manager.moved_topics().await, BTreeSet::from([id(1)]));
+
     append(&partition_before, "after", RequiredAcks::All)
         .await
         .unwrap();
@@ -151,6 +159,7 @@ async fn replica_moves_while_it_is_written() {
         "waiting requests and coordinators keep their partition"
     );
     assert_eq!(values(&partition_before), sent);
+
     sleep(Duration::from_secs(61)).await;
     assert_eq!(
         folders_in(&disk, "/a"),
@@ -158,8 +167,10 @@ async fn replica_moves_while_it_is_written() {
         "the old log is deleted after a delay"
     );
     assert_eq!(folders_in(&disk, "/b"), ["orders-0"]);
+
     manager.shutdown(1).await;
     drop((manager, partition_before));
+
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     let partition = partition(&manager);
     assert_eq!((folder(&partition), values(&partition)), ("/b", sent));
@@ -177,12 +188,15 @@ async fn interrupt_move(changes: u64, loses_power: bool) -> bool {
     let metadata = orders();
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     let before = partition(&manager);
+
     // Such a log counts as compacted up to its start.
     super::restart_at(&before, 7);
+
     let mut acknowledged = fill(&before, 5).await;
     manager.write_all_checkpoints(before.directory());
     disk.fail_after(Some(changes));
     request(&manager, &before, "/b").await;
+
     let mut all_succeeded = true;
     for number in 0..12 {
         let value = format!("during-{number}");
@@ -196,17 +210,22 @@ async fn interrupt_move(changes: u64, loses_power: bool) -> bool {
             Ok(_) => acknowledged.push(value),
             Err(_) => all_succeeded = false,
         }
+
         sleep(Duration::from_millis(1)).await;
     }
+
     let has_moved = folder(&before) == "/b";
     disk.fail_after(Some(0));
     drop((manager, before));
+
     if loses_power {
         disk.power_loss();
     }
+
     // Work that had begun comes to its end.
     sleep(Duration::from_secs(5)).await;
     disk.fail_after(None);
+
     let checkpoints = FOLDERS
         .map(|folder| disk.read_to_end(&Path::new(folder).join("cleaner-offset-checkpoint")));
     let entries = checkpoints
@@ -223,6 +242,7 @@ async fn interrupt_move(changes: u64, loses_power: bool) -> bool {
         .iter()
         .filter(|value| !acknowledged.contains(value))
         .collect();
+
     let expected: Vec<_> = found
         .iter()
         .filter(|value| acknowledged.contains(value))
@@ -233,10 +253,12 @@ async fn interrupt_move(changes: u64, loses_power: bool) -> bool {
         unexpected.len() <= 1,
         "{case}: only the append that failed may be there: {unexpected:?}"
     );
+
     append(&after, "after", RequiredAcks::All)
         .await
         .expect(&case);
     sleep(Duration::from_secs(61)).await;
+
     let folders: Vec<_> = FOLDERS
         .iter()
         .flat_map(|folder| folders_in(&disk, folder))
@@ -244,6 +266,7 @@ async fn interrupt_move(changes: u64, loses_power: bool) -> bool {
     assert_eq!(folders, ["orders-0"], "{case}");
     assert!(!has_moved || folder(&after) == "/b", "{case}");
     assert_eq!(values(&after).len(), found.len() + 1, "{case}");
+
     all_succeeded && has_moved
 }
 
@@ -255,12 +278,14 @@ async fn no_crash_during_a_move_loses_records() {
             changes += 1;
             assert!(changes < 2000, "the move does not end");
         }
+
         assert!(changes > 50, "the disk failed at many points");
     }
 }
 
 fn copy_folder(disk: &SimulatedDisk, from: &str, to: &str) {
     disk.create_directories(Path::new(to)).unwrap();
+
     for entry in disk.list(Path::new(from)).unwrap() {
         let bytes = disk
             .read_to_end(&Path::new(from).join(&entry.name))
@@ -288,17 +313,20 @@ async fn crash_between_the_renamings_is_completed_by_the_next_start() {
     let sent = killed(&environment, &metadata).await;
     let future = format!("/b/orders-0.{UNIQUE}-future");
     copy_folder(&disk, "/a/orders-0", &future);
+
     let record = MoveRecord {
         topic_id: id(1),
         source: directory_id(100),
         target: directory_id(101),
     };
     record.write(&*disk, Path::new(&future)).unwrap();
+
     disk.rename(
         Path::new("/a/orders-0"),
         Path::new(&format!("/a/orders-0.{UNIQUE}-delete")),
     )
     .unwrap();
+
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     let partition = partition(&manager);
     assert_eq!((folder(&partition), values(&partition)), ("/b", sent));
@@ -311,12 +339,14 @@ async fn folder_that_a_power_failure_brings_back_is_no_duplicate() {
         let metadata = orders();
         let sent = killed(&environment, &metadata).await;
         copy_folder(&disk, "/a/orders-0", "/b/orders-0");
+
         let record = MoveRecord {
             topic_id: id(1),
             source: directory_id(100),
             target: directory_id(101),
         };
         record.write(&*disk, Path::new("/b/orders-0")).unwrap();
+
         let shorter = if is_longer_in == "/a" { "/b" } else { "/a" };
         let last = disk.list(&Path::new(shorter).join("orders-0")).unwrap();
         let last = last
@@ -325,6 +355,7 @@ async fn folder_that_a_power_failure_brings_back_is_no_duplicate() {
             .unwrap();
         disk.remove_file(&Path::new(shorter).join("orders-0").join(&last.name))
             .unwrap();
+
         let manager = start(&environment, &FOLDERS, &metadata.0).await;
         let partition = partition(&manager);
         assert_eq!(
@@ -337,6 +368,7 @@ async fn folder_that_a_power_failure_brings_back_is_no_duplicate() {
 #[tokio::test(start_paused = true)]
 async fn replica_that_moved_to_a_lost_directory_is_not_created_anew() {
     let (disk, environment) = new_world(&FOLDERS);
+
     // The controller has not learned of the move.
     let metadata = orders();
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
@@ -346,11 +378,13 @@ async fn replica_that_moved_to_a_lost_directory_is_not_created_anew() {
     arrived(&before, "/b").await;
     drop((manager, before));
     sleep(Duration::from_secs(5)).await;
+
     let without_b = || UnopenedDirectory {
         position: 1,
         path: "/b".into(),
         reason: "broken".into(),
     };
+
     for _ in 0..2 {
         let manager = start_without(&environment, &["/a"], vec![without_b()], &metadata.0).await;
         assert!(manager.topic("orders").is_none());
@@ -358,11 +392,13 @@ async fn replica_that_moved_to_a_lost_directory_is_not_created_anew() {
             manager.moved_offline(),
             [(id(1), PartitionIndex(0), directory_id(101))]
         );
+
         manager.shutdown(1).await;
         drop(manager);
         sleep(Duration::from_secs(5)).await;
         assert!(!folders_in(&disk, "/a").contains(&"orders-0".to_owned()));
     }
+
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     assert_eq!(values(&partition(&manager)), sent);
 }
@@ -375,14 +411,17 @@ async fn move_can_be_followed_redirected_and_cancelled() {
     let manager = start(&environment, &folders, &metadata.0).await;
     let partition = partition(&manager);
     let sent = fill_with(&partition, 40, 10_000).await;
+
     // Nothing is copied after the first step.
     manager.moves().limit.set(1);
+
     let future_in = async |folder: &str| {
         let described = manager.describe_directories().await;
         let directory = described
             .into_iter()
             .find(|directory| directory.path == Path::new(folder))
             .unwrap();
+
         directory
             .content
             .unwrap()
@@ -390,14 +429,17 @@ async fn move_can_be_followed_redirected_and_cancelled() {
             .into_iter()
             .find(|replica| replica.is_future)
     };
+
     request(&manager, &partition, "/b").await;
     sleep(Duration::from_secs(5)).await;
+
     let future = future_in("/b").await.unwrap();
     assert!((1..40).contains(&future.offset_lag), "{future:?}");
     assert_eq!(
         (future.size_bytes > 0, future_folders(&disk, "/b")),
         (true, 1)
     );
+
     let before = manager
         .describe_directories()
         .await
@@ -405,14 +447,18 @@ async fn move_can_be_followed_redirected_and_cancelled() {
         .content
         .unwrap()
         .replicas;
+
     assert_eq!((before.len(), before[0].is_future), (1, false));
+
     request(&manager, &partition, "/c").await;
     sleep(Duration::from_secs(5)).await;
     assert!(future_in("/b").await.is_none() && future_in("/c").await.is_some());
     assert_eq!(future_folders(&disk, "/b"), 0);
+
     request(&manager, &partition, "/a").await;
     sleep(Duration::from_secs(5)).await;
     assert!(future_in("/c").await.is_none());
+
     manager.moves().limit.set(i64::MAX);
     sleep(Duration::from_secs(5)).await;
     assert_eq!(
@@ -423,6 +469,7 @@ async fn move_can_be_followed_redirected_and_cancelled() {
         folders.map(|folder| future_folders(&disk, folder)),
         [0, 0, 0]
     );
+
     request(&manager, &partition, "/c").await;
     arrived(&partition, "/c").await;
     request(&manager, &partition, "/a").await;
@@ -445,11 +492,13 @@ async fn failed_target_ends_only_the_move() {
         .directory_at("/b")
         .unwrap()
         .fail(&std::io::Error::other("broken"));
+
     let target = Arc::clone(&manager.directories()[1]);
     manager
         .move_replicas(vec![(Arc::clone(&partition), target)])
         .await;
     sleep(Duration::from_secs(5)).await;
+
     append(&partition, "after", RequiredAcks::All)
         .await
         .unwrap();
@@ -470,10 +519,13 @@ async fn topic_can_be_deleted_and_created_again_during_a_move() {
     request(&manager, &before, "/b").await;
     sleep(Duration::from_secs(5)).await;
     assert_eq!(future_folders(&disk, "/b"), 1);
+
     manager.apply(&metadata.change(&[remove(1)]), || ()).await;
+
     let mut created = topic_in(directory_id(101), "orders", 2, 1);
     created.push(set("orders", "retention.ms", "-1"));
     manager.apply(&metadata.change(&created), || ()).await;
+
     let after = partition(&manager);
     append(&after, "new", RequiredAcks::All).await.unwrap();
     manager.moves().limit.set(i64::MAX);

@@ -72,6 +72,7 @@ impl Peers for Leader {
                 ))
             });
         }
+
         let partitions = vec![ListOffsetsPartitionResponse {
             offset: LEADER_END,
             ..Default::default()
@@ -80,6 +81,7 @@ impl Peers for Leader {
             name: topic.name.clone(),
             partitions,
         }];
+
         Box::pin(async {
             Ok(ListOffsetsResponse {
                 topics,
@@ -122,6 +124,7 @@ impl Peers for Leader {
 /// The fetchers of broker 1, and the requests that they send.
 pub(super) fn fetchers(fixture: &Fixture) -> (ReplicaFetchers, mpsc::UnboundedReceiver<Asked>) {
     let (sender, requests) = mpsc::unbounded_channel();
+
     let settings = FetcherSettings {
         lanes: 1,
         wait_max: Duration::from_millis(500),
@@ -131,12 +134,14 @@ pub(super) fn fetchers(fixture: &Fixture) -> (ReplicaFetchers, mpsc::UnboundedRe
         backoff: Duration::from_secs(1),
         request_timeout: Duration::from_secs(30),
     };
+
     let environment = Arc::new(fixture.environment.clone());
     let throttle = Arc::new(Throttle::new(
         ThrottleSide::Follower,
         BrokerId(1),
         Duration::from_secs(10),
     ));
+
     let peers = Arc::new(Leader(sender));
     (
         ReplicaFetchers::new(
@@ -163,6 +168,7 @@ pub(super) fn response(partition: &Partition, records: Option<Bytes>) -> FetchRe
         partitions,
         ..Default::default()
     }];
+
     FetchResponse {
         responses,
         ..Default::default()
@@ -188,11 +194,14 @@ async fn partition_is_fetched_on_if_its_leader_gets_a_new_epoch_during_a_fetch()
     let partition = &fixture.partition;
     follow(partition, 1);
     fetchers.assign(partition, Some(LEADER));
+
     let (request, answer) = next(&mut requests).await;
     assert_eq!(request.topics[0].partitions[0].current_leader_epoch, 1);
+
     follow(partition, 2);
     fetchers.assign(partition, Some(LEADER));
     answer.send(response(partition, None)).unwrap();
+
     let (request, _) = next(&mut requests).await;
     assert_eq!(request.topics[0].partitions[0].current_leader_epoch, 2);
 }
@@ -207,10 +216,12 @@ async fn records_are_reported_to_the_leader_once_they_are_on_disk() {
     let partition = &fixture.partition;
     follow(partition, 1);
     fetchers.assign(partition, Some(LEADER));
+
     for offset in 0..20 {
         let (request, answer) = next(&mut requests).await;
         assert_eq!(request.topics[0].partitions[0].fetch_offset, offset);
         assert_eq!(partition.recovery_point(), Offset(offset));
+
         answer
             .send(response(partition, Some(copied(offset, 1, "a"))))
             .unwrap();
@@ -227,6 +238,7 @@ async fn log_that_is_truncated_to_the_leaders_start_restarts_before_the_next_fet
         let partition = &fixture.partition;
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
+
         for offset in 0..3 {
             next(&mut requests)
                 .await
@@ -234,16 +246,19 @@ async fn log_that_is_truncated_to_the_leaders_start_restarts_before_the_next_fet
                 .send(response(partition, Some(copied(offset, 1, "a"))))
                 .unwrap();
         }
+
         let (_, answer) = next(&mut requests).await;
         follow(partition, 2);
         fetchers.assign(partition, Some(LEADER));
         answer.send(response(partition, None)).unwrap();
+
         let mut diverging = response(partition, None);
         let data = &mut diverging.responses[0].partitions[0];
         data.diverging_epoch.epoch = 1;
         data.diverging_epoch.end_offset = 2;
         data.log_start_offset = leader_start;
         next(&mut requests).await.1.send(diverging).unwrap();
+
         let (request, _) = next(&mut requests).await;
         let asked = &request.topics[0].partitions[0];
         assert_eq!(
@@ -284,6 +299,7 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
         topic: "other".into(),
         partition: PartitionIndex(0),
     };
+
     let topic_id = TopicId(Uuid([8; 16]));
     let log = PartitionLog::open(OpenOptions {
         disk: Arc::clone(disk),
@@ -306,6 +322,7 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
         producer_budget: None,
         now_ms: clock.now_ms(),
     });
+
     let directory = Arc::clone(&fixture.directory);
     let traffic = Arc::new(TopicTraffic::new(topic_id));
     let environment = Arc::new(fixture.environment.clone());
@@ -338,17 +355,21 @@ async fn other_partitions_do_not_wait_for_a_slow_flush() {
             ..config()
         },
     );
+
     let other = other_partition(&slow);
     let (fetchers, mut requests) = fetchers(&slow);
     for partition in [&slow.partition, &other] {
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
     }
+
     let (request, answer) = next(&mut requests).await;
     assert_eq!(request.topics.len(), 2);
+
     answer
         .send(response(&slow.partition, Some(copied(0, 1, "a"))))
         .unwrap();
+
     for offset in 0..20 {
         let (request, answer) = next(&mut requests).await;
         assert_eq!(request.topics.len(), 1);
@@ -359,21 +380,26 @@ async fn other_partitions_do_not_wait_for_a_slow_flush() {
             ),
             (other.topic_id().0, offset)
         );
+
         answer
             .send(response(&other, Some(copied(offset, 1, "a"))))
             .unwrap();
+
         // They share a flush if they ask for more.
         slow.partition.flush_in_background();
     }
+
     assert_eq!(
         (end(&slow.partition), stuck.0.lock().len()),
         (Offset(1), 1),
         "one flush is queued"
     );
+
     let (_, answer) = next(&mut requests).await;
     let flushes = std::mem::take(&mut *stuck.0.lock());
     flushes.into_iter().for_each(|flush| flush());
     answer.send(FetchResponse::default()).unwrap();
+
     let (request, _answer) = next(&mut requests).await;
     let asked: Vec<_> = request.topics.iter().map(|topic| topic.topic_id).collect();
     assert!(
@@ -399,16 +425,19 @@ async fn lane_asks_again_soon_after_a_flush_has_begun_and_less_often_while_it_la
             ..config()
         },
     );
+
     let (fetchers, mut requests) = fetchers(&slow);
     for partition in [&slow.partition, &other_partition(&slow)] {
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
     }
+
     next(&mut requests)
         .await
         .1
         .send(response(&slow.partition, Some(copied(0, 1, "a"))))
         .unwrap();
+
     let began = Instant::now();
 
     loop {
@@ -419,6 +448,7 @@ async fn lane_asks_again_soon_after_a_flush_has_begun_and_less_often_while_it_la
             "{wait:?} after {:?}",
             began.elapsed()
         );
+
         if began.elapsed() > Duration::from_millis(100) {
             assert_eq!(wait, Duration::from_millis(20));
             break;
@@ -443,6 +473,7 @@ async fn follower_goes_on_fetching_during_a_flush_for_a_coordinator_and_reports_
     let (fetchers, mut requests) = fetchers(&slow);
     follow(&slow.partition, 1);
     fetchers.assign(&slow.partition, Some(LEADER));
+
     let mut first = response(&slow.partition, Some(copied(0, 1, "a")));
     first.responses[0].partitions[0].flush_offset = 1;
     next(&mut requests).await.1.send(first).unwrap();
@@ -458,6 +489,7 @@ async fn follower_goes_on_fetching_during_a_flush_for_a_coordinator_and_reports_
             ),
             (offset, 0, 1)
         );
+
         answer
             .send(response(&slow.partition, Some(copied(offset, 1, "a"))))
             .unwrap();
@@ -488,6 +520,7 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
     let Fixture {
         disk, environment, ..
     } = fixture(config());
+
     let live = Environment::live(runtime.handle().clone(), Handle::current());
     let blocked = open(
         disk,
@@ -498,14 +531,19 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
         },
         config(),
     );
+
     let other = other_partition(&blocked);
+
     while workers.try_disk(|| ()).is_none() {
         tokio::task::yield_now().await;
     }
+
     follow(&blocked.partition, 1);
     follow(&other, 1);
+
     let (fetchers, mut requests) = fetchers(&blocked);
     fetchers.assign(&blocked.partition, Some(LEADER));
+
     let (_, answer) = next(&mut requests).await;
     let (release, released) = std::sync::mpsc::channel::<()>();
     let (locked, is_locked) = oneshot::channel();
@@ -515,6 +553,7 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
         locked.send(()).unwrap();
         released.recv().unwrap_err();
     }));
+
     is_locked.await.unwrap();
     answer
         .send(response(&blocked.partition, Some(copied(0, 1, "a"))))
@@ -522,6 +561,7 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
     workers.blocked().await;
     fetchers.assign(&other, Some(LEADER));
     fetchers.replace_appending_tasks();
+
     let mut offset = 0;
     while offset < 3 {
         let (request, answer) = next(&mut requests).await;
@@ -531,12 +571,15 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
                 .all(|asked| *asked == (other.topic_id().0, offset)),
             "{request:?}"
         );
+
         answer
             .send(response(&other, Some(copied(offset, 1, "a"))))
             .unwrap();
         offset += 1;
     }
+
     drop(release);
+
     loop {
         let (request, answer) = next(&mut requests).await;
         if fetch_offsets(&request).contains(&(blocked.partition.topic_id().0, 1)) {
@@ -544,6 +587,7 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
         }
         answer.send(FetchResponse::default()).unwrap();
     }
+
     drop(fetchers);
     runtime.shutdown(Duration::ZERO);
 }
@@ -562,23 +606,29 @@ async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
         },
         config(),
     );
+
     let other = other_partition(&slow);
     let (fetchers, mut requests) = fetchers(&slow);
     for partition in [&slow.partition, &other] {
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
     }
+
     slow.environment.workers.avoid_disks(true);
+
     let (_, answer) = next(&mut requests).await;
     answer
         .send(response(&slow.partition, Some(copied(0, 1, "a"))))
         .unwrap();
+
     let (request, answer) = next(&mut requests).await;
     assert_eq!(fetch_offsets(&request), [(other.topic_id().0, 0)]);
     assert_eq!(end(&slow.partition), Offset(0), "the lane has not written");
+
     let appends = std::mem::take(&mut *stuck.0.lock());
     appends.into_iter().for_each(|append| append());
     answer.send(FetchResponse::default()).unwrap();
+
     let (request, _answer) = next(&mut requests).await;
     assert!(
         fetch_offsets(&request).contains(&(slow.partition.topic_id().0, 1)),
@@ -596,12 +646,14 @@ async fn batch_behind_a_gap_is_taken_only_if_its_offset_can_be_right() {
         (&[0, 1, 6, 7], 8),
         (&[0, 1, 6], 7),
     ];
+
     for (offsets, expected_end) in cases {
         let fixture = fixture(config());
         let (fetchers, mut requests) = fetchers(&fixture);
         let partition = &fixture.partition;
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
+
         for _ in 0..5 {
             let (request, answer) = next(&mut requests).await;
             let fetch_offset = request.topics[0].partitions[0].fetch_offset;
@@ -611,8 +663,10 @@ async fn batch_behind_a_gap_is_taken_only_if_its_offset_can_be_right() {
                 .send(response(partition, Some(records.into())))
                 .unwrap();
         }
+
         drop(next(&mut requests).await);
         assert_eq!(end(partition), Offset(expected_end), "{offsets:?}");
+
         let failure = fetchers
             .failure(partition, LEADER)
             .map(|(_, reason)| reason);
@@ -631,6 +685,7 @@ async fn batch_of_an_unknown_leader_epoch_is_fetched_again_only_after_a_pause() 
     let started = Instant::now();
     follow(partition, 1);
     fetchers.assign(partition, Some(LEADER));
+
     for _ in 0..10 {
         next(&mut requests)
             .await
@@ -638,6 +693,7 @@ async fn batch_of_an_unknown_leader_epoch_is_fetched_again_only_after_a_pause() 
             .send(response(partition, Some(copied(0, 257, "v"))))
             .unwrap();
     }
+
     assert!(started.elapsed() > Duration::from_secs(2) && end(partition) == Offset(0));
     assert!(
         fetchers

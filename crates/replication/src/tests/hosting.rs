@@ -76,6 +76,7 @@ impl Offload for Pools {
         let made = hanging.made.entry(name).or_default();
         let key = (name, *made);
         *made += 1;
+
         Arc::new(Self {
             key,
             inner: self.inner.pool(name, threads_max),
@@ -97,6 +98,7 @@ impl Pools {
             hanging: Arc::default(),
         };
         environment.offload = Arc::new(pools.clone());
+
         pools
     }
 
@@ -140,6 +142,7 @@ fn leader_change(topic: u8, leader: i32) -> MetadataRecord {
         leader,
         ..Default::default()
     };
+
     MetadataRecord::PartitionChange(change)
 }
 
@@ -155,6 +158,7 @@ async fn world() -> World {
     let pools = Pools::install(&mut environment);
     let metadata = Metadata(Arc::default());
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
+
     World {
         disk,
         pools,
@@ -171,12 +175,15 @@ async fn disk_that_hangs_holds_up_neither_metadata_nor_other_disks() {
         manager,
         ..
     } = world().await;
+
     pools.hang(0);
+
     let records = [
         topic_in(directory(0), "slow", 1, 1),
         topic_in(directory(1), "fine", 2, 1),
     ]
     .concat();
+
     let begun = Instant::now();
     manager.apply(&metadata.change(&records), || ()).await;
     assert!(
@@ -184,6 +191,7 @@ async fn disk_that_hangs_holds_up_neither_metadata_nor_other_disks() {
         "{:?}",
         begun.elapsed()
     );
+
     let fine = Arc::clone(
         manager
             .topic("fine")
@@ -191,10 +199,13 @@ async fn disk_that_hangs_holds_up_neither_metadata_nor_other_disks() {
             .partition(PartitionIndex(0))
             .unwrap(),
     );
+
     append(&fine, "a", RequiredAcks::All).await.unwrap();
     assert!(manager.topic("slow").is_none() && manager.is_opening("slow", PartitionIndex(0)));
+
     for number in 0..10 {
         let begun = Instant::now();
+
         manager
             .apply(
                 &metadata.change(&[set(
@@ -205,6 +216,7 @@ async fn disk_that_hangs_holds_up_neither_metadata_nor_other_disks() {
                 || (),
             )
             .await;
+
         assert_eq!(fine.config().max_message_bytes, 100 + number);
         assert!(
             begun.elapsed() < Duration::from_millis(100),
@@ -212,6 +224,7 @@ async fn disk_that_hangs_holds_up_neither_metadata_nor_other_disks() {
             begun.elapsed()
         );
     }
+
     // The partition follows what has changed meanwhile.
     manager
         .apply(&metadata.change(&[leader_change(1, -1)]), || ())
@@ -222,6 +235,7 @@ async fn disk_that_hangs_holds_up_neither_metadata_nor_other_disks() {
             || (),
         )
         .await;
+
     pools.go_on();
     assert_eq!(
         timeout(Duration::from_secs(1), manager.late_topics())
@@ -230,6 +244,7 @@ async fn disk_that_hangs_holds_up_neither_metadata_nor_other_disks() {
         BTreeSet::from([id(1)])
     );
     assert!(!manager.is_opening("slow", PartitionIndex(0)));
+
     let slow = Arc::clone(
         manager
             .topic("slow")
@@ -237,12 +252,14 @@ async fn disk_that_hangs_holds_up_neither_metadata_nor_other_disks() {
             .partition(PartitionIndex(0))
             .unwrap(),
     );
+
     let image = metadata
         .0
         .topic("slow")
         .unwrap()
         .partition(PartitionIndex(0))
         .unwrap();
+
     assert_eq!(
         (slow.leader_epoch(), slow.config().max_message_bytes),
         (Some(image.leader_epoch), 77)
@@ -257,6 +274,7 @@ async fn partition_that_leaves_while_it_is_opened_leaves_no_log() {
         mut metadata,
         manager,
     } = world().await;
+
     pools.hang(0);
     manager
         .apply(
@@ -264,10 +282,12 @@ async fn partition_that_leaves_while_it_is_opened_leaves_no_log() {
             || (),
         )
         .await;
+
     manager.apply(&metadata.change(&[remove(1)]), || ()).await;
     pools.go_on();
     sleep(Duration::from_secs(1)).await;
     assert!(manager.topic("orders").is_none() && !manager.is_opening("orders", PartitionIndex(0)));
+
     let folders = folders_in(&disk, "/a");
     assert!(
         folders.len() == 1 && folders[0].ends_with("-delete"),
@@ -283,12 +303,14 @@ async fn topic_created_again_while_a_disk_hangs_starts_empty() {
         mut metadata,
         manager,
     } = world().await;
+
     manager
         .apply(
             &metadata.change(&topic_in(directory(0), "orders", 1, 1)),
             || (),
         )
         .await;
+
     let old = Arc::clone(
         manager
             .topic("orders")
@@ -296,6 +318,7 @@ async fn topic_created_again_while_a_disk_hangs_starts_empty() {
             .partition(PartitionIndex(0))
             .unwrap(),
     );
+
     append(&old, "old", RequiredAcks::All).await.unwrap();
     pools.hang(0);
     manager.apply(&metadata.change(&[remove(1)]), || ()).await;
@@ -306,6 +329,7 @@ async fn topic_created_again_while_a_disk_hangs_starts_empty() {
             || (),
         )
         .await;
+
     manager.apply(&metadata.change(&[remove(2)]), || ()).await;
     manager
         .apply(
@@ -313,15 +337,19 @@ async fn topic_created_again_while_a_disk_hangs_starts_empty() {
             || (),
         )
         .await;
+
     pools.go_on();
     manager.late_topics().await;
+
     let topic = manager.topic("orders").unwrap();
     let new = topic.partition(PartitionIndex(0)).unwrap();
     assert_eq!(
         (topic.id, new.reader().log_end_offset()),
         (id(3), Offset(0))
     );
+
     append(new, "new", RequiredAcks::All).await.unwrap();
+
     let mut folders = folders_in(&disk, "/a");
     folders.retain(|name| !name.ends_with("-delete"));
     assert_eq!(folders, ["orders-0"]);
@@ -335,6 +363,7 @@ async fn log_that_could_not_be_opened_is_tried_again_when_another_partition_of_i
         manager,
         ..
     } = world().await;
+
     manager.directories()[1].fail(&std::io::Error::other("broken"));
     manager
         .apply(
@@ -342,7 +371,9 @@ async fn log_that_could_not_be_opened_is_tried_again_when_another_partition_of_i
             || (),
         )
         .await;
+
     assert!(manager.topic("orders").is_none() && !manager.is_opening("orders", PartitionIndex(1)));
+
     pools.hang_altogether(0);
     manager
         .apply(&metadata.change(&[leader_change(1, 1)]), || ())
@@ -358,14 +389,17 @@ async fn new_partitions_go_to_disks_that_answer() {
         mut metadata,
         manager,
     } = world().await;
+
     pools.hang_altogether(0);
     manager
         .apply(&metadata.change(&topic("orders", 1, 2)), || ())
         .await;
     assert_eq!(manager.topic("orders").unwrap().partitions().count(), 2);
     assert_eq!(folders_in(&disk, "/b").len(), 2);
+
     let described = manager.describe_directories().await;
     assert!(described[0].content.is_err() && described[1].content.is_ok());
+
     pools.go_on();
     sleep(Duration::from_secs(1)).await;
     assert!(manager.describe_directories().await[0].content.is_ok());
@@ -379,6 +413,7 @@ async fn directory_that_fails_while_it_hangs_releases_its_partitions() {
         manager,
         ..
     } = world().await;
+
     pools.hang(0);
     manager
         .apply(
@@ -386,18 +421,21 @@ async fn directory_that_fails_while_it_hangs_releases_its_partitions() {
             || (),
         )
         .await;
+
     manager.directories()[0].fail(&std::io::Error::other("broken"));
     sleep(Duration::from_secs(1)).await;
     assert!(
         !manager.is_opening("orders", PartitionIndex(0)),
         "clients are told that the disk has failed"
     );
+
     // The next partition of the name is not held up.
     manager.apply(&metadata.change(&[remove(1)]), || ()).await;
     manager
         .apply(&metadata.change(&topic("orders", 2, 1)), || ())
         .await;
     assert_eq!(manager.topic("orders").unwrap().id, id(2));
+
     pools.go_on();
     sleep(Duration::from_secs(1)).await;
     assert_eq!(manager.topic("orders").unwrap().id, id(2));
@@ -414,6 +452,7 @@ async fn shutdown_leaves_out_partitions_that_are_still_being_opened() {
         .apply(&metadata.change(&topic("orders", 1, 1)), || ())
         .await;
     assert!(manager.is_opening("orders", PartitionIndex(0)));
+
     disk.set_open_files_max(None);
     manager.shutdown(1).await;
     pools.go_on();
@@ -494,7 +533,9 @@ async fn only_another_leader_or_epoch_ends_the_fetch_in_flight() {
         &metadata.0,
         Arc::clone(&leader) as Arc<dyn Peers>,
     );
+
     let manager = manager.await.unwrap();
+
     let partition = |index| {
         MetadataRecord::Partition(PartitionRecord {
             partition_id: index,
@@ -506,6 +547,7 @@ async fn only_another_leader_or_epoch_ends_the_fetch_in_flight() {
             ..PartitionRecord::default()
         })
     };
+
     let created = MetadataRecord::Topic(TopicRecord {
         name: "orders".to_owned(),
         topic_id: id(1).0,
@@ -513,11 +555,13 @@ async fn only_another_leader_or_epoch_ends_the_fetch_in_flight() {
     manager
         .apply(&metadata.change(&[created, partition(0)]), || ())
         .await;
+
     let fetches = async || {
         sleep(Duration::from_millis(100)).await;
         leader.fetches.load(Ordering::Relaxed)
     };
     assert_eq!(fetches().await, 1);
+
     let isr = PartitionChangeRecord {
         partition_id: 0,
         topic_id: id(1).0,
@@ -525,20 +569,24 @@ async fn only_another_leader_or_epoch_ends_the_fetch_in_flight() {
         leader: -2,
         ..Default::default()
     };
+
     let changes = [
         MetadataRecord::PartitionChange(isr),
         set("orders", "max.message.bytes", "77"),
     ];
     manager.apply(&metadata.change(&changes), || ()).await;
+
     assert_eq!(
         fetches().await,
         1,
         "the ISR and the configuration are no reason"
     );
+
     manager
         .apply(&metadata.change(&[leader_change(1, 2)]), || ())
         .await;
     assert_eq!(fetches().await, 2, "the leader has a new epoch");
+
     manager
         .apply(&metadata.change(&[partition(1)]), || ())
         .await;
@@ -547,6 +595,7 @@ async fn only_another_leader_or_epoch_ends_the_fetch_in_flight() {
         3,
         "producers may wait for the new partition"
     );
+
     manager.set_fetcher_lanes(2);
     assert!(
         fetches().await > 3,
@@ -566,6 +615,7 @@ async fn two_partitions() -> (World, [Arc<Partition>; 2]) {
         .manager
         .apply(&world.metadata.change(&records), || ())
         .await;
+
     let partition = |name| {
         Arc::clone(
             world
@@ -576,6 +626,7 @@ async fn two_partitions() -> (World, [Arc<Partition>; 2]) {
                 .unwrap(),
         )
     };
+
     let partitions = ["slow", "fine"].map(partition);
     (world, partitions)
 }
@@ -585,11 +636,13 @@ async fn producers_wait_only_for_their_own_disk_while_workers_avoid_disks() {
     let (World { pools, manager, .. }, [slow, fine]) = two_partitions().await;
     pools.hang(0);
     manager.environment().workers.avoid_disks(true);
+
     let waiting: Vec<_> = (0..100)
         .map(|_| start_append(&slow, "a", RequiredAcks::Leader))
         .collect();
     append(&fine, "a", RequiredAcks::All).await.unwrap();
     assert!(waiting.iter().all(|completion| !completion.is_complete()));
+
     let jobs = pools
         .hanging
         .lock()
@@ -597,8 +650,11 @@ async fn producers_wait_only_for_their_own_disk_while_workers_avoid_disks() {
         .iter()
         .filter(|(key, _)| *key == ("appends", 0))
         .count();
+
     assert_eq!(jobs, 1);
+
     pools.go_on();
+
     for (offset, completion) in (0..).zip(waiting) {
         completion.wait().await;
         assert_eq!(
@@ -618,9 +674,12 @@ async fn read_that_never_ends_takes_its_directory_offline_and_ends_the_wait() {
         },
         [slow, fine],
     ) = two_partitions().await;
+
     pools.hang_altogether(0);
+
     let _hanging = slow.directory().reading();
     let begun = Instant::now();
+
     let patience = Duration::from_millis(100);
     for _ in 0..10 {
         assert_eq!(
@@ -630,6 +689,7 @@ async fn read_that_never_ends_takes_its_directory_offline_and_ends_the_wait() {
             None
         );
     }
+
     assert_eq!(begun.elapsed(), patience, "only the first one waits");
     assert_eq!(
         slow.directory()
@@ -637,6 +697,7 @@ async fn read_that_never_ends_takes_its_directory_offline_and_ends_the_wait() {
             .await,
         None
     );
+
     let reason = slow.directory().failure().unwrap();
     assert!(
         reason.starts_with("/a: no read has finished for"),
@@ -661,11 +722,13 @@ async fn shutdown_gives_up_a_stalled_directory_and_closes_the_other_one_cleanly(
         },
         [slow, _],
     ) = two_partitions().await;
+
     pools.hang(0);
     let _hanging = slow.directory().operation();
     timeout(Duration::from_secs(60), manager.shutdown(7))
         .await
         .expect("the shutdown ends");
+
     let is_clean = |folder| {
         disk.facts(&Path::new(folder).join(".kafka_cleanshutdown"))
             .unwrap()
@@ -685,15 +748,19 @@ async fn shutdown_waits_for_a_disk_that_finishes_one_sync_after_the_other() {
         },
         [slow, _],
     ) = two_partitions().await;
+
     pools.hang(0);
+
     let syncs = async {
         let operation = slow.directory().operation();
         for _ in 0..3 {
             sleep(manager.stall_max() * 3 / 2).await;
             operation.advance();
         }
+
         pools.go_on();
     };
+
     tokio::join!(manager.shutdown(7), syncs);
     assert!(
         disk.facts(&Path::new(FOLDERS[0]).join(".kafka_cleanshutdown"))
@@ -712,9 +779,11 @@ async fn slow_read_is_awaited_while_its_directory_finishes_reads_but_not_for_eve
         },
         [slow, _],
     ) = two_partitions().await;
+
     let patience = Duration::from_millis(100);
     for (reads, expected) in [(10, Some(())), (100, None)] {
         pools.hang_altogether(0);
+
         let others = async {
             for _ in 0..reads {
                 sleep(patience * 2 / 3).await;
@@ -722,6 +791,7 @@ async fn slow_read_is_awaited_while_its_directory_finishes_reads_but_not_for_eve
             }
             pools.go_on();
         };
+
         let (read, ()) = tokio::join!(
             slow.directory()
                 .read_for(Fetcher::Consumer, Some(patience), || ()),

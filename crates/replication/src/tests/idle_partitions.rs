@@ -33,11 +33,13 @@ fn idle_follower(partition: &Arc<Partition>) -> IdlePartitions<()> {
 /// Appends a record that the follower does not fetch. Returns the time until the follower is to leave the ISR.
 async fn time_in_sync_after_append(partition: &Partition) -> Duration {
     start_append(partition, "a", RequiredAcks::Leader);
+
     let mut time = Duration::ZERO;
     while partition.propose_shrinking(LAG_MAX).is_none() {
         advance(SECOND).await;
         time += SECOND;
     }
+
     time
 }
 
@@ -63,6 +65,7 @@ async fn requests_count_only_while_the_partition_is_in_the_session() {
     idle.remove(fixture.partition.key()).unwrap();
     advance(10 * SECOND).await;
     idle.note_fetch();
+
     assert_eq!(
         time_in_sync_after_append(&fixture.partition).await,
         21 * SECOND
@@ -78,6 +81,7 @@ async fn abandoned_session_does_not_take_a_partition_from_its_successor() {
     drop(abandoned);
     advance(10 * LAG_MAX).await;
     idle.note_fetch();
+
     assert_eq!(
         time_in_sync_after_append(&fixture.partition).await,
         31 * SECOND
@@ -92,9 +96,11 @@ async fn follower_is_only_idle_in_the_isr_and_at_the_end_of_the_log() {
         |id| IdlePartitions::new(Some((BrokerId(id), None))).insert(partition, (), || true);
     lead(partition, &[1, 2, 3], &[1, 2], 1);
     assert!(!may_be_idle(2), "it has not fetched in this epoch");
+
     fetched(partition, 2, 0, None);
     fetched(partition, 3, 0, None);
     assert!(may_be_idle(2) && !may_be_idle(3));
+
     start_append(partition, "a", RequiredAcks::Leader);
     assert!(!may_be_idle(2));
 }
@@ -102,6 +108,7 @@ async fn follower_is_only_idle_in_the_isr_and_at_the_end_of_the_log() {
 #[tokio::test(start_paused = true)]
 async fn every_change_that_a_fetch_would_find_marks_the_partition() {
     type Change = fn(&Partition);
+
     let changes: [(&str, Change); 7] = [
         ("an append", |partition| {
             drop(start_append(partition, "a", RequiredAcks::Leader))
@@ -127,6 +134,7 @@ async fn every_change_that_a_fetch_would_find_marks_the_partition() {
             partition.close(CloseReason::NotHosted)
         }),
     ];
+
     for (name, change) in changes {
         let fixture = fixture(TopicConfig::default());
         let mut idle = idle_follower(&fixture.partition);
@@ -141,13 +149,16 @@ async fn marker_marks_the_partition_for_consumers_before_it_is_committed() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
     lead(partition, &[1, 2], &[1, 2], 1);
+
     let mut idle = IdlePartitions::default();
     assert!(idle.insert(partition, (), || true));
+
     start_append(partition, "a", RequiredAcks::Leader);
     assert!(
         idle.take_marked().is_none(),
         "consumers do not see the record yet"
     );
+
     let marker = TransactionMarker {
         is_commit: true,
         coordinator_epoch: 0,
@@ -161,6 +172,7 @@ async fn marker_marks_the_partition_for_consumers_before_it_is_committed() {
         0,
         None,
     );
+
     partition.drain_appends();
     assert!(idle.take_marked().is_some());
 }
@@ -183,6 +195,7 @@ async fn lane_reports_what_happens_to_an_idle_partition() {
     let partition = &fixture.partition;
     follow(partition, 1);
     fetchers.assign(partition, Some(LEADER));
+
     let in_session = |response| FetchResponse {
         session_id: 7,
         ..response
@@ -192,6 +205,7 @@ async fn lane_reports_what_happens_to_an_idle_partition() {
         .1
         .send(in_session(response(partition, None)))
         .unwrap();
+
     // Answers empty requests until the partition is idle, and returns the next one unanswered.
     let become_idle = async |requests: &mut _| {
         for _ in 0..3 {
@@ -200,8 +214,10 @@ async fn lane_reports_what_happens_to_an_idle_partition() {
                 (request.topics, request.forgotten_topics_data),
                 (vec![], vec![])
             );
+
             answer.send(in_session(FetchResponse::default())).unwrap();
         }
+
         next(requests).await.1
     };
 
@@ -209,8 +225,10 @@ async fn lane_reports_what_happens_to_an_idle_partition() {
     answer
         .send(in_session(response(partition, Some(copied(0, 1, "a")))))
         .unwrap();
+
     let (request, answer) = next(&mut requests).await;
     assert_eq!(request.topics[0].partitions[0].fetch_offset, 1);
+
     answer.send(in_session(FetchResponse::default())).unwrap();
 
     let answer = become_idle(&mut requests).await;
@@ -218,6 +236,7 @@ async fn lane_reports_what_happens_to_an_idle_partition() {
         .remove_records(|| Some(crate::Removal::LeaderStart { start: Offset(1) }))
         .unwrap();
     answer.send(in_session(FetchResponse::default())).unwrap();
+
     let (request, _) = next(&mut requests).await;
     assert_eq!(request.topics[0].partitions[0].log_start_offset, 1);
 }

@@ -50,6 +50,7 @@ async fn resigning_leader_notifies_waiting_requests() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
     lead(partition, &[1, 2], &[1, 2], 1);
+
     let waiting = start_append(partition, "a", RequiredAcks::All);
     let fetch = FetchWaiter::new(AwaitedEnd::HighWatermark);
     partition.watch(&fetch);
@@ -58,6 +59,7 @@ async fn resigning_leader_notifies_waiting_requests() {
         waiting.take_results().remove(0),
         Err(ProduceError::NotLeader)
     ));
+
     fetch.woken().await;
     assert!(matches!(
         partition.check_leadership(None),
@@ -79,11 +81,13 @@ async fn stale_and_unknown_leader_epochs_are_rejected() {
         partition.check_leadership(Some(LeaderEpoch(5))).unwrap(),
         LeaderEpoch(5)
     );
+
     let fenced = partition.check_leadership(Some(LeaderEpoch(4)));
     assert!(matches!(
         fenced,
         Err(PartitionError::FencedLeaderEpoch { .. })
     ));
+
     let unknown = partition.check_leadership(Some(LeaderEpoch(6)));
     assert!(matches!(
         unknown,
@@ -114,6 +118,7 @@ fn replace_first_record(partition: &Partition, leader_epoch: i32) {
     partition
         .truncate_as_follower(LeaderEpoch(leader_epoch), || Offset(0))
         .unwrap();
+
     let bounds = LeaderBounds {
         high_watermark: Offset(1),
         log_start_offset: Offset(0),
@@ -139,12 +144,16 @@ async fn append_that_waits_for_the_disk_ends_with_its_leadership() {
             let partition = &fixture.partition;
             let removed = start_append(partition, "a", acks);
             assert!(!removed.is_complete(), "the flush has not run yet");
+
             replace_first_record(partition, 1);
+
             if leads_again {
                 lead(partition, &[1], &[1], 2);
             }
+
             // All flushes run meanwhile.
             tokio::time::sleep(Duration::from_secs(1)).await;
+
             let result = removed.take_results().remove(0);
             assert!(
                 matches!(result, Err(ProduceError::NotLeader)),
@@ -162,6 +171,7 @@ async fn records_copied_as_a_follower_are_on_disk_before_a_leader_commits_more()
     });
     let partition = &fixture.partition;
     follow(partition, 1);
+
     let bounds = LeaderBounds {
         high_watermark: Offset(0),
         log_start_offset: Offset(0),
@@ -170,11 +180,13 @@ async fn records_copied_as_a_follower_are_on_disk_before_a_leader_commits_more()
         .append_as_follower(&first_record(1, "a", bounds))
         .unwrap();
     assert!(partition.awaits_flush());
+
     lead(partition, &[1], &[1], 2);
     assert_eq!(
         (partition.high_watermark(), partition.recovery_point()),
         (Offset(0), Offset(0))
     );
+
     append(partition, "b", RequiredAcks::All).await.unwrap();
     assert_eq!(
         (partition.high_watermark(), partition.recovery_point()),
@@ -187,20 +199,26 @@ async fn leadership_goes_on_if_only_the_epoch_changes() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
     lead(partition, &[1, 2, 3], &[1, 2, 3], 5);
+
     let waiting = start_append(partition, "a", RequiredAcks::All);
+
     // A replica was removed.
     lead(partition, &[1, 2], &[1, 2], 6);
     assert_eq!(partition.leading_since(), Some(LeaderEpoch(5)));
     assert!(!waiting.is_complete());
+
     fetched(partition, 2, 1, None);
     waiting.take_results().remove(0).unwrap();
+
     for epoch in [5, 6] {
         assert_eq!(
             partition.committed_in(LeaderEpoch(epoch)).unwrap(),
             Offset(1)
         );
     }
+
     let waiting = start_append(partition, "b", RequiredAcks::All);
+
     // Another broker led in epoch 7.
     lead(partition, &[1, 2], &[1, 2], 8);
     assert!(matches!(
@@ -219,6 +237,7 @@ async fn batch_for_an_earlier_leadership_is_refused() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
     lead(partition, &[1], &[1], 3);
+
     for (epoch, is_accepted) in [(0, false), (3, true), (4, false)] {
         let completion = AppendCompletion::new(1);
         partition.enqueue_append(
@@ -228,6 +247,7 @@ async fn batch_for_an_earlier_leadership_is_refused() {
             0,
             Some(LeaderEpoch(epoch)),
         );
+
         partition.drain_appends();
         assert_eq!(
             completion.take_results().remove(0).is_ok(),
@@ -235,6 +255,7 @@ async fn batch_for_an_earlier_leadership_is_refused() {
             "epoch {epoch}"
         );
     }
+
     assert_eq!(end(partition), Offset(1));
 }
 
@@ -245,6 +266,7 @@ async fn high_watermark_never_passes_a_follower_that_may_be_in_the_isr() {
     let threads = ThreadPool::new("test", 1);
     for round in 1..=1000 {
         lead(&fixture.partition, &[1, 2], &[1], 2 * round);
+
         let is_proposed = Arc::new(AtomicBool::new(false));
         let partition = Arc::clone(&fixture.partition);
         let sets = Arc::clone(&is_proposed);
@@ -264,11 +286,13 @@ async fn high_watermark_never_passes_a_follower_that_may_be_in_the_isr() {
                 }
             }
         });
+
         let mut more = 3;
         while more > 0 {
             more -= i32::from(is_proposed.load(Ordering::SeqCst));
             drop(start_append(&fixture.partition, "a", RequiredAcks::Leader));
         }
+
         let offset = following.await;
         let high_watermark = fixture.partition.high_watermark();
         assert!(

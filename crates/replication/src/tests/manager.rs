@@ -53,6 +53,7 @@ impl Metadata {
         records
             .iter()
             .for_each(|record| replay.apply(record).unwrap());
+
         let delta = replay.finish();
         self.0 = Arc::clone(&delta.to);
         delta
@@ -84,6 +85,7 @@ pub(super) fn topic_in(
             ..PartitionRecord::default()
         })
     };
+
     std::iter::once(MetadataRecord::Topic(TopicRecord {
         name: name.to_owned(),
         topic_id: id(number).0,
@@ -114,6 +116,7 @@ pub(super) fn new_world(folders: &[&str]) -> (Arc<SimulatedDisk>, Environment) {
 pub(super) fn seeded_world(seed: u64, folders: &[&str]) -> (Arc<SimulatedDisk>, Environment) {
     let disk = SimulatedDisk::new(seed);
     let environment = world(seed, Arc::clone(&disk));
+
     for (number, folder) in folders.iter().enumerate() {
         let directory_id = DirectoryId(Uuid([100 + u8::try_from(number).unwrap(); 16]));
         let meta = MetaProperties {
@@ -123,6 +126,7 @@ pub(super) fn seeded_world(seed: u64, folders: &[&str]) -> (Arc<SimulatedDisk>, 
         };
         LogDirectory::format(&*disk, Path::new(folder), &meta).unwrap();
     }
+
     (disk, environment)
 }
 
@@ -175,6 +179,7 @@ pub(super) fn options(
     let open = |folder: &&str| {
         LogDirectory::open(Arc::clone(&environment.disk), Path::new(folder)).unwrap()
     };
+
     ReplicaManagerOptions {
         node_id: BrokerId(1),
         environment: environment.clone(),
@@ -283,8 +288,10 @@ async fn partitions_placed_here_are_served() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 3)), || ())
         .await;
+
     let hosted = manager.topic("orders").unwrap();
     assert_eq!(hosted.partitions().count(), 3);
+
     append(
         hosted.partition(PartitionIndex(2)).unwrap(),
         "a",
@@ -292,7 +299,9 @@ async fn partitions_placed_here_are_served() {
     )
     .await
     .unwrap();
+
     assert!(Arc::ptr_eq(&hosted, &manager.topic_by_id(id(1)).unwrap()));
+
     let partition = hosted.partition(PartitionIndex(0)).unwrap();
     let change = PartitionChangeRecord {
         partition_id: 0,
@@ -300,6 +309,7 @@ async fn partitions_placed_here_are_served() {
         leader: -1,
         ..Default::default()
     };
+
     let leads_while_published = || assert!(partition.check_leadership(None).is_ok());
     let delta = metadata.change(&[MetadataRecord::PartitionChange(change)]);
     manager.apply(&delta, leads_while_published).await;
@@ -307,12 +317,14 @@ async fn partitions_placed_here_are_served() {
         partition.check_leadership(None),
         Err(PartitionError::NotLeader)
     ));
+
     manager
         .apply(
             &metadata.change(&[set("orders", "max.message.bytes", "77")]),
             || (),
         )
         .await;
+
     assert_eq!(partition.config().max_message_bytes, 77);
 }
 
@@ -330,6 +342,7 @@ async fn replica_is_offline_while_its_topic_is_tiered() {
         directories: Some(vec![directory.0, Uuid::ZERO]),
         ..Default::default()
     };
+
     manager
         .apply(&metadata.change(&topic("orders", 1, 1)), || ())
         .await;
@@ -339,6 +352,7 @@ async fn replica_is_offline_while_its_topic_is_tiered() {
             || (),
         )
         .await;
+
     let partition = Arc::clone(
         manager
             .topic("orders")
@@ -346,6 +360,7 @@ async fn replica_is_offline_while_its_topic_is_tiered() {
             .partition(PartitionIndex(0))
             .unwrap(),
     );
+
     for is_tiered in [true, false] {
         manager
             .apply(
@@ -357,7 +372,9 @@ async fn replica_is_offline_while_its_topic_is_tiered() {
                 || (),
             )
             .await;
+
         assert_eq!(partition.check_leadership(None).is_err(), is_tiered);
+
         let withdrawn = manager.misplaced(&[id(1)].into(), &metadata.0);
         assert_eq!(
             withdrawn
@@ -376,6 +393,7 @@ async fn recreated_topic_starts_empty() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 1)), || ())
         .await;
+
     let old = manager.topic("orders").unwrap();
     append(
         old.partition(PartitionIndex(0)).unwrap(),
@@ -384,28 +402,35 @@ async fn recreated_topic_starts_empty() {
     )
     .await
     .unwrap();
+
     // Both changes in one delta: a slow follower of the metadata sees them merged.
     let delta = metadata
         .change(&[remove(1)])
         .then(metadata.change(&topic("orders", 2, 1)));
     manager.apply(&delta, || ()).await;
+
     let new = manager.topic("orders").unwrap();
     assert_eq!(new.id, id(2));
+
     let partition = new.partition(PartitionIndex(0)).unwrap();
     assert_eq!(partition.reader().log_end_offset(), Offset(0));
+
     let of_old = append(
         old.partition(PartitionIndex(0)).unwrap(),
         "b",
         RequiredAcks::All,
     )
     .await;
+
     assert!(of_old.is_err(), "{of_old:?}");
+
     append(partition, "c", RequiredAcks::All).await.unwrap();
     assert_eq!(
         folders_in(&disk, "/a").len(),
         2,
         "the old files still exist"
     );
+
     tokio::time::sleep(Duration::from_secs(61)).await;
     assert_eq!(
         folders_in(&disk, "/a"),
@@ -423,20 +448,25 @@ async fn logs_survive_a_clean_shutdown_and_restart() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 2)), || ())
         .await;
+
     let partition = manager
         .topic("orders")
         .unwrap()
         .partition(PartitionIndex(1))
         .unwrap()
         .clone();
+
     for value in ["a", "b"] {
         append(&partition, value, RequiredAcks::All).await.unwrap();
     }
+
     manager.shutdown(42).await;
     drop((manager, partition));
     disk.power_loss();
+
     let directory = LogDirectory::open(Arc::clone(&environment.disk), Path::new("/a")).unwrap();
     assert_eq!(directory.clean_broker_epoch(), Some(42));
+
     let orders_1 = "orders-1".to_owned();
     assert!(
         directory
@@ -446,6 +476,7 @@ async fn logs_survive_a_clean_shutdown_and_restart() {
             .any(|partition| partition.to_string() == orders_1)
     );
     drop(directory);
+
     let manager = start(&environment, &["/a"], &metadata.0).await;
     let partition = manager
         .topic("orders")
@@ -453,6 +484,7 @@ async fn logs_survive_a_clean_shutdown_and_restart() {
         .partition(PartitionIndex(1))
         .unwrap()
         .clone();
+
     assert_eq!(
         (
             partition.reader().log_end_offset(),
@@ -474,11 +506,14 @@ async fn strays_are_set_aside_not_deleted() {
     manager.apply(&metadata.change(&records), || ()).await;
     manager.shutdown(1).await;
     drop(manager);
+
     // One topic with the name of an existing one but another id, and one that the metadata does not know.
     let mut other = Metadata(Arc::default());
     other.change(&topic("kept", 3, 1));
+
     let manager = start(&environment, &["/a"], &other.0).await;
     assert_eq!(manager.topic("kept").unwrap().id, id(3));
+
     let folders = folders_in(&disk, "/a");
     let strays = folders
         .iter()
@@ -496,6 +531,7 @@ async fn folder_with_the_id_of_an_existing_topic_is_not_taken_for_a_stray() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 1)), || ())
         .await;
+
     let signature = disk
         .read_to_end(Path::new("/a/orders-0/partition.metadata"))
         .unwrap();
@@ -505,12 +541,14 @@ async fn folder_with_the_id_of_an_existing_topic_is_not_taken_for_a_stray() {
     manager
         .apply(&metadata.change(&topic("Orders", 2, 1)), || ())
         .await;
+
     for when in ["while it runs", "after a restart"] {
         assert!(
             manager.topic("orders").is_some() && manager.topic("Orders").is_none(),
             "{when}"
         );
         assert_eq!(folders_in(&disk, "/a"), ["Orders-0", "orders-0"], "{when}");
+
         manager.shutdown(1).await;
         drop(manager);
         manager = start(&environment, &["/a"], &metadata.0).await;
@@ -525,10 +563,12 @@ async fn only_log_of_a_partition_under_another_name_refuses_the_start() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 1)), || ())
         .await;
+
     manager.shutdown(1).await;
     drop(manager);
     disk.rename(Path::new("/a/orders-0"), Path::new("/a/saved-0"))
         .unwrap();
+
     let refusal = try_start(&environment, &["/a"], Vec::new(), &metadata.0)
         .await
         .unwrap_err();
@@ -544,12 +584,14 @@ fn files(disk: &SimulatedDisk, folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in disk.list(folder).unwrap() {
         let path = folder.join(&entry.name);
+
         if entry.is_directory {
             found.extend(files(disk, &path));
         } else {
             found.insert(path.clone(), disk.read_to_end(&path).unwrap());
         }
     }
+
     found
 }
 
@@ -561,18 +603,21 @@ async fn folders_that_the_metadata_does_not_explain_refuse_the_start_and_stay_as
     manager
         .apply(&metadata.change(&topic("known", 1, 1)), || ())
         .await;
+
     let older = Arc::clone(&metadata.0);
     manager
         .apply(&metadata.change(&topic("orders", 2, 1)), || ())
         .await;
     manager.shutdown(1).await;
     drop(manager);
+
     let orders = Path::new("/a/orders-0/partition.metadata");
     let own = String::from_utf8(disk.read_to_end(orders).unwrap()).unwrap();
     let newest = Arc::clone(&metadata.0);
     let mut renamed = Metadata(Arc::default());
     renamed.change(&topic("known", 1, 1));
     renamed.change(&topic("orders", 3, 1));
+
     let of_kafka: String = own
         .lines()
         .take(2)
@@ -594,10 +639,13 @@ async fn folders_that_the_metadata_does_not_explain_refuse_the_start_and_stay_as
             of_kafka,
         ),
     ];
+
     for (what, image, content) in cases {
         disk.replace_file(orders, content.as_bytes()).unwrap();
+
         let before = files(&disk, Path::new("/a"));
         assert!(before.contains_key(Path::new("/a/.kafka_cleanshutdown")));
+
         let error = try_start(&environment, &["/a"], Vec::new(), image)
             .await
             .unwrap_err()
@@ -608,7 +656,9 @@ async fn folders_that_the_metadata_does_not_explain_refuse_the_start_and_stay_as
         );
         assert_eq!(files(&disk, Path::new("/a")), before, "{what}");
     }
+
     disk.replace_file(orders, own.as_bytes()).unwrap();
+
     let manager = start(&environment, &["/a"], &newest).await;
     assert_eq!(manager.partitions().len(), 2);
 }
@@ -634,6 +684,7 @@ async fn a_partition_in_two_directories_refuses_the_start() {
     manager.shutdown(1).await;
     drop(manager);
     disk.create_directories(Path::new("/b/orders-0")).unwrap();
+
     for (path, content) in files(&disk, Path::new("/a/orders-0")) {
         disk.replace_file(
             &Path::new("/b/orders-0").join(path.file_name().unwrap()),
@@ -641,6 +692,7 @@ async fn a_partition_in_two_directories_refuses_the_start() {
         )
         .unwrap();
     }
+
     let error = try_start(&environment, &FOLDERS, Vec::new(), &metadata.0)
         .await
         .unwrap_err()
@@ -661,20 +713,24 @@ async fn folders_of_an_earlier_release_are_served_and_signed() {
         .await;
     manager.shutdown(1).await;
     drop(manager);
+
     let path = Path::new("/a/orders-0/partition.metadata");
     let signed = String::from_utf8(disk.read_to_end(path).unwrap()).unwrap();
     assert!(
         signed.ends_with("cluster_id: c\nmetadata_offset: 0\n"),
         "{signed}"
     );
+
     let earlier: String = signed
         .lines()
         .take(2)
         .map(|line| format!("{line}\n"))
         .collect();
     disk.replace_file(path, earlier.as_bytes()).unwrap();
+
     let manager = start(&environment, &["/a"], &metadata.0).await;
     assert_eq!(manager.partitions().len(), 1);
+
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(disk.read_to_end(path).unwrap(), signed.as_bytes());
 }
@@ -687,11 +743,14 @@ async fn checkpoints_of_a_stray_do_not_apply_to_a_later_topic_of_the_same_name()
     manager
         .apply(&metadata.change(&topic("orders", 1, 2)), || ())
         .await;
+
     for partition in manager.partitions() {
         append(&partition, "a", RequiredAcks::All).await.unwrap();
     }
+
     manager.shutdown(1).await;
     drop(manager);
+
     // "orders" was deleted just before the node stopped. It is recreated either before or after the next start.
     for created_before_start in [true, false] {
         let mut metadata = Metadata(Arc::default());
@@ -702,13 +761,17 @@ async fn checkpoints_of_a_stray_do_not_apply_to_a_later_topic_of_the_same_name()
             Arc::new(Image::default().at(0))
         };
         let manager = start(&environment, &["/a"], &image).await;
+
         if !created_before_start {
             manager.apply(&delta, || ()).await;
         }
+
         let of = manager.partitions()[0].topic_partition().clone();
+
         // As after a crash, nothing more is written. First let background tasks release the lock.
         tokio::time::sleep(Duration::from_secs(1)).await;
         drop(manager);
+
         let directory = LogDirectory::open(Arc::clone(&environment.disk), Path::new("/a")).unwrap();
         assert_eq!(
             (directory.recovery_point(&of), directory.high_watermark(&of)),
@@ -725,10 +788,13 @@ async fn new_partitions_go_to_the_directory_with_the_fewest() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 5)), || ())
         .await;
+
     let counts = FOLDERS.map(|folder| folders_in(&disk, folder).len());
     assert_eq!(counts, [3, 2]);
+
     manager.shutdown(1).await;
     drop(manager);
+
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     assert_eq!(manager.partitions().len(), 5);
     assert_eq!(
@@ -746,25 +812,30 @@ async fn failed_directory_does_not_affect_the_others() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 2)), || ())
         .await;
+
     let partitions = manager.partitions();
     let failing = &partitions[0];
     let fine = partitions
         .iter()
         .find(|other| !Arc::ptr_eq(other.directory(), failing.directory()))
         .unwrap();
+
     let mut failures = manager.directory_failures();
     disk.fail_after(Some(0));
     append(failing, "a", RequiredAcks::All).await.unwrap_err();
     disk.fail_after(None);
     failures.changed().await.unwrap();
     assert_eq!(manager.offline_directories(), [failing.directory().id()]);
+
     append(fine, "b", RequiredAcks::All).await.unwrap();
     manager.shutdown(1).await;
+
     let clean = FOLDERS.map(|folder| {
         disk.facts(&PathBuf::from(folder).join(".kafka_cleanshutdown"))
             .unwrap()
             .is_some()
     });
+
     let expected =
         FOLDERS.map(|folder| Path::new(folder) == fine.directory().log_directory().path());
     assert_eq!(
@@ -784,23 +855,29 @@ async fn files_of_expired_segments_are_deleted_after_a_delay() {
         set("orders", "retention.ms", "1000"),
     ]);
     manager.apply(&metadata.change(&records), || ()).await;
+
     let partition = manager
         .topic("orders")
         .unwrap()
         .partition(PartitionIndex(0))
         .unwrap()
         .clone();
+
     for value in ["a", "b", "c"] {
         append(&partition, value, RequiredAcks::All).await.unwrap();
     }
+
     assert_eq!(partition.reader().log_start_offset(), Offset(0));
+
     // The first retention check runs after log.initial.task.delay.ms. The records are from 1970.
     tokio::time::sleep(Duration::from_secs(31)).await;
+
     let bounds = (
         partition.reader().log_start_offset(),
         partition.reader().log_end_offset(),
     );
     assert_eq!(bounds, (Offset(3), Offset(3)));
+
     let files = || {
         let entries = disk.list(Path::new("/a/orders-0")).unwrap();
         entries
@@ -808,9 +885,12 @@ async fn files_of_expired_segments_are_deleted_after_a_delay() {
             .filter(|entry| entry.name.ends_with(".deleted"))
             .count()
     };
+
     assert!(files() >= 3);
+
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(files(), 0, "deleted after file.delete.delay.ms");
+
     let appended = append(&partition, "d", RequiredAcks::All).await.unwrap();
     assert_eq!(
         (appended.base_offset, appended.log_start_offset),
@@ -826,20 +906,24 @@ async fn segment_of_a_deleted_topic_is_closed_although_its_partition_is_still_re
     manager
         .apply(&metadata.change(&topic("orders", 1, 1)), || ())
         .await;
+
     let partition = manager
         .topic("orders")
         .unwrap()
         .partition(PartitionIndex(0))
         .unwrap()
         .clone();
+
     append(&partition, "a", RequiredAcks::All).await.unwrap();
     assert_eq!(disk.open_files(), 1);
+
     manager
         .apply(
             &metadata.change(&[RemoveTopicRecord { topic_id: id(1).0 }.into()]),
             || (),
         )
         .await;
+
     assert_eq!(disk.open_files(), 0);
 }
 
@@ -851,16 +935,19 @@ async fn checkpoints_are_written_periodically() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 1)), || ())
         .await;
+
     let partition = manager
         .topic("orders")
         .unwrap()
         .partition(PartitionIndex(0))
         .unwrap()
         .clone();
+
     append(&partition, "a", RequiredAcks::All).await.unwrap();
     partition.flush_log().unwrap();
     tokio::time::sleep(Duration::from_secs(61)).await;
     disk.power_loss();
+
     let directory = LogDirectory::open(Arc::clone(&environment.disk), Path::new("/a")).unwrap();
     let of = partition.topic_partition();
     assert_eq!(
@@ -881,26 +968,32 @@ async fn raised_log_start_survives_a_restart_and_its_segments_are_deleted() {
         set("orders", "retention.ms", "-1"),
     ]);
     manager.apply(&metadata.change(&records), || ()).await;
+
     let partition = manager
         .topic("orders")
         .unwrap()
         .partition(PartitionIndex(0))
         .unwrap()
         .clone();
+
     for value in ["a", "b", "c", "d"] {
         append(&partition, value, RequiredAcks::All).await.unwrap();
     }
+
     partition.delete_records(Some(Offset(2))).unwrap();
     assert_eq!(
         partition.reader().first_base_offset(),
         Offset(0),
         "no file has been deleted yet"
     );
+
     tokio::time::sleep(Duration::from_secs(31)).await;
     assert_eq!(partition.reader().first_base_offset(), Offset(2));
+
     partition.delete_records(Some(Offset(3))).unwrap();
     manager.shutdown(1).await;
     drop((manager, partition));
+
     let manager = start(&environment, &["/a"], &metadata.0).await;
     let partition = manager
         .topic("orders")
@@ -908,6 +1001,7 @@ async fn raised_log_start_survives_a_restart_and_its_segments_are_deleted() {
         .partition(PartitionIndex(0))
         .unwrap()
         .clone();
+
     let bounds = (
         partition.reader().log_start_offset(),
         partition.reader().log_end_offset(),
@@ -926,6 +1020,7 @@ async fn cordoned_directory_gets_partitions_only_if_there_is_no_other() {
         .await;
     assert_eq!(folders_in(&disk, "/a").len(), 3);
     assert_eq!(folders_in(&disk, "/cordoned").len(), 0);
+
     let described = manager.describe_directories().await;
     assert_eq!(
         described
@@ -945,6 +1040,7 @@ async fn cordoned_directory_gets_partitions_only_if_there_is_no_other() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 1)), || ())
         .await;
+
     assert_eq!(
         folders_in(&disk, "/cordoned"),
         ["orders-0"],
@@ -965,10 +1061,12 @@ async fn directories_are_described_in_configuration_order() {
     manager
         .apply(&metadata.change(&topic("orders", 1, 3)), || ())
         .await;
+
     let partitions = manager.partitions();
     append(&partitions[0], "a", RequiredAcks::All)
         .await
         .unwrap();
+
     let described = manager.describe_directories().await;
     let paths: Vec<_> = described
         .iter()
@@ -979,6 +1077,7 @@ async fn directories_are_described_in_configuration_order() {
         described[1].content.as_ref().unwrap_err().to_string(),
         "broken"
     );
+
     let mut replicas = Vec::new();
     for directory in [&described[0], &described[2]] {
         let content = directory.content.as_ref().unwrap();
@@ -986,6 +1085,7 @@ async fn directories_are_described_in_configuration_order() {
             content.space.usable_bytes > 0
                 && content.space.usable_bytes < content.space.total_bytes
         );
+
         replicas.extend(
             content
                 .replicas
@@ -993,7 +1093,9 @@ async fn directories_are_described_in_configuration_order() {
                 .map(|replica| (replica.topic_partition.to_string(), replica)),
         );
     }
+
     replicas.sort_by(|a, b| a.0.cmp(&b.0));
+
     let names: Vec<_> = replicas.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["orders-0", "orders-1", "orders-2"]);
     assert!(replicas[0].1.size_bytes > 0 && replicas[1].1.size_bytes == 0);
@@ -1009,17 +1111,20 @@ async fn directories_are_described_in_configuration_order() {
         manager.directory_at("/never").unwrap_err(),
         DirectoryError::Offline
     );
+
     let failing = partitions[0].directory();
     disk.fail_after(Some(0));
     append(&partitions[0], "b", RequiredAcks::All)
         .await
         .unwrap_err();
     disk.fail_after(None);
+
     let at = failing.path().to_str().unwrap();
     assert_eq!(
         manager.directory_at(at).unwrap_err(),
         DirectoryError::Offline
     );
+
     let described = manager.describe_directories().await;
     let failed = described
         .iter()
@@ -1040,19 +1145,23 @@ async fn partitions_of_an_unopened_directory_are_not_recreated_elsewhere() {
             || (),
         )
         .await;
+
     manager
         .apply(
             &metadata.change(&topic_in(directory(101), "in-b", 2, 1)),
             || (),
         )
         .await;
+
     // The metadata need not know which directory holds a partition.
     manager
         .apply(&metadata.change(&topic("spread", 4, 2)), || ())
         .await;
     assert_eq!(folders_in(&disk, "/b"), ["in-b-0", "spread-1"]);
+
     manager.shutdown(1).await;
     drop(manager);
+
     let unopened = UnopenedDirectory {
         position: 1,
         path: "/b".into(),
@@ -1062,6 +1171,7 @@ async fn partitions_of_an_unopened_directory_are_not_recreated_elsewhere() {
     assert!(manager.topic("in-a").is_some() && manager.topic("in-b").is_none());
     assert_eq!(folders_in(&disk, "/a"), ["in-a-0", "spread-0"]);
     assert_eq!(manager.topic("spread").unwrap().partitions().count(), 1);
+
     // A change of the topic does not recreate the partition elsewhere, and new topics are still placed.
     let change = PartitionChangeRecord {
         partition_id: 0,
@@ -1069,19 +1179,24 @@ async fn partitions_of_an_unopened_directory_are_not_recreated_elsewhere() {
         leader: 1,
         ..Default::default()
     };
+
     manager
         .apply(
             &metadata.change(&[MetadataRecord::PartitionChange(change)]),
             || (),
         )
         .await;
+
     assert!(manager.topic("in-b").is_none());
+
     manager
         .apply(&metadata.change(&topic("new", 3, 1)), || ())
         .await;
     assert_eq!(folders_in(&disk, "/a"), ["in-a-0", "new-0", "spread-0"]);
+
     manager.shutdown(1).await;
     drop(manager);
+
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     assert!(
         manager.topic("in-b").is_some(),
@@ -1094,23 +1209,29 @@ async fn partitions_of_an_unopened_directory_are_not_recreated_elsewhere() {
 async fn more_partitions_than_open_files_are_served_and_start_again() {
     let (disk, environment) = new_world(&["/a"]);
     disk.set_open_files_max(Some(40));
+
     let mut metadata = Metadata(Arc::default());
     let manager = start(&environment, &["/a"], &metadata.0).await;
     manager
         .apply(&metadata.change(&topic("orders", 1, 200)), || ())
         .await;
+
     for partition in manager.partitions() {
         append(&partition, "a", RequiredAcks::All).await.unwrap();
     }
+
     manager.shutdown(1).await;
     drop(manager);
+
     // With a lower limit than before.
     disk.set_open_files_max(Some(20));
+
     let manager = start(&environment, &["/a"], &metadata.0).await;
     for partition in manager.partitions() {
         append(&partition, "b", RequiredAcks::All).await.unwrap();
         assert_eq!(partition.high_watermark(), Offset(2));
     }
+
     assert_eq!(manager.partitions().len(), 200);
     assert_eq!(manager.offline_directories(), []);
 }
@@ -1121,9 +1242,11 @@ async fn partitions_are_opened_once_there_are_files_for_them() {
     let mut metadata = Metadata(Arc::default());
     let manager = start(&environment, &["/a"], &metadata.0).await;
     disk.set_open_files_max(Some(0));
+
     let delta = metadata.change(&topic("orders", 1, 3));
     manager.apply(&delta, || ()).await;
     assert_eq!(manager.partitions().len(), 0);
+
     tokio::time::sleep(Duration::from_secs(3)).await;
     disk.set_open_files_max(None);
     manager.late_topics().await;
@@ -1142,6 +1265,7 @@ async fn compacted_topic_keeps_the_latest_record_of_each_key() {
         set("prices", "segment.ms", "1"),
     ]);
     manager.apply(&metadata.change(&records), || ()).await;
+
     let partition = Arc::clone(
         manager
             .topic("prices")
@@ -1149,6 +1273,7 @@ async fn compacted_topic_keeps_the_latest_record_of_each_key() {
             .partition(PartitionIndex(0))
             .unwrap(),
     );
+
     for n in 0..10 {
         // Each has a segment of its own, because the previous one is older than segment.ms.
         let mut builder = BatchBuilder::default();
@@ -1158,6 +1283,7 @@ async fn compacted_topic_keeps_the_latest_record_of_each_key() {
             Some(b"value"),
             &[],
         );
+
         let batch = ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap();
         let completion = AppendCompletion::new(1);
         partition.enqueue_append(batch, RequiredAcks::All, &completion, 0, None);
@@ -1165,12 +1291,16 @@ async fn compacted_topic_keeps_the_latest_record_of_each_key() {
         completion.wait().await;
         completion.take_results().remove(0).unwrap();
     }
+
     let size_before = partition.reader().size_bytes();
+
     // log.cleaner.backoff.ms
     tokio::time::sleep(Duration::from_secs(16)).await;
     assert_eq!(partition.reader().cleaned_end(), Offset(9));
+
     // Two records and the active segment remain.
     assert_eq!(partition.reader().size_bytes(), size_before * 3 / 10);
+
     let is_replaced = |name: &str| name.ends_with(".deleted");
     let files = || {
         disk.list(Path::new("/a/prices-0"))
@@ -1178,24 +1308,30 @@ async fn compacted_topic_keeps_the_latest_record_of_each_key() {
             .into_iter()
             .map(|entry| entry.name)
     };
+
     assert!(
         files().any(|name| is_replaced(&name)),
         "readers may still need the old files"
     );
+
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(
         !files().any(|name| is_replaced(&name)),
         "deleted after file.delete.delay.ms"
     );
+
     let checkpoint = || {
         String::from_utf8(
             disk.read_to_end(Path::new("/a/cleaner-offset-checkpoint"))
                 .unwrap(),
         )
     };
+
     assert_eq!(checkpoint().unwrap(), "0\n1\nprices 0 9\n");
+
     manager.shutdown(1).await;
     drop((partition, manager));
+
     let manager = start(&environment, &["/a"], &metadata.0).await;
     let partition = Arc::clone(
         manager
@@ -1204,5 +1340,6 @@ async fn compacted_topic_keeps_the_latest_record_of_each_key() {
             .partition(PartitionIndex(0))
             .unwrap(),
     );
+
     assert_eq!(partition.reader().cleaned_end(), Offset(9));
 }

@@ -24,6 +24,7 @@ async fn delete_records_raises_the_log_start_and_never_lowers_it() {
     for value in ["a", "b", "c"] {
         append(partition, value, RequiredAcks::All).await.unwrap();
     }
+
     let start = || partition.reader().log_start_offset();
     assert_eq!(
         partition.delete_records(Some(Offset(2))).unwrap(),
@@ -33,6 +34,7 @@ async fn delete_records_raises_the_log_start_and_never_lowers_it() {
         (start(), partition.low_watermark(nobody).unwrap()),
         (Offset(2), Some(Offset(2)))
     );
+
     let below = partition.read(Offset(1), None, 1000, true).unwrap_err();
     assert_eq!(below.error_code(), ErrorCode::OffsetOutOfRange);
     assert_eq!(
@@ -47,6 +49,7 @@ async fn delete_records_raises_the_log_start_and_never_lowers_it() {
         "all committed records"
     );
     assert_eq!((start(), end(partition)), (Offset(3), Offset(3)));
+
     let appended = append(partition, "d", RequiredAcks::All).await.unwrap();
     assert_eq!(
         (appended.base_offset, appended.log_start_offset),
@@ -61,6 +64,7 @@ async fn only_committed_records_can_be_deleted() {
     append(partition, "a", RequiredAcks::All).await.unwrap();
     lead(partition, &[1, 2], &[1, 2], 1);
     append(partition, "b", RequiredAcks::Leader).await.unwrap();
+
     for offset in [-2, -1, 2, 3] {
         let refused = partition.delete_records(Some(Offset(offset))).unwrap_err();
         assert!(
@@ -75,6 +79,7 @@ async fn only_committed_records_can_be_deleted() {
         );
         assert_eq!(refused.error_code(), ErrorCode::OffsetOutOfRange);
     }
+
     assert_eq!(partition.reader().log_start_offset(), Offset(0));
     assert_eq!(partition.delete_records(None).unwrap(), Offset(1));
 }
@@ -95,6 +100,7 @@ async fn records_of_a_compacted_topic_cannot_be_deleted() {
         append(&fixture.partition, "a", RequiredAcks::All)
             .await
             .unwrap();
+
         match fixture.partition.delete_records(Some(Offset(1))) {
             Ok(_) => assert!(is_allowed),
             Err(error) => assert_eq!(
@@ -111,16 +117,20 @@ async fn low_watermark_follows_live_replicas_and_wakes_waiting_requests() {
     let partition = &fixture.partition;
     append(partition, "a", RequiredAcks::All).await.unwrap();
     lead(partition, &[1, 2, 3], &[1, 2], 1);
+
     let waiter = FetchWaiter::new(AwaitedEnd::HighWatermark);
     partition.watch(&waiter);
     partition.delete_records(Some(Offset(1))).unwrap();
     timeout(Duration::from_secs(1), waiter.woken())
         .await
         .expect("the log start has moved");
+
     let low = || partition.low_watermark(|id| id == BrokerId(2)).unwrap();
     assert_eq!(low(), None);
+
     fetched(partition, 2, 1, Some(0));
     assert_eq!(low(), Some(Offset(0)));
+
     timeout(Duration::from_secs(1), waiter.woken())
         .await
         .expect("the follower has reported its log start");
@@ -128,12 +138,14 @@ async fn low_watermark_follows_live_replicas_and_wakes_waiting_requests() {
     timeout(Duration::from_secs(1), waiter.woken())
         .await
         .expect("the follower has deleted the record");
+
     assert_eq!(low(), Some(Offset(1)));
     assert_eq!(
         partition.low_watermark(|_| true).unwrap(),
         None,
         "broker 3 has not reported its log start"
     );
+
     partition.unwatch(&waiter);
 }
 
@@ -143,6 +155,7 @@ async fn only_the_leader_deletes_records() {
     let partition = &fixture.partition;
     append(partition, "a", RequiredAcks::All).await.unwrap();
     partition.resign();
+
     let refused = partition.delete_records(None).unwrap_err();
     assert!(
         matches!(
@@ -157,6 +170,7 @@ async fn only_the_leader_deletes_records() {
         [],
         "the log is still hosted here"
     );
+
     partition.close(CloseReason::NotHosted);
     assert!(matches!(
         partition.producers(),
@@ -170,8 +184,10 @@ async fn failed_deletion_takes_the_directory_offline() {
     append(&fixture.partition, "a", RequiredAcks::All)
         .await
         .unwrap();
+
     // Raising the log start rewrites the epoch file.
     fixture.disk.fail_after(Some(0));
+
     let refused = offloaded(&fixture, |partition| partition.delete_records(None))
         .await
         .unwrap_err();

@@ -35,7 +35,9 @@ fn write(
     for (index, batch) in batches.enumerate() {
         partition.enqueue_append(batch, RequiredAcks::AllToldEarly, &completion, index, None);
     }
+
     partition.drain_appends();
+
     let results = completion.take_results().into_iter();
     results
         .map(|result| {
@@ -70,6 +72,7 @@ async fn recovered(written: &[i32], refused: &[i32]) -> Fixture {
     let both = [1, 2].map(BrokerId);
     lead(&fixture.partition, &[1, 2], &[1, 2], 1);
     assert!(send(&fixture, written).iter().all(Result::is_ok));
+
     fixture
         .partition
         .update_replicas(PartitionEpoch(2), &both, &both[..1]);
@@ -78,10 +81,12 @@ async fn recovered(written: &[i32], refused: &[i32]) -> Fixture {
             .iter()
             .all(|result| *result == Err(NotEnoughReplicas))
     );
+
     advance(Duration::from_secs(30)).await;
     fixture
         .partition
         .update_replicas(PartitionEpoch(3), &both, &both);
+
     fixture
 }
 
@@ -149,13 +154,16 @@ async fn refusals_of_a_follower_and_of_a_full_disk_count_too() {
     let fixture = fixture(TopicConfig::default());
     follow(&fixture.partition, 1);
     assert_eq!(send(&fixture, &[0]), [Err(NotLeaderOrFollower)]);
+
     lead(&fixture.partition, &[1], &[1], 2);
     advance(Duration::from_secs(30)).await;
     assert_eq!(send(&fixture, &[1, 0]), [Err(NotLeaderOrFollower), Ok(0)]);
+
     fixture
         .disk
         .set_capacity_bytes(Some(fixture.disk.used_bytes()));
     assert_eq!(send(&fixture, &[1]), [Err(NotEnoughReplicas)]);
+
     fixture.disk.set_capacity_bytes(None);
     assert_eq!(send(&fixture, &[2, 1]), [Err(NotEnoughReplicas), Ok(1)]);
 }
@@ -168,6 +176,7 @@ async fn producer_without_a_failed_batch_gets_the_answer_of_kafka() {
         [Ok(0), Ok(1)],
         "it has expired"
     );
+
     follow(&fixture.partition, 2);
     lead(&fixture.partition, &[1, 2], &[1, 2], 3);
     assert_eq!(
@@ -188,6 +197,7 @@ async fn batch_that_waited_for_its_commit_holds_up_later_ones_only_if_it_was_tru
         let undecided = AppendCompletion::new(1);
         partition.enqueue_append(batch((7, 0), 0), RequiredAcks::All, &undecided, 0, None);
         partition.drain_appends();
+
         // The request's timeout does not end the wait of its batch.
         undecided.expire();
         follow(partition, 2);
@@ -204,6 +214,7 @@ async fn refusal_from_before_the_partition_was_hosted_counts_by_name_and_by_id()
     let (_, environment) = new_world(&FOLDERS);
     let mut metadata = Metadata::default();
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
+
     let refusals = [
         (
             1,
@@ -226,6 +237,7 @@ async fn refusal_from_before_the_partition_was_hosted_counts_by_name_and_by_id()
             ErrorCode::TopicAuthorizationFailed,
         ),
     ];
+
     for (producer_id, topic, index, error) in refusals {
         manager.note_refusal(
             topic,
@@ -234,11 +246,14 @@ async fn refusal_from_before_the_partition_was_hosted_counts_by_name_and_by_id()
             error,
         );
     }
+
     manager
         .apply(&metadata.change(&topic("t", 1, 1)), || {})
         .await;
+
     let partition = manager.partitions().remove(0);
     let second_batches = (1..6).map(|producer_id| batch((producer_id.into(), 0), 1));
+
     let expected = [
         Err(NotLeaderOrFollower),
         Err(NotLeaderOrFollower),
@@ -246,6 +261,7 @@ async fn refusal_from_before_the_partition_was_hosted_counts_by_name_and_by_id()
         Ok(1),
         Ok(2),
     ];
+
     assert_eq!(write(&partition, second_batches), expected);
     assert_eq!(
         write(
@@ -264,6 +280,7 @@ async fn batch_is_accepted_if_the_refusal_before_it_cannot_be_remembered() {
             .partition
             .note_refusal(&batch((id, 0), 0).header, NotEnoughReplicas);
     }
+
     assert_eq!(
         send_as(&fixture, (9_999, 0), &[1]),
         [Err(NotEnoughReplicas)]

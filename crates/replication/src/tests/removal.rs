@@ -28,6 +28,7 @@ async fn leader() -> Fixture {
         ..TopicConfig::default()
     });
     lead(&fixture.partition, &[1, 2], &[1, 2], 1);
+
     for number in 0..10 {
         append(
             &fixture.partition,
@@ -37,8 +38,10 @@ async fn leader() -> Fixture {
         .await
         .unwrap();
     }
+
     fetched(&fixture.partition, 2, 6, None);
     assert_eq!(fixture.partition.high_watermark(), Offset(6));
+
     fixture
 }
 
@@ -56,6 +59,7 @@ fn segments(Fixture { disk, .. }: &Fixture) -> BTreeMap<String, Vec<u8>> {
         .into_iter()
         .map(|entry| entry.name)
         .filter(|name| name.ends_with(".log"));
+
     names
         .map(|name| (name.clone(), disk.read_to_end(&folder.join(name)).unwrap()))
         .collect()
@@ -86,6 +90,7 @@ async fn forbidden_removal_fails_only_its_partition_and_keeps_the_files() {
             Removal::BehindBucket { state: &disordered },
         ),
     ];
+
     for (fixture, removal) in cases {
         let partition = &fixture.partition;
         let reason = removal.reason();
@@ -99,6 +104,7 @@ async fn forbidden_removal_fails_only_its_partition_and_keeps_the_files() {
             partition.is_closed() && fixture.directory.failure().is_none(),
             "{reason}"
         );
+
         partition.apply_retention();
         assert_eq!(
             (segments(&fixture), partition.offsets.current()),
@@ -123,6 +129,7 @@ async fn removal_for_another_role_or_other_settings_does_nothing() {
         ),
         (follower().await, Removal::SourceStart { start: Offset(3) }),
     ];
+
     for (fixture, removal) in cases {
         let partition = &fixture.partition;
         let reason = removal.reason();
@@ -151,6 +158,7 @@ async fn high_watermark_stays_within_the_log_after_each_removal() {
         (Removal::BehindLeader { start: Offset(15) }, 15),
         (Removal::BehindBucket { state: &remote }, 20),
     ];
+
     for (removal, expected) in cases {
         let fixture = follower().await;
         let reason = removal.reason();
@@ -178,6 +186,7 @@ async fn follower_that_begins_behind_the_end_of_its_leader_copies_everything() {
         .partition
         .restart_as_follower(LeaderEpoch(2), Offset(1000))
         .unwrap();
+
     fixture
         .partition
         .truncate_as_follower(LeaderEpoch(2), || Offset(30))
@@ -208,6 +217,7 @@ async fn empty_follower_that_was_away_copies_what_its_leader_has_before_it() {
         partition
             .restart_as_follower(LeaderEpoch(2), Offset(50))
             .unwrap();
+
         let leader_epoch = LeaderEpoch(3);
         partition.follow(FollowedLeader {
             leader: LEADER,
@@ -215,6 +225,7 @@ async fn empty_follower_that_was_away_copies_what_its_leader_has_before_it() {
             retains_deletes: true,
             was_in_sync,
         });
+
         partition
             .append_or_adopt_start(&no_records(3, 50, leader_start..75))
             .unwrap();
@@ -245,6 +256,7 @@ async fn records_beyond_those_in_the_bucket_are_set_aside() {
             .partition
             .follow_after(LeaderEpoch(2), &state(0, offset))
             .unwrap();
+
         assert_eq!(
             (
                 end(&fixture.partition),
@@ -259,6 +271,7 @@ async fn records_beyond_those_in_the_bucket_are_set_aside() {
 async fn change_that_disorders_the_offsets_fails_its_partition_when_the_log_is_unlocked() {
     let fixture = leader().await;
     fixture.partition.lock_log().truncate_to(Offset(3)).unwrap();
+
     let error = fixture
         .partition
         .check_leadership(None)
@@ -279,12 +292,14 @@ async fn follower_removes_nothing_for_offsets_that_no_leader_can_have() {
             ) = (1, -1)
         },
     ];
+
     for change in changes {
         let fixture = fixture(config());
         let partition = &fixture.partition;
         let (fetchers, mut requests) = fetchers(&fixture);
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
+
         for offset in 0..3 {
             next(&mut requests)
                 .await
@@ -292,9 +307,11 @@ async fn follower_removes_nothing_for_offsets_that_no_leader_can_have() {
                 .send(response(partition, Some(copied(offset, 1, "a"))))
                 .unwrap();
         }
+
         let mut wrong = response(partition, None);
         change(&mut wrong.responses[0].partitions[0]);
         next(&mut requests).await.1.send(wrong).unwrap();
+
         let (request, _) = next(&mut requests).await;
         let asked = &request.topics[0].partitions[0];
         assert_eq!((asked.log_start_offset, asked.fetch_offset), (0, 3));
@@ -313,6 +330,7 @@ async fn deleted_topic_does_not_take_the_folder_of_another_one() {
             || (),
         )
         .await;
+
     let signature = disk
         .read_to_end(Path::new("/a/kept-0/partition.metadata"))
         .unwrap();
@@ -326,6 +344,7 @@ async fn deleted_topic_does_not_take_the_folder_of_another_one() {
 #[tokio::test(start_paused = true)]
 async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() {
     const NEVER_MS: i64 = i64::MAX;
+
     // The limit of the age, the leader's start, and the first segment that stays.
     for (retention_ms, start, first) in [
         (NEVER_MS, 2, 0),
@@ -366,6 +385,7 @@ async fn active_segment_before_the_start_of_a_new_leader_is_set_aside() {
         retention_ms: i64::MAX,
         ..TopicConfig::clone(&partition.config())
     }));
+
     partition
         .append_as_follower(&no_records(2, 10, 0..10))
         .unwrap();
@@ -373,6 +393,7 @@ async fn active_segment_before_the_start_of_a_new_leader_is_set_aside() {
         .append_as_follower(&no_records(2, 10, 9..10))
         .unwrap();
     partition.apply_retention();
+
     let size_bytes = partition.reader().size_bytes();
 
     follow(partition, 3);
@@ -402,6 +423,7 @@ async fn in_sync_replica_whose_whole_log_has_expired_keeps_its_end_after_a_hand_
         retains_deletes: true,
         was_in_sync: true,
     });
+
     partition
         .truncate_to_leader(leader_epoch, (LeaderEpoch(0), Offset(1)), Offset(0))
         .unwrap();

@@ -37,6 +37,7 @@ fn config() -> TopicConfig {
         delete: false,
         compact: true,
     };
+
     TopicConfig {
         cleanup_policy,
         delete_retention_ms: RETENTION.as_millis().try_into().unwrap(),
@@ -54,6 +55,7 @@ fn write(partition: &Partition, keys: &str) {
             (!key.starts_with('-')).then_some(&b"v"[..]),
             &[],
         );
+
         let batch = ValidatedBatch::own(batch.build(), TransactionCheck::Nothing).unwrap();
         let epoch = partition.leader_epoch().unwrap();
         partition
@@ -62,6 +64,7 @@ fn write(partition: &Partition, keys: &str) {
             .remove(0)
             .unwrap();
     }
+
     partition.advance_high_watermark();
 }
 
@@ -71,6 +74,7 @@ fn read(partition: &Partition, offset: i64) -> Bytes {
         .reader()
         .read(Offset(offset), 1, end(partition), true, Waiting::ForDisk)
         .unwrap();
+
     slice
         .file
         .read_region(slice.position, slice.size_bytes)
@@ -85,6 +89,7 @@ fn keys(partition: &Partition) -> String {
     while offset < end(partition).0 {
         let batch = read(partition, offset);
         offset = batch_headers(&batch).next().unwrap().last_offset() + 1;
+
         for record in records(&batch).unwrap() {
             let key = String::from_utf8(record.key.unwrap().to_vec()).unwrap();
             _ = if record.value.is_some() {
@@ -94,6 +99,7 @@ fn keys(partition: &Partition) -> String {
             };
         }
     }
+
     Vec::from_iter(keys).join(" ")
 }
 
@@ -101,6 +107,7 @@ fn keys(partition: &Partition) -> String {
 fn compact(partition: &Partition) {
     write(partition, "z");
     partition.lock_log().roll(1).unwrap();
+
     let compaction = partition.choose_compaction().unwrap().unwrap();
     let keys = compaction
         .read_keys(
@@ -112,6 +119,7 @@ fn compact(partition: &Partition) {
             &|_| true,
         )
         .unwrap();
+
     let mut transactions = CompactedTransactions::default();
     for group in compaction.groups(&keys) {
         let segment = compaction
@@ -123,6 +131,7 @@ fn compact(partition: &Partition) {
             .unwrap()
             .unwrap();
     }
+
     partition.lock_log().on_compacted(&compaction, &keys);
 }
 
@@ -147,6 +156,7 @@ impl Pair {
     fn new(leader: &Arc<Partition>, program: Program, follower: Fixture) -> Self {
         let leader_epoch = LeaderEpoch(leader.leader_epoch().unwrap().0 + 1);
         lead(leader, &[1, 2], &[1], leader_epoch.0);
+
         let retains_deletes = program == Program::Dohle;
         follower.partition.follow(FollowedLeader {
             leader: BrokerId(2),
@@ -154,8 +164,10 @@ impl Pair {
             retains_deletes,
             was_in_sync: false,
         });
+
         let (fetchers, requests) = fetchers(&follower);
         fetchers.assign(&follower.partition, Some(BrokerId(2)));
+
         Self {
             leader: Arc::clone(leader),
             program,
@@ -174,6 +186,7 @@ impl Pair {
         follower.partition.flush_log().unwrap();
         write(&leader, "a b c -a d");
         expire_tombstones(&leader).await;
+
         Self::new(&leader, program, follower)
     }
 
@@ -191,11 +204,14 @@ impl Pair {
                     keys(&self.leader),
                     "it claims to be in sync"
                 );
+
                 break;
             }
+
             if self.program == Program::Dohle {
                 fetched(&self.leader, 2, offset, None);
             }
+
             let mut answer = response(&self.leader, Some(read(&self.leader, offset)));
             let data = &mut answer.responses[0].partitions[0];
             data.high_watermark = self.leader.high_watermark().0.min(self.high_watermark_max);
@@ -203,6 +219,7 @@ impl Pair {
             sender.send(answer).unwrap();
             offsets.push(offset);
         }
+
         // The simulated pools finish their work.
         sleep(Duration::from_secs(1)).await;
         offsets
@@ -221,10 +238,12 @@ impl Pair {
                 .map(|folder| folder.segments.size_bytes)
                 .sum::<u64>()
         );
+
         let first_segment = |folder: &Path| {
             disk.read_to_end(&folder.join(format!("{:020}.log", 0)))
                 .unwrap()
         };
+
         folders
             .iter()
             .map(|folder| {
@@ -269,6 +288,7 @@ async fn unclean_election_during_a_resync_finds_the_old_log() {
     let mut pair = Pair::after_absence(Program::Dohle, 1).await;
     pair.answer(2).await;
     assert!(pair.has_copy());
+
     lead(&pair.follower.partition, &[1], &[1], 9);
     pair.answer(1).await;
     assert_eq!(keys(&pair.follower.partition), "a b c");
@@ -282,17 +302,20 @@ async fn failure_at_any_point_of_a_resync_leaves_the_old_log_or_the_new_one() {
         let mut pair = Pair::after_absence(Program::Dohle, changes).await;
         pair.follower.disk.fail_after(Some(changes));
         pair.answer(99).await;
+
         let Fixture {
             disk, environment, ..
         } = pair.follower;
         disk.power_loss();
         disk.fail_after(None);
+
         let mut pair = Pair::new(
             &pair.leader,
             Program::Dohle,
             open(disk, environment, config()),
         );
         assert!(!pair.has_copy());
+
         seen.insert(keys(&pair.follower.partition));
         pair.answer(99).await;
         assert_eq!(
@@ -301,6 +324,7 @@ async fn failure_at_any_point_of_a_resync_leaves_the_old_log_or_the_new_one() {
             "after {changes} changes"
         );
     }
+
     assert_eq!(Vec::from_iter(seen), ["a b c", "b c d z"]);
 }
 
@@ -316,7 +340,9 @@ async fn resync_waits_for_room_instead_of_filling_the_disk() {
         "further fetches would make the leader retain its tombstones"
     );
     assert!(!pair.has_copy());
+
     pair.follower.disk.set_capacity_bytes(None);
+
     pair.follower.directory.on_space(
         pair.follower
             .directory
@@ -324,6 +350,7 @@ async fn resync_waits_for_room_instead_of_filling_the_disk() {
             .unwrap(),
         || true,
     );
+
     pair.answer(99).await;
     assert_eq!(keys(&pair.follower.partition), "b c d z");
 }
@@ -358,6 +385,7 @@ async fn leader_retains_tombstones_for_a_slow_follower_but_not_for_a_dead_one() 
     ] {
         let leader = fixture(config()).partition;
         write(&leader, "a b -a");
+
         let mut pair = Pair::new(&leader, Program::Dohle, fixture(config()));
         pair.answer(1).await;
         sleep(pause).await;
@@ -376,6 +404,7 @@ async fn copy_from_kafka_is_repeated_if_it_was_compacted_meanwhile_and_then_only
         write(&pair.leader, "-b");
         expire_tombstones(&pair.leader).await;
         assert_eq!(pair.answer(6).await, [2, 3, 5, 0, 3, 0]);
+
         sleep(pause).await;
         assert_eq!(pair.answer(99).await, rest);
         assert_eq!(keys(&pair.follower.partition), "c d z");
@@ -389,8 +418,10 @@ async fn tombstone_with_a_copied_delete_horizon_outlives_its_value() {
     write(&follower.partition, "a");
     write(&leader, "a -a");
     compact(&leader);
+
     let mut pair = Pair::new(&leader, Program::Dohle, follower);
     assert_eq!(pair.answer(99).await, [1, 2]);
+
     sleep(RETENTION).await;
     let partition = &pair.follower.partition;
     lead(partition, &[1], &[1], 9);
@@ -409,6 +440,7 @@ async fn log_that_has_diverged_within_a_gap_of_the_leader_is_replaced() {
     lead(&leader, &[1], &[1], 1);
     write(&leader, "b b");
     compact(&leader);
+
     // Like a leader that has copied this log, the pair's leader names no diverging epoch.
     let mut pair = Pair::new(&leader, Program::Dohle, follower);
     pair.answer(99).await;
@@ -425,6 +457,7 @@ async fn former_leader_keeps_a_last_batch_that_its_successor_has() {
     write(&leader, "a b");
     lead(&leader, &[1], &[1], 1);
     write(&leader, "c");
+
     let mut pair = Pair::new(&leader, Program::Dohle, follower);
     assert_eq!(pair.answer(99).await, [2, 1, 2]);
     assert_eq!(
@@ -444,15 +477,18 @@ async fn gap_replaces_a_log_only_if_the_topic_is_known_to_have_been_compacted() 
         write(&leader, "a b c z -a d");
         expire_tombstones(&leader).await;
         write(&follower.partition, "a b c");
+
         if was_compacted {
             compact(&follower.partition)
         } else {
             write(&follower.partition, "z")
         }
+
         follower.partition.set_config(Arc::new(TopicConfig {
             retention_ms: -1,
             ..TopicConfig::default()
         }));
+
         let mut pair = Pair::new(&leader, Program::Dohle, follower);
         pair.answer(if was_compacted { 99 } else { 2 }).await;
         assert_eq!(end(&pair.follower.partition), end(&leader));
@@ -473,6 +509,7 @@ async fn replaced_log_gives_way_to_the_next_copy() {
     write(&pair.leader, "-b");
     sleep(DELETES_RETAINED_FOR).await;
     expire_tombstones(&pair.leader).await;
+
     pair.follower
         .disk
         .set_capacity_bytes(Some(pair.follower.disk.used_bytes() + 50));

@@ -35,6 +35,7 @@ async fn ten_records() -> Fixture {
         .await
         .unwrap();
     }
+
     fixture
 }
 
@@ -46,6 +47,7 @@ async fn ten_lasting_records() -> Fixture {
         ..TopicConfig::clone(&fixture.partition.config())
     };
     fixture.partition.set_config(Arc::new(config));
+
     fixture
 }
 
@@ -60,6 +62,7 @@ fn delete(
     missing_bytes: u64,
 ) {
     directory.delete_truncated(environment, retention, Some(environment.clock.now_ms()));
+
     let space = DirectorySpace {
         total_bytes: 0,
         usable_bytes: 3 - missing_bytes,
@@ -90,11 +93,13 @@ fn kept(
             .map(|folder| folder.segments.size_bytes)
             .sum::<u64>()
     );
+
     let numbers = folders.into_iter().map(|folder| {
         let files = disk.list(&folder.path).unwrap().into_iter();
         let bytes: Vec<u8> = files
             .flat_map(|file| disk.read_to_end(&folder.path.join(file.name)).unwrap())
             .collect();
+
         (0..10)
             .filter(|number| {
                 bytes
@@ -103,6 +108,7 @@ fn kept(
             })
             .collect()
     });
+
     numbers.collect()
 }
 
@@ -110,13 +116,16 @@ fn kept(
 async fn follower_that_has_deleted_the_first_diverging_records_copies_the_whole_log() {
     let Fixture { partition, .. } = &ten_records().await;
     lead(partition, &[1], &[1], 1);
+
     for value in ["k", "l", "m", "n", "o"] {
         append(partition, value, RequiredAcks::Leader)
             .await
             .unwrap();
     }
+
     partition.delete_records(Some(Offset(14))).unwrap();
     follow(partition, 2);
+
     // This log has forgotten that the epoch has ended at 10 here.
     partition
         .truncate_to_leader(LeaderEpoch(2), (LeaderEpoch(0), Offset(20)), Offset(3))
@@ -142,14 +151,17 @@ async fn oldest_records_give_way_to_each_limit() {
         truncate(&fixture, offset);
         advance(Duration::from_secs(1)).await;
     }
+
     let delete = |time_ms, size_bytes, missing_bytes| {
         let retention = TruncatedRetention {
             time_ms,
             size_bytes,
         };
         delete(&fixture, retention, missing_bytes);
+
         kept(&fixture).concat()
     };
+
     assert_eq!(delete(None, None, 0), [9, 8, 7, 6]);
     assert_eq!(delete(Some(3500), None, 0), [8, 7, 6]);
     assert_eq!(
@@ -185,6 +197,7 @@ async fn expired_records_from_before_a_rebuild_are_kept_on_the_first_day_unless_
             .directory
             .truncated()
             .note_rebuild(LeaderEpoch(first_epoch));
+
         advance(Duration::from_hours(hours)).await;
         fixture
             .directory
@@ -193,6 +206,7 @@ async fn expired_records_from_before_a_rebuild_are_kept_on_the_first_day_unless_
         fixture.partition.delete_records(Some(Offset(3))).unwrap();
         fixture.partition.apply_retention();
         assert_eq!(fixture.partition.reader().log_start_offset(), Offset(10));
+
         fixture.disk.power_loss();
         assert_eq!(
             kept(&fixture).concat(),
@@ -211,6 +225,7 @@ async fn expired_records_give_way_before_those_that_a_leader_lacks() {
         advance(Duration::from_secs(1)).await;
         lead(&fixture.partition, &[1], &[1], 2);
         fixture.partition.apply_retention();
+
         let retention = TruncatedRetention {
             time_ms,
             size_bytes: None,
@@ -227,10 +242,12 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
     truncate(&fixture, 3);
     lead(&fixture.partition, &[1], &[1], 2);
     fixture.partition.apply_retention();
+
     for (capacity_percent, first) in [(120, 0), (105, 3), (105, 3)] {
         fixture
             .disk
             .set_capacity_bytes(Some(fixture.disk.used_bytes() * capacity_percent / 100));
+
         let space = DirectorySpace {
             reserve_bytes: 0,
             ..fixture.directory.read_space(&*fixture.disk).unwrap()
@@ -251,6 +268,7 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
         (0, 1000, 20, 0..0, TruncationCause::Replacement),
         (0, 1000, 7, 0..0, TruncationCause::Replacement),
     ];
+
     for (rebuilt_at, retention_ms, start, expected, cause) in cases {
         let fixture = ten_records().await;
         let leader_epoch = LeaderEpoch(2);
@@ -259,12 +277,14 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
             .directory
             .truncated()
             .note_rebuild(LeaderEpoch(rebuilt_at));
+
         partition.set_config(Arc::new(TopicConfig {
             retention_ms,
             ..TopicConfig::clone(&partition.config())
         }));
         partition.delete_records(Some(Offset(3))).unwrap();
         follow(partition, leader_epoch.0);
+
         if start > 10 {
             partition
                 .restart_as_follower(leader_epoch, Offset(start))
@@ -281,9 +301,12 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
                 records: Bytes::new(),
                 bounds,
             };
+
             partition.append_or_adopt_start(&fetched).unwrap();
         }
+
         fixture.disk.power_loss();
+
         assert_eq!(
             (
                 partition.reader().log_start_offset(),
@@ -320,6 +343,7 @@ async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
         offset: 1,
         leader_epoch: LeaderEpoch(9),
     };
+
     for is_running in [false, true] {
         let (_, environment) = new_world(&FOLDERS);
         let mut metadata = Metadata::default();
@@ -335,9 +359,11 @@ async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
             if is_running { &former.to } else { &rebuilt.to },
         )
         .await;
+
         if is_running {
             manager.apply(&rebuilt, || {}).await;
         }
+
         let partition = manager.partitions().remove(0);
         append(&partition, "expired", RequiredAcks::Leader)
             .await
@@ -365,14 +391,17 @@ async fn truncated_records_may_be_the_last_copy_unless_they_were_on_their_way_at
             ..TopicConfig::default()
         });
         lead(&fixture.partition, &[1, 2], &[1, 2], 0);
+
         for count in 1..=4 {
             append(&fixture.partition, "a", RequiredAcks::Leader)
                 .await
                 .unwrap();
+
             if count == handed_over {
                 fixture.partition.note_hand_over();
             }
         }
+
         fetched(&fixture.partition, 2, 2, None);
 
         let leader_epoch = LeaderEpoch(1);
@@ -382,6 +411,7 @@ async fn truncated_records_may_be_the_last_copy_unless_they_were_on_their_way_at
             retains_deletes: true,
             was_in_sync: false,
         };
+
         fixture.partition.follow(followed);
         fixture
             .partition
@@ -411,6 +441,7 @@ async fn records_before_the_start_of_a_new_leader_may_be_the_last_copy_if_the_re
             directory,
             ..
         } = &ten_lasting_records().await;
+
         let leader_epoch = LeaderEpoch(1);
         partition.follow(FollowedLeader {
             leader: BrokerId(2),
@@ -439,6 +470,7 @@ async fn set_a_record_aside(partition: &Partition) {
     append(partition, "diverged", RequiredAcks::Leader)
         .await
         .unwrap();
+
     follow(partition, 1);
     partition
         .truncate_as_follower(LeaderEpoch(1), || Offset(0))
@@ -458,6 +490,7 @@ async fn truncated_records_go_with_their_topic_but_stray_folders_stay() {
     }
     .to_record();
     let recreated = [vec![remove(1)], topic("gone", 3, 1)].concat();
+
     // Whether the broker sees the change, the change, and the number of folders of the old topic that stay.
     let cases = [
         (true, vec![remove(1)], 0),
@@ -466,6 +499,7 @@ async fn truncated_records_go_with_their_topic_but_stray_folders_stay() {
         (false, recreated, 1),
         (false, vec![remove(1), rebuilt], 2),
     ];
+
     for (is_running, records, left) in cases {
         let (disk, environment) = new_world(&["/a"]);
         let mut metadata = Metadata::default();
@@ -476,6 +510,7 @@ async fn truncated_records_go_with_their_topic_but_stray_folders_stay() {
         }
 
         let delta = metadata.change(&records);
+
         if is_running {
             manager.apply(&delta, || {}).await;
         } else {
@@ -483,6 +518,7 @@ async fn truncated_records_go_with_their_topic_but_stray_folders_stay() {
             drop(manager);
             manager = start(&environment, &["/a"], &delta.to).await;
         }
+
         // Past the first check of the retention.
         sleep(Duration::from_secs(60)).await;
 
@@ -494,6 +530,7 @@ async fn truncated_records_go_with_their_topic_but_stray_folders_stay() {
                 .filter(|folder| is_stray_of(name, folder))
                 .count()
         };
+
         assert_eq!(
             (count("gone"), count("kept")),
             (left, 1),

@@ -21,6 +21,7 @@ async fn failed_write_takes_the_directory_offline_and_appends_nothing() {
         .await
         .unwrap();
     fixture.disk.fail_after(Some(0));
+
     let failed = append(&fixture.partition, "b", RequiredAcks::All)
         .await
         .unwrap_err();
@@ -29,9 +30,12 @@ async fn failed_write_takes_the_directory_offline_and_appends_nothing() {
         (end(&fixture.partition), fixture.partition.high_watermark()),
         (Offset(1), Offset(1))
     );
+
     fixture.failures.changed().await.unwrap();
     assert!(fixture.directory.failure().is_some());
+
     fixture.disk.fail_after(None);
+
     let still = append(&fixture.partition, "c", RequiredAcks::Leader)
         .await
         .unwrap_err();
@@ -51,21 +55,25 @@ async fn disk_that_finishes_no_write_takes_the_directory_offline() {
     let fixture = fixture(TopicConfig::default());
     let second = Duration::from_secs(1);
     let hanging = fixture.directory.operation();
+
     for _ in 0..10 {
         append(&fixture.partition, "a", RequiredAcks::All)
             .await
             .unwrap();
         fixture.directory.check_progress(second, 4);
     }
+
     assert_eq!(
         fixture.directory.failure(),
         None,
         "other writes are finished"
     );
+
     for _ in 0..4 {
         assert_eq!(fixture.directory.failure(), None);
         fixture.directory.check_progress(second, 4);
     }
+
     assert_eq!(
         fixture.directory.failure().map(|reason| &**reason),
         Some("/data: no write has finished for 4 s")
@@ -83,14 +91,18 @@ async fn flushed_records_survive_power_loss() {
                 ..TopicConfig::default()
             },
         );
+
         for value in ["a", "b", "c"] {
             append(&before.partition, value, RequiredAcks::All)
                 .await
                 .unwrap();
         }
+
         before.disk.power_loss();
+
         let failed = append(&before.partition, "d", RequiredAcks::Leader).await;
         assert!(failed.is_err(), "seed {seed}: the power is gone");
+
         let after = open(
             Arc::clone(&before.disk),
             before.environment.clone(),
@@ -115,6 +127,7 @@ async fn closed_log_rejects_appends() {
         .await
         .unwrap();
     assert_eq!(fixture.partition.recovery_point(), Offset(1));
+
     append(&fixture.partition, "b", RequiredAcks::Leader)
         .await
         .unwrap_err();
@@ -137,10 +150,12 @@ async fn missing_segment_only_affects_its_own_records() {
             .await
             .unwrap();
     }
+
     fixture
         .disk
         .remove_file(Path::new("/data/orders-0/00000000000000000001.log"))
         .unwrap();
+
     let error = fixture
         .partition
         .read(Offset(1), None, 100, true)
@@ -152,22 +167,26 @@ async fn missing_segment_only_affects_its_own_records() {
             .contains("/data/orders-0/00000000000000000001.log"),
         "{error}"
     );
+
     for offset in [0, 2] {
         fixture
             .partition
             .read(Offset(offset), None, 100, true)
             .unwrap();
     }
+
     append(&fixture.partition, "d", RequiredAcks::All)
         .await
         .unwrap();
     assert_eq!(fixture.directory.failure(), None);
+
     // Deleting the records lets consumers continue.
     offloaded(&fixture, |partition| {
         partition.delete_records(Some(Offset(2)))
     })
     .await
     .unwrap();
+
     let error = fixture
         .partition
         .read(Offset(1), None, 100, true)
@@ -186,14 +205,17 @@ async fn failed_read_takes_the_directory_offline() {
             .await
             .unwrap();
     }
+
     fixture
         .disk
         .break_file(Path::new("/data/orders-0/00000000000000000000.log"));
+
     let error = fixture
         .partition
         .read(Offset(0), None, 100, true)
         .unwrap_err();
     assert_eq!(error.error_code(), ErrorCode::KafkaStorageError, "{error}");
+
     fixture.failures.changed().await.unwrap();
     assert!(matches!(
         fixture.partition.read(Offset(1), None, 1, true),
@@ -211,6 +233,7 @@ async fn missing_active_file_takes_only_its_partition_offline() {
         .await
         .unwrap();
     before.disk.power_loss();
+
     let after = open(
         Arc::clone(&before.disk),
         before.environment.clone(),
@@ -220,12 +243,14 @@ async fn missing_active_file_takes_only_its_partition_offline() {
         .disk
         .remove_file(Path::new("/data/orders-0/00000000000000000000.log"))
         .unwrap();
+
     for _ in 0..2 {
         let error = append(&after.partition, "b", RequiredAcks::All)
             .await
             .unwrap_err();
         assert_eq!(error.error_code(), ErrorCode::KafkaStorageError);
     }
+
     assert!(matches!(
         after.partition.check_leadership(None),
         Err(PartitionError::Offline(_))
@@ -240,21 +265,26 @@ async fn running_out_of_files_is_not_a_disk_failure() {
         .await
         .unwrap();
     fixture.disk.set_open_files_max(Some(0));
+
     for _ in 0..3 {
         let error = append(&fixture.partition, "b", RequiredAcks::All)
             .await
             .unwrap_err();
         assert_eq!(error.error_code(), ErrorCode::KafkaStorageError);
+
         let error = fixture
             .partition
             .read(Offset(0), None, 100, true)
             .map(|slice| slice.size_bytes);
         assert!(error.is_err() || fixture.disk.open_files() > 0);
+
         offloaded(&fixture, |partition| partition.flush_log())
             .await
             .unwrap_err();
     }
+
     assert_eq!(fixture.directory.failure(), None);
+
     fixture.disk.set_open_files_max(None);
     append(&fixture.partition, "c", RequiredAcks::All)
         .await
@@ -274,9 +304,11 @@ async fn flush_waits_until_files_can_be_opened() {
     append(&fixture.partition, "a", RequiredAcks::All)
         .await
         .unwrap();
+
     // The next flush has to open the file with the leader epochs.
     lead(&fixture.partition, &[1], &[1], 1);
     fixture.disk.set_open_files_max(Some(0));
+
     let waiting = start_append(&fixture.partition, "b", RequiredAcks::Leader);
     assert!(
         tokio::time::timeout(Duration::from_secs(5), waiting.wait())
@@ -287,9 +319,11 @@ async fn flush_waits_until_files_can_be_opened() {
         (end(&fixture.partition), fixture.partition.high_watermark()),
         (Offset(2), Offset(1))
     );
+
     fixture.disk.set_open_files_max(None);
     waiting.wait().await;
     waiting.take_results().remove(0).unwrap();
+
     assert_eq!(
         (
             fixture.partition.high_watermark(),

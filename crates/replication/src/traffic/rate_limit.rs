@@ -38,6 +38,7 @@ impl RateLimit {
         } else {
             u64::try_from(rate).unwrap_or(0)
         };
+
         if self.rate.swap(rate, Ordering::Relaxed) != rate {
             *self.passed_at.lock() = Instant::now();
         }
@@ -59,6 +60,7 @@ impl RateLimit {
         if rate == UNLIMITED || size_bytes == 0 {
             return;
         }
+
         let nanoseconds = size_bytes as u128 * 1_000_000_000 / u128::from(rate.max(1));
         let cost = u64::try_from(nanoseconds).map_or(COST_MAX, |nanoseconds| {
             Duration::from_nanos(nanoseconds).min(COST_MAX)

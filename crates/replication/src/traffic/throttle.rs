@@ -82,22 +82,27 @@ mod tests {
         let throttle = Throttle::new(ThrottleSide::Leader, BrokerId(1), Duration::from_secs(10));
         throttle.record(usize::MAX);
         assert_eq!(throttle.blocked_until(), None, "there is no limit");
+
         throttle.set_rate(1000);
         throttle.record(10_000);
         assert_eq!(throttle.blocked_until(), None, "ten seconds' worth at once");
+
         throttle.record(5000);
         assert_eq!(
             throttle.blocked_until(),
             Some(Instant::now() + Duration::from_secs(5))
         );
+
         advance(Duration::from_secs(5)).await;
         assert_eq!(throttle.blocked_until(), None);
+
         advance(Duration::from_secs(1000)).await;
         throttle.record(11_000);
         assert!(
             throttle.blocked_until().is_some(),
             "a long pause allows no more than a short one"
         );
+
         throttle.set_rate(i64::MAX);
         assert_eq!(throttle.blocked_until(), None);
     }
@@ -109,6 +114,7 @@ mod tests {
         throttle.record(100_000);
         advance(Duration::from_secs(3600)).await;
         assert!(throttle.blocked_until().is_some());
+
         throttle.set_rate(1000);
         assert_eq!(throttle.blocked_until(), None);
     }

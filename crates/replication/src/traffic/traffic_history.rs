@@ -67,6 +67,7 @@ impl TrafficHistory {
             at: start,
             topics: Vec::new(),
         };
+
         Self {
             sums: VecDeque::from([(start, ClientTraffic::default())]),
             older: empty(),
@@ -86,9 +87,11 @@ impl TrafficHistory {
                 topics.push((id, counts));
             }
         });
+
         if let Some(topics) = topics {
             self.older = std::mem::replace(&mut self.newer, TopicSample { at: now, topics });
         }
+
         while self
             .sums
             .get(1)
@@ -96,6 +99,7 @@ impl TrafficHistory {
         {
             self.sums.pop_front();
         }
+
         self.sums.push_back((now, ClientTraffic::of(&sum)));
     }
 
@@ -134,6 +138,7 @@ impl TrafficHistory {
                 topics.push((name.clone(), recent));
             }
         });
+
         (now.duration_since(self.older.at), topics)
     }
 }
@@ -154,10 +159,12 @@ mod tests {
         let early = of(2, "early");
         let mut history = TrafficHistory::new(start);
         early.add(TopicCount::BytesIn, 5);
+
         for seconds in (10..=7210).step_by(10) {
             steady.add(TopicCount::BytesIn, 100);
             history.note(at(seconds), &traffic);
         }
+
         let samples = history.samples(at(7215), &traffic);
         let samples: Vec<_> = samples
             .iter()
@@ -165,6 +172,7 @@ mod tests {
             .collect();
         assert_eq!(samples[..3], [(0, 72_105), (5, 72_105), (15, 72_005)]);
         assert_eq!(samples.last(), Some(&(3605, 36_105)));
+
         let recent = ClientTraffic {
             bytes_in: 400,
             ..Default::default()

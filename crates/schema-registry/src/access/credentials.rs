@@ -19,15 +19,18 @@ impl Credentials {
         if scheme.eq_ignore_ascii_case("Bearer") {
             return Some(Self::Token(rest.trim().to_owned()));
         }
+
         let decoded = STANDARD
             .decode(rest.trim())
             .ok()
             .filter(|_| scheme.eq_ignore_ascii_case("Basic"))?;
+
         // PLAIN separates its fields with NUL.
         let (user, password) = str::from_utf8(&decoded)
             .ok()
             .filter(|text| !text.contains('\0'))?
             .split_once(':')?;
+
         Some(Self::Password {
             user: user.to_owned(),
             password: password.to_owned(),
@@ -48,10 +51,12 @@ impl Credentials {
         let Self::Token(token) = self else {
             return None;
         };
+
         let claims = URL_SAFE_NO_PAD
             .decode(token.split('.').nth(1)?.trim_end_matches('='))
             .ok()?;
         let seconds = serde_json::from_slice::<Value>(&claims).ok()?["exp"].as_f64()?;
+
         #[expect(
             clippy::cast_possible_truncation,
             reason = "the cast saturates, and drops less than a millisecond"

@@ -18,12 +18,14 @@ async fn with_frozen_broker(test: impl AsyncFnOnce(Rc<Access>)) {
         "bootstrap.servers",
         &broker.local_addr().unwrap().to_string(),
     );
+
     properties.set("security.protocol", "SASL_PLAINTEXT");
     properties.set_account(Account {
         hash: None,
         user: "registry".to_owned(),
         password: "secret".to_owned(),
     });
+
     let cluster = Cluster::new(&properties, CLIENT_ID, |_| {}).unwrap();
     LocalSet::new()
         .run_until(test(Rc::new(Access::new(
@@ -49,6 +51,7 @@ fn accept(access: &Access, header: &str, mechanism: SaslMechanism) {
         tried: now,
         expiry_ms,
     };
+
     access
         .slot(digest(header.as_bytes()))
         .verdict
@@ -87,6 +90,7 @@ async fn hanging_up_does_not_get_around_the_limit_on_guesses() {
                 None
             );
         }
+
         assert_eq!(
             outcome(&access, &basic("alice:5"), 10).await,
             Some(Err(Code::TooManyRequests))
@@ -105,6 +109,7 @@ async fn known_callers_wait_for_a_second_at_most() {
             .iter()
             .for_each(|header| accept(&access, header, SaslMechanism::Plain));
         advance(LOGIN_LIFETIME).await;
+
         let call = |header: String| {
             let access = Rc::clone(&access);
             spawn_local(async move { outcome(&access, &header, 1100).await })

@@ -71,11 +71,13 @@ impl Candidate {
         if let Some((_, feature)) = UNSUPPORTED.iter().find(|(name, _)| is_used(name)) {
             return Err(ApiError::unsupported(feature));
         }
+
         let type_name = if body.schema_type.is_empty() {
             SchemaType::Avro.name().to_owned()
         } else {
             body.schema_type
         };
+
         let text = body.schema;
         let references = body.references;
         let metadata = body.metadata;
@@ -86,6 +88,7 @@ impl Candidate {
             metadata,
             rule_set: None,
         };
+
         if content.text.trim().is_empty() {
             // New metadata may come without its schema.
             let latest = state
@@ -103,6 +106,7 @@ impl Candidate {
                 ..latest.clone()
             };
         }
+
         for reference in content
             .references
             .iter_mut()
@@ -112,6 +116,7 @@ impl Candidate {
             let latest = state.live_versions(&target).next_back();
             reference.version = latest.ok_or_else(|| missing_reference(&target, -1))?.number;
         }
+
         let is_normalized = request.flag("normalize")? || settings::normalizes(state, subject);
         let dependencies = Dependencies::of(state, subject, &content)?;
         let mut schema =
@@ -121,12 +126,15 @@ impl Candidate {
         } else {
             schema.canonical_text()
         };
+
         if is_normalized {
             schema = dependencies.parse(&content.type_name, &text, Strictness::Stored)?;
             content.references.sort();
             content.references.dedup();
         }
+
         let original_text = std::mem::replace(&mut content.text, text);
+
         // Clients send 0 or -1 for none.
         let positive = |number: Option<i32>| number.filter(|number| *number > 0);
         Ok(Self {
@@ -150,15 +158,18 @@ impl Candidate {
                 return Err(missing_reference(&target, reference.version));
             }
         }
+
         if self.content.text.is_empty() {
             return Err(Code::InvalidSchema.because("Empty schema: it declares nothing."));
         }
+
         let dependencies = Dependencies::of(state, subject, &self.content)?;
         dependencies.parse(
             &self.content.type_name,
             &self.original_text,
             Strictness::New,
         )?;
+
         // It is of no use to store a text that later requests cannot read, such as one that has grown too large.
         dependencies
             .parse(
@@ -183,11 +194,13 @@ impl Candidate {
                 .filter(|entry| filter.includes(entry.version));
             included.filter(|entry| self.agrees_beside_text(subject, &entry.version.schema.content))
         };
+
         let has_same_text = |entry: &Entry<'_>| {
             let stored = &entry.version.schema.content;
             stored.references.len() == self.content.references.len()
                 && (stored.text == self.content.text || stored.text == self.original_text)
         };
+
         let saying_the_same = |schema: &Schema| {
             let own = Some(digest(schema.lookup_text().as_bytes()));
             related().find(|entry| lookup_digest(state, *entry, self.is_normalized) == own)
@@ -214,6 +227,7 @@ impl Candidate {
         let has_metadata = |wanted: &Metadata| {
             stored.metadata.as_deref().unwrap_or(&Metadata::default()) == wanted
         };
+
         own.type_name == stored.type_name
             && own.metadata.as_deref().is_none_or(has_metadata)
             && (own.references.is_empty()
@@ -226,6 +240,7 @@ fn lookup_digest(state: &State, entry: Entry<'_>, is_normalized: bool) -> Option
     let stored = &entry.version.schema;
     *stored.lookup_digests[usize::from(is_normalized)].get_or_init(|| {
         let mut schema = parse_stored(state, entry).ok()?;
+
         if is_normalized {
             let dependencies = Dependencies::of(state, entry.subject, &stored.content).ok()?;
             schema = dependencies
@@ -236,6 +251,7 @@ fn lookup_digest(state: &State, entry: Entry<'_>, is_normalized: bool) -> Option
                 )
                 .ok()?;
         }
+
         Some(digest(schema.lookup_text().as_bytes()))
     })
 }

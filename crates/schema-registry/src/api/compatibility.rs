@@ -49,6 +49,7 @@ impl Level {
                     "Invalid compatibility level {text:.50}. Valid values are {names}."
                 ))
             })?;
+
         let is_full = name.starts_with("FULL");
         Ok(Self {
             name,
@@ -75,14 +76,19 @@ pub(super) fn test(
         }
         None => None,
     };
+
     settings::check_understood(state, subject)?;
+
     let candidate = Candidate::of(state, request, subject)?;
     candidate.check_new(state, subject)?;
+
     let problems = problems(state, subject, &candidate.schema, against)?;
     let mut answer = json!({"is_compatible": problems.is_empty()});
+
     if request.flag("verbose")? {
         answer["messages"] = json!(problems);
     }
+
     Ok(answer.into())
 }
 
@@ -98,28 +104,33 @@ pub(super) fn problems(
     if !level.is_backward && !level.is_forward {
         return Ok(Vec::new());
     }
+
     let count = if level.is_transitive { usize::MAX } else { 1 };
     let older = against.map_or_else(
         || state.live_versions(subject).rev().take(count).collect(),
         |entry| vec![entry],
     );
+
     let mut effort = Effort::default();
     let mut compared_bytes = 0;
     for entry in older {
         let content = &entry.version.schema.content;
         compared_bytes += content.text.len();
         compared_bytes += Dependencies::of(state, subject, content).map_or(0, |it| it.size_bytes());
+
         if compared_bytes > COMPARED_BYTES_MAX {
             return Err(too_much(&format!(
                 "the versions of the subject have more than {COMPARED_BYTES_MAX} bytes"
             )));
         }
+
         let problems = compare(state, level, new, entry, &mut effort)
             .map_err(|error| too_much(&error.to_string()))?;
         if !problems.is_empty() {
             return Ok(problems);
         }
     }
+
     Ok(Vec::new())
 }
 
@@ -140,6 +151,7 @@ fn compare(
             )]);
         }
     };
+
     let mut problems = Vec::new();
     let mut report = |roles: String, found: Vec<Incompatibility>| {
         let intro = format!("With {}, {roles}:", level.name);
@@ -149,20 +161,24 @@ fn compare(
                 it.kind, it.path, it.problem, it.remedy
             )
         };
+
         problems.extend(found.into_iter().map(describe));
     };
+
     if level.is_backward {
         let roles = format!(
             "the new schema (the reader) cannot read the data of version {number} (the writer)"
         );
         report(roles, new.incompatibilities(&old, effort)?);
     }
+
     if level.is_forward {
         let roles = format!(
             "version {number} (the reader) cannot read the data of the new schema (the writer)"
         );
         report(roles, old.incompatibilities(new, effort)?);
     }
+
     problems.truncate(INCOMPATIBILITIES_MAX);
     Ok(problems)
 }

@@ -17,6 +17,7 @@ pub(super) fn subject(state: &State, request: &ApiRequest, subject: &Subject) ->
         .next_back()
         .ok_or_else(|| no_subject(subject))?
         .number;
+
     let live: Vec<Entry<'_>> = state.live_versions(subject).collect();
     let (entries, records) = match (is_permanent, live.is_empty()) {
         (false, true) => {
@@ -41,6 +42,7 @@ pub(super) fn subject(state: &State, request: &ApiRequest, subject: &Subject) ->
             (all, records)
         }
     };
+
     check(state, subject, &entries, is_permanent)?;
     Ok(Decision::changing(
         entries.iter().map(|entry| entry.number).collect(),
@@ -67,6 +69,7 @@ pub(super) fn version(
             Filter::All
         },
     )?;
+
     let named = format!("Subject '{subject}' Version {}", entry.number);
     let records = match (is_permanent, entry.version.is_deleted) {
         (false, true) => {
@@ -86,16 +89,19 @@ pub(super) fn version(
                 .as_deref()
                 .cloned()
                 .unwrap_or_default();
+
             let value = SchemaValue {
                 id: entry.version.id,
                 is_deleted: true,
                 content,
                 unknown,
             };
+
             vec![value.into_record(subject, entry.number)]
         }
         (true, true) => erase(state, subject, &[entry]),
     };
+
     check(state, subject, &[entry], is_permanent)?;
     Ok(Decision::changing(
         json!(entry.number),
@@ -116,12 +122,14 @@ fn check(
     is_permanent: bool,
 ) -> Result<(), ApiError> {
     modes::check_writable(state, subject)?;
+
     let goes_too = |it: &Entry<'_>| {
         it.subject == subject
             && entries
                 .binary_search_by_key(&it.number, |it| it.number)
                 .is_ok()
     };
+
     // A softly deleted schema is still read by its id, with its references.
     let needs_it = |referrer: &Entry<'_>| {
         (is_permanent || !referrer.version.is_deleted) && !goes_too(referrer)
@@ -134,6 +142,7 @@ fn check(
             )));
         }
     }
+
     Ok(())
 }
 
@@ -147,11 +156,13 @@ fn erase(state: &State, subject: &Subject, entries: &[Entry<'_>]) -> Vec<Record>
         .iter()
         .map(|entry| Key::Schema(subject.clone(), entry.number))
         .collect();
+
     if state.versions(subject).nth(entries.len()).is_none() {
         keys.push(Key::DeleteSubject(subject.clone()));
         keys.extend(state.config(subject).map(|_| Key::Config(subject.clone())));
         keys.extend(state.mode(subject).map(|_| Key::Mode(subject.clone())));
     }
+
     records.extend(keys.iter().flat_map(|key| state.tombstones(key)));
     records
 }

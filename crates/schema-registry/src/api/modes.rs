@@ -57,6 +57,7 @@ pub(super) fn effective(state: &State, subject: &Subject) -> Mode {
         .into_iter()
         .flatten()
         .find(|mode| *mode == Mode::ReadOnlyOverride);
+
     overriding
         .or(modes.into_iter().flatten().next())
         .unwrap_or(Mode::ReadWrite)
@@ -81,6 +82,7 @@ pub(super) fn get(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
             "Subject '{scope}' does not have subject-level mode configured"
         )));
     }
+
     Ok(json!({"mode": effective(state, scope).name()}).into())
 }
 
@@ -91,6 +93,7 @@ struct Body {
 
 pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decided {
     scope.check()?;
+
     let mode = request
         .body::<Body>()?
         .mode
@@ -102,11 +105,13 @@ pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
                 Mode::ALL.map(Mode::name).join(", ")
             ))
         })?;
+
     let begins_import = mode == Mode::Import && effective(state, scope) != Mode::Import;
     if begins_import && !request.flag("force")? && has_live_versions(state, scope) {
         return Err(Code::NotPermitted
             .because("Cannot import since found existing subjects. Set force=true."));
     }
+
     let members = Map::from_iter([("mode".to_owned(), json!(mode.name()))]);
     let record = Key::Mode(scope.clone()).with(&value_of(scope, members.clone()));
     Ok(Decision::changing(
@@ -120,6 +125,7 @@ fn has_live_versions(state: &State, scope: &Subject) -> bool {
     if !scope.name().is_empty() {
         return state.live_versions(scope).next().is_some();
     }
+
     let mut subjects = state
         .subjects_from(scope)
         .filter(|(subject, _)| subject.context() == scope.context());

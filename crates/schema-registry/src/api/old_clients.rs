@@ -29,6 +29,7 @@ pub(crate) fn remove_newer_members(request: &ApiRequest, answer: &mut Value) {
         (_, ["subjects", ..] | ["schemas"]) => &["guid", "deleted"],
         _ => return,
     };
+
     let versions = match answer {
         Value::Array(versions) => versions.as_mut_slice(),
         version => std::slice::from_mut(version),

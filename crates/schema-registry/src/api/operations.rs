@@ -43,6 +43,7 @@ pub(super) fn skip_ids(state: &State, request: &ApiRequest) -> Decided {
             "The ids up to {highest} are used, so the next one must be higher."
         )));
     }
+
     let record = Key::NextId.with(&json!({"id": id, "log_start_offset": state.log_start_offset()}));
     Ok(Decision::changing(
         json!({"id": id}),

@@ -75,6 +75,7 @@ pub(super) fn find<'a>(
     let Some(number) = number else {
         return Ok(latest);
     };
+
     let found = state
         .version(subject, number)
         .filter(|entry| filter.includes(entry.version));
@@ -86,6 +87,7 @@ pub(super) fn find<'a>(
 fn members_within(entry: Entry<'_>, implied: &str) -> Map<String, Value> {
     let content = &entry.version.schema.content;
     let mut members = content.members();
+
     if entry.subject.context() != implied && !content.references.is_empty() {
         let qualified = |it: &Reference| {
             json!(Reference {
@@ -93,11 +95,13 @@ fn members_within(entry: Entry<'_>, implied: &str) -> Map<String, Value> {
                 ..it.clone()
             })
         };
+
         members.insert(
             "references".to_owned(),
             content.references.iter().map(qualified).collect(),
         );
     }
+
     members.insert("subject".to_owned(), json!(entry.subject.as_str()));
     members.insert("version".to_owned(), json!(entry.number));
     members.insert("id".to_owned(), json!(entry.version.id));
@@ -105,12 +109,14 @@ fn members_within(entry: Entry<'_>, implied: &str) -> Map<String, Value> {
         "guid".to_owned(),
         json!(entry.version.schema.guid.to_string()),
     );
+
     members.extend(
         entry
             .version
             .is_deleted
             .then(|| ("deleted".to_owned(), json!(true))),
     );
+
     members
 }
 
@@ -169,6 +175,7 @@ pub(super) fn formatted(
             )));
         }
     }
+
     Ok(members.into())
 }
 
@@ -193,6 +200,7 @@ fn selected<'a>(
     } else {
         Subject::within(&request.context, prefix)
     };
+
     state
         .subjects_from(&first)
         .filter(move |(subject, _)| match &everywhere {
@@ -221,6 +229,7 @@ pub(super) fn schemas(state: &State, request: &ApiRequest) -> Decided {
         let latest = included.next_back();
         included.take_while(move |_| !is_latest_only).chain(latest)
     });
+
     // Tools copy schemas from this list, and other references would give them other GUIDs.
     let is_qualified = wants_qualified(request)?;
     request.page(entries, |entry| {
@@ -275,6 +284,7 @@ pub(super) fn in_any_context<'a>(
         {
             return Err(error);
         }
+
         let found = state
             .contexts()
             .filter_map(|context| search(&Subject::within(context, subject.name())).ok());
@@ -291,6 +301,7 @@ fn agreed<'a>(
     let Some(first) = entries.next() else {
         return Ok(None);
     };
+
     let meaning = |entry: Entry<'a>| {
         let content = &entry.version.schema.content;
         (
@@ -300,6 +311,7 @@ fn agreed<'a>(
                 .map(|it| it.texts()),
         )
     };
+
     match entries.find(|entry| meaning(*entry) != meaning(first)) {
         Some(other) => Err(Code::NoSchema.because(format!(
             "Schema not found: the request fits both {} and {}, which differ. Add /contexts/NAME to the URL.",
@@ -333,6 +345,7 @@ pub(super) fn latest_with_metadata(
     subject: &Subject,
 ) -> Decided {
     let filter = Filter::of(request)?;
+
     let has_all = |entry: &Entry<'_>| {
         let metadata = entry.version.schema.content.metadata.as_ref();
         let mut wanted = request.all("key").zip(request.all("value"));
@@ -340,7 +353,9 @@ pub(super) fn latest_with_metadata(
             wanted.all(|(key, value)| it.properties.get(key).is_some_and(|has| has == value))
         })
     };
+
     find(state, subject, "latest", filter)?;
+
     let found = state
         .versions(subject)
         .rfind(|entry| filter.includes(entry.version) && has_all(entry));
@@ -367,9 +382,11 @@ pub(super) fn find_id<'a>(
     let id = text.parse().map_err(|_| missing())?;
     let subject = named_subject(state, request);
     let meant = state.by_id(subject.context(), id);
+
     if subject.name().is_empty() {
         return meant.ok_or_else(missing);
     }
+
     let of_subject = |context: &str| {
         // If another registry has given the id to several schemas, the records of this subject have its own.
         let named = Subject::within(context, subject.name());
@@ -378,6 +395,7 @@ pub(super) fn find_id<'a>(
             .filter(|entry| entry.version.id == id);
         with_id.max_by_key(|entry| !entry.version.is_deleted)
     };
+
     let found = match of_subject(subject.context()) {
         // A deserializer names the subject of its topic, and leaves it to the registry to find the context of that.
         None if subject.context() == DEFAULT_CONTEXT => {
@@ -385,6 +403,7 @@ pub(super) fn find_id<'a>(
         }
         found => found,
     };
+
     found.or(meant).ok_or_else(missing)
 }
 
@@ -459,11 +478,13 @@ pub(super) fn find_guid<'a>(
         let has_subject = state
             .holders(context, entry.version.id)
             .any(|it| it.subject.name() == subject.name());
+
         (
             has_subject && subject.context() == DEFAULT_CONTEXT,
             context == subject.context(),
         )
     };
+
     let entries = guid_holders(state, text)?;
     let best = entries.iter().map(fitness).max();
     agreed(

@@ -22,16 +22,20 @@ pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) ->
             .find(state, subject, filter)
             .ok_or_else(no_schema)
     })?;
+
     Ok(reading::formatted(state, request, found)?.into())
 }
 
 pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -> Decided {
     subject.check()?;
+
     if subject.name().is_empty() {
         return Err(Code::InvalidSubject.because("The name of the subject is empty."));
     }
+
     let candidate = Candidate::of(state, request, subject)?;
     let mode = modes::effective(state, subject);
+
     if let Some(known) = candidate.find(state, subject, Filter::Live) {
         let has_other_id = candidate.id.is_some_and(|id| id != known.version.id);
         let has_other_number = candidate
@@ -42,7 +46,9 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
             return answer_for_known(request, known);
         }
     }
+
     modes::check_writable(state, subject)?;
+
     match (mode, candidate.id) {
         (Mode::Import, Some(id)) => import(state, subject, candidate, id),
         (Mode::Import, None) => Err(Code::NotPermitted.because(format!(
@@ -64,12 +70,14 @@ fn answer_for_known(request: &ApiRequest, entry: Entry<'_>) -> Decided {
 fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
     settings::check_understood(state, subject)?;
     candidate.check_new(state, subject)?;
+
     let number = next_version(state, subject)?;
     if candidate.version.is_some_and(|wanted| wanted != number) {
         return Err(
             Code::InvalidSchema.because(format!("The next version of {subject} is {number}."))
         );
     }
+
     let problems = compatibility::problems(state, subject, &candidate.schema, None)?;
     if !problems.is_empty() {
         return Err(Code::Incompatible.because(format!(
@@ -77,6 +85,7 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
             problems.join(" ")
         )));
     }
+
     let latest = state
         .live_versions(subject)
         .next_back()
@@ -91,11 +100,13 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
             "rule sets, which a new version would inherit from the latest one",
         ));
     }
+
     let mut content = candidate.content;
     let metadata = content
         .metadata
         .or_else(|| Some(Box::new(inherited(latest?.metadata.as_deref()?, number))));
     content.metadata = metadata.filter(|metadata| **metadata != Metadata::default());
+
     let known = state
         .by_guid(subject.context(), content.guid())
         .find(|it| it.version.schema.content == content);
@@ -113,6 +124,7 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
             .checked_add(1)
             .ok_or_else(|| used_up("ids of this context"))?,
     };
+
     Ok(stored(
         subject,
         number,
@@ -134,12 +146,14 @@ fn inherited(predecessor: &Metadata, number: i32) -> Metadata {
 /// Stores the text as it was sent, and checks no rules, because another registry has accepted it.
 fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> Decided {
     let mut content = candidate.content.clone();
+
     // Clients that ask for text cannot read a descriptor in Base64, which has neither braces nor semicolons.
     if !matches!(candidate.schema, Schema::Protobuf(_))
         || candidate.original_text.contains(['{', ';'])
     {
         content.text = candidate.original_text;
     }
+
     if let Some(holder) = state.by_id(subject.context(), id) {
         let known = &holder.version.schema.content;
         if *known != content && *known != candidate.content {
@@ -150,8 +164,10 @@ fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> De
             );
             return Err(Code::NotPermitted.because(message));
         }
+
         content = known.clone();
     }
+
     let number = candidate
         .version
         .map_or_else(|| next_version(state, subject), Ok)?;
@@ -165,6 +181,7 @@ fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> De
         );
         return Err(Code::IdMismatch.because(message));
     }
+
     // The choice of an id concerns all subjects.
     Ok(stored(subject, number, id, content, Right::Cluster))
 }
@@ -187,11 +204,13 @@ fn stored(subject: &Subject, number: i32, id: i32, content: Content, right: Righ
     answer["id"] = json!(id);
     answer["version"] = json!(number);
     answer["guid"] = json!(content.guid().to_string());
+
     let value = SchemaValue {
         id,
         is_deleted: false,
         content,
         unknown: Map::new(),
     };
+
     Decision::changing(answer, right, vec![value.into_record(subject, number)])
 }

@@ -30,21 +30,26 @@ impl ApiRequest {
             // Without the empty name, the path of a subject's settings could become another route.
             return Err(Code::NoRoute.because("The path has an empty segment."));
         }
+
         let mut context = DEFAULT_CONTEXT.to_owned();
+
         if segments.len() > 2 && segments[0] == "contexts" {
             context = format!(".{}", segments[1].trim_matches(':').trim_start_matches('.'));
             segments.drain(..2);
         }
+
         let mut parameters = Vec::new();
         for parameter in uri.query().unwrap_or_default().replace('+', " ").split('&') {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
             parameters.push((decode(name)?, decode(value)?));
         }
+
         let method = if method == Method::HEAD {
             Method::GET
         } else {
             method
         };
+
         Ok(Self {
             method,
             context,
@@ -115,12 +120,14 @@ impl ApiRequest {
             .body
             .strip_prefix("\u{feff}".as_bytes())
             .unwrap_or(&self.body);
+
         serde_json::from_slice(body).map_err(|error| {
             let code = if error.is_data() {
                 Code::Unsupported
             } else {
                 Code::BadRequest
             };
+
             code.because(format!(
                 "The body is not the JSON object that this route takes: {:.500}",
                 error.to_string()

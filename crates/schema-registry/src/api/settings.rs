@@ -69,6 +69,7 @@ pub(super) fn check_understood(state: &State, subject: &Subject) -> Result<(), A
             return Err(ApiError::unsupported(&feature));
         }
     }
+
     Ok(())
 }
 
@@ -95,6 +96,7 @@ pub(super) fn get(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
             format!("Subject '{scope}' does not have subject-level compatibility configured");
         return Err(Code::NoSubjectConfig.because(message));
     }
+
     let scopes = scope.scopes();
     let sources = scopes[..if inherits { scopes.len() } else { 1 }]
         .iter()
@@ -102,15 +104,18 @@ pub(super) fn get(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
         .filter_map(|it| state.config(it));
     let mut settings = Map::from_iter([(LEVEL.to_owned(), json!(level(state, scope)?.name))]);
     sources.for_each(|source| settings.extend(source.clone()));
+
     Ok(Value::from(settings).into())
 }
 
 pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decided {
     scope.check()?;
+
     let wanted: Map<String, Value> = request.body()?;
     if let Some(name) = first_unsupported(&wanted) {
         return Err(ApiError::unsupported(&format!("the setting {name}")));
     }
+
     let is_known = |name: &str| {
         ["compatibility", LEVEL, NORMALIZE].contains(&name) || UNSUPPORTED.contains(&name)
     };
@@ -120,14 +125,17 @@ pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
     {
         return Err(ApiError::unsupported(&format!("the setting {name:.50}")));
     }
+
     let given = |name: &str| wanted.get(name).filter(|value| !value.is_null());
     let mut settings = state.config(scope).cloned().unwrap_or_default();
     let mut answer = Map::new();
+
     if let Some(value) = given("compatibility").or_else(|| given(LEVEL)) {
         let level = Level::named(value.as_str().unwrap_or(&value.to_string()))?;
         settings.insert(LEVEL.to_owned(), json!(level.name));
         answer.insert("compatibility".to_owned(), json!(level.name));
     }
+
     if let Some(value) = given(NORMALIZE) {
         let invalid = || Code::Unsupported.because("The setting normalize must be true or false.");
         settings.insert(
@@ -136,6 +144,7 @@ pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
         );
         answer.insert(NORMALIZE.to_owned(), value.clone());
     }
+
     if answer.is_empty() {
         return Err(Code::InvalidCompatibility
             .because("The body sets neither compatibility nor normalize."));
@@ -143,6 +152,7 @@ pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
     if state.config(scope) == Some(&settings) {
         return Ok(Value::from(answer).into());
     }
+
     modes::check_writable(state, scope)?;
     Ok(Decision::changing(
         answer.into(),
@@ -160,7 +170,9 @@ pub(super) fn delete(state: &State, scope: &Subject) -> Decided {
             Err(no_subject(scope))
         };
     };
+
     modes::check_writable(state, scope)?;
+
     let mut answer = Value::from(settings.clone());
     answer[LEVEL] = level;
     Ok(Decision::changing(

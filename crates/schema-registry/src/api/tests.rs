@@ -40,6 +40,7 @@ impl Registry {
     /// Keeps the last record of each key unless it is a tombstone, and reads the topic as a new instance would.
     fn compact(&mut self) {
         self.log.retain(|(.., origin)| *origin != Origin::Aborted);
+
         let last: HashMap<_, _> = self
             .log
             .iter()
@@ -47,6 +48,7 @@ impl Registry {
             .collect();
         self.log
             .retain(|(offset, record, _)| last[&record.key] == *offset && record.value.is_some());
+
         self.state = State::default();
         self.log
             .iter()
@@ -72,6 +74,7 @@ impl Registry {
             .into_iter()
             .flat_map(|it| it.records)
             .for_each(|record| self.append(record, Origin::Own));
+
         Ok(match decision.answer {
             Answer::Json(value) => value,
             Answer::Text(text) => json!(text),
@@ -88,6 +91,7 @@ impl Registry {
             &format!("POST /subjects/{subject}/versions"),
             &json!({"schema": schema}),
         )?;
+
         Ok((
             answer["id"].as_i64().unwrap(),
             answer["version"].as_i64().unwrap(),
@@ -101,6 +105,7 @@ fn record(fields: &[&str]) -> String {
         .iter()
         .map(|name| format!(r#"{{"name":"{name}","type":"int","default":0}}"#))
         .collect();
+
     format!(
         r#"{{"type":"record","name":"Order","fields":[{}]}}"#,
         fields.join(",")
@@ -111,6 +116,7 @@ fn record(fields: &[&str]) -> String {
 fn errors_have_confluents_codes() {
     let mut registry = Registry::default();
     registry.register("a", &record(&[])).unwrap();
+
     for (line, body, code) in [
         ("GET /subjects/b/versions", json!(null), 40401),
         ("GET /subjects/b/versions/1", json!(null), 40401),
@@ -181,6 +187,7 @@ fn what_is_left_out_is_refused_by_name() {
 fn each_change_names_its_right() {
     let mut registry = Registry::default();
     registry.register("orders-value", &record(&[])).unwrap();
+
     for (line, body, right) in [
         (
             "POST /subjects/orders-key/versions",

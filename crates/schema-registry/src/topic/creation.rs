@@ -16,6 +16,7 @@ impl Topic {
         if self.open(&self.cluster).await?.is_none() {
             return self.create().await;
         }
+
         let admin = Admin::new(self.cluster.clone());
         let options = DescribeConfigsOptions {
             names: Some(vec![CLEANUP_POLICY.to_owned()]),
@@ -41,6 +42,7 @@ impl Topic {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -55,6 +57,7 @@ impl Topic {
             ),
             ("unclean.leader.election.enable", "false".to_owned()),
         ];
+
         let topic = NewTopic {
             name: self.name.clone(),
             partitions: Some(1),
@@ -62,6 +65,7 @@ impl Topic {
             assignment: Vec::new(),
             configs: configs.map(|(name, value)| (name.to_owned(), value)).into(),
         };
+
         if !self.create_unless_present(topic).await? {
             // Another instance was quicker. The next attempt checks its topic.
             return Err(ClientError::TimedOut(format!(
@@ -69,11 +73,13 @@ impl Topic {
                 self.name
             )));
         }
+
         tracing::info!(
             topic = self.name,
             replicas,
             "the schema registry has created its topic"
         );
+
         if replicas < self.replication_factor {
             let wanted = self.replication_factor;
             tracing::warn!(
@@ -82,6 +88,7 @@ impl Topic {
                 "the topic of the schema registry has fewer replicas, for lack of brokers"
             );
         }
+
         Ok(())
     }
 
@@ -93,6 +100,7 @@ impl Topic {
             .nodes()
             .await?
             .len();
+
         Ok(i16::try_from(brokers)
             .unwrap_or(i16::MAX)
             .clamp(1, self.replication_factor))

@@ -58,6 +58,7 @@ impl Topic {
                     backoff.next_pause()
                 }
             };
+
             let _ = timeout(pause, self.demand.notified()).await;
         }
     }
@@ -67,6 +68,7 @@ impl Topic {
         if error.is_transient() && !has_lasted {
             return;
         }
+
         let failure = Some(ApiError::from(error.clone()));
         if self.progress.borrow().failure != failure {
             let error = error.message();
@@ -88,6 +90,7 @@ impl Topic {
     ) -> Result<(), ClientError> {
         // The client's own retries are meant for a caller who waits, and would be too frequent in a long outage.
         let cluster = self.cluster.without_retries();
+
         if self.cluster_id.borrow().is_none() {
             let metadata = cluster
                 .operation_within("metadata", PATIENCE)
@@ -95,6 +98,7 @@ impl Topic {
                 .await?;
             self.cluster_id.replace(metadata.cluster_id);
         }
+
         let has_guard = self.has_visible_guard().await?;
         let Some(mut reader) = self.open(&cluster).await? else {
             if known.take().is_some_and(|cursor| cursor.last.is_some()) {
@@ -102,6 +106,7 @@ impl Topic {
                     topic = self.name,
                     "the topic of the schema registry is gone; only known ids are still served"
                 );
+
                 let state = self.state().successor(0);
                 let former = self.contents.take().into_former();
                 self.contents.replace(Contents {
@@ -110,6 +115,7 @@ impl Topic {
                     ..Contents::default()
                 });
             }
+
             let before = Troubles::of(&self.state());
             self.contents.borrow_mut().exists = false;
             self.contents.borrow_mut().state.set_guard(has_guard);
@@ -117,31 +123,39 @@ impl Topic {
             self.publish(0);
             return Ok(());
         };
+
         let continued = match *known {
             Some(cursor) if !cursor.is_stale() && is_unchanged(&mut reader, cursor).await? => {
                 cursor
             }
             _ => self.load(&mut reader).await?,
         };
+
         let cursor = known.insert(continued);
         loop {
             self.publish(cursor.offset);
+
             let batches = fetch(&mut reader, cursor.offset, IDLE_WAIT).await?;
             backoff.reset();
+
             if batches.is_empty() {
                 // A former leader may answer so for ever.
                 reader.refresh().await?;
+
                 let has_forgotten_ids = self.state().has_forgotten_ids();
                 if has_forgotten_ids && !self.has_visible_guard().await? {
                     self.contents.borrow_mut().state.set_guard(false);
                 }
             }
+
             let start = only(reader.start_offsets(&[0]).await)?;
             if cursor.is_stale() || start != self.state().log_start_offset() {
                 *cursor = self.load(&mut reader).await?;
                 continue;
             }
+
             cursor.read_at_ms = LiveClock.now_ms();
+
             let mut contents = self.contents.borrow_mut();
             let before = Troubles::of(&contents.state);
             batches
@@ -157,6 +171,7 @@ impl Topic {
             failure: None,
         });
         self.is_unanswered.set(false);
+
         if before.failure.is_some() {
             tracing::info!(topic = self.name, "the schema registry can read its topic");
         }
@@ -170,22 +185,26 @@ impl Topic {
             last: None,
             read_at_ms: 0,
         };
+
         let end = only(
             reader
                 .end_offsets(&[0], IsolationLevel::ReadCommitted)
                 .await,
         )?;
+
         let mut contents = Contents {
             state: self.state().successor(cursor.offset),
             exists: true,
             ..Contents::default()
         };
+
         while cursor.offset < end {
             let batches = fetch(reader, cursor.offset, IDLE_WAIT).await?;
             batches
                 .iter()
                 .try_for_each(|batch| contents.take(batch, &mut cursor))?;
         }
+
         let has_lost_start = contents.state.log_start_offset() > self.state().log_start_offset();
         let has_lost_end = end < self.state().end_offset();
         if has_lost_end {
@@ -195,11 +214,13 @@ impl Topic {
                 "the topic of the schema registry has lost its latest records"
             );
         }
+
         tracing::info!(
             topic = self.name,
             end,
             "the schema registry has read its topic"
         );
+
         let before = self.contents.take();
         contents.state.set_guard(has_guard);
         before
@@ -207,12 +228,14 @@ impl Topic {
             .iter()
             .chain([&before.state])
             .for_each(|earlier| contents.state.compare_ids(earlier));
+
         Troubles::of(&before.state).report_new(&contents.state);
         contents.former = if has_lost_start || has_lost_end {
             before.into_former()
         } else {
             before.former
         };
+
         self.contents.replace(contents);
         self.reloads.notify_one();
         Ok(Cursor {
@@ -248,6 +271,7 @@ impl Troubles {
                 "the schema registry is read-only until POST /dohle/take-over: another one has written"
             );
         }
+
         if let Some(first_offset) = state
             .first_skipped_offset()
             .filter(|_| !self.has_skipped_records)
@@ -259,11 +283,13 @@ impl Troubles {
                 "the schema registry skips records that are unreadable, or at a wrong offset"
             );
         }
+
         if state.has_forgotten_ids() && !self.has_forgotten_ids {
             tracing::error!(
                 "the topic of the schema registry was deleted or has lost records; new ids wait for PUT /dohle/next-id"
             );
         }
+
         let count = state.ambiguous_ids().len();
         if count > self.ambiguous_id_count {
             tracing::error!(
@@ -286,6 +312,7 @@ async fn fetch(
         size_bytes_max: FETCH_BYTES,
         isolation_level,
     };
+
     Ok(only(reader.fetch(&[position], wait).await?)?.batches)
 }
 
@@ -294,6 +321,7 @@ async fn is_unchanged(reader: &mut TopicReader, cursor: Cursor) -> Result<bool, 
     let Some(last) = cursor.last else {
         return Ok(false);
     };
+
     match fetch(reader, last.base_offset, IDLE_WAIT).await {
         Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => Ok(false),
         fetched => Ok(fetched?.first().is_some_and(|batch| batch.header == last)),
@@ -321,6 +349,7 @@ impl Contents {
                 let text = format!("The batch at offset {} is damaged.", header.base_offset);
                 ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text))
             })?;
+
         for record in intact
             .into_iter()
             .filter(|record| !header.is_control() && record.offset >= cursor.offset)
@@ -331,12 +360,14 @@ impl Contents {
                 Some(_) if record.headers.iter().any(|(name, _)| name == HEADER) => Origin::Own,
                 _ => Origin::Foreign,
             };
+
             let offset = record.offset;
             let record = Record {
                 key: record.key.unwrap_or_default(),
                 value: record.value,
             };
             self.state.apply(offset, &record, origin);
+
             if !self.former.is_empty()
                 && let Some((Key::Schema(subject, number), _)) = Key::decode(&record.key)
             {
@@ -345,16 +376,19 @@ impl Contents {
                     .for_each(|former| self.state.compare_version(former, &subject, number));
             }
         }
+
         if batch.outcome == Some(TransactionOutcome::Committed) {
             self.commits.truncate(COMMITS_KEPT - 1);
             self.commits
                 .push_front((header.producer_id, header.producer_epoch));
         }
+
         *cursor = Cursor {
             offset: cursor.offset.max(header.last_offset() + 1),
             last: Some(header),
             ..*cursor
         };
+
         Ok(())
     }
 }

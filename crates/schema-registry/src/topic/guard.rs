@@ -22,17 +22,20 @@ impl Topic {
             .operation_within("metadata", PATIENCE)
             .metadata(Some(std::slice::from_ref(&name)))
             .await?;
+
         let lacking = || ClientError::Disconnected("the response lacks the topic".to_owned());
         let code = metadata.topics.first().ok_or_else(lacking)?.error_code;
         if code == ErrorCode::UnknownTopicOrPartition.code() {
             return Ok(false);
         }
+
         ClientError::check(
             code,
             Some(&format!(
                 "It needs the rights Describe and Create on the topic {name}."
             )),
         )?;
+
         Ok(true)
     }
 
@@ -46,6 +49,7 @@ impl Topic {
 
     pub(super) async fn create_guard(&self) -> Result<(), ClientError> {
         let name = guard_name(&self.name);
+
         // Nobody reads it, but a partition without a leader would raise alarms.
         let replicas = self.replica_count().await?;
         self.create_unless_present(NewTopic {

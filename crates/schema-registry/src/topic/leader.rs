@@ -21,19 +21,24 @@ impl Topic {
         loop {
             sleep(INTERVAL).await;
             round = round.wrapping_add(1);
+
             // The follower reports failures.
             let Ok(mut usual) = self.metadata_at(Route::Any).await else {
                 continue;
             };
+
             // Kafka shuffles them.
             usual.brokers.sort_by_key(|broker| broker.node_id);
+
             let Some(index) = round.checked_rem(usual.brokers.len()) else {
                 continue;
             };
+
             let id = usual.brokers[index].node_id;
             let Ok(other) = self.metadata_at(Route::Node(id)).await else {
                 continue;
             };
+
             // Each login of a caller is a new connection, which a bootstrap address may lead to a cut-off broker.
             let may_lead_astray = !self.cluster.prefers_one_of(&usual);
             if is_later(&other, &usual) || (may_lead_astray && epoch(&other) == epoch(&usual)) {
@@ -51,6 +56,7 @@ impl Topic {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
+
         self.cluster
             .without_retries()
             .operation_within("metadata", INTERVAL)

@@ -95,6 +95,7 @@ impl<'a> Transaction<'a> {
     pub(crate) async fn begin(topic: &'a Topic) -> Result<Self, Failure> {
         let has_guard = topic.has_guard(&topic.cluster).await?;
         topic.prepare().await?;
+
         if !has_guard {
             let first = Self::fence(topic).await?;
             let revision = topic.state().revision();
@@ -103,7 +104,9 @@ impl<'a> Transaction<'a> {
                 .await?;
             topic.create_guard().await?;
         }
+
         let transaction = Self::fence(topic).await?;
+
         // The follower may have looked before another instance created it.
         topic.contents.borrow_mut().state.set_guard(true);
         Ok(transaction)
@@ -120,6 +123,7 @@ impl<'a> Transaction<'a> {
             transaction_timeout_ms: TIMEOUT_MS,
             ..Default::default()
         };
+
         let check = |answer: &InitProducerIdResponse| ClientError::check(answer.error_code, None);
         let answer = transaction
             .ask("initProducerId", i16::MAX, &request, check)
@@ -131,10 +135,12 @@ impl<'a> Transaction<'a> {
                 )),
                 other => other,
             })?;
+
         transaction.producer = (answer.producer_id, answer.producer_epoch);
         topic
             .wait_for(topic.end_offset(IsolationLevel::ReadUncommitted).await?)
             .await?;
+
         Ok(transaction)
     }
 
@@ -158,17 +164,21 @@ impl<'a> Transaction<'a> {
                 return Err(failure);
             }
         };
+
         self.end(true).await?;
         self.topic.wait_for(offset + 1).await?;
+
         if !self.is_committed() {
             return Err(overtaken());
         }
+
         let end = ProducerRecord {
             key: Some(Key::End.encode()),
             value: Some(Bytes::from_static(b"{}")),
             headers: Vec::new(),
             timestamp_ms: LiveClock.now_ms(),
         };
+
         if let Err(error) = produce_record(
             &self.topic.cluster,
             &self.topic.name,
@@ -180,6 +190,7 @@ impl<'a> Transaction<'a> {
         {
             tracing::debug!(%error, "the topic of the schema registry ends in a marker until the next change");
         }
+
         Ok(())
     }
 
@@ -195,6 +206,7 @@ impl<'a> Transaction<'a> {
             }],
             ..Default::default()
         };
+
         let check = |added: &AddPartitionsToTxnResponse| {
             let mut results = added
                 .results_by_topic_v3_and_below
@@ -202,10 +214,13 @@ impl<'a> Transaction<'a> {
                 .flat_map(|topic| &topic.results_by_partition);
             results.try_for_each(|result| ClientError::check(result.partition_error_code, None))
         };
+
         self.ask("addPartitionsToTxn", ADD_VERSION_MAX, &request, check)
             .await?;
+
         let offset = self.produce(records).await?;
         self.topic.wait_for(offset).await?;
+
         let is_next = self.topic.progress.borrow().position == Some(offset)
             && self.topic.state().revision() == revision;
         if is_next {
@@ -227,6 +242,7 @@ impl<'a> Transaction<'a> {
                 &[(HEADER, Some(b"1"))],
             );
         }
+
         let cluster = self.topic.cluster.operation_within("produce", PATIENCE);
         let partition_data = vec![PartitionProduceData {
             index: 0,
@@ -242,6 +258,7 @@ impl<'a> Transaction<'a> {
                 ..Default::default()
             }],
         };
+
         // The brokers recognize a batch that is sent again.
         loop {
             match self.produce_once(&cluster, &request).await {
@@ -270,12 +287,14 @@ impl<'a> Transaction<'a> {
             .without_retries()
             .call_at_most(route, PRODUCE_VERSION_MAX, request)
             .await?;
+
         let answer = response
             .responses
             .first()
             .and_then(|it| it.partition_responses.first())
             .ok_or_else(no_leader)?;
         ClientError::check(answer.error_code, answer.error_message.as_deref())?;
+
         Ok(answer.base_offset)
     }
 
@@ -287,6 +306,7 @@ impl<'a> Transaction<'a> {
             producer_epoch,
             committed,
         };
+
         let check = |ended: &EndTxnResponse| ClientError::check(ended.error_code, None);
         self.ask("endTransaction", END_VERSION_MAX, &request, check)
             .await

@@ -28,6 +28,7 @@ impl Schema {
             path: vec![names::simple(&self.definition(self.root).name)],
             found: Vec::new(),
         };
+
         comparison.compare(self.root, writer.root, 0)?;
         Ok(comparison.found)
     }
@@ -71,16 +72,20 @@ struct Comparison<'a> {
 impl<'a> Comparison<'a> {
     fn compare(&mut self, reader: usize, writer: usize, depth: usize) -> Outcome {
         self.effort.step(depth)?;
+
         let pair = (self.reader.resolve(reader), self.writer.resolve(writer));
         if let Some(verdict) = self.verdicts.get(&pair) {
             return Ok(*verdict);
         }
+
         self.verdicts.insert(pair, Verdict::Compatible);
+
         let verdict = self.compare_definitions(pair, depth + 1)?;
         if verdict == Verdict::Incompatible {
             self.verdicts.insert(pair, verdict);
             self.failed.push(pair);
         }
+
         Ok(verdict)
     }
 
@@ -108,6 +113,7 @@ impl<'a> Comparison<'a> {
             (read, written) if is_promotable(written, read) => return Ok(Verdict::Compatible),
             _ => return self.report_types(reader, writer),
         };
+
         Ok(contents.and(self.compare_names(reader, writer)?))
     }
 
@@ -140,12 +146,15 @@ impl<'a> Comparison<'a> {
             if self.compare(candidate, pair.1, depth)? == Verdict::Compatible {
                 // The faults of other branches do not matter here. Where they do, they have to be reported anew.
                 self.found.truncate(found_count);
+
                 for failed in self.failed.drain(failed_count..) {
                     self.verdicts.remove(&failed);
                 }
+
                 return Ok(Verdict::Compatible);
             }
         }
+
         // What is wrong within a branch of the right name or kind stays in the list, since it names the field.
         self.report(
             "MISSING_UNION_BRANCH",
@@ -162,11 +171,14 @@ impl<'a> Comparison<'a> {
         writer: &'a Declaration,
     ) -> Result<Vec<usize>, TooComplex> {
         let reader = self.reader;
+
         if !self.branches.contains_key(&union) {
             let by_name = branches_by_name(reader, branches, self.effort)?;
             self.branches.insert(union, by_name);
         }
+
         let mut keys = vec![None];
+
         if writer.is_named() {
             keys.extend([
                 Some(names::simple(&writer.name)),
@@ -174,6 +186,7 @@ impl<'a> Comparison<'a> {
             ]);
             keys.dedup();
         }
+
         let mut candidates = Vec::new();
         for branch in keys
             .iter()
@@ -185,6 +198,7 @@ impl<'a> Comparison<'a> {
                 candidates.push(*branch);
             }
         }
+
         Ok(candidates)
     }
 
@@ -195,6 +209,7 @@ impl<'a> Comparison<'a> {
             verdict = verdict.and(self.compare_field(field, writer, depth)?);
             self.path.pop();
         }
+
         Ok(verdict)
     }
 
@@ -205,6 +220,7 @@ impl<'a> Comparison<'a> {
             self.effort.step(0)?;
             sources.extend(writer.field(name));
         }
+
         match sources[..] {
             [source] => self.compare(field.type_index, source.type_index, depth),
             [] if field.written_default.is_some() => Ok(Verdict::Compatible),
@@ -230,6 +246,7 @@ impl<'a> Comparison<'a> {
         if has_default {
             return Ok(Verdict::Compatible);
         }
+
         let mut missing = Vec::new();
         for symbol in &writer.symbols {
             self.effort.step(0)?;
@@ -237,15 +254,18 @@ impl<'a> Comparison<'a> {
                 missing.push(symbol.as_str());
             }
         }
+
         if missing.is_empty() {
             return Ok(Verdict::Compatible);
         }
+
         let more = if missing.len() > SYMBOLS_SHOWN_MAX {
             " and more"
         } else {
             ""
         };
         missing.truncate(SYMBOLS_SHOWN_MAX);
+
         self.report(
             "MISSING_ENUM_SYMBOLS",
             || {
@@ -262,6 +282,7 @@ impl<'a> Comparison<'a> {
         if reader == writer {
             return Ok(Verdict::Compatible);
         }
+
         self.report(
             "FIXED_SIZE_MISMATCH",
             || format!("The fixed {name} has {reader} bytes for the reader, and {writer} for the writer."),
@@ -273,12 +294,14 @@ impl<'a> Comparison<'a> {
         if names::simple(&reader.name) == names::simple(&writer.name) {
             return Ok(Verdict::Compatible);
         }
+
         for alias in &reader.aliases {
             self.effort.step(0)?;
             if *alias == writer.name {
                 return Ok(Verdict::Compatible);
             }
         }
+
         self.report(
             "NAME_MISMATCH",
             || {
@@ -308,21 +331,26 @@ impl<'a> Comparison<'a> {
         if self.found.len() == INCOMPATIBILITIES_MAX {
             return Ok(Verdict::Incompatible);
         }
+
         let mut path = String::new();
         for segment in &self.path {
             // Unions discard reports, so their limit does not bound this work.
             self.effort.step(0)?;
+
             if !path.is_empty() && !matches!(*segment, "[]" | "{}") {
                 path.push('.');
             }
+
             path.push_str(segment);
         }
+
         self.found.push(Incompatibility {
             kind,
             path,
             problem: problem(),
             remedy: remedy.to_owned(),
         });
+
         Ok(Verdict::Incompatible)
     }
 }
@@ -344,6 +372,7 @@ fn branches_by_name<'a>(
             by_name.entry(key).or_default().push(*branch);
         }
     }
+
     Ok(by_name)
 }
 
@@ -372,6 +401,7 @@ fn has_fitting_kind(reader: &Type, writer: &Type) -> bool {
 
 fn described(declaration: &Declaration) -> String {
     let name = &declaration.name;
+
     match declaration.kind {
         Type::Record(_) => format!("record {name}"),
         Type::Enum(_) => format!("enum {name}"),

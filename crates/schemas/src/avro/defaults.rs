@@ -74,6 +74,7 @@ impl Matcher<'_> {
 
     fn value(&mut self, index: usize, json: &Json, depth: usize) -> Fit {
         self.effort.step(depth)?;
+
         let declarations = self.declarations;
         let kind = match &declarations[index].kind {
             Type::Reference(target) => &declarations[*target].kind,
@@ -117,6 +118,7 @@ impl Matcher<'_> {
             };
             items.push(item);
         }
+
         Ok(Some(DefaultValue::Items(items)))
     }
 
@@ -129,6 +131,7 @@ impl Matcher<'_> {
             };
             entries.push((name.clone(), value));
         }
+
         Ok(Some(DefaultValue::Members(entries)))
     }
 
@@ -137,11 +140,13 @@ impl Matcher<'_> {
         if !record.is_complete {
             return Ok(None);
         }
+
         let mut values = Vec::new();
         let mut required_count = 0;
         for (name, json) in members {
             self.effort.step(depth)?;
             self.count_text(name)?;
+
             // Java's readers ignore a member that is no field.
             let Some(field) = record.field(name) else {
                 continue;
@@ -149,9 +154,11 @@ impl Matcher<'_> {
             let Some(value) = self.value(field.type_index, json, depth)? else {
                 return Ok(None);
             };
+
             required_count += usize::from(field.written_default.is_none());
             values.push((name.clone(), value));
         }
+
         Ok((required_count == record.required_count).then_some(DefaultValue::Members(values)))
     }
 }
@@ -162,6 +169,7 @@ fn scalar(kind: &Type, json: &Json) -> Option<DefaultValue> {
             .filter(|it| it.is_finite())
             .map(DefaultValue::Double)
     };
+
     match (kind, json) {
         (Type::Null, Json::Null) => Some(DefaultValue::Null),
         (Type::Boolean, Json::Bool(value)) => Some(DefaultValue::Boolean(*value)),

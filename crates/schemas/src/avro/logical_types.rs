@@ -8,13 +8,17 @@ pub(super) fn attributes(declaration: &Declaration) -> Properties {
     let Some(name) = declaration.property("logicalType").and_then(Json::as_str) else {
         return Vec::new();
     };
+
     let mut attributes = vec![("logicalType".to_owned(), Json::from(name))];
+
     match (name, &declaration.kind) {
         ("decimal", _) => {
             let Some((precision, scale)) = decimal(declaration) else {
                 return Vec::new();
             };
+
             attributes.push(("precision".to_owned(), Json::Number(precision.to_string())));
+
             if scale != 0 {
                 attributes.push(("scale".to_owned(), Json::Number(scale.to_string())));
             }
@@ -25,6 +29,7 @@ pub(super) fn attributes(declaration: &Declaration) -> Properties {
         | ("local-timestamp-millis" | "local-timestamp-micros", Type::Long) => {}
         _ => return Vec::new(),
     }
+
     attributes
 }
 

@@ -22,6 +22,7 @@ pub(super) fn full(name: &str, enclosing: &str) -> Result<String, SchemaError> {
         format!("{namespace}.{simple_name}")
     };
     check_length(&full_name)?;
+
     Ok(full_name)
 }
 
@@ -32,6 +33,7 @@ pub(super) fn check_length(name: &str) -> Result<(), SchemaError> {
             unit: "bytes in a name",
         });
     }
+
     Ok(())
 }
 

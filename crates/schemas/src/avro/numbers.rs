@@ -34,6 +34,7 @@ pub(super) fn double(value: f64) -> Json {
     if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
         return Json::Number(format!("{value:?}"));
     }
+
     let text = format!("{value:E}");
     Json::Number(if text.contains('.') {
         text
@@ -54,6 +55,7 @@ pub(super) fn in_string(text: &str) -> Option<f64> {
     if matches!(unsigned, "NaN" | "Infinity") {
         return text.parse().ok();
     }
+
     let digits = text.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(text);
     let is_numeral = unsigned.starts_with(|it: char| it.is_ascii_digit() || it == '.');
     digits.parse().ok().filter(|_| is_numeral)

@@ -39,6 +39,7 @@ pub(super) fn parse(
         count: 0,
         effort: Effort::default(),
     };
+
     let mut seen = HashSet::new();
     // Several paths may lead to one reference.
     for reference in references.iter().filter(|it| seen.insert(it.name)) {
@@ -52,6 +53,7 @@ pub(super) fn parse(
                 )),
             })?;
     }
+
     let root = parser.document(text)?;
     parser.resolve_early_uses()?;
     Ok(Schema {
@@ -97,12 +99,14 @@ impl Parser {
 
     fn count_one(&mut self) -> Result<(), SchemaError> {
         self.count += 1;
+
         if self.count > DECLARATIONS_MAX {
             return Err(SchemaError::TooLarge {
                 limit: DECLARATIONS_MAX,
                 unit: "types, fields, symbols and aliases",
             });
         }
+
         Ok(())
     }
 
@@ -131,6 +135,7 @@ impl Parser {
             })?;
             return self.declare(inner, namespace);
         };
+
         let kind = match (name, Type::primitive(name)) {
             (_, Some(primitive)) => primitive,
             ("array", _) => {
@@ -142,6 +147,7 @@ impl Parser {
             }
             _ => return self.declare_use(name, namespace),
         };
+
         let index = self.add(name, kind)?;
         self.declarations[index].properties = properties(json, &TYPE_ATTRIBUTES);
         Ok(index)
@@ -151,15 +157,18 @@ impl Parser {
         if let Some(primitive) = Type::primitive(name) {
             return self.add(name, primitive);
         }
+
         let Some(target) = self.find(name, namespace)? else {
             if self.strictness == Strictness::New {
                 return Err(SchemaError::UndefinedType(name.to_owned()));
             }
+
             // Until it is resolved, it refers to itself, which no default fits.
             let index = self.declarations.len();
             self.early_uses.push((index, namespace.to_owned()));
             return self.add(name, Type::Reference(index));
         };
+
         let short = names::relative(&self.declarations[target].name, namespace);
         // Java drops the dot of ".Name" even if the name then means a type of the enclosing namespace.
         let is_hidden = self.find(short, namespace)? != Some(target);
@@ -185,6 +194,7 @@ impl Parser {
                 .ok_or_else(|| SchemaError::UndefinedType(name.clone()))?;
             self.declarations[index].kind = Type::Reference(target);
         }
+
         Ok(())
     }
 
@@ -209,6 +219,7 @@ impl Parser {
                 format!("a union has two branches {}", definition.name)
             })?;
         }
+
         Ok(())
     }
 
@@ -232,6 +243,7 @@ impl Parser {
             "fixed" => Type::Fixed(size(json, &name)?),
             _ => Type::Record(self.record(json, keyword, &name)?),
         };
+
         Ok(index)
     }
 
@@ -247,29 +259,36 @@ impl Parser {
         let name = names::full(written, text(json, "namespace").unwrap_or(enclosing))?;
         let (namespace, simple_name) = names::split(&name);
         self.check_name(simple_name, "name of a type")?;
+
         if Type::primitive(&name).is_some() {
             return Err(SchemaError::Invalid(format!(
                 "a type cannot have the name of the primitive type {name}"
             )));
         }
+
         self.demand(!self.named.contains_key(&name), || {
             format!("the type {name} is defined twice, here or in a reference: use only its name the second time")
         })?;
+
         let mut aliases = Vec::new();
         for alias in self.aliases(json, &name)? {
             self.check_name(names::simple(&alias), "alias of a type")?;
             aliases.push(names::full(&alias, namespace)?);
         }
+
         let mut properties = properties(json, &TYPE_ATTRIBUTES);
+
         if keyword == "enum" {
             properties.retain(|(it, _)| it != "default");
         }
+
         let index = self.add(&name, Type::Record(Record::default()))?;
         let declaration = &mut self.declarations[index];
         declaration.doc = text(json, "doc").map(str::to_owned);
         declaration.aliases = distinct(aliases);
         declaration.properties = properties;
         self.named.insert(name, index);
+
         Ok(index)
     }
 
@@ -277,12 +296,14 @@ impl Parser {
         let Some(written) = json.get("aliases") else {
             return Ok(Vec::new());
         };
+
         let is_list = written
             .as_array()
             .is_some_and(|items| items.iter().all(|it| it.as_str().is_some()));
         self.demand(is_list, || {
             format!("the aliases of {owner} must be an array of strings")
         })?;
+
         let mut aliases = Vec::new();
         for alias in written
             .as_array()
@@ -294,6 +315,7 @@ impl Parser {
             names::check_length(alias)?;
             aliases.push(alias.to_owned());
         }
+
         Ok(distinct(aliases))
     }
 
@@ -303,6 +325,7 @@ impl Parser {
                 "the enum {name} needs \"symbols\", an array of strings"
             ))
         };
+
         let mut symbols = Enum::default();
         for item in json
             .get("symbols")
@@ -317,14 +340,17 @@ impl Parser {
             })?;
             symbols.push(symbol);
         }
+
         if let Some(default) = text(json, "default") {
             names::check_length(default)?;
+
             let is_symbol = symbols.position(default).is_some();
             self.demand(is_symbol, || {
                 format!("the default \"{default}\" of the enum {name} is none of its symbols")
             })?;
             symbols.default = Some(default.to_owned());
         }
+
         Ok(symbols)
     }
 
@@ -343,6 +369,7 @@ impl Parser {
             let type_index = self.declare(written_type, names::split(name).0)?;
             self.add_field(&mut record, name, item, type_index)?;
         }
+
         record.is_error = keyword == "error";
         record.is_complete = true;
         Ok(record)
@@ -362,6 +389,7 @@ impl Parser {
         self.demand(record.field(name).is_none(), || {
             format!("the record {owner} has two fields {name}")
         })?;
+
         let path = format!("{owner}.{name}");
         let written_default = json
             .get("default")
@@ -380,6 +408,7 @@ impl Parser {
             aliases: self.aliases(json, &path)?,
             properties: properties(json, &FIELD_ATTRIBUTES),
         });
+
         Ok(())
     }
 
@@ -416,6 +445,7 @@ impl Parser {
                 });
             }
         };
+
         self.demand(value.is_some(), || {
             let type_name = &self.definition(type_index).name;
             format!(
@@ -423,6 +453,7 @@ impl Parser {
                 json.to_string()
             )
         })?;
+
         Ok(value)
     }
 
@@ -430,6 +461,7 @@ impl Parser {
         let Some(written) = json.get("order") else {
             return Ok(None);
         };
+
         let is_written = |order: &&str| {
             written
                 .as_str()
@@ -441,6 +473,7 @@ impl Parser {
         self.demand(order.is_some(), || {
             format!("the order of {path} must be ascending, descending or ignore")
         })?;
+
         Ok(order.filter(|it| *it != "ascending"))
     }
 }
@@ -464,6 +497,7 @@ fn size(json: &Json, name: &str) -> Result<u32, SchemaError> {
         .and_then(Json::as_i64)
         .and_then(|it| i32::try_from(it).ok());
     let size = int.and_then(|it| u32::try_from(it).ok());
+
     size.ok_or_else(|| {
         SchemaError::Invalid(format!(
             "the fixed {name} needs \"size\", a number of bytes"

@@ -31,6 +31,7 @@ pub(super) fn lookup_text(schema: &Schema) -> String {
         text.push('\n');
         text.push_str(&printer.named(&schema.declarations[index], "").to_string());
     }
+
     text
 }
 
@@ -75,8 +76,10 @@ impl<'a> Printer<'a> {
         if self.form == Form::Lookup && schema.definition(index).is_named() {
             return self.mention(schema.resolve(index));
         }
+
         let declaration = &schema.declarations[index];
         let mut members = vec![member("type", declaration.name.as_str())];
+
         match &declaration.kind {
             Type::Record(_) | Type::Enum(_) | Type::Fixed(_) => {
                 return self.named(declaration, namespace);
@@ -98,6 +101,7 @@ impl<'a> Printer<'a> {
             _ if declaration.properties.is_empty() => return Json::from(declaration.name.as_str()),
             _ => {}
         }
+
         members.extend(self.type_properties(declaration));
         Json::Object(members)
     }
@@ -115,10 +119,13 @@ impl<'a> Printer<'a> {
             member("type", self.keyword(&declaration.kind)),
             member("name", name),
         ];
+
         if namespace != enclosing {
             members.push(member("namespace", namespace));
         }
+
         members.extend(self.type_doc(declaration.doc.as_deref()));
+
         match &declaration.kind {
             Type::Record(record) => {
                 let fields = record
@@ -135,10 +142,12 @@ impl<'a> Printer<'a> {
             Type::Fixed(size) => members.push(member("size", Json::Number(size.to_string()))),
             _ => {}
         }
+
         members.extend(self.type_properties(declaration));
         members.extend(self.aliases(&declaration.aliases, |alias| {
             alias_spelling(alias, namespace)
         }));
+
         Json::Object(members)
     }
 
@@ -162,6 +171,7 @@ impl<'a> Printer<'a> {
         members.extend(field.order.map(|it| member("order", it)));
         members.extend(self.aliases(&field.aliases, str::to_owned));
         members.extend(self.properties(&field.properties));
+
         Json::Object(members)
     }
 
@@ -176,9 +186,11 @@ impl<'a> Printer<'a> {
             (Some(value), Form::Normalized) => value.to_json(),
             _ => field.written_default.clone()?,
         };
+
         if self.form != Form::Canonical {
             json.sort_members();
         }
+
         Some(json)
     }
 
@@ -188,9 +200,11 @@ impl<'a> Printer<'a> {
         spelling: impl Fn(&str) -> String,
     ) -> Option<(String, Json)> {
         let mut aliases: Vec<&str> = aliases.iter().map(String::as_str).collect();
+
         if self.form != Form::Canonical {
             aliases.sort_by(|left, right| left.encode_utf16().cmp(right.encode_utf16()));
         }
+
         let spelled: Vec<Json> = aliases
             .into_iter()
             .map(|it| Json::String(spelling(it)))
@@ -200,9 +214,11 @@ impl<'a> Printer<'a> {
 
     fn type_properties(&self, declaration: &Declaration) -> Members {
         let mut others = self.properties(&declaration.properties);
+
         if self.form != Form::Normalized {
             return others;
         }
+
         let mut members = logical_types::attributes(declaration);
         others.retain(|(name, _)| members.iter().all(|(it, _)| it != name));
         members.extend(others);
@@ -211,12 +227,14 @@ impl<'a> Printer<'a> {
 
     fn properties(&self, properties: &Properties) -> Members {
         let mut members = properties.clone();
+
         if self.form != Form::Canonical {
             members.sort_by(|(left, _), (right, _)| left.encode_utf16().cmp(right.encode_utf16()));
             members
                 .iter_mut()
                 .for_each(|(_, value)| value.sort_members());
         }
+
         members
     }
 }

@@ -11,6 +11,7 @@ pub(super) fn resolve(base: &str, address: &str) -> String {
     if address.starts_with("//") {
         return format!("{}{address}", scheme(base));
     }
+
     let (origin, base_path) = split_origin(base);
     let base_path = base_path
         .split_once('?')
@@ -21,6 +22,7 @@ pub(super) fn resolve(base: &str, address: &str) -> String {
         None if origin.contains("//") => "/",
         None => "",
     };
+
     format!("{origin}{}", without_dots(&format!("{directory}{address}")))
 }
 
@@ -49,6 +51,7 @@ fn without_dots(path: &str) -> String {
             _ => segments.push(segment),
         }
     }
+
     segments.join("/")
 }
 
@@ -64,6 +67,7 @@ pub(super) fn decode_fragment(fragment: &str) -> String {
         bytes.push(escaped.unwrap_or(b'%'));
         bytes.extend(piece.bytes().skip(if escaped.is_some() { 2 } else { 0 }));
     }
+
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -82,6 +86,7 @@ pub(super) enum Token<'a> {
 /// A pointer for a message. Long names and the middle of a long pointer are left out.
 pub(super) fn pointer(tokens: &[Token<'_>]) -> String {
     const TOKENS_AT_EACH_END: usize = 12;
+
     let print = |tokens: &[Token<'_>]| -> String {
         let printed = tokens.iter().map(|token| match token {
             Token::Name(name) => format!(
@@ -90,11 +95,14 @@ pub(super) fn pointer(tokens: &[Token<'_>]) -> String {
             ),
             Token::Index(index) => format!("/{index}"),
         });
+
         printed.collect()
     };
+
     if tokens.len() <= 2 * TOKENS_AT_EACH_END {
         return format!("#{}", print(tokens));
     }
+
     format!(
         "#{}/...{}",
         print(&tokens[..TOKENS_AT_EACH_END]),

@@ -86,6 +86,7 @@ impl<'a> Comparison<'a> {
         } else {
             return self.match_branches(pair, place, &reader.branches, &writer.branches);
         };
+
         self.report(fault, place);
         Ok(())
     }
@@ -114,16 +115,19 @@ impl<'a> Comparison<'a> {
             owners,
             partners,
         };
+
         for seeker in 0..seekers.len() {
             if let Outcome::Unmatched(cause) = self.find_partner(&mut matching, seeker)? {
                 // The cause comes first, because a trial keeps only one finding, and the cause names the field.
                 if let Some(Finding { fault, place }) = cause {
                     self.report(fault, place);
                 }
+
                 self.report(Fault::BranchUnmatched, place);
                 break;
             }
         }
+
         Ok(())
     }
 
@@ -134,22 +138,27 @@ impl<'a> Comparison<'a> {
         newcomer: usize,
     ) -> Result<Outcome<'a>, TooComplex> {
         let count = matching.candidates.len();
+
         // Branches mostly keep their order, so the first candidate to be tried is mostly the right one.
         let first = matching.partners[..newcomer]
             .last()
             .copied()
             .flatten()
             .map_or(0, |previous| previous + 1);
+
         let mut wanted_by = HashMap::new();
         let mut waiting = VecDeque::from([newcomer]);
         let mut cause: Option<Finding<'a>> = None;
         while let Some(seeker) = waiting.pop_front() {
             for candidate in (first..count).chain(0..first) {
                 self.effort.step(0)?;
+
                 if wanted_by.contains_key(&candidate) {
                     continue;
                 }
+
                 let owner = matching.owners[candidate];
+
                 if let Some(finding) = self.try_partners(matching, seeker, candidate)? {
                     let is_similar = !matches!(finding.fault, Fault::TypeChanged { .. });
                     let is_closer = cause.is_none_or(|it| {
@@ -158,16 +167,21 @@ impl<'a> Comparison<'a> {
                     if seeker == newcomer && owner.is_none() && is_closer {
                         cause = Some(finding);
                     }
+
                     continue;
                 }
+
                 wanted_by.insert(candidate, seeker);
+
                 let Some(owner) = owner else {
                     matching.hand_over(candidate, &wanted_by);
                     return Ok(Outcome::Matched);
                 };
+
                 waiting.push_back(owner);
             }
         }
+
         Ok(Outcome::Unmatched(cause))
     }
 

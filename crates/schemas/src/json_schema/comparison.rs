@@ -91,6 +91,7 @@ pub(super) fn incompatibilities(
         run: Run::default(),
         depth: 0,
     };
+
     comparison.demand(
         Pair {
             reader: reader.root.into(),
@@ -99,7 +100,9 @@ pub(super) fn incompatibilities(
         },
         None,
     );
+
     comparison.work_until(INCOMPATIBILITIES_MAX)?;
+
     let findings = comparison.run.findings.iter().take(INCOMPATIBILITIES_MAX);
     Ok(findings
         .map(|it| it.fault.report(comparison.path(it.place)))
@@ -130,6 +133,7 @@ impl<'a> Comparison<'a> {
             tokens.push(token);
             place = parent;
         }
+
         tokens.reverse();
         pointer(&tokens)
     }
@@ -155,16 +159,19 @@ impl<'a> Comparison<'a> {
         place: Place,
     ) -> Result<Option<Finding<'a>>, TooComplex> {
         self.effort.step(self.depth + 1)?;
+
         let pair = self.resolve(pair)?;
         if let Some(finding) = self.refuted.get(&pair) {
             return Ok(Some(*finding));
         }
+
         let assumed_before = self.assumptions.len();
         let outer = std::mem::take(&mut self.run);
         self.depth += 1;
         self.demand(pair, place);
         self.work_until(1)?;
         self.depth -= 1;
+
         let finding = std::mem::replace(&mut self.run, outer)
             .findings
             .first()
@@ -175,6 +182,7 @@ impl<'a> Comparison<'a> {
             }
             self.refuted.insert(pair, finding);
         }
+
         Ok(finding)
     }
 
@@ -193,16 +201,19 @@ impl<'a> Comparison<'a> {
             let pair = self.resolve(pair)?;
             let findings_before = self.run.findings.len();
             let queued_before = self.run.queue.len();
+
             if self.assumed.insert(pair) {
                 self.assumptions.push(pair);
                 self.compare(pair, place)?;
             }
+
             // Equal subschemas are one pair, and each place that has the same fault should be named. That is
             // left at pairs without parts, because a recursive schema has no end of places.
             if self.run.findings.len() > findings_before && self.run.queue.len() == queued_before {
                 self.assumed.remove(&pair);
             }
         }
+
         Ok(())
     }
 
@@ -214,6 +225,7 @@ impl<'a> Comparison<'a> {
             reader: reader.name(),
             writer: writer.name(),
         };
+
         match (&reader, &writer) {
             (Shape::Anything, _) | (_, Shape::Nothing) => Ok(()),
             (Shape::Combined(reader), Shape::Combined(writer)) => {
@@ -237,6 +249,7 @@ impl<'a> Comparison<'a> {
                     }
                     _ => self.report(type_changed, place),
                 }
+
                 Ok(())
             }
             (Shape::Enumeration(reader), Shape::Enumeration(writer)) => {
@@ -256,6 +269,7 @@ impl<'a> Comparison<'a> {
                 {
                     self.report(Fault::NotExtended, place);
                 }
+
                 Ok(())
             }
             (Shape::Conditional(reader_if, reader), Shape::Conditional(writer_if, writer)) => {
@@ -287,6 +301,7 @@ impl<'a> Comparison<'a> {
             }
             Type::String => {
                 self.bounds(place, Measure::Length, reader, writer)?;
+
                 if reader.pattern.is_some() && reader.pattern != writer.pattern {
                     let fault = if writer.pattern.is_some() {
                         Fault::PatternChanged
@@ -295,6 +310,7 @@ impl<'a> Comparison<'a> {
                     };
                     self.report_keyword(fault, place, "pattern");
                 }
+
                 spend_on_bytes(self.effort, reader.pattern.as_ref().map_or(0, String::len))
             }
             Type::Array => {
@@ -324,6 +340,7 @@ impl<'a> Comparison<'a> {
             .filter(|(bound, _)| bound.measure == measure)
         {
             spend_on_bytes(self.effort, limit.digit_count())?;
+
             let written = writer.bounds.get(&bound);
             let is_as_wide = written.is_some_and(|written| match bound.side {
                 Side::AtLeast | Side::Above => limit <= written,
@@ -341,6 +358,7 @@ impl<'a> Comparison<'a> {
                 );
             }
         }
+
         Ok(())
     }
 
@@ -353,11 +371,14 @@ impl<'a> Comparison<'a> {
         let Some(reader) = &reader.multiple_of else {
             return Ok(());
         };
+
         let writer = writer.multiple_of.as_ref();
         spend(self.effort, writer.map_or(0, |it| it.digit_count()))?;
+
         if writer.and_then(|it| it.is_multiple_of(reader)) != Some(true) {
             self.report_keyword(Fault::MultipleOf { reader, writer }, place, "multipleOf");
         }
+
         Ok(())
     }
 
@@ -376,6 +397,7 @@ impl<'a> Comparison<'a> {
             };
             self.report_keyword(fault, place, "enum");
         }
+
         Ok(())
     }
 
@@ -391,6 +413,7 @@ impl<'a> Comparison<'a> {
                 return Ok(Some(text));
             }
         }
+
         Ok(None)
     }
 
@@ -409,6 +432,7 @@ impl<'a> Comparison<'a> {
                 return Ok(());
             }
         }
+
         let or_true = |id: Option<NodeId>| id.unwrap_or(TRUE);
         let outcomes = [
             ("then", reader.then, writer.then),
@@ -418,6 +442,7 @@ impl<'a> Comparison<'a> {
             let place = self.below(place, &[Token::Name(keyword)]);
             self.demand(conditions.with(or_true(reader), or_true(writer)), place);
         }
+
         Ok(())
     }
 }

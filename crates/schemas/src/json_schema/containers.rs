@@ -22,9 +22,12 @@ impl<'a> Comparison<'a> {
                 .or(rules.unevaluated_items)
                 .unwrap_or(TRUE)
         };
+
         for index in 0..reader.prefix_items.len().max(writer.prefix_items.len()) {
             self.effort.step(0)?;
+
             let place = self.below(place, &[Name("items"), Index(index)]);
+
             match (
                 reader.prefix_items.get(index),
                 writer.prefix_items.get(index),
@@ -39,6 +42,7 @@ impl<'a> Comparison<'a> {
                 (None, None) => {}
             }
         }
+
         let keyword = match (reader.additional_items, reader.prefix_items.is_empty()) {
             (None, _) => "unevaluatedItems",
             (Some(_), true) => "items",
@@ -58,12 +62,14 @@ impl<'a> Comparison<'a> {
         self.properties(pair, place, reader, writer)?;
         self.required(pair, place, reader, writer)?;
         self.dependencies(pair, place, reader, writer)?;
+
         for (pattern, read) in &reader.pattern_properties {
             let place = self.member("patternProperties", pattern, place)?;
             if let Some(written) = writer.pattern_properties.get(pattern) {
                 self.demand(pair.with(*read, *written), place);
             }
         }
+
         let has_additional = reader.additional_properties.is_some();
         let keyword = if has_additional {
             "additionalProperties"
@@ -95,24 +101,30 @@ impl<'a> Comparison<'a> {
     ) -> Result<(), TooComplex> {
         for (name, read) in &reader.properties {
             let place = self.member("properties", name, place)?;
+
             if let Some(written) = writer.properties.get(name) {
                 self.demand(pair.with(*read, *written), place);
                 continue;
             }
+
             for written in self.stand_ins(writer, name)? {
                 self.added_slot(Slot::Property, pair.with(*read, written), place)?;
             }
         }
+
         for (name, written) in &writer.properties {
             spend_on_bytes(self.effort, name.len())?;
+
             if reader.properties.contains_key(name) {
                 continue;
             }
+
             let place = self.member("properties", name, place)?;
             for read in self.stand_ins(reader, name)? {
                 self.removed_slot(Slot::Property, pair.with(read, *written), place)?;
             }
         }
+
         Ok(())
     }
 
@@ -127,12 +139,14 @@ impl<'a> Comparison<'a> {
                 Search::NoMatch => {}
             }
         }
+
         let unstated = if rules.pattern_properties.is_empty() {
             TRUE
         } else {
             FALSE
         };
         possible.push(further_properties(rules).unwrap_or(unstated));
+
         Ok(possible)
     }
 
@@ -179,6 +193,7 @@ impl<'a> Comparison<'a> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -191,12 +206,14 @@ impl<'a> Comparison<'a> {
     ) -> Result<(), TooComplex> {
         for name in &reader.required {
             spend_on_bytes(self.effort, name.len())?;
+
             let declared = reader.properties.get(name);
             if writer.required.contains(name)
                 || declared.is_some_and(|id| has_default(self.models(pair).0, *id))
             {
                 continue;
             }
+
             let is_new = declared.is_some() && !writer.properties.contains_key(name);
             let is_open = further_properties(writer).is_none_or(|id| id == TRUE);
             let (fault, keyword) = if is_new && !is_open {
@@ -207,6 +224,7 @@ impl<'a> Comparison<'a> {
             let place = self.member(keyword, name, place)?;
             self.report(fault, place);
         }
+
         Ok(())
     }
 
@@ -225,18 +243,22 @@ impl<'a> Comparison<'a> {
                     .map(|on| Fault::DependencyExtended { on }),
                 None => needed.first().map(|on| Fault::DependencyAdded { on }),
             };
+
             if let Some(fault) = fault {
                 self.report(fault, place);
             }
         }
+
         for (name, read) in &reader.dependent_schemas {
             let place = self.member("dependencies", name, place)?;
+
             if let Some(written) = writer.dependent_schemas.get(name) {
                 self.demand(pair.with(*read, *written), place);
             } else if self.trial(pair.with(*read, TRUE), place)?.is_some() {
                 self.report(Fault::DependentSchemaAdded, place);
             }
         }
+
         Ok(())
     }
 }

@@ -36,12 +36,14 @@ impl Decimal {
             .parse()
             .unwrap_or(overflow)
             .clamp(-EXPONENT_MAX, EXPONENT_MAX);
+
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let written = format!("{}{fraction}", whole.trim_start_matches('-'));
         let digits = written.trim_matches('0');
         if digits.is_empty() {
             return Self::default();
         }
+
         let zeros = written.len() - written.trim_end_matches('0').len();
         let exponent = exponent + zeros as i64 - fraction.len() as i64;
         Self {
@@ -80,10 +82,12 @@ impl Decimal {
         if divisor.digits.len() > DIVISOR_DIGITS_MAX {
             return None;
         }
+
         let modulus: u128 = divisor.digits.parse().ok()?;
         let Ok(zeros) = usize::try_from((self.exponent - divisor.exponent).min(ZEROS_MAX)) else {
             return Some(false);
         };
+
         let digits = self
             .digits
             .bytes()
@@ -134,6 +138,7 @@ impl fmt::Display for Decimal {
             let (whole, fraction) = digits.split_at(self.magnitude() as usize);
             format!("{sign}{whole}.{fraction}")
         };
+
         f.pad(&text)
     }
 }
@@ -147,24 +152,29 @@ pub(super) fn value_key(value: &Json) -> String {
 
 fn append_key(value: &Json, key: &mut String) {
     let separator = |index| if index == 0 { "" } else { "," };
+
     match value {
         Json::Number(digits) => key.push_str(&Decimal::parse(digits).to_string()),
         Json::Array(items) => {
             key.push('[');
+
             for (index, item) in items.iter().enumerate() {
                 key.push_str(separator(index));
                 append_key(item, key);
             }
+
             key.push(']');
         }
         Json::Object(members) => {
             let mut sorted: Vec<_> = members.iter().collect();
             sorted.sort_by_key(|(name, _)| name);
             key.push('{');
+
             for (index, (name, member)) in sorted.into_iter().enumerate() {
                 key.push_str(&format!("{}{}:", separator(index), Quoted(name)));
                 append_key(member, key);
             }
+
             key.push('}');
         }
         Json::Null | Json::Bool(_) | Json::String(_) => key.push_str(&value.to_string()),

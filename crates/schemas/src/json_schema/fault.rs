@@ -85,6 +85,7 @@ impl Fault<'_> {
 
     fn kind(self) -> &'static str {
         use ContentModel::{Closed, Open};
+
         match self {
             Self::TypeChanged { .. } => "TYPE_CHANGED",
             Self::TypeNarrowed => "TYPE_NARROWED",
@@ -220,6 +221,7 @@ impl Fault<'_> {
                 "A branch has no compatible branch of its own in the other schema."
             }
         };
+
         sentence.to_owned()
     }
 

@@ -36,6 +36,7 @@ impl<'a> Loader<'a> {
         let mut node = Box::<Node>::default();
         let Json::Object(members) = parent else {
             node.is_false = *parent == Json::Bool(false);
+
             if !matches!(parent, Json::Bool(_)) {
                 self.refuse(
                     &mut node,
@@ -44,13 +45,16 @@ impl<'a> Loader<'a> {
                     scope,
                 )?;
             }
+
             return Ok(node);
         };
+
         for (name, value) in members
             .iter()
             .filter(|(name, _)| is_known(name, scope.draft))
         {
             self.path.push(Token::Name(name));
+
             match self.keyword(
                 &mut node,
                 Keyword {
@@ -66,11 +70,14 @@ impl<'a> Loader<'a> {
                 }
                 Err(Refusal::Within(error)) => return Err(error),
             }
+
             self.path.pop();
         }
+
         if scope.draft <= Draft::V7 && !node.links.is_empty() {
             keep_only_links(&mut node);
         }
+
         Ok(node)
     }
 
@@ -88,6 +95,7 @@ impl<'a> Loader<'a> {
                 pointer(&self.path)
             )));
         }
+
         node.malformed = Some(keyword.to_owned());
         Ok(())
     }
@@ -139,7 +147,9 @@ impl<'a> Loader<'a> {
             parent,
             scope,
         } = keyword;
+
         let has_list = matches!(parent.get("items"), Some(Json::Array(_)));
+
         match name {
             "items"
                 if has_list
@@ -209,6 +219,7 @@ impl<'a> Loader<'a> {
                 );
             }
         }
+
         Ok(())
     }
 
@@ -243,6 +254,7 @@ impl<'a> Loader<'a> {
         for (index, item) in items.iter().enumerate() {
             listed.push(self.part(Token::Index(index), item, keyword.scope)?);
         }
+
         Ok(listed)
     }
 
@@ -261,6 +273,7 @@ impl<'a> Loader<'a> {
                 self.part(Token::Name(name), member, keyword.scope)?,
             );
         }
+
         Ok(named)
     }
 
@@ -333,6 +346,7 @@ fn plain_keyword(node: &mut Node, keyword: Keyword<'_>) -> Result<(), Refusal> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -344,17 +358,20 @@ fn limit(bound: Bound, keyword: Keyword<'_>) -> Result<Option<Decimal>, Refusal>
         parent,
         scope,
     } = keyword;
+
     let inclusive = match name {
         "exclusiveMinimum" => Some("minimum"),
         "exclusiveMaximum" => Some("maximum"),
         _ => None,
     };
+
     let is_stored = scope.strictness == Strictness::Stored;
     let is_flag = if is_stored {
         matches!(value, Json::Bool(_))
     } else {
         scope.draft == Draft::V4
     };
+
     if let Some(inclusive) = inclusive.filter(|_| is_flag) {
         let is_set = flag(value)?;
         return Ok(parent.get(inclusive).and_then(number).filter(|_| is_set));
@@ -362,6 +379,7 @@ fn limit(bound: Bound, keyword: Keyword<'_>) -> Result<Option<Decimal>, Refusal>
     if bound.measure == Measure::Number {
         return number(value).map(Some).ok_or(Refusal::Expected("a number"));
     }
+
     let count = number(value).filter(|it| it.is_integer() && it.sign().is_ge());
     count
         .map(Some)
@@ -371,6 +389,7 @@ fn limit(bound: Bound, keyword: Keyword<'_>) -> Result<Option<Decimal>, Refusal>
 fn types(value: &Json) -> Result<Vec<Type>, Refusal> {
     const EXPECTED: &str =
         "null, boolean, integer, number, string, array or object in quotes, or a list of these";
+
     let mut types = Vec::new();
     for name in value.as_array().unwrap_or(std::slice::from_ref(value)) {
         let named = Type::ALL
@@ -381,6 +400,7 @@ fn types(value: &Json) -> Result<Vec<Type>, Refusal> {
             types.push(named);
         }
     }
+
     if types.is_empty() {
         Err(Refusal::Expected(EXPECTED))
     } else {
@@ -395,6 +415,7 @@ fn names(value: &Json) -> Result<BTreeSet<String>, Refusal> {
             .map(|it| it.as_str().map(str::to_owned))
             .collect()
     });
+
     names.ok_or(Refusal::Expected("a list of names"))
 }
 

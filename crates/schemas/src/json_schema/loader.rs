@@ -75,8 +75,10 @@ pub(super) fn load(
             "a JSON Schema must be an object, true or false".to_owned(),
         ));
     }
+
     let mut loader = Loader::default();
     loader.nodes.insert(Node::default(), TRUE);
+
     loader.nodes.insert(
         Node {
             is_false: true,
@@ -84,11 +86,14 @@ pub(super) fn load(
         },
         FALSE,
     );
+
     let root = loader.document("", document, strictness)?;
+
     // Of two references with one name, the later one is nearer to the document.
     for (name, referenced) in references.iter().rev() {
         loader.document(name, referenced, Strictness::Stored)?;
     }
+
     let links = loader.close_links()?;
     let mut nodes: Vec<_> = loader.nodes.into_iter().collect();
     nodes.sort_by_key(|(_, id)| id.0);
@@ -113,6 +118,7 @@ impl<'a> Loader<'a> {
             resource: self.resources.len(),
         };
         scope.draft = declared_draft(root, scope)?;
+
         // The name of a reference is relative to the document that uses it.
         let base = self.resources.first().map_or("", |it| &it.address);
         let found_at = address::resolve(base, name);
@@ -122,6 +128,7 @@ impl<'a> Loader<'a> {
             .entry(found_at)
             .or_insert(scope.resource);
         self.resources_by_name.entry(name).or_insert(scope.resource);
+
         self.subschema(root, scope)
     }
 
@@ -137,6 +144,7 @@ impl<'a> Loader<'a> {
                 unit: "bytes in an $id or a reference's name",
             });
         }
+
         self.resources_by_address
             .entry(address.clone())
             .or_insert(scope.resource);
@@ -145,6 +153,7 @@ impl<'a> Loader<'a> {
             address,
             scope,
         });
+
         Ok(())
     }
 
@@ -157,17 +166,20 @@ impl<'a> Loader<'a> {
         if let Some(id) = self.loaded.get(&std::ptr::from_ref(value)) {
             return Ok(*id);
         }
+
         if self.loaded.len() >= DECLARATIONS_MAX {
             return Err(SchemaError::TooLarge {
                 limit: DECLARATIONS_MAX,
                 unit: "subschemas",
             });
         }
+
         let scope = self.enter(value, outer)?;
         let node = self.node(value, scope)?;
         let next_id = NodeId(self.nodes.len() as u32);
         let id = *self.nodes.entry(*node).or_insert(next_id);
         self.loaded.insert(value, id);
+
         Ok(id)
     }
 
@@ -179,6 +191,7 @@ impl<'a> Loader<'a> {
         let (id, fragment) = identifier(value, outer.draft)
             .filter(|_| !is_only_link)
             .unwrap_or_default();
+
         // Generators write ids such as `#/properties/name`, or repeat the address of the document before them.
         let address = address::resolve(&self.resources[outer.resource].address, id);
         if !is_root && address != self.resources[outer.resource].address {
@@ -189,15 +202,18 @@ impl<'a> Loader<'a> {
             };
             self.add_resource(value, address, scope)?;
         }
+
         let text = |keyword| value.get(keyword).and_then(Json::as_str);
         let names = [Some(fragment), text("$anchor"), text("$dynamicAnchor")];
         for name in names.into_iter().flatten().filter(|it| !it.is_empty()) {
             self.anchors.entry((scope.resource, name)).or_insert(value);
         }
+
         let is_recursive = value.get("$recursiveAnchor") == Some(&Json::Bool(true));
         if let Some(name) = text("$dynamicAnchor").or(is_recursive.then_some("")) {
             *self.dynamic_anchors.entry(name).or_default() += 1;
         }
+
         Ok(scope)
     }
 
@@ -213,6 +229,7 @@ impl<'a> Loader<'a> {
                     scope,
                     is_dynamic,
                 });
+
                 LinkId(self.links.len() as u32 - 1)
             })
     }
@@ -230,12 +247,14 @@ impl<'a> Loader<'a> {
             let resource = self.resource_at(document, scope);
             let found = resource.and_then(|it| self.find(it, &address::decode_fragment(fragment)));
             self.path = fragment.split('/').skip(1).map(Token::Name).collect();
+
             let target = found
                 .map(|(value, scope)| self.subschema(value, scope))
                 .transpose()?;
             if target.is_none() && scope.strictness == Strictness::New {
                 return Err(dangling(address, resource.is_none()));
             }
+
             let has_rivals = self
                 .dynamic_anchors
                 .get(fragment)
@@ -246,15 +265,18 @@ impl<'a> Loader<'a> {
                 is_dynamic: is_dynamic && has_rivals,
             });
         }
+
         Ok(closed)
     }
 
     fn resource_at(&self, document: &str, scope: Scope) -> Option<usize> {
         let own_address = &self.resources[scope.resource].address;
         let address = address::resolve(own_address, document);
+
         if document.is_empty() {
             return Some(scope.resource);
         }
+
         self.resources_by_name
             .get(document)
             .or_else(|| self.resources_by_address.get(&address))
@@ -264,9 +286,11 @@ impl<'a> Loader<'a> {
     /// The value that a pointer or the name of an anchor stands for.
     fn find(&mut self, resource: usize, fragment: &str) -> Option<(&'a Json, Scope)> {
         let Resource { root, scope, .. } = self.resources[resource];
+
         if !fragment.is_empty() && !fragment.starts_with('/') {
             return Some((self.anchored(resource, fragment)?, scope));
         }
+
         let mut value = root;
         for token in fragment.split('/').skip(1) {
             value = match value {
@@ -278,6 +302,7 @@ impl<'a> Loader<'a> {
                             .map(|(name, member)| (name.as_str(), member))
                             .collect()
                     };
+
                     let by_name = self.members.entry(value).or_insert_with(index);
                     by_name
                         .get(address::unescape_token(token).as_str())
@@ -286,6 +311,7 @@ impl<'a> Loader<'a> {
                 _ => return None,
             };
         }
+
         Some((value, scope))
     }
 
@@ -302,6 +328,7 @@ fn dangling(address: &str, lacks_document: bool) -> SchemaError {
     } else {
         "names a part that its document does not have"
     };
+
     SchemaError::Invalid(format!("the $ref {address:.200} {reason}"))
 }
 
@@ -327,6 +354,7 @@ fn declared_draft(value: &Json, outer: Scope) -> Result<Draft, SchemaError> {
         .split('/')
         .next()
         .unwrap_or_default();
+
     Ok(match name {
         "draft-00" | "draft-01" | "draft-02" | "draft-03"
             if outer.strictness == Strictness::New =>

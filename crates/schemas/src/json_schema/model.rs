@@ -237,6 +237,7 @@ impl Bound {
             "maxContains" => ("maxContains", Measure::Matches, Side::AtMost),
             _ => return None,
         };
+
         Some(Self {
             keyword,
             measure,

@@ -64,12 +64,15 @@ impl<'a> Patterns<'a> {
         effort: &mut Effort,
     ) -> Result<Search, TooComplex> {
         spend_on_bytes(effort, pattern.len())?;
+
         if !self.compiled.contains_key(pattern) {
             self.compiled.insert(pattern, compile(pattern, effort)?);
         }
+
         let Some((regex, class)) = &self.compiled[pattern] else {
             return Ok(Search::Unsupported);
         };
+
         spend(effort, text.len().saturating_mul(class.steps_per_byte))?;
         Ok(if regex.is_match(text) {
             Search::Match
@@ -85,12 +88,16 @@ fn compile(
 ) -> Result<Option<(Regex, &'static SizeClass)>, TooComplex> {
     /// A class such as `\p{L}` takes kilobytes before the limit of the size applies.
     const STEPS_PER_PATTERN_BYTE: usize = 50;
+
     /// The compiler of patterns is recursive, and shares the stack with the caller's recursion.
     const NESTING_MAX: u32 = 40;
+
     spend(effort, pattern.len() * STEPS_PER_PATTERN_BYTE)?;
+
     let mut builder = RegexBuilder::new(&translate(pattern));
     for class in &SIZE_CLASSES {
         spend(effort, class.steps_to_compile)?;
+
         match builder
             .nest_limit(NESTING_MAX)
             .size_limit(class.compiled_bytes_max)
@@ -101,6 +108,7 @@ fn compile(
             Err(_) => break,
         }
     }
+
     Ok(None)
 }
 
@@ -131,5 +139,6 @@ fn translate(pattern: &str) -> String {
             _ => translated.push(character),
         }
     }
+
     translated
 }

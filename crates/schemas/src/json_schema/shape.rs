@@ -92,6 +92,7 @@ impl View {
         let mut links_left = model.links.len();
         loop {
             effort.step(0)?;
+
             view = match view.part {
                 Part::Whole => match parts(model.node(view.id)).as_slice() {
                     [part] => Self {
@@ -121,16 +122,19 @@ impl View {
         effort: &mut Effort,
     ) -> Result<Shape<'a>, TooComplex> {
         let node = model.node(self.id);
+
         let implied = |combinator, parts: Vec<Part>| {
             let branches = parts.into_iter().map(|part| Branch {
                 view: Self { part, ..self },
                 written_at: None,
             });
+
             Shape::Combined(Combination {
                 combinator,
                 branches: branches.collect(),
             })
         };
+
         Ok(match self.part {
             Part::Whole if node.is_false => Shape::Nothing,
             Part::Whole => match parts(node) {
@@ -175,6 +179,7 @@ fn combination(
             branches.push(Branch { view, written_at });
         }
     }
+
     spend(effort, branches.len())?;
     Ok(Combination {
         combinator,
@@ -185,16 +190,19 @@ fn combination(
 /// The demands of a subschema.
 fn parts(node: &Node) -> Vec<Part> {
     let mut parts: Vec<_> = node.links.iter().copied().map(Part::Link).collect();
+
     match node.types.as_slice() {
         [] => parts.extend(implied_types(node).map(Part::Typed)),
         [single] => parts.push(Part::Typed(*single)),
         _ => parts.push(Part::TypeList),
     }
+
     parts.extend(node.enumeration.as_ref().map(|_| Part::Enumeration));
     parts.extend(node.constant.as_ref().map(|_| Part::Constant));
     parts.extend(node.combinators.keys().copied().map(Part::Combinator));
     parts.extend(node.not.map(Part::Not));
     parts.extend(node.condition.map(Part::Conditional));
+
     parts
 }
 
@@ -215,6 +223,7 @@ fn implied_types(node: &Node) -> impl Iterator<Item = Type> {
             limits(Measure::Properties) || node.object.is_some(),
         ),
     ];
+
     implied
         .into_iter()
         .filter(|(_, is_implied)| *is_implied)

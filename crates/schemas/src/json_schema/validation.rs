@@ -48,6 +48,7 @@ pub(super) fn validate(model: &Model, value: &Json) -> Result<(), String> {
         patterns: Patterns::default(),
         depth: 0,
     };
+
     match validation.check(model.root, value) {
         Ok(_) => Ok(()),
         Err(Failure::Invalid(Violation { mut path, rule })) => {
@@ -102,12 +103,16 @@ impl<'a> Validation<'a> {
 
     fn keywords<'v>(&mut self, node: &'a Node, value: &'v Json) -> Result<Evaluated, Failure<'v>> {
         self.any_value(node, value)?;
+
         let mut evaluated = Evaluated::new();
         self.links(node, value, &mut evaluated)?;
+
         for (combinator, branches) in &node.combinators {
             self.combinator(*combinator, branches, value, &mut evaluated)?;
         }
+
         self.conditions(node, value, &mut evaluated)?;
+
         match value {
             Json::Null | Json::Bool(_) => Ok(()),
             Json::Number(digits) => self.number(node, digits),
@@ -115,6 +120,7 @@ impl<'a> Validation<'a> {
             Json::Array(items) => self.array(node, items, &mut evaluated),
             Json::Object(members) => self.object(node, value, members, &mut evaluated),
         }?;
+
         spend(&mut self.effort, evaluated.len() / 8)?;
         Ok(evaluated)
     }
@@ -125,33 +131,40 @@ impl<'a> Validation<'a> {
                 "the schema has a malformed {keyword}"
             )));
         }
+
         if node.is_false {
             return invalid(
                 "is not allowed: the schema declares no such property or item, or is false"
                     .to_owned(),
             );
         }
+
         if let Json::Number(digits) = value {
             spend(&mut self.effort, digits.len() / 8)?;
         }
+
         if !node.types.is_empty() && !node.types.iter().any(|it| has_type(value, *it, node)) {
             let names: Vec<_> = node.types.iter().map(|it| it.name()).collect();
             return invalid(format!("must have the type {}", names.join(" or ")));
         }
+
         if let Some(constant) = &node.constant
             && *constant != self.key(value)?
         {
             return invalid(format!("must be the const {constant:.100}"));
         }
+
         if let Some(allowed) = &node.enumeration
             && !allowed.contains(&self.key(value)?)
         {
             const SHOWN_MAX: usize = 10;
+
             let shown: Vec<_> = allowed
                 .iter()
                 .take(SHOWN_MAX)
                 .map(|it| format!("{it:.50}"))
                 .collect();
+
             let more = if allowed.len() > SHOWN_MAX {
                 ", ..."
             } else {
@@ -159,6 +172,7 @@ impl<'a> Validation<'a> {
             };
             return invalid(format!("must be in the enum [{}{more}]", shown.join(", ")));
         }
+
         Ok(())
     }
 
@@ -187,8 +201,10 @@ impl<'a> Validation<'a> {
                     link.address
                 )));
             };
+
             evaluated.extend(self.check(target, value)?);
         }
+
         Ok(())
     }
 
@@ -218,6 +234,7 @@ impl<'a> Validation<'a> {
                 Err(_) => {}
             }
         }
+
         match (matches, deepest) {
             // The branch that got furthest into the value is most likely the one that was meant.
             (0, Some(violation)) => Err(Failure::Invalid(violation)),
@@ -240,9 +257,11 @@ impl<'a> Validation<'a> {
         {
             return invalid("matches the schema of not".to_owned());
         }
+
         let Some(condition) = node.condition else {
             return Ok(());
         };
+
         let consequence = match self.attempt(condition, value)? {
             Ok(positions) => {
                 evaluated.extend(positions);
@@ -250,9 +269,11 @@ impl<'a> Validation<'a> {
             }
             Err(_) => node.otherwise,
         };
+
         if let Some(consequence) = consequence {
             evaluated.extend(self.check(consequence, value)?);
         }
+
         Ok(())
     }
 
@@ -268,6 +289,7 @@ impl<'a> Validation<'a> {
             .filter(|(bound, _)| bound.measure == measure)
         {
             spend_on_bytes(&mut self.effort, limit.digit_count())?;
+
             if !bound.allows(limit, measured) {
                 return invalid(format!(
                     "breaks {} {limit:.50} with {measured:.50}",
@@ -275,15 +297,18 @@ impl<'a> Validation<'a> {
                 ));
             }
         }
+
         Ok(())
     }
 
     fn number<'v>(&mut self, node: &Node, digits: &str) -> Result<(), Failure<'v>> {
         let number = Decimal::parse(digits);
         self.bounds(node, Measure::Number, &number)?;
+
         let Some(divisor) = &node.multiple_of else {
             return Ok(());
         };
+
         match number.is_multiple_of(divisor) {
             Some(true) => Ok(()),
             Some(false) => invalid(format!("breaks multipleOf {divisor:.50}")),
@@ -300,6 +325,7 @@ impl<'a> Validation<'a> {
             Measure::Length,
             &Decimal::of_count(text.chars().count()),
         )?;
+
         match &node.pattern {
             Some(pattern) if self.search(pattern, text)? == Search::NoMatch => {
                 invalid(format!("does not match the pattern {pattern:.200}"))
@@ -324,16 +350,21 @@ impl<'a> Validation<'a> {
         evaluated: &mut Evaluated,
     ) -> Result<(), Failure<'v>> {
         self.bounds(node, Measure::Items, &Decimal::of_count(items.len()))?;
+
         let Some(rules) = &node.array else {
             return Ok(());
         };
+
         self.contains(node, items, evaluated)?;
+
         let mut seen = HashSet::new();
         for (index, item) in items.iter().enumerate() {
             self.effort.step(0)?;
+
             if rules.unique_items && !seen.insert(self.key(item)?) {
                 return invalid(format!("breaks uniqueItems with the item {index}"));
             }
+
             let unevaluated = rules
                 .unevaluated_items
                 .filter(|_| !evaluated.contains(&index));
@@ -348,6 +379,7 @@ impl<'a> Validation<'a> {
                 evaluated.insert(index);
             }
         }
+
         Ok(())
     }
 
@@ -361,6 +393,7 @@ impl<'a> Validation<'a> {
         let Some(wanted) = rules.contains else {
             return Ok(());
         };
+
         let mut matches = 0;
         for (index, item) in items.iter().enumerate() {
             if self.attempt(wanted, item)?.is_ok() {
@@ -368,6 +401,7 @@ impl<'a> Validation<'a> {
                 evaluated.extend(rules.contains_evaluates.then_some(index));
             }
         }
+
         let has_minimum = node
             .bounds
             .keys()
@@ -375,6 +409,7 @@ impl<'a> Validation<'a> {
         if matches == 0 && !has_minimum {
             return invalid("has no item that matches contains".to_owned());
         }
+
         self.bounds(node, Measure::Matches, &Decimal::of_count(matches))
     }
 
@@ -386,21 +421,26 @@ impl<'a> Validation<'a> {
         evaluated: &mut Evaluated,
     ) -> Result<(), Failure<'v>> {
         self.bounds(node, Measure::Properties, &Decimal::of_count(members.len()))?;
+
         let Some(rules) = &node.object else {
             return Ok(());
         };
+
         self.names(node, members)?;
+
         for (name, _) in members {
             if let Some(id) = rules.dependent_schemas.get(name) {
                 evaluated.extend(self.check(*id, value)?);
             }
         }
+
         for (index, (name, member)) in members.iter().enumerate() {
             for id in self.subschemas_of_member(node, name, evaluated.contains(&index))? {
                 self.check_part(id, Token::Name(name), member)?;
                 evaluated.insert(index);
             }
         }
+
         Ok(())
     }
 
@@ -417,6 +457,7 @@ impl<'a> Validation<'a> {
                 applying.push(*id);
             }
         }
+
         if applying.is_empty() {
             applying.extend(
                 rules
@@ -424,6 +465,7 @@ impl<'a> Validation<'a> {
                     .or(rules.unevaluated_properties.filter(|_| !is_evaluated)),
             );
         }
+
         Ok(applying)
     }
 
@@ -434,9 +476,11 @@ impl<'a> Validation<'a> {
         for (name, _) in members {
             spend_on_bytes(&mut self.effort, name.len())?;
             present.insert(name);
+
             let Some(id) = rules.property_names else {
                 continue;
             };
+
             match self.check(id, &Json::from(name.as_str())) {
                 Ok(_) => {}
                 Err(Failure::Invalid(Violation { rule, .. })) => {
@@ -445,11 +489,13 @@ impl<'a> Validation<'a> {
                 Err(Failure::Unchecked(reason)) => return Err(Failure::Unchecked(reason)),
             }
         }
+
         let dependent = members
             .iter()
             .filter_map(|(name, _)| rules.dependent_required.get(name));
         for name in rules.required.iter().chain(dependent.flatten()) {
             spend_on_bytes(&mut self.effort, name.len())?;
+
             if !present.contains(name) {
                 let reason = if rules.required.contains(name) {
                     "is required"
@@ -462,6 +508,7 @@ impl<'a> Validation<'a> {
                 ));
             }
         }
+
         Ok(())
     }
 }

@@ -9,6 +9,7 @@ pub fn text(path: &str) -> Option<String> {
     if let Some((_, text)) = FILES_OF_OPTIONS.iter().find(|(it, _)| *it == path) {
         return Some((*text).to_owned());
     }
+
     let name = path.strip_suffix(".proto")?;
     let (_, declarations) = FILES_OF_TYPES.iter().find(|(it, _)| *it == name)?;
     let package = name.rsplit_once('/')?.0.replace('/', ".");

@@ -27,7 +27,9 @@ pub(super) fn compare(
         met: HashSet::new(),
         found: Vec::new(),
     };
+
     comparison.files()?;
+
     // A queue takes the place of recursion, because a chain of messages may be as long as the schema.
     while let Some((reader_id, writer_id)) = comparison.pending.pop_front() {
         if comparison.found.len() == INCOMPATIBILITIES_MAX {
@@ -35,6 +37,7 @@ pub(super) fn compare(
         }
         comparison.messages(&reader.messages[reader_id], &writer.messages[writer_id])?;
     }
+
     Ok(comparison.found)
 }
 
@@ -66,9 +69,11 @@ fn type_text(schema: &Schema, field: &Field) -> String {
             .unwrap_or(&field.type_name)
             .to_owned()
     };
+
     let Some(entry) = map_entry(schema, field) else {
         return name(field);
     };
+
     let [key, value] = [1, 2].map(|number| entry.field(number).map(name).unwrap_or_default());
     format!("map<{key}, {value}>")
 }
@@ -116,6 +121,7 @@ impl Comparison<'_> {
                 "Keep the package, or use another subject.",
             );
         }
+
         self.scopes(&reader.scope, &writer.scope)
     }
 
@@ -125,13 +131,16 @@ impl Comparison<'_> {
             self.effort.step(0)?;
             by_name.insert(simple(&self.reader.messages[*id].full_name), *id);
         }
+
         for writer_id in &writer.messages {
             self.effort.step(0)?;
+
             let message = &self.writer.messages[*writer_id];
             // Entries are compared with their fields, whose names may change.
             if message.is_map_entry {
                 continue;
             }
+
             if let Some(reader_id) = by_name.get(simple(&message.full_name)) {
                 self.enqueue(*reader_id, *writer_id);
             } else {
@@ -146,6 +155,7 @@ impl Comparison<'_> {
                 );
             }
         }
+
         Ok(())
     }
 
@@ -153,7 +163,9 @@ impl Comparison<'_> {
         let name = local_name(self.reader, reader);
         for field in &reader.fields {
             self.effort.step(0)?;
+
             let path = joined(name, &field.name);
+
             if let Some(written) = writer.field(field.number) {
                 self.fields(&path, field, written);
             } else if field.is_required {
@@ -169,6 +181,7 @@ impl Comparison<'_> {
                 );
             }
         }
+
         self.missing_fields(name, reader, writer)?;
         self.filled_oneofs(name, reader, writer)?;
         self.scopes(&reader.scope, &writer.scope)
@@ -183,11 +196,14 @@ impl Comparison<'_> {
         let oneofs: HashSet<&String> = reader.oneofs.iter().map(|it| &it.name).collect();
         for field in &writer.fields {
             self.effort.step(0)?;
+
             if reader.field(field.number).is_some() {
                 continue;
             }
+
             let path = joined(name, &field.name);
             let number = field.number;
+
             if field.is_required {
                 let problem =
                     format!("The writer requires the field {number}, and the reader lacks it.");
@@ -198,6 +214,7 @@ impl Comparison<'_> {
                     "Keep the required field in both.",
                 );
             }
+
             if let Some(oneof) = field
                 .oneof
                 .map(|it| &writer.oneofs[it].name)
@@ -211,6 +228,7 @@ impl Comparison<'_> {
                 self.report("ONEOF_FIELD_REMOVED", &path, problem, remedy);
             }
         }
+
         Ok(())
     }
 
@@ -227,17 +245,21 @@ impl Comparison<'_> {
                 written_members[oneof].push(written);
             }
         }
+
         for (oneof, members) in reader.oneofs.iter().zip(written_members) {
             self.effort.step(0)?;
+
             let Some((first, others)) = members.split_first() else {
                 continue;
             };
+
             let Some(other) = others
                 .iter()
                 .find(|it| it.oneof.is_none() || it.oneof != first.oneof)
             else {
                 continue;
             };
+
             let existed = members
                 .iter()
                 .filter_map(|it| it.oneof)
@@ -247,6 +269,7 @@ impl Comparison<'_> {
             } else {
                 "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
             };
+
             let problem = format!(
                 "The writer may set both {} and {}, and the reader's oneof keeps only one of them.",
                 first.name, other.name
@@ -254,6 +277,7 @@ impl Comparison<'_> {
             let remedy = "Leave the fields outside the oneof, and give it new fields instead.";
             self.report(kind, &joined(name, &oneof.name), problem, remedy);
         }
+
         Ok(())
     }
 
@@ -270,7 +294,9 @@ impl Comparison<'_> {
             (None, None) => self.type_change(reader, writer),
             _ => Some("FIELD_KIND_CHANGED"),
         };
+
         let number = reader.number;
+
         if let Some(kind) = change {
             let read = type_text(self.reader, reader);
             let written = type_text(self.writer, writer);
@@ -279,9 +305,11 @@ impl Comparison<'_> {
             );
             return self.report(kind, path, problem, NEW_NUMBER);
         }
+
         let (Some(read), Some(written)) = (reader.label, writer.label) else {
             return;
         };
+
         if read != written && reader.kind.is_packable() {
             let read = read.keyword();
             let written = written.keyword();
@@ -303,6 +331,7 @@ impl Comparison<'_> {
                 if read != local_name(self.writer, &self.writer.messages[writer_id]) {
                     return Some("FIELD_NAMED_TYPE_CHANGED");
                 }
+
                 self.enqueue(reader_id, writer_id);
                 None
             }

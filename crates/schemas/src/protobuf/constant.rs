@@ -39,6 +39,7 @@ impl Constant {
             (Self::String(bytes), Type::Bytes | Type::String) => return Some(Value::Bytes(bytes)),
             _ => self.as_word()?,
         };
+
         match kind {
             Type::Double => Some(Value::Fixed64(float(word)?.to_le_bytes())),
             Type::Float => Some(Value::Fixed32((float(word)? as f32).to_le_bytes())),
@@ -124,8 +125,10 @@ pub(super) fn quoted(bytes: &[u8]) -> String {
                 text.push(character);
             }
         }
+
         text.push_str(&escaped(chunk.invalid()));
     }
+
     text + "\""
 }
 
@@ -139,6 +142,7 @@ pub(super) fn escaped(bytes: &[u8]) -> String {
         }
         .expect("a string takes any text");
     }
+
     text
 }
 
@@ -148,8 +152,10 @@ pub(super) fn unescaped(text: &str) -> Option<Vec<u8>> {
     let mut rest = text;
     while let Some((plain, escape)) = rest.split_once('\\') {
         bytes.extend(plain.bytes());
+
         let letter = escape.chars().next()?;
         rest = &escape[letter.len_utf8()..];
+
         match letter {
             '0'..='7' => {
                 rest = escape;
@@ -165,6 +171,7 @@ pub(super) fn unescaped(text: &str) -> Option<Vec<u8>> {
             _ => bytes.push(b"\x07\x08\x0c\n\r\t\x0b\\'\"?"["abfnrtv\\'\"?".find(letter)?]),
         }
     }
+
     bytes.extend(rest.bytes());
     Some(bytes)
 }
@@ -176,6 +183,7 @@ fn utf16_escape(rest: &mut &str) -> Option<char> {
         *rest = rest.strip_prefix("\\u")?;
         units.push(digits(rest, 16, 4, 4)? as u16);
     }
+
     char::decode_utf16(units).next()?.ok()
 }
 
@@ -187,6 +195,7 @@ fn digits(rest: &mut &str, radix: u32, count_min: usize, count_max: usize) -> Op
         .count();
     let (digits, behind) = rest.split_at(count);
     *rest = behind;
+
     u32::from_str_radix(digits, radix)
         .ok()
         .filter(|_| count >= count_min)

@@ -70,10 +70,12 @@ impl<'a> Descriptor<'a> {
                 values.push(*value);
                 continue;
             };
+
             while !packed.is_empty() {
                 values.push(wire::packed_element(Value::Varint(0), &mut packed)?);
             }
         }
+
         let integer = |value| match value {
             Value::Varint(number) => Ok(number as i32),
             _ => Err(WireError::Malformed("a field has the wrong type")),
@@ -88,6 +90,7 @@ impl<'a> Descriptor<'a> {
     fn name(&self) -> Result<String, SchemaError> {
         let name = self.string(1)?;
         check_length(&name)?;
+
         if is_identifier(&name) {
             Ok(name)
         } else {
@@ -99,6 +102,7 @@ impl<'a> Descriptor<'a> {
         let name = self.string(number)?;
         let without_dot = name.strip_prefix('.').unwrap_or(&name);
         check_length(without_dot)?;
+
         let is_valid = without_dot.split('.').all(is_identifier);
         if is_valid {
             Ok(name)
@@ -154,6 +158,7 @@ impl Reader<'_> {
         if !package.is_empty() && !package.split('.').all(is_identifier) {
             return Err(malformed(format_args!("\"{package}\" is no valid package")));
         }
+
         let services = descriptor
             .children(6)
             .map(|service| self.service(&service?, &package));
@@ -177,6 +182,7 @@ impl Reader<'_> {
                 imports.push((kind, path?));
             }
         }
+
         for (number, kind) in [(10, ImportKind::Public), (11, ImportKind::Weak)] {
             for index in file.integers(number).map_err(malformed)? {
                 let import = usize::try_from(index)
@@ -187,6 +193,7 @@ impl Reader<'_> {
                     .0 = kind;
             }
         }
+
         Ok(imports)
     }
 
@@ -204,6 +211,7 @@ impl Reader<'_> {
         if encoded.is_empty() {
             return Ok(None);
         }
+
         let id = self.schema.add_options(target, scope);
         self.schema.option_lists[id].encoded = encoded;
         Ok(Some(id))
@@ -220,9 +228,11 @@ impl Reader<'_> {
         for message in descriptor.children(messages) {
             scope.messages.push(self.message(&message?, name)?);
         }
+
         for declared in descriptor.children(enums) {
             scope.enums.push(self.enumeration(&declared?, name)?);
         }
+
         for extension in descriptor.children(extensions) {
             let extension = extension?;
             let field = self.field(&extension, name)?;
@@ -232,6 +242,7 @@ impl Reader<'_> {
                 field,
             )?);
         }
+
         Ok(scope)
     }
 
@@ -245,13 +256,16 @@ impl Reader<'_> {
             full_name,
             ..Message::default()
         };
+
         for field in descriptor.children(2) {
             message
                 .fields
                 .push(self.field(&field?, &message.full_name)?);
         }
+
         for range in descriptor.children(5) {
             self.schema.count(1)?;
+
             let range = range?;
             let options = self.options(
                 &range,
@@ -259,8 +273,10 @@ impl Reader<'_> {
                 "ExtensionRangeOptions",
                 parent(&message.full_name),
             )?;
+
             message.extension_ranges.push((range.range(1)?, options));
         }
+
         self.oneofs(descriptor, &mut message)?;
         self.schema.add_message(message)
     }
@@ -279,8 +295,10 @@ impl Reader<'_> {
             .collect();
         used.sort_unstable();
         used.dedup();
+
         for index in &used {
             self.schema.count(1)?;
+
             let oneof = declared
                 .get(*index)
                 .ok_or_else(|| malformed("the index of a oneof is out of range"))?;
@@ -291,16 +309,19 @@ impl Reader<'_> {
                 options,
             });
         }
+
         for field in &mut message.fields {
             field.oneof = field
                 .oneof
                 .and_then(|index| used.binary_search(&index).ok());
         }
+
         Ok(())
     }
 
     fn field(&mut self, descriptor: &Descriptor<'_>, scope: &str) -> Result<Field, SchemaError> {
         self.schema.count(1)?;
+
         let name = descriptor.name()?;
         let type_number = descriptor.integer(5)?.and_then(|it| u64::try_from(it).ok());
         let type_name = match SCALARS
@@ -310,6 +331,7 @@ impl Reader<'_> {
             Some((name, ..)) => (*name).to_owned(),
             None => descriptor.type_name(6)?,
         };
+
         let is_proto3_optional = descriptor.integer(17)? == Some(1);
         let oneof = descriptor.integer(9)?.filter(|_| !is_proto3_optional);
         let has_label = is_proto3_optional || (self.syntax == Syntax::Proto2 && oneof.is_none());
@@ -319,6 +341,7 @@ impl Reader<'_> {
             Some(3) => Some(Label::Repeated),
             Some(_) => return Err(malformed("a field has an unknown label")),
         };
+
         let default = descriptor.all_bytes(7).last().transpose()?;
         Ok(Field {
             number: u64::try_from(descriptor.integer(3)?.unwrap_or(0)).map_err(malformed)?,
@@ -349,6 +372,7 @@ impl Reader<'_> {
         let [ranges, names] = numbers;
         self.schema
             .count(descriptor.all_bytes(ranges).count() + descriptor.all_bytes(names).count())?;
+
         Ok(Reserved {
             ranges: descriptor
                 .children(ranges)
@@ -370,8 +394,10 @@ impl Reader<'_> {
             options: self.options(descriptor, 3, "EnumOptions", scope)?,
             ..Enum::default()
         };
+
         for value in descriptor.children(2) {
             self.schema.count(1)?;
+
             let value = value?;
             let options = self.options(&value, 3, "EnumValueOptions", scope)?;
             declared.values.push(EnumValue {
@@ -380,6 +406,7 @@ impl Reader<'_> {
                 options,
             });
         }
+
         self.schema.add_enum(declared)
     }
 
@@ -389,9 +416,11 @@ impl Reader<'_> {
         package: &str,
     ) -> Result<Service, SchemaError> {
         self.schema.count(1)?;
+
         let mut methods = Vec::new();
         for method in descriptor.children(2) {
             self.schema.count(1)?;
+
             let method = method?;
             let request = (method.type_name(2)?.into(), method.integer(5)? == Some(1));
             let response = (method.type_name(3)?.into(), method.integer(6)? == Some(1));
@@ -402,6 +431,7 @@ impl Reader<'_> {
                 options,
             });
         }
+
         let options = self.options(descriptor, 3, "ServiceOptions", package)?;
         Ok(Service {
             name: descriptor.name()?,
@@ -423,5 +453,6 @@ fn default_value(bytes: &[u8], type_name: &str) -> Result<Constant, SchemaError>
             .filter(is_word)
             .map(|word| Constant::Word(word.to_owned())),
     };
+
     value.ok_or_else(|| malformed("a field has an invalid default"))
 }

@@ -94,25 +94,31 @@ impl Writer<'_> {
         } else {
             &file.name
         });
+
         if !file.package.is_empty() {
             descriptor.bytes(2, &file.package);
         }
+
         let mut dependency_count = 0;
         for (kind, path) in &file.imports {
             descriptor.bytes(if *kind == ImportKind::Option { 15 } else { 3 }, path);
+
             match kind {
                 ImportKind::Plain => {}
                 ImportKind::Public => descriptor.integer(10, dependency_count),
                 ImportKind::Weak => descriptor.integer(11, dependency_count),
                 ImportKind::Option => continue,
             }
+
             dependency_count += 1;
         }
+
         self.scope(&mut descriptor, [4, 5, 7], &file.scope);
         file.services
             .iter()
             .for_each(|service| descriptor.bytes(6, self.service(service).0));
         self.options(&mut descriptor, 8, file.options);
+
         match self.syntax {
             Syntax::Proto2 => {}
             Syntax::Proto3 => descriptor.bytes(12, "proto3"),
@@ -121,6 +127,7 @@ impl Writer<'_> {
                 descriptor.integer(14, number);
             }
         }
+
         descriptor
     }
 
@@ -152,6 +159,7 @@ impl Writer<'_> {
             .enums
             .iter()
             .for_each(|id| descriptor.bytes(enums, self.enumeration(&self.schema.enums[*id]).0));
+
         for extension in scope
             .extensions
             .iter()
@@ -170,17 +178,21 @@ impl Writer<'_> {
         let mut descriptor = Descriptor::named(simple(&message.full_name));
         self.fields_and_oneofs(&mut descriptor, message);
         self.scope(&mut descriptor, [3, 4, 6], &message.scope);
+
         for (range, options) in &message.extension_ranges {
             let mut range = Descriptor::range(range, 1);
             self.options(&mut range, 3, *options);
             descriptor.bytes(5, range.0);
         }
+
         self.options(&mut descriptor, 7, message.options);
+
         if message.is_implicit {
             let mut options = Descriptor::default();
             options.integer(MAP_ENTRY_OPTION, 1);
             descriptor.bytes(7, options.0);
         }
+
         descriptor.reserved([9, 10], &message.reserved, 1);
         descriptor.visibility(11, message.visibility);
         descriptor
@@ -192,6 +204,7 @@ impl Writer<'_> {
             self.options(&mut declared, 2, oneof.options);
             descriptor.bytes(8, declared.0);
         }
+
         let names = message
             .fields
             .iter()
@@ -201,6 +214,7 @@ impl Writer<'_> {
         let mut oneof_count = message.oneofs.len();
         for field in &message.fields {
             let mut declared = self.field(field);
+
             if let Some(index) = field.oneof {
                 declared.integer(9, index as u64);
             } else if self.is_proto3_optional(field) {
@@ -210,6 +224,7 @@ impl Writer<'_> {
                 declared.integer(9, oneof_count as u64);
                 oneof_count += 1;
             }
+
             descriptor.bytes(2, declared.0);
         }
     }
@@ -224,6 +239,7 @@ impl Writer<'_> {
         let mut descriptor = Descriptor::named(&field.name);
         descriptor.integer(3, field.number);
         descriptor.integer(4, field.label.unwrap_or(Label::Optional) as u64);
+
         if let Some((_, number, _)) = SCALARS.iter().find(|(.., kind)| *kind == field.kind) {
             descriptor.integer(5, *number);
         } else {
@@ -234,8 +250,10 @@ impl Writer<'_> {
                 // A pool finds out what the name means, if it has the missing file.
                 _ => {}
             }
+
             descriptor.bytes(6, self.type_name(field.kind, &field.type_name));
         }
+
         match field
             .default
             .as_ref()
@@ -248,11 +266,14 @@ impl Writer<'_> {
             Some(Constant::Word(word)) => descriptor.bytes(7, word),
             Some(Constant::Message(_) | Constant::List(_)) | None => {}
         }
+
         self.options(&mut descriptor, 8, field.options);
         descriptor.bytes(10, field.json_name());
+
         if self.is_proto3_optional(field) {
             descriptor.integer(17, 1);
         }
+
         descriptor
     }
 
@@ -264,6 +285,7 @@ impl Writer<'_> {
             self.options(&mut constant, 3, value.options);
             descriptor.bytes(2, constant.0);
         }
+
         self.options(&mut descriptor, 3, declared.options);
         descriptor.reserved([4, 5], &declared.reserved, 0);
         descriptor.visibility(6, declared.visibility);
@@ -282,9 +304,11 @@ impl Writer<'_> {
                     declared.integer(stream_number, 1);
                 }
             }
+
             self.options(&mut declared, 4, method.options);
             descriptor.bytes(2, declared.0);
         }
+
         self.options(&mut descriptor, 3, service.options);
         descriptor
     }

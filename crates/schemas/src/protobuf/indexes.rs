@@ -24,6 +24,7 @@ impl Schema {
                 found.push(message);
             }
         }
+
         found
     }
 
@@ -37,6 +38,7 @@ impl Schema {
                     .nth(*index)?,
             );
         }
+
         found
     }
 
@@ -49,12 +51,14 @@ impl Schema {
         let within_package = name
             .strip_prefix(&file.package)
             .and_then(|it| it.strip_prefix('.'));
+
         within_package.into_iter().chain([name]).find_map(|path| {
             let mut indexes = Vec::new();
             let mut scope = &file.scope;
             let mut full_name = file.package.clone();
             for part in path.split('.') {
                 full_name = joined(&full_name, part);
+
                 let mut declared = self
                     .messages_in(scope)
                     .filter(|it| !it.is_implicit)
@@ -63,6 +67,7 @@ impl Schema {
                 indexes.push(index);
                 scope = &message.scope;
             }
+
             Some(indexes)
         })
     }

@@ -19,6 +19,7 @@ pub(super) fn link(
 ) -> Result<Schema, SchemaError> {
     let mut linker = Linker::default();
     linker.add_file(text)?;
+
     for reference in references {
         linker
             .add_import(reference.name, reference.text)
@@ -30,16 +31,21 @@ pub(super) fn link(
                 )),
             })?;
     }
+
     linker.add_built_in_files()?;
     linker.mark_visible_files();
+
     if strictness == Strictness::New {
         linker.check_imports()?;
     }
+
     let mut schema = linker.schema;
     resolve_names(&mut schema);
     index_members(&mut schema);
+
     // Decoding options needs to know about presence and maps, which options in turn can change.
     apply_options(&mut schema);
+
     if schema
         .option_lists
         .iter()
@@ -48,6 +54,7 @@ pub(super) fn link(
         decode_options(&mut schema, strictness)?;
         apply_options(&mut schema);
     }
+
     mark_inline_messages(&mut schema);
     Ok(schema)
 }
@@ -71,6 +78,7 @@ impl Linker {
             None => source::parse(&mut self.schema, text)?,
         };
         self.schema.files.push(file);
+
         Ok(())
     }
 
@@ -88,7 +96,9 @@ impl Linker {
         else {
             return Ok(());
         };
+
         let id = self.schema.files.len();
+
         // Built-in files do not count towards the limit.
         let count = mem::take(&mut self.schema.declaration_count);
         self.add_import(path, &text)?;
@@ -108,14 +118,17 @@ impl Linker {
             .iter()
             .flat_map(|file| file.imports.clone())
             .collect();
+
         imports
             .iter()
             .try_for_each(|(_, path)| self.add_built_in(path))?;
+
         if !self.schema.option_lists.is_empty() {
             // Confluent's registry knows its own options without an import. This file imports the standard ones.
             self.add_built_in(built_in::META)?;
             self.add_built_in(built_in::DESCRIPTOR)?;
         }
+
         let is_missing = |field: &Field| {
             let name = field.type_name.trim_start_matches('.');
             (name.starts_with("google.") || name.starts_with("confluent."))
@@ -127,15 +140,18 @@ impl Linker {
             .iter()
             .flat_map(|it| &it.fields)
             .any(is_missing);
+
         let may_hold_any_type = self.schema.types.contains_key("google.protobuf.Any");
         if lacks_import || may_hold_any_type {
             built_in::paths_of_common_types().try_for_each(|path| self.add_built_in(&path))?;
         }
+
         Ok(())
     }
 
     fn mark_visible_files(&mut self) {
         self.schema.files[OWN_FILE].is_visible = true;
+
         let mut pending = vec![OWN_FILE];
         while let Some(importer) = pending.pop() {
             for (kind, path) in self.schema.files[importer].imports.clone() {
@@ -144,6 +160,7 @@ impl Linker {
                 let Some(id) = self.files_by_path.get(&path).filter(|_| passes_on) else {
                     continue;
                 };
+
                 if !mem::replace(&mut self.schema.files[*id].is_visible, true) {
                     pending.push(*id);
                 }
@@ -170,6 +187,7 @@ fn type_named(schema: &Schema, file: usize, scope: &str, name: &str) -> Type {
     if let Some((.., scalar)) = SCALARS.iter().find(|(scalar, ..)| *scalar == name) {
         return *scalar;
     }
+
     let any = |full_name: &str| schema.types.get(full_name).copied();
     let visible = |full_name: &str| any(full_name).filter(|kind| is_visible(schema, *kind));
     let preferred = if file == OWN_FILE {
@@ -177,6 +195,7 @@ fn type_named(schema: &Schema, file: usize, scope: &str, name: &str) -> Type {
     } else {
         None
     };
+
     preferred
         .or_else(|| resolve(scope, name, any))
         .unwrap_or_default()
@@ -201,6 +220,7 @@ fn resolve_names(schema: &mut Schema) {
             field.kind = type_named(schema, file, scope, &field.type_name);
         }
     };
+
     for id in 0..schema.messages.len() {
         let mut fields = mem::take(&mut schema.messages[id].fields);
         let message = &schema.messages[id];
@@ -209,12 +229,14 @@ fn resolve_names(schema: &mut Schema) {
             .for_each(|field| resolve_field(schema, message.file, &message.full_name, field));
         schema.messages[id].fields = fields;
     }
+
     let mut extensions = mem::take(&mut schema.extensions);
     for (id, extension) in extensions.iter_mut().enumerate() {
         let scope = parent(&extension.full_name);
         resolve_field(schema, extension.file, scope, &mut extension.field);
         extension.extendee.kind =
             type_named(schema, extension.file, scope, &extension.extendee.written);
+
         if let Type::Message(extendee) = extension.extendee.kind {
             schema
                 .extensions_by_number
@@ -222,7 +244,9 @@ fn resolve_names(schema: &mut Schema) {
                 .or_insert(id);
         }
     }
+
     schema.extensions = extensions;
+
     for file in 0..schema.files.len() {
         let mut services = mem::take(&mut schema.files[file].services);
         for (name, _) in services
@@ -232,6 +256,7 @@ fn resolve_names(schema: &mut Schema) {
         {
             name.kind = type_named(schema, file, &schema.files[file].package, &name.written);
         }
+
         schema.files[file].services = services;
     }
 }
@@ -244,6 +269,7 @@ fn index_members(schema: &mut Schema) {
             message.by_json_name.insert(field.json_name(), place);
         }
     }
+
     for declared in &mut schema.enums {
         for (place, value) in declared.values.iter().enumerate() {
             declared.by_number.entry(value.number).or_insert(place);
@@ -267,6 +293,7 @@ fn decode_options(schema: &mut Schema, strictness: Strictness) -> Result<(), Sch
             schema.option_lists[id].settings = settings;
         }
     }
+
     Ok(())
 }
 
@@ -293,6 +320,7 @@ impl FileFeatures {
         let settings = schema.settings(field.options);
         let feature = |name| options::feature(settings, name);
         let presence = feature("field_presence");
+
         // A type that is not declared may be a message.
         let is_message = matches!(field.kind, Type::Message(_) | Type::Unknown);
         let is_explicit = is_message || field.label.is_some() || field.oneof.is_some();
@@ -318,17 +346,20 @@ fn apply_options(schema: &mut Schema) {
     let features: Vec<_> = (0..schema.files.len())
         .map(|file| FileFeatures::of(schema, file))
         .collect();
+
     for id in 0..schema.messages.len() {
         let settings = schema.settings(schema.messages[id].options);
         let has_option = options::word(settings, "map_entry") == Some("true");
         schema.messages[id].is_map_entry |= has_option;
     }
+
     for id in 0..schema.messages.len() {
         let mut fields = mem::take(&mut schema.messages[id].fields);
         for field in &mut fields {
             features[schema.messages[id].file].apply(schema, field);
             field.is_delimited &= !schema.messages[id].is_map_entry;
         }
+
         let message = &mut schema.messages[id];
         message.without_presence = message
             .by_number
@@ -336,16 +367,19 @@ fn apply_options(schema: &mut Schema) {
             .copied()
             .filter(|it| !fields[*it].has_presence)
             .collect();
+
         message.required = (0..fields.len())
             .filter(|it| fields[*it].is_required)
             .collect();
         message.fields = fields;
     }
+
     let mut extensions = mem::take(&mut schema.extensions);
     for extension in &mut extensions {
         features[extension.file].apply(schema, &mut extension.field);
         extension.field.has_presence = !extension.field.is_repeated();
     }
+
     schema.extensions = extensions;
 }
 
@@ -363,6 +397,7 @@ fn mark_inline_messages(schema: &mut Schema) {
             }
         }
     }
+
     for id in 0..schema.extensions.len() {
         let extension = &schema.extensions[id];
         if let Some(inline) = inline_message(
@@ -381,6 +416,7 @@ fn inline_message(schema: &Schema, file: usize, scope: &str, field: &Field) -> O
     let Type::Message(id) = field.kind else {
         return None;
     };
+
     let message = &schema.messages[id];
     let name = simple(&message.full_name);
     let is_group = field.is_group && name.to_lowercase() == field.name;
@@ -399,6 +435,7 @@ pub(super) fn is_plain_map_entry(schema: &Schema, message: &Message) -> bool {
             .filter(|it| it.name == name && it.oneof.is_none() && !it.is_group);
         field.is_some_and(|it| !it.is_repeated() && !it.is_required)
     };
+
     let scope = &message.scope;
     let has_nested =
         !(scope.messages.is_empty() && scope.enums.is_empty() && scope.extensions.is_empty());

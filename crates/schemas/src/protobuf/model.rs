@@ -312,12 +312,14 @@ impl Schema {
     /// Counts declarations towards their limit.
     pub(super) fn count(&mut self, declarations: usize) -> Result<(), SchemaError> {
         self.declaration_count += declarations;
+
         if self.declaration_count > DECLARATIONS_MAX {
             return Err(SchemaError::TooLarge {
                 limit: DECLARATIONS_MAX,
                 unit: "declarations and values of options",
             });
         }
+
         Ok(())
     }
 
@@ -329,6 +331,7 @@ impl Schema {
             .entry(message.full_name.clone())
             .or_insert(Type::Message(self.messages.len()));
         self.messages.push(message);
+
         Ok(self.messages.len() - 1)
     }
 
@@ -340,6 +343,7 @@ impl Schema {
             .entry(declared.full_name.clone())
             .or_insert(Type::Enum(self.enums.len()));
         self.enums.push(declared);
+
         Ok(self.enums.len() - 1)
     }
 
@@ -354,6 +358,7 @@ impl Schema {
         self.extensions_by_name
             .entry(full_name.clone())
             .or_insert(self.extensions.len());
+
         let extendee = extendee.to_owned().into();
         self.extensions.push(Extension {
             full_name,
@@ -361,6 +366,7 @@ impl Schema {
             extendee,
             field,
         });
+
         Ok(self.extensions.len() - 1)
     }
 
@@ -375,6 +381,7 @@ impl Schema {
             settings: Vec::new(),
             encoded: Vec::new(),
         });
+
         self.option_lists.len() - 1
     }
 }

@@ -21,6 +21,7 @@ pub(super) fn check_length(name: &str) -> Result<(), SchemaError> {
             unit: "bytes in a name",
         });
     }
+
     Ok(())
 }
 
@@ -36,12 +37,14 @@ pub(super) fn joined(scope: &str, name: &str) -> String {
 pub(super) fn full_name(scope: &str, name: &str) -> Result<String, SchemaError> {
     let full_name = joined(scope, name);
     check_length(&full_name)?;
+
     if full_name.split('.').count() > NAME_PARTS_MAX {
         return Err(SchemaError::TooLarge {
             limit: NAME_PARTS_MAX,
             unit: "levels of packages and messages",
         });
     }
+
     Ok(full_name)
 }
 
@@ -65,6 +68,7 @@ pub(super) fn resolve<T>(scope: &str, name: &str, find: impl Fn(&str) -> Option<
     if let Some(full_name) = name.strip_prefix('.') {
         return find(full_name);
     }
+
     let mut scopes = std::iter::successors(Some(scope), |scope| {
         (!scope.is_empty()).then(|| parent(scope))
     });
@@ -80,6 +84,7 @@ pub fn camel_case(name: &str) -> String {
         text.extend(characters.next().map(|first| first.to_ascii_uppercase()));
         text.push_str(characters.as_str());
     }
+
     text
 }
 

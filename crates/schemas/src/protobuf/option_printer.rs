@@ -25,6 +25,7 @@ pub(super) fn bracketed(settings: &[Setting], indent: &str) -> String {
                 indent,
                 |text, it, indent| text.push_str(&assignment(it, indent)),
             );
+
             text
         }
     }
@@ -58,14 +59,17 @@ fn lines<T>(
 ) {
     let inner = format!("{indent}{INDENT}");
     text.push(brackets[0]);
+
     for (index, item) in items.iter().enumerate() {
         text.push_str(if index == 0 { "\n" } else { ",\n" });
         text.push_str(&inner);
         print(text, item, &inner);
     }
+
     if !items.is_empty() {
         text.push('\n');
         text.push_str(indent);
     }
+
     text.push(brackets[1]);
 }

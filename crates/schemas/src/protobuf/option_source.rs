@@ -34,6 +34,7 @@ impl Parser<'_> {
     /// Reads the options in brackets, if any follow.
     pub(super) fn bracketed_settings(&mut self) -> Result<Vec<Setting>, SchemaError> {
         let mut settings = Vec::new();
+
         if self.tokens.take("[") {
             settings.push(self.setting()?);
             while self.tokens.take(",") {
@@ -41,6 +42,7 @@ impl Parser<'_> {
             }
             self.tokens.expect("]")?;
         }
+
         Ok(settings)
     }
 
@@ -62,6 +64,7 @@ impl Parser<'_> {
             if path.len() > OPTION_DEPTH_MAX {
                 return Err(too_deep());
             }
+
             if self.tokens.take("(") {
                 path.push(format!("({})", self.tokens.type_name()?));
                 self.tokens.expect(")")?;
@@ -69,8 +72,10 @@ impl Parser<'_> {
                 path.push(self.tokens.identifier()?);
             }
         }
+
         self.tokens.expect("=")?;
         self.schema.count(path.len() - 1)?;
+
         let value = self.value(path.len() - 1)?;
         Ok(Setting { path, value })
     }
@@ -79,6 +84,7 @@ impl Parser<'_> {
         if !self.tokens.take("[") {
             return self.single_value(depth);
         }
+
         let mut items = Vec::new();
         while !self.tokens.take("]") {
             if !items.is_empty() {
@@ -86,12 +92,14 @@ impl Parser<'_> {
             }
             items.push(self.single_value(depth)?);
         }
+
         self.schema.count(usize::from(items.is_empty()))?;
         Ok(Constant::List(items))
     }
 
     fn single_value(&mut self, depth: usize) -> Result<Constant, SchemaError> {
         self.schema.count(1)?;
+
         if self.tokens.take("{") {
             return self.members("}", depth + 1);
         }
@@ -101,6 +109,7 @@ impl Parser<'_> {
         if self.tokens.is_at_string() {
             return self.tokens.bytes().map(Constant::String);
         }
+
         let sign = if self.tokens.take("-") { "-" } else { "" };
         self.tokens.read("a value", |token| {
             let is_word = is_identifier(token) || constant::float(token).is_some();
@@ -112,6 +121,7 @@ impl Parser<'_> {
         if depth > OPTION_DEPTH_MAX {
             return Err(too_deep());
         }
+
         let mut members = Vec::new();
         while !self.tokens.take(end) {
             let name = self.member_name()?;
@@ -119,9 +129,12 @@ impl Parser<'_> {
             if !has_colon && !matches!(self.tokens.peek(0), "{" | "<" | "[") {
                 return Err(self.tokens.error("a colon"));
             }
+
             members.push((name, self.value(depth)?));
+
             let _has_separator = self.tokens.take(",") || self.tokens.take(";");
         }
+
         Ok(Constant::Message(members))
     }
 
@@ -129,11 +142,14 @@ impl Parser<'_> {
         if !self.tokens.take("[") {
             return self.tokens.identifier();
         }
+
         let mut name = self.tokens.type_name()?;
+
         // This is the type URL of an `Any`.
         if self.tokens.take("/") {
             name = format!("{name}/{}", self.tokens.dotted_name()?);
         }
+
         self.tokens.expect("]")?;
         Ok(format!("[{name}]"))
     }

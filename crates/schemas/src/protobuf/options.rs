@@ -36,6 +36,7 @@ pub(super) fn encode<'a>(schema: &Schema, list: &'a OptionList) -> Encoded<'a> {
         scope: &list.scope,
     };
     let target = target(schema, list);
+
     let mut encoded = Encoded {
         bytes: Vec::new(),
         refused: Vec::new(),
@@ -46,6 +47,7 @@ pub(super) fn encode<'a>(schema: &Schema, list: &'a OptionList) -> Encoded<'a> {
             Err(reason) => encoded.refused.push((setting, reason)),
         }
     }
+
     encoded
 }
 
@@ -61,6 +63,7 @@ pub(super) fn decode(
         strictness,
         value_count: 0,
     };
+
     let mut settings = Vec::new();
     for (name, value) in decoder.members(target(schema, list), bytes, 0)? {
         let name = match name.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
@@ -70,6 +73,7 @@ pub(super) fn decode(
             Some(extension) => format!("({extension})"),
             None => name,
         };
+
         match value {
             // Only the text format within braces has lists.
             Constant::List(items) => {
@@ -93,6 +97,7 @@ pub(super) fn decode(
             }),
         }
     }
+
     Ok((settings, decoder.value_count))
 }
 
@@ -112,16 +117,19 @@ pub(super) fn normalized(schema: &Schema, options: Options) -> Cow<'_, [Setting]
     let Some(list) = options.map(|id| &schema.option_lists[id]) else {
         return Cow::Borrowed(&[]);
     };
+
     let encoded = encode(schema, list);
     let Ok((mut settings, _)) = decode(schema, list, &encoded.bytes, Strictness::Stored) else {
         return Cow::Borrowed(&list.settings);
     };
+
     settings.extend(
         encoded
             .refused
             .into_iter()
             .map(|(setting, _)| setting.clone()),
     );
+
     settings.sort_by(|left, right| left.path.cmp(&right.path));
     Cow::Owned(settings)
 }
@@ -176,11 +184,13 @@ impl<'a> Encoder<'a> {
             .schema
             .message_of(owner)
             .ok_or_else(|| format!("{name} is set in what is no message"))?;
+
         if name.contains('/') {
             return Err(format!(
                 "the short form {name} of an Any is not supported; set type_url and value"
             ));
         }
+
         if !name.starts_with(['(', '[']) {
             // The text format calls a group by the name of its message.
             let group = || {
@@ -191,11 +201,13 @@ impl<'a> Encoder<'a> {
             let field = message.field_named(name).or_else(group);
             return field.ok_or_else(|| format!("{} has no field {name}", message.full_name));
         }
+
         let find = |full_name: &str| {
             let extension =
                 &self.schema.extensions[*self.schema.extensions_by_name.get(full_name)?];
             (extension.extendee.kind == owner).then_some(&extension.field)
         };
+
         resolve(self.scope, &name[1..name.len() - 1], find).ok_or_else(|| {
             format!(
                 "neither the schema nor its references declare {name} as an extension of {}",
@@ -207,12 +219,14 @@ impl<'a> Encoder<'a> {
     fn setting(&self, owner: Type, path: &[String], value: &Constant) -> Result<Vec<u8>, String> {
         let field = self.field(owner, &path[0])?;
         let mut bytes = Vec::new();
+
         if path.len() == 1 {
             self.value(&mut bytes, field, value)?;
         } else {
             let inner = self.setting(field.kind, &path[1..], value)?;
             wire::put(&mut bytes, field.number, nested(field, &inner));
         }
+
         Ok(bytes)
     }
 
@@ -237,6 +251,7 @@ impl<'a> Encoder<'a> {
                         field.name, field.type_name
                     )
                 };
+
                 wire::put(
                     bytes,
                     field.number,
@@ -244,6 +259,7 @@ impl<'a> Encoder<'a> {
                 );
             }
         }
+
         Ok(())
     }
 }
@@ -260,6 +276,7 @@ impl<'a> Decoder<'a> {
         let Type::Message(id) = owner else {
             return None;
         };
+
         if let Some(field) = self.schema.messages[id].field(number) {
             let name = if field.is_group {
                 simple(&field.type_name)
@@ -268,6 +285,7 @@ impl<'a> Decoder<'a> {
             };
             return Some((name.to_owned(), field));
         }
+
         let extension =
             &self.schema.extensions[*self.schema.extensions_by_number.get(&(id, number))?];
         Some((format!("[{}]", extension.full_name), &extension.field))
@@ -282,8 +300,10 @@ impl<'a> Decoder<'a> {
         if depth > OPTION_DEPTH_MAX {
             return Err(too_deep());
         }
+
         let mut entries = wire::entries(bytes, &mut FieldCount::default()).map_err(invalid)?;
         entries.sort_by_key(|(number, _)| *number);
+
         let mut members = Vec::new();
         for values in entries.chunk_by(|left, right| left.0 == right.0) {
             let (number, last) = values[values.len() - 1];
@@ -294,20 +314,24 @@ impl<'a> Decoder<'a> {
                 if self.strictness == Strictness::Stored {
                     continue;
                 }
+
                 let owner = self.schema.full_name_of(owner).unwrap_or_default();
                 return Err(invalid(format_args!(
                     "no reference declares the field {number} of {owner}"
                 )));
             };
+
             // Some serializers write a default value of proto3, and others leave it out.
             let is_default =
                 !field.has_presence && !field.is_repeated() && last == field.kind.zero();
+
             if field.is_repeated() {
                 members.push((name, self.list(field, values, depth)?));
             } else if !is_default {
                 members.push((name, self.single(field, values, depth)?));
             }
         }
+
         Ok(members)
     }
 
@@ -330,6 +354,7 @@ impl<'a> Decoder<'a> {
                 _ => items.push(self.single(field, &[*entry], depth)?),
             }
         }
+
         // The entries of a map have no order.
         if self
             .schema
@@ -338,6 +363,7 @@ impl<'a> Decoder<'a> {
         {
             items.sort();
         }
+
         Ok(Constant::List(items))
     }
 
@@ -348,18 +374,21 @@ impl<'a> Decoder<'a> {
         depth: usize,
     ) -> Result<Constant, SchemaError> {
         self.value_count += 1;
+
         if self.value_count > DECLARATIONS_MAX {
             return Err(SchemaError::TooLarge {
                 limit: DECLARATIONS_MAX,
                 unit: "values of options",
             });
         }
+
         let mismatch = || {
             invalid(format_args!(
                 "{} needs a value of the type {}",
                 field.name, field.type_name
             ))
         };
+
         if let Type::Message(_) = field.kind {
             let mut merged = Vec::new();
             for (_, value) in values {
@@ -368,13 +397,16 @@ impl<'a> Decoder<'a> {
                 };
                 merged.extend_from_slice(bytes);
             }
+
             return self
                 .members(field.kind, &merged, depth + 1)
                 .map(Constant::Message);
         }
+
         if values.len() > 1 && self.strictness == Strictness::New {
             return Err(invalid(format_args!("{} is set twice", field.name)));
         }
+
         Constant::decode(self.schema, field.kind, values[values.len() - 1].1).ok_or_else(mismatch)
     }
 }

@@ -38,6 +38,7 @@ pub(super) fn print(schema: &Schema, file: usize, style: Style) -> String {
         indent: String::new(),
         has_gap: false,
     };
+
     printer.file(&schema.files[file]);
     printer.text
 }
@@ -81,6 +82,7 @@ impl<'a> Printer<'a> {
     fn close(&mut self, end: &str) {
         self.has_gap = false;
         self.indent.truncate(self.indent.len() - INDENT.len());
+
         if self.text.ends_with("{\n") {
             self.text.pop();
             self.text.extend([end, "\n"]);
@@ -125,6 +127,7 @@ impl<'a> Printer<'a> {
     fn file(&mut self, file: &'a File) {
         // A descriptor does not tell whether the text named proto2.
         let shows_proto2 = self.style == Style::Canonical && file.syntax.is_some();
+
         match self.syntax {
             Syntax::Proto2 if shows_proto2 || self.style == Style::Normalized => {
                 self.line("syntax = \"proto2\";")
@@ -133,12 +136,15 @@ impl<'a> Printer<'a> {
             Syntax::Proto3 => self.line("syntax = \"proto3\";"),
             Syntax::Edition(year, _) => self.line(&format!("edition = \"{year}\";")),
         }
+
         if !file.package.is_empty() {
             self.line(&format!("package {};", file.package));
         }
+
         self.section();
         let mut imports = self.sorted(&file.imports, |import| *import);
         imports.sort_by_key(|(kind, _)| *kind);
+
         for (kind, path) in imports {
             let keyword = match kind {
                 ImportKind::Plain => "",
@@ -146,8 +152,10 @@ impl<'a> Printer<'a> {
                 ImportKind::Weak => "weak ",
                 ImportKind::Option => "option ",
             };
+
             self.line(&format!("import {keyword}{};", quoted(path.as_bytes())));
         }
+
         self.section();
         self.options(file.options);
         self.scope(&file.scope, &mut self.pending_messages(&file.scope));
@@ -182,6 +190,7 @@ impl<'a> Printer<'a> {
             }
             _ => None,
         };
+
         fields.iter().filter_map(place).min()
     }
 
@@ -190,6 +199,7 @@ impl<'a> Printer<'a> {
         let Some(place) = self.inline_place(fields, pending) else {
             return;
         };
+
         if pending
             .ids
             .front()
@@ -222,19 +232,24 @@ impl<'a> Printer<'a> {
             (extendee.clone(), field.number)
         });
         let fields: Vec<&Field> = extensions.iter().map(|(_, field)| *field).collect();
+
         self.section();
         self.messages_before(
             self.inline_place(&fields, pending).unwrap_or(usize::MAX),
             pending,
         );
+
         let mut enums: Vec<&Enum> = scope.enums.iter().map(|id| &schema.enums[*id]).collect();
+
         if self.style == Style::Lookup {
             enums.sort_by_key(|it| &it.full_name);
         }
+
         enums
             .into_iter()
             .for_each(|declared| self.enumeration(declared));
         self.section();
+
         // A group begins a block, so that messages can precede it.
         for block in extensions.chunk_by(|left, right| left.0 == right.0 && !right.1.is_inline) {
             self.messages_before_fields(&[block[0].1], pending);
@@ -242,6 +257,7 @@ impl<'a> Printer<'a> {
             block.iter().for_each(|(_, field)| self.field(field));
             self.close("}");
         }
+
         self.messages_before(usize::MAX, pending);
     }
 
@@ -252,8 +268,10 @@ impl<'a> Printer<'a> {
         self.section();
         self.options(message.options);
         self.section();
+
         let fields = self.sorted(&message.fields, |field| field.number);
         self.messages_before_fields(&fields, &mut pending);
+
         let mut members = vec![Vec::new(); message.oneofs.len()];
         for field in fields {
             if let Some(oneof) = field.oneof {
@@ -263,6 +281,7 @@ impl<'a> Printer<'a> {
                 self.field(field);
             }
         }
+
         self.section();
         let oneofs = message.oneofs.iter().zip(members);
         for (oneof, fields) in self.sorted(oneofs, |(_, fields)| fields.first().map(|it| it.number))
@@ -274,7 +293,9 @@ impl<'a> Printer<'a> {
             fields.into_iter().for_each(|field| self.field(field));
             self.close("}");
         }
+
         self.section();
+
         for (range, options) in self.sorted(&message.extension_ranges, |(range, _)| *range.start())
         {
             let options = bracketed(&self.settings(*options), &self.indent);
@@ -283,6 +304,7 @@ impl<'a> Printer<'a> {
                 range_text(range, FIELD_NUMBER_MAX.cast_signed())
             ));
         }
+
         self.scope(&message.scope, &mut pending);
         self.close("}");
     }
@@ -297,6 +319,7 @@ impl<'a> Printer<'a> {
             bracketed(&self.field_settings(field), &self.indent)
         );
         let type_name = |field: &Field| self.type_name(field.kind, &field.type_name);
+
         match self
             .schema
             .message_of(field.kind)
@@ -322,6 +345,7 @@ impl<'a> Printer<'a> {
     fn field_settings(&self, field: &Field) -> Vec<Setting> {
         let is_canonical = self.style == Style::Canonical;
         let mut settings = self.settings(field.options).into_owned();
+
         if let Some(default) = &field.default {
             let value = if is_canonical {
                 default.clone()
@@ -333,6 +357,7 @@ impl<'a> Printer<'a> {
                 value,
             });
         }
+
         if let Some(name) = field
             .json_name
             .as_ref()
@@ -343,6 +368,7 @@ impl<'a> Printer<'a> {
                 value: Constant::String(name.clone().into()),
             });
         }
+
         settings
     }
 
@@ -350,6 +376,7 @@ impl<'a> Printer<'a> {
         for range in self.sorted(&reserved.ranges, |range| *range.start()) {
             self.line(&format!("reserved {};", range_text(range, number_max)));
         }
+
         for name in self.sorted(&reserved.names, |name| *name) {
             let is_bare = self.syntax.is_edition() && is_identifier(name);
             self.line(&format!(
@@ -372,6 +399,7 @@ impl<'a> Printer<'a> {
         self.reserved(&declared.reserved, i32::MAX.into());
         self.section();
         self.options(declared.options);
+
         // The first value is the default, and the first of several aliases is the name in JSON. So both stay first.
         let default = declared.values.first().map(|it| it.number);
         for value in self.sorted(&declared.values, |it| {
@@ -380,6 +408,7 @@ impl<'a> Printer<'a> {
             let options = bracketed(&self.settings(value.options), &self.indent);
             self.line(&format!("{} = {}{options};", value.name, value.number));
         }
+
         self.close("}");
     }
 
@@ -387,12 +416,14 @@ impl<'a> Printer<'a> {
         self.open(&format!("service {}", service.name));
         self.options(service.options);
         self.section();
+
         for method in &service.methods {
             let [request, response] = method.messages.each_ref().map(|(name, is_stream)| {
                 let stream = if *is_stream { "stream " } else { "" };
                 format!("{stream}{}", self.type_name(name.kind, &name.written))
             });
             let head = format!("rpc {} ({request}) returns ({response})", method.name);
+
             if method.options.is_none() {
                 self.line(&format!("{head};"));
             } else {
@@ -401,6 +432,7 @@ impl<'a> Printer<'a> {
                 self.close("};");
             }
         }
+
         self.close("}");
     }
 }

@@ -41,6 +41,7 @@ impl Parser<'_> {
             if self.tokens.take(";") {
                 continue;
             }
+
             if file.package.is_empty() && self.tokens.take("package") {
                 file.package = self.tokens.dotted_name()?;
                 self.tokens.expect(";")?;
@@ -58,6 +59,7 @@ impl Parser<'_> {
                     .error("a message, an enum, a service, an extension, an import or an option"));
             }
         }
+
         Ok(file)
     }
 
@@ -66,9 +68,12 @@ impl Parser<'_> {
         if !is_edition && !self.tokens.take("syntax") {
             return Ok(None);
         }
+
         self.tokens.expect("=")?;
+
         let name = self.tokens.string()?;
         self.tokens.expect(";")?;
+
         let edition = EDITIONS.into_iter().find(|(year, _)| *year == name);
         match (is_edition, name.as_str(), edition) {
             (false, "proto2", _) => Ok(Some(Syntax::Proto2)),
@@ -80,6 +85,7 @@ impl Parser<'_> {
 
     fn import(&mut self) -> Result<(ImportKind, String), SchemaError> {
         self.schema.count(1)?;
+
         let kinds = [
             ("public", ImportKind::Public),
             ("weak", ImportKind::Weak),
@@ -88,6 +94,7 @@ impl Parser<'_> {
         let kind = kinds
             .into_iter()
             .find(|(keyword, _)| self.tokens.take(keyword));
+
         let path = self.tokens.string()?;
         self.tokens.expect(";")?;
         Ok((kind.map_or(ImportKind::Plain, |(_, kind)| kind), path))
@@ -111,14 +118,17 @@ impl Parser<'_> {
         if self.tokens.take("extend") {
             let extendee = self.tokens.type_name()?;
             self.tokens.expect("{")?;
+
             while self.has_statement() {
                 let field = self.field(scope_name, scope)?;
                 scope
                     .extensions
                     .push(self.schema.add_extension(scope_name, &extendee, field)?);
             }
+
             return Ok(());
         }
+
         let keywords = [("export", Visibility::Export), ("local", Visibility::Local)];
         let keyword = keywords
             .into_iter()
@@ -126,6 +136,7 @@ impl Parser<'_> {
         let visibility = keyword.map_or(Visibility::Unset, |(_, visibility)| visibility);
         let is_message = self.tokens.identifier()? == "message";
         let full_name = full_name(scope_name, &self.tokens.identifier()?)?;
+
         if is_message {
             scope.messages.push(self.message(Message {
                 full_name,
@@ -139,12 +150,14 @@ impl Parser<'_> {
                 ..Enum::default()
             })?);
         }
+
         Ok(())
     }
 
     /// Reads the body of a message or a group, and returns its id.
     fn message(&mut self, mut message: Message) -> Result<usize, SchemaError> {
         self.tokens.expect("{")?;
+
         while self.has_statement() {
             if self.tokens.take("option") {
                 self.option(
@@ -165,6 +178,7 @@ impl Parser<'_> {
                 message.fields.push(field);
             }
         }
+
         self.schema.add_message(message)
     }
 
@@ -178,6 +192,7 @@ impl Parser<'_> {
                 unit: "ranges that share their options",
             });
         }
+
         message
             .extension_ranges
             .extend(ranges.into_iter().map(|range| (range, options)));
@@ -186,11 +201,13 @@ impl Parser<'_> {
 
     fn oneof(&mut self, message: &mut Message) -> Result<(), SchemaError> {
         self.schema.count(1)?;
+
         let mut oneof = Oneof {
             name: self.tokens.identifier()?,
             options: None,
         };
         self.tokens.expect("{")?;
+
         while self.has_statement() {
             if self.tokens.take("option") {
                 self.option(&mut oneof.options, "OneofOptions", &message.full_name)?;
@@ -202,6 +219,7 @@ impl Parser<'_> {
                 });
             }
         }
+
         message.oneofs.push(oneof);
         Ok(())
     }
@@ -209,6 +227,7 @@ impl Parser<'_> {
     /// Reads a field. The message of a group or a map is added to `scope`.
     fn field(&mut self, scope_name: &str, scope: &mut Scope) -> Result<Field, SchemaError> {
         self.schema.count(1)?;
+
         let label = Label::ALL
             .into_iter()
             .find(|label| self.tokens.take(label.keyword()));
@@ -225,11 +244,13 @@ impl Parser<'_> {
         };
         field.name = self.tokens.identifier()?;
         self.tokens.expect("=")?;
+
         let number = self.tokens.int32()?;
         field.number = u64::try_from(number)
             .map_err(|_| self.tokens.error("a positive number before this"))?;
         self.field_options(&mut field, scope_name)?;
         field.is_group = field.type_name == "group" && self.tokens.peek(0) == "{";
+
         let id = if field.is_group {
             field.type_name = field.name.clone();
             field.name.make_ascii_lowercase();
@@ -239,13 +260,16 @@ impl Parser<'_> {
             })?
         } else {
             self.tokens.expect(";")?;
+
             let Some(types) = entry_types else {
                 return Ok(field);
             };
+
             field.label = Some(Label::Repeated);
             field.type_name = map_entry_name(&field.name);
             self.map_entry(&field, types, scope_name)?
         };
+
         field.kind = Type::Message(id);
         scope.messages.push(id);
         Ok(field)
@@ -272,6 +296,7 @@ impl Parser<'_> {
             is_implicit: true,
             ..Message::default()
         };
+
         // The key and the value take the features of the map.
         let features = self
             .schema
@@ -282,6 +307,7 @@ impl Parser<'_> {
         for setting in features.cloned().collect::<Vec<_>>() {
             self.add_setting(&mut options, "FieldOptions", scope_name, setting);
         }
+
         for ((name, number), type_name) in [("key", 1), ("value", 2)].into_iter().zip(types) {
             entry.fields.push(Field {
                 name: name.to_owned(),
@@ -291,6 +317,7 @@ impl Parser<'_> {
                 ..Field::default()
             });
         }
+
         self.schema.add_message(entry)
     }
 
@@ -308,6 +335,7 @@ impl Parser<'_> {
                 _ => self.add_setting(&mut field.options, "FieldOptions", scope_name, setting),
             }
         }
+
         Ok(())
     }
 
@@ -317,14 +345,17 @@ impl Parser<'_> {
             reserved.ranges.extend(self.ranges(number_max)?);
             return self.tokens.expect(";");
         }
+
         loop {
             self.schema.count(1)?;
+
             let name = if self.tokens.is_at_string() {
                 self.tokens.string()?
             } else {
                 self.tokens.identifier()?
             };
             reserved.names.push(name);
+
             if !self.tokens.take(",") {
                 return self.tokens.expect(";");
             }
@@ -335,8 +366,10 @@ impl Parser<'_> {
         let mut ranges = Vec::new();
         while ranges.is_empty() || self.tokens.take(",") {
             self.schema.count(1)?;
+
             let start = self.tokens.int32()?.into();
             let mut end = start;
+
             if self.tokens.take("to") {
                 end = if self.tokens.take("max") {
                     number_max
@@ -344,14 +377,17 @@ impl Parser<'_> {
                     self.tokens.int32()?.into()
                 };
             }
+
             ranges.push(start..=end);
         }
+
         Ok(ranges)
     }
 
     fn enumeration(&mut self, mut declared: Enum) -> Result<usize, SchemaError> {
         let scope_name = parent(&declared.full_name);
         self.tokens.expect("{")?;
+
         while self.has_statement() {
             if self.tokens.take("option") {
                 self.option(&mut declared.options, "EnumOptions", scope_name)?;
@@ -359,8 +395,10 @@ impl Parser<'_> {
                 self.reserved(&mut declared.reserved, i32::MAX.into())?;
             } else {
                 self.schema.count(1)?;
+
                 let name = self.tokens.identifier()?;
                 self.tokens.expect("=")?;
+
                 let number = self.tokens.int32()?;
                 let options = self.bracketed_options("EnumValueOptions", scope_name)?;
                 self.tokens.expect(";")?;
@@ -371,17 +409,20 @@ impl Parser<'_> {
                 });
             }
         }
+
         self.schema.add_enum(declared)
     }
 
     fn service(&mut self, package: &str) -> Result<Service, SchemaError> {
         self.schema.count(1)?;
+
         let mut service = Service {
             name: self.tokens.identifier()?,
             methods: Vec::new(),
             options: None,
         };
         self.tokens.expect("{")?;
+
         while self.has_statement() {
             if self.tokens.take("option") {
                 self.option(&mut service.options, "ServiceOptions", package)?;
@@ -389,27 +430,33 @@ impl Parser<'_> {
                 service.methods.push(self.method(package)?);
             }
         }
+
         Ok(service)
     }
 
     fn method(&mut self, package: &str) -> Result<Method, SchemaError> {
         self.schema.count(1)?;
         self.tokens.expect("rpc")?;
+
         let name = self.tokens.identifier()?;
         let request = self.method_message()?;
         self.tokens.expect("returns")?;
+
         let mut method = Method {
             name,
             messages: [request, self.method_message()?],
             options: None,
         };
+
         if !self.tokens.take("{") {
             return self.tokens.expect(";").map(|()| method);
         }
+
         while self.has_statement() {
             self.tokens.expect("option")?;
             self.option(&mut method.options, "MethodOptions", package)?;
         }
+
         Ok(method)
     }
 

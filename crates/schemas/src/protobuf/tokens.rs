@@ -42,11 +42,14 @@ impl<'a> Tokens<'a> {
                 ),
                 _ => (rest.ceil_char_boundary(1), true),
             };
+
             if is_token {
                 tokens.push((position, &rest[..length]));
             }
+
             position += length;
         }
+
         Ok(Self {
             text,
             tokens,
@@ -64,9 +67,11 @@ impl<'a> Tokens<'a> {
             previous = token;
             begins_statement && *token == "package"
         });
+
         let Some(place) = place else {
             return Ok(String::new());
         };
+
         self.next = place + 1;
         let package = self.dotted_name()?;
         self.next = 0;
@@ -99,6 +104,7 @@ impl<'a> Tokens<'a> {
         if self.take(token) {
             return Ok(());
         }
+
         Err(self.error(match token {
             ";" => "a semicolon",
             "," => "a comma",
@@ -156,11 +162,13 @@ impl<'a> Tokens<'a> {
         if !self.is_at_string() {
             return Err(self.error("a string"));
         }
+
         let mut bytes = Vec::new();
         while self.is_at_string() {
             let inside = |token: &str| constant::unescaped(&token[1..token.len() - 1]);
             bytes.extend(self.read("a string with valid escape sequences", inside)?);
         }
+
         Ok(bytes)
     }
 
@@ -191,5 +199,6 @@ fn number_length(text: &str) -> usize {
         previous = *byte;
         byte.is_ascii_alphanumeric() || *byte == b'.' || is_sign_of_exponent
     };
+
     text.bytes().take_while(belongs).count()
 }

@@ -35,6 +35,7 @@ pub(super) fn check(schema: &Schema) -> Checked {
                 .or_insert_with(|| Ranges::new(ranges));
         }
     }
+
     let file_enum_type =
         options::feature(schema.settings(schema.files[OWN_FILE].options), "enum_type");
     let checker = Checker {
@@ -43,17 +44,20 @@ pub(super) fn check(schema: &Schema) -> Checked {
         file_enum_type,
         extension_ranges,
     };
+
     checker.file()?;
     schema
         .messages
         .iter()
         .filter(|it| it.file == OWN_FILE)
         .try_for_each(|it| checker.message(it))?;
+
     schema
         .enums
         .iter()
         .filter(|it| it.file == OWN_FILE)
         .try_for_each(|it| checker.enumeration(it))?;
+
     for (id, extension) in schema
         .extensions
         .iter()
@@ -62,6 +66,7 @@ pub(super) fn check(schema: &Schema) -> Checked {
     {
         checker.extension(id, extension)?;
     }
+
     checker.options()
 }
 
@@ -102,6 +107,7 @@ impl<'a> Ranges<'a> {
             path,
             "has a range that ends before its start",
         )?;
+
         refuse_if(
             self.0.windows(2).any(|it| it[0].end() >= it[1].start()),
             path,
@@ -143,10 +149,12 @@ impl<'a> Checker<'a> {
             .clone()
             .flat_map(|it| &it.values)
             .map(|it| it.name.as_str());
+
         let extensions = scope
             .extensions
             .iter()
             .map(|id| schema.extensions[*id].field.name.as_str());
+
         messages
             .chain(enums.map(|it| simple(&it.full_name)))
             .chain(values)
@@ -158,6 +166,7 @@ impl<'a> Checker<'a> {
         let mut paths = HashSet::new();
         for (kind, path) in &file.imports {
             refuse_if(!paths.insert(path), path, "is imported twice")?;
+
             let is_too_new = *kind == ImportKind::Option && self.is_before_2024();
             refuse_if(
                 is_too_new,
@@ -165,12 +174,15 @@ impl<'a> Checker<'a> {
                 "is imported with `import option`, which needs the edition 2024",
             )?;
         }
+
         let services = file.services.iter().map(|it| it.name.as_str());
         check_distinct(&file.package, self.names_in(&file.scope).chain(services))?;
         self.check_imported_names()?;
+
         for service in &file.services {
             let path = joined(&file.package, &service.name);
             check_distinct(&path, service.methods.iter().map(|it| it.name.as_str()))?;
+
             for method in &service.methods {
                 let path = joined(&path, &method.name);
                 method
@@ -179,6 +191,7 @@ impl<'a> Checker<'a> {
                     .try_for_each(|(name, _)| self.message_name(&path, name))?;
             }
         }
+
         Ok(())
     }
 
@@ -188,6 +201,7 @@ impl<'a> Checker<'a> {
             .messages
             .iter()
             .map(|it| (it.file, &it.full_name));
+
         let enums = self.schema.enums.iter().map(|it| (it.file, &it.full_name));
         for (file, name) in messages.chain(enums).filter(|(file, _)| *file != OWN_FILE) {
             let is_also_own = file_of(self.schema, self.schema.types[name]) == Some(OWN_FILE);
@@ -196,6 +210,7 @@ impl<'a> Checker<'a> {
                 return refuse(name, &format!("is also declared in {}", file.name));
             }
         }
+
         Ok(())
     }
 
@@ -203,6 +218,7 @@ impl<'a> Checker<'a> {
         if kind == Type::Unknown {
             return Err(SchemaError::UndefinedType(written.to_owned()));
         }
+
         match file_of(self.schema, kind)
             .map(|file| &self.schema.files[file])
             .filter(|file| !file.is_visible)
@@ -236,6 +252,7 @@ impl<'a> Checker<'a> {
     fn message(&self, message: &'a Message) -> Checked {
         let path = &message.full_name;
         self.visibility(path, message.visibility)?;
+
         let members = message
             .fields
             .iter()
@@ -246,18 +263,21 @@ impl<'a> Checker<'a> {
             self.names_in(&message.scope)
                 .chain(members.map(String::as_str)),
         )?;
+
         let filled: HashSet<usize> = message.fields.iter().filter_map(|it| it.oneof).collect();
         refuse_if(
             filled.len() < message.oneofs.len(),
             path,
             "has a oneof without fields",
         )?;
+
         let is_extensible = !message.extension_ranges.is_empty();
         refuse_if(
             is_extensible && self.syntax == Syntax::Proto3,
             path,
             "has extension ranges, which proto3 lacks",
         )?;
+
         let is_set = options::word(
             self.schema.settings(message.options),
             "message_set_wire_format",
@@ -268,6 +288,7 @@ impl<'a> Checker<'a> {
             "has the option message_set_wire_format, which is not supported",
         )?;
         self.numbers_and_names(message)?;
+
         for field in &message.fields {
             let path = joined(path, &field.name);
             let needs_label =
@@ -275,6 +296,7 @@ impl<'a> Checker<'a> {
             self.label(&path, field, needs_label)?;
             self.field(&path, field)?;
         }
+
         if message.is_map_entry {
             let is_plain = is_plain_map_entry(self.schema, message);
             refuse_if(
@@ -282,6 +304,7 @@ impl<'a> Checker<'a> {
                 path,
                 "is the entry of a map, so it must have only `key = 1` and `value = 2`",
             )?;
+
             let has_valid_key = message.field(1).is_some_and(|key| key.kind.is_map_key());
             refuse_if(
                 !has_valid_key,
@@ -289,6 +312,7 @@ impl<'a> Checker<'a> {
                 "is the entry of a map, whose keys must be integers, booleans or strings",
             )?;
         }
+
         Ok(())
     }
 
@@ -296,6 +320,7 @@ impl<'a> Checker<'a> {
         let extension_ranges = message.extension_ranges.iter().map(|(range, _)| range);
         let ranges = Ranges::new(extension_ranges.chain(&message.reserved.ranges));
         ranges.check(&message.full_name)?;
+
         let are_valid = ranges
             .0
             .iter()
@@ -305,10 +330,12 @@ impl<'a> Checker<'a> {
             &message.full_name,
             "has a range beyond the numbers from 1 to 536870911",
         )?;
+
         let reserved_names: HashSet<&String> = message.reserved.names.iter().collect();
         let settings = self.schema.settings(message.options);
         let is_legacy =
             options::word(settings, "deprecated_legacy_json_field_conflicts") == Some("true");
+
         let has_distinct_json_names = self.syntax == Syntax::Proto3 && !is_legacy;
         let mut numbers = HashSet::new();
         let mut json_names = HashSet::new();
@@ -319,20 +346,24 @@ impl<'a> Checker<'a> {
                 &path,
                 "has the number of another field",
             )?;
+
             let is_taken = ranges.contains(field.number.cast_signed());
             refuse_if(
                 is_taken,
                 &path,
                 "has a number that is reserved, or meant for extensions",
             )?;
+
             refuse_if(
                 reserved_names.contains(&field.name),
                 &path,
                 "has a reserved name",
             )?;
+
             let clashes = has_distinct_json_names && !json_names.insert(field.json_name());
             refuse_if(clashes, &path, "has the JSON name of another field")?;
         }
+
         Ok(())
     }
 
@@ -350,6 +381,7 @@ impl<'a> Checker<'a> {
             }
             _ => return Ok(()),
         };
+
         refuse(path, problem)
     }
 
@@ -362,12 +394,14 @@ impl<'a> Checker<'a> {
             "needs a number from 1 to 536870911, and not from 19000 to 19999",
         )?;
         self.type_name(path, field.kind, &field.type_name)?;
+
         if field.is_group {
             refuse_if(
                 self.syntax != Syntax::Proto2,
                 path,
                 "is a group, which only proto2 has",
             )?;
+
             let is_capitalized =
                 simple(&field.type_name).starts_with(|it: char| it.is_ascii_uppercase());
             refuse_if(
@@ -376,6 +410,7 @@ impl<'a> Checker<'a> {
                 "is a group, so it needs its own capitalized name",
             )?;
         }
+
         if let Some(entry) = self
             .schema
             .message_of(field.kind)
@@ -384,6 +419,7 @@ impl<'a> Checker<'a> {
             let is_misused = !field.is_repeated() || (entry.is_implicit && !field.is_inline);
             refuse_if(is_misused, path, "uses the entry of a map as its type")?;
         }
+
         let is_packed =
             options::word(self.schema.settings(field.options), "packed") == Some("true");
         refuse_if(
@@ -391,6 +427,7 @@ impl<'a> Checker<'a> {
             path,
             "is packed, which only repeated numbers can be",
         )?;
+
         if let Type::Enum(id) = field.kind {
             let is_closed = self.schema.syntax(self.schema.enums[id].file) == Syntax::Proto2;
             let is_extension = self.schema.extensions_by_name.contains_key(path);
@@ -401,6 +438,7 @@ impl<'a> Checker<'a> {
                 "is in proto3, so it cannot use an enum of proto2",
             )?;
         }
+
         self.default(path, field)
     }
 
@@ -408,12 +446,14 @@ impl<'a> Checker<'a> {
         let Some(default) = &field.default else {
             return Ok(());
         };
+
         let can_have_default = self.syntax != Syntax::Proto3 && field.has_presence;
         refuse_if(
             !can_have_default,
             path,
             "cannot have a default, because it is repeated, implicit or in proto3",
         )?;
+
         let fits = match field.kind {
             Type::Enum(id) => default
                 .as_word()
@@ -421,6 +461,7 @@ impl<'a> Checker<'a> {
                 .is_some(),
             kind => default.encode(self.schema, kind).is_some(),
         };
+
         refuse_if(
             !fits,
             path,
@@ -434,6 +475,7 @@ impl<'a> Checker<'a> {
         self.message_name(path, &extension.extendee)?;
         self.label(path, field, self.syntax == Syntax::Proto2)?;
         self.field(path, field)?;
+
         let is_map = field.is_inline && !field.is_group;
         let is_special = field.is_required || is_map || field.oneof.is_some();
         refuse_if(
@@ -441,9 +483,11 @@ impl<'a> Checker<'a> {
             path,
             "is an extension, so it cannot be required, a map, or in a oneof",
         )?;
+
         let Type::Message(extendee) = extension.extendee.kind else {
             return Ok(());
         };
+
         let name = &self.schema.messages[extendee].full_name;
         let is_option = parent(name) == "google.protobuf" && name.ends_with("Options");
         refuse_if(
@@ -451,12 +495,14 @@ impl<'a> Checker<'a> {
             path,
             "is in proto3, so it can only extend options",
         )?;
+
         let is_in_range = self.extension_ranges[&extendee].contains(field.number.cast_signed());
         refuse_if(
             !is_in_range,
             path,
             &format!("has a number that {name} does not offer for extensions"),
         )?;
+
         let is_first = self.schema.extensions_by_number[&(extendee, field.number)] == id;
         refuse_if(
             !is_first,
@@ -468,9 +514,11 @@ impl<'a> Checker<'a> {
     fn enumeration(&self, declared: &Enum) -> Checked {
         let path = &declared.full_name;
         self.visibility(path, declared.visibility)?;
+
         let Some(first) = declared.values.first() else {
             return refuse(path, "has no values");
         };
+
         let settings = self.schema.settings(declared.options);
         let is_open = match self.syntax {
             Syntax::Proto2 => false,
@@ -479,11 +527,13 @@ impl<'a> Checker<'a> {
                 options::feature(settings, "enum_type").or(self.file_enum_type) != Some("CLOSED")
             }
         };
+
         refuse_if(
             is_open && first.number != 0,
             path,
             "is an open enum, so its first value must be 0",
         )?;
+
         let has_aliases = declared.by_number.len() < declared.values.len();
         let allows_aliases = options::word(settings, "allow_alias") == Some("true");
         refuse_if(
@@ -491,8 +541,10 @@ impl<'a> Checker<'a> {
             path,
             "uses a number twice, but lacks `option allow_alias = true;`",
         )?;
+
         let ranges = Ranges::new(&declared.reserved.ranges);
         ranges.check(path)?;
+
         let reserved_names: HashSet<&String> = declared.reserved.names.iter().collect();
         for value in &declared.values {
             let is_reserved =
@@ -503,6 +555,7 @@ impl<'a> Checker<'a> {
                 "has a reserved number or name",
             )?;
         }
+
         Ok(())
     }
 
@@ -520,7 +573,9 @@ impl<'a> Checker<'a> {
                     reason,
                 );
             }
+
             options::decode(self.schema, list, &encoded.bytes, Strictness::New)?;
+
             let has_features = list.settings.iter().any(|it| it.path[0] == "features");
             refuse_if(
                 has_features && !self.syntax.is_edition(),
@@ -528,6 +583,7 @@ impl<'a> Checker<'a> {
                 "needs an edition",
             )?;
         }
+
         Ok(())
     }
 }

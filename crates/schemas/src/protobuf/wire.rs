@@ -91,16 +91,19 @@ fn value<'a>(
     count: &mut FieldCount,
 ) -> Result<Value<'a>, WireError> {
     count.0 += 1;
+
     if count.0 > FIELDS_MAX {
         return Err(WireError::Malformed(
             "the message has more than a million fields, which is the limit",
         ));
     }
+
     if !(1..=FIELD_NUMBER_MAX).contains(&(tag >> 3)) {
         return Err(WireError::Malformed(
             "the number of a field is out of range",
         ));
     }
+
     Ok(match tag & 7 {
         0 => Value::Varint(varint(input)?),
         1 => Value::Fixed64(fixed(input)?),
@@ -142,11 +145,14 @@ pub fn varint(input: &mut &[u8]) -> Result<u64, WireError> {
         if shift == 63 && byte > 1 {
             break;
         }
+
         value |= u64::from(byte & 0x7f) << shift;
+
         if byte < 0x80 {
             return Ok(value);
         }
     }
+
     Err(WireError::Malformed("an integer has more than 64 bits"))
 }
 

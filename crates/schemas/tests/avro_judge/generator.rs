@@ -89,6 +89,7 @@ impl Generator {
         if self.defined.is_empty() {
             return Json::from("string");
         }
+
         let full_name = self.random.pick(&self.defined).0.clone();
         let short = full_name
             .strip_prefix(&format!("{namespace}."))
@@ -96,6 +97,7 @@ impl Generator {
         let name = short
             .filter(|_| self.random.one_in(2))
             .unwrap_or(&full_name);
+
         let is_wrapped = short.is_some() && self.random.one_in(8);
         if is_wrapped {
             self.object(vec![member("type", name)])
@@ -119,24 +121,29 @@ impl Generator {
                 branches.push(branch);
             }
         }
+
         if branches.is_empty() && !self.random.one_in(30) {
             branches.push(Json::from("int"));
         }
+
         Json::Array(branches)
     }
 
     fn named(&mut self, enclosing: &str, depth: usize) -> Json {
         let place = self.defined.len();
+
         let mut members = match self.random.below(4) {
             0 => {
                 let mut symbols =
                     ["A", "B", "C", "D"].map(Json::from)[..=self.random.below(4)].to_vec();
                 self.random.shuffle(&mut symbols);
+
                 let mut members = vec![
                     member("type", "enum"),
                     member("symbols", Json::Array(symbols)),
                 ];
                 members.extend(self.random.one_in(3).then(|| member("default", "A")));
+
                 members
             }
             1 => {
@@ -144,20 +151,24 @@ impl Generator {
                     member("type", "fixed"),
                     member("size", self.random.item("[0, 1, 4, 16]")),
                 ];
+
                 if self.random.one_in(3) {
                     members.push(member("logicalType", "decimal"));
                     members.push(member("precision", self.random.item("[2, 3, 9, 10]")));
                 }
+
                 members
             }
             _ => return self.record(enclosing, depth),
         };
+
         self.name(&mut members, enclosing);
         self.complete(place, members)
     }
 
     fn record(&mut self, enclosing: &str, depth: usize) -> Json {
         let place = self.defined.len();
+
         let mut members = vec![member(
             "type",
             if self.random.one_in(20) {
@@ -166,11 +177,13 @@ impl Generator {
                 "record"
             },
         )];
+
         let namespace = self.name(&mut members, enclosing);
         let fields = (0..self.random.below(5))
             .map(|_| self.field(&namespace, depth))
             .collect();
         members.push(member("fields", Json::Array(fields)));
+
         self.complete(place, members)
     }
 
@@ -198,6 +211,7 @@ impl Generator {
         } else {
             enclosing
         };
+
         if spelling == 0 {
             members.push(member("name", format!("{namespace}.{name}").as_str()));
             members.extend(
@@ -209,33 +223,39 @@ impl Generator {
             members.push(member("name", name.as_str()));
             members.extend((spelling == 1).then(|| member("namespace", namespace)));
         }
+
         if self.random.one_in(5) {
             let aliases = self
                 .random
                 .item(r#"[[], ["Old"], ["Z", "shop.B", "A", "other.A", "Z"], ["int", "map"]]"#);
             members.push(member("aliases", aliases));
         }
+
         self.defined.push((
             format!("{namespace}.{name}")
                 .trim_start_matches('.')
                 .to_owned(),
             None,
         ));
+
         namespace.to_owned()
     }
 
     pub(crate) fn field(&mut self, namespace: &str, depth: usize) -> Json {
         let field_type = self.any(namespace, depth);
         let mut members = vec![member("name", self.fresh_name().as_str())];
+
         if self.random.one_in(2) {
             members.extend(self.default(&field_type).map(|it| member("default", it)));
         }
+
         if self.random.one_in(8) {
             members.push(member(
                 "order",
                 self.random.item(r#"["ascending", "descending", "IGNORE"]"#),
             ));
         }
+
         if self.random.one_in(8) {
             members.push(member(
                 "aliases",
@@ -243,6 +263,7 @@ impl Generator {
                     .item(r#"[[], ["old"], ["z", "not valid", "b", "z"]]"#),
             ));
         }
+
         members.push(member("type", field_type));
         self.object(members)
     }
@@ -252,6 +273,7 @@ impl Generator {
         if let Json::Array(branches) = json {
             return self.default(branches.first()?);
         }
+
         Some(match json.get("type").unwrap_or(json).as_str()? {
             "null" => Json::Null,
             "boolean" => self.random.item("[true, false]"),
@@ -281,6 +303,7 @@ impl Generator {
                     .find(|(it, _)| is_meant(it))?
                     .1
                     .clone()?;
+
                 self.default_without_names(&definition)?
             }
         })
@@ -304,6 +327,7 @@ impl Generator {
                 ));
             }
         }
+
         self.random.shuffle(&mut members);
         Some(Json::Object(members))
     }
@@ -316,11 +340,13 @@ impl Generator {
                 self.random.item(r#"["", "Some \"words\".\n", 1, null]"#),
             ));
         }
+
         for name in ["zone", "connect.name", "Big", "ä"] {
             if self.random.one_in(12) {
                 members.push(member(name, self.random.item(VALUES)));
             }
         }
+
         self.random.shuffle(&mut members);
         Json::Object(members)
     }

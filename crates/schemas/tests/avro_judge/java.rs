@@ -22,12 +22,14 @@ pub(crate) fn answers(questions: &str) -> String {
     let questions_file = directory.path().join("questions");
     let answers_file = directory.path().join("answers");
     fs::write(&questions_file, questions).expect("the questions are written");
+
     let class_path = env::join_paths(ARTIFACTS.map(jar)).expect("the paths have no colon");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/avro_judge/Judge.java");
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"])
         .arg(class_path);
     run(java.arg(source).arg(questions_file).arg(&answers_file));
+
     fs::read_to_string(answers_file).expect("the answers are read")
 }
 
@@ -38,11 +40,13 @@ fn jar([group, name, version]: [&str; 3]) -> PathBuf {
         .filter(|it| !it.is_empty())
         .map_or_else(home_cache, PathBuf::from);
     let directory = cache.join("dohle");
+
     let file_name = format!("{name}-{version}.jar");
     let jar = directory.join(&file_name);
     if !jar.exists() {
         // An interrupted download must not look like a whole one.
         fs::create_dir_all(&directory).expect("the cache is made");
+
         let download = tempfile::tempdir_in(&directory).expect("a directory is made in the cache");
         let mut maven = Command::new("mvn");
         maven.args([
@@ -51,9 +55,11 @@ fn jar([group, name, version]: [&str; 3]) -> PathBuf {
             "dependency:copy",
             &format!("-Dartifact={group}:{name}:{version}"),
         ]);
+
         run(maven.arg(format!("-DoutputDirectory={}", download.path().display())));
         fs::rename(download.path().join(file_name), &jar).expect("the jar is moved into the cache");
     }
+
     jar
 }
 

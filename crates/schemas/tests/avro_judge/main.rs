@@ -37,11 +37,13 @@ impl Pair {
         let references = (0..reference_count)
             .map(|_| generator.reference().to_string())
             .collect();
+
         let first = generator.root();
         let mut second = first.clone();
         for _ in 0..*generator.random.pick(&[1, 1, 2]) {
             mutation::mutate(&mut generator, &mut second);
         }
+
         Self {
             texts: [first.to_string(), second.to_string()],
             references,
@@ -71,12 +73,14 @@ impl Pair {
                 Err(error) => [format!("!{error}"), format!("!{error}")],
             });
         }
+
         if let [Ok(first), Ok(second)] = &schemas {
             answers.extend([
                 reads(first, second).to_string(),
                 reads(second, first).to_string(),
             ]);
         }
+
         answers
     }
 }
@@ -138,6 +142,7 @@ fn confluent_agrees_on_random_pairs() {
     let pairs: Vec<Pair> = (0..PAIR_COUNT).map(Pair::new).collect();
     let answers = java::answers(&pairs.iter().map(Pair::question).collect::<String>());
     assert_eq!(answers.lines().count(), pairs.len());
+
     let subjects = [
         "canonical text",
         "normalised text",
@@ -146,6 +151,7 @@ fn confluent_agrees_on_random_pairs() {
         "verdict",
         "verdict",
     ];
+
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     let mut disagreements = Vec::new();
     for (pair, line) in pairs.iter().zip(answers.lines()) {
@@ -163,14 +169,17 @@ fn confluent_agrees_on_random_pairs() {
             }
         }
     }
+
     println!("{counts:#?}");
     disagreements.sort_by_key(String::len);
+
     let shortest = disagreements[..disagreements.len().min(12)].join("\n");
     assert!(
         disagreements.is_empty(),
         "{} disagreements, such as:\n{shortest}",
         disagreements.len()
     );
+
     for frequent in [
         "verdict: both say true",
         "verdict: both say false",
@@ -189,6 +198,7 @@ fn printed_texts_are_stable_and_mean_the_same() {
             let Ok(schema) = pair.parse(text, strictness) else {
                 continue;
             };
+
             let canonical = pair.parse(&schema.canonical_text(), strictness).unwrap();
             assert_eq!(
                 canonical.canonical_text(),
@@ -196,6 +206,7 @@ fn printed_texts_are_stable_and_mean_the_same() {
                 "{text}"
             );
             assert_eq!(canonical.lookup_text(), schema.lookup_text(), "{text}");
+
             let normalized = pair.parse(&schema.normalized_text(), strictness).unwrap();
             assert_eq!(
                 normalized.canonical_text(),
@@ -212,8 +223,10 @@ fn printed_texts_are_stable_and_mean_the_same() {
                 reads(&schema, &schema),
                 "{text}"
             );
+
             valid_count += 1;
         }
     }
+
     assert!(valid_count > 700, "{valid_count}");
 }

@@ -11,6 +11,7 @@ pub(crate) fn mutate(generator: &mut Generator, json: &mut Json) {
         let chosen = inner.swap_remove(generator.random.below(inner.len()));
         return mutate(generator, chosen);
     }
+
     match (generator.random.below(10), &mut *json) {
         (0, _) => *json = generator.any("", 1),
         (_, Json::Array(branches)) => {
@@ -29,6 +30,7 @@ fn inner_types(json: &mut Json) -> Vec<&mut Json> {
         Json::Object(members) => members,
         _ => return Vec::new(),
     };
+
     let mut types = Vec::new();
     for (name, value) in members {
         match (name.as_str(), value) {
@@ -43,6 +45,7 @@ fn inner_types(json: &mut Json) -> Vec<&mut Json> {
             _ => {}
         }
     }
+
     types
 }
 
@@ -109,11 +112,13 @@ fn change_fields(generator: &mut Generator, fields: &mut Vec<Json>) {
     if fields.is_empty() || generator.random.one_in(2) {
         return change_list(generator, fields, |generator| generator.field("", 1));
     }
+
     let first_name = fields[0].get("name").cloned().unwrap_or(Json::Null);
     let position = generator.random.below(fields.len());
     let Some(field) = members_of(&mut fields[position]) else {
         return;
     };
+
     match generator.random.below(8) {
         0 => set(field, "default", generator.random.item(VALUES)),
         1 => damage(generator, field),
@@ -128,6 +133,7 @@ fn rename(generator: &mut Generator, members: &mut Members) {
     let Some(name) = attribute(members, "name") else {
         return;
     };
+
     let old_name = std::mem::replace(name, Json::String(generator.fresh_name()));
     let has_leading_dot = old_name.as_str().is_some_and(|it| it.starts_with('.'));
     if !has_leading_dot && !generator.random.one_in(3) {
@@ -149,7 +155,9 @@ fn damage(generator: &mut Generator, members: &mut Members) {
         "order",
         "default",
     ];
+
     let name = *generator.random.pick(&names);
+
     if generator.random.one_in(3) {
         members.retain(|(it, _)| it != name);
     } else {

@@ -41,6 +41,7 @@ fn a_type_only_changes_from_integer_to_number_or_between_bytes() {
         "{'type':'string','connect.type':'bytes'}",
         "{'type':'number','connect.type':'bytes'}",
     );
+
     refused(
         "{'type':'string'}",
         "{'type':'number','connect.type':'bytes'}",
@@ -64,6 +65,7 @@ fn annotations_formats_contains_and_property_names_are_not_compared() {
         "{'type':'array'}",
         "{'type':'array','contains':{'type':'null'}}",
     );
+
     allowed(
         "{'type':'object'}",
         "{'type':'object','propertyNames':{'maxLength':1}}",
@@ -85,11 +87,13 @@ fn bounds_are_loosened_or_removed_keyword_by_keyword() {
             &with(keyword, 10),
             &format!("{kind}_DECREASED"),
         );
+
         widens(
             &with(keyword, 9),
             &with("other", 0),
             &format!("{kind}_ADDED"),
         );
+
         let keyword = keyword.replace("ax", "in");
         let kind = kind.replace("AX", "IN");
         widens(
@@ -97,18 +101,21 @@ fn bounds_are_loosened_or_removed_keyword_by_keyword() {
             &with(&keyword, 9),
             &format!("{kind}_INCREASED"),
         );
+
         widens(
             &with(&keyword, 9),
             &with("other", 0),
             &format!("{kind}_ADDED"),
         );
     }
+
     refused("{'exclusiveMaximum':1}", "{'maximum':5}", "MAXIMUM_ADDED");
     widens(
         "{'maximum':9007199254740992}",
         "{'maximum':9007199254740993}",
         "MAXIMUM_DECREASED",
     );
+
     let exclusive = format!("{{{DRAFT_4},'minimum':1,'exclusiveMinimum':true}}");
     widens(&exclusive, "{'minimum':1}", "EXCLUSIVE_MINIMUM_ADDED");
 }
@@ -131,6 +138,7 @@ fn a_multiple_is_removed_or_becomes_a_divisor() {
         "{'multipleOf':0.1}",
         "MULTIPLE_OF_EXPANDED",
     );
+
     widens("{'multipleOf':2}", "{'type':'number'}", "MULTIPLE_OF_ADDED");
     refused(
         "{'multipleOf':2}",
@@ -146,11 +154,13 @@ fn an_enum_is_extended_and_a_const_stays() {
         "{'enum':[{'b':2,'a':1},1.0,3]}",
         "ENUM_ARRAY_NARROWED",
     );
+
     widens(
         "{'type':'string','enum':['a']}",
         "{'type':'string','enum':['a','b']}",
         "ENUM_ARRAY_NARROWED",
     );
+
     widens(
         "{'type':'string','enum':['a']}",
         "{'type':'string'}",
@@ -185,32 +195,38 @@ fn absent_items_and_additional_keywords_mean_true() {
         "{'items':{'type':'number'}}",
         "TYPE_NARROWED",
     );
+
     widens(
         "{'items':{'type':'integer'}}",
         "{'type':'array'}",
         "ADDITIONAL_ITEMS_NARROWED",
     );
+
     widens(
         "{'items':[true],'additionalItems':false}",
         "{'items':[true]}",
         "ADDITIONAL_ITEMS_REMOVED",
     );
+
     widens(
         "{'additionalProperties':false}",
         "{'type':'object'}",
         "ADDITIONAL_PROPERTIES_REMOVED",
     );
+
     widens(
         "{'additionalProperties':{'type':'null'}}",
         "{'type':'object'}",
         "ADDITIONAL_PROPERTIES_NARROWED",
     );
+
     let unevaluated = |keyword| format!("{{{DRAFT_2020},'{keyword}':false}}");
     widens(
         &unevaluated("unevaluatedProperties"),
         "{'type':'object'}",
         "ADDITIONAL_PROPERTIES_REMOVED",
     );
+
     widens(
         &unevaluated("unevaluatedItems"),
         "{'type':'array'}",
@@ -228,12 +244,14 @@ fn a_typed_property_cannot_be_added_to_an_open_object_and_the_refusal_says_why()
     )
     .try_into()
     .unwrap();
+
     assert_eq!(fault.kind, "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL");
     assert_eq!(fault.path, "#/properties/order/properties/a~1b");
     assert!(
         fault.problem.contains("open content model")
             && fault.remedy.contains("\"additionalProperties\": false")
     );
+
     allowed("{'type':'object'}", "{'properties':{'a':{}}}");
     allowed(
         "{'properties':{'a':{'type':'string'}}}",
@@ -249,10 +267,12 @@ fn the_side_that_lacks_a_property_supplies_a_pattern_or_its_additional_propertie
         closed,
         "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
     );
+
     allowed(
         &format!("{{{DRAFT_2020},'unevaluatedProperties':false}}"),
         closed,
     );
+
     let declared = "{'properties':{'n_a':{'type':'number'}}}";
     let added = "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL";
     allowed("{'additionalProperties':{'type':'integer'}}", declared);
@@ -261,6 +281,7 @@ fn the_side_that_lacks_a_property_supplies_a_pattern_or_its_additional_propertie
         declared,
         added,
     );
+
     allowed(
         "{'patternProperties':{'^n_':{'type':'integer'}},'additionalProperties':true}",
         declared,
@@ -270,12 +291,14 @@ fn the_side_that_lacks_a_property_supplies_a_pattern_or_its_additional_propertie
         declared,
         added,
     );
+
     allowed("{'patternProperties':{'^s_':{'type':'string'}}}", declared);
     refused(
         "{'patternProperties':{'^(?!x)':{'type':'string'}}}",
         declared,
         added,
     );
+
     let removed = "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL";
     refused(
         closed,
@@ -291,12 +314,14 @@ fn tuple_positions_are_compared_like_properties() {
         "{'items':[true]}",
         "ITEM_ADDED_TO_OPEN_CONTENT_MODEL",
     );
+
     let long = format!("{{{DRAFT_2020},'prefixItems':[true,{{'type':'null'}}],'items':false}}");
     widens(
         "{'items':[true],'additionalItems':false}",
         &long,
         "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
     );
+
     widens(
         "{'items':[{'type':'integer'}]}",
         "{'items':[{'type':'number'}]}",
@@ -312,16 +337,19 @@ fn a_newly_required_property_needs_a_default() {
         optional,
         "REQUIRED_ATTRIBUTE_ADDED",
     );
+
     allowed(
         optional,
         "{'properties':{'a':{'type':'string','default':''}},'required':['a']}",
     );
+
     let added = "{'properties':{'a':true},'required':['a']}";
     refused(
         "{'additionalProperties':false}",
         added,
         "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
     );
+
     refused(
         "{'type':'object'}",
         "{'required':['a']}",
@@ -336,12 +364,14 @@ fn dependencies_are_removed_shortened_or_compatible() {
         "{'type':'object'}",
         "DEPENDENCY_ARRAY_ADDED",
     );
+
     let shortened = format!("{{{DRAFT_2020},'dependentRequired':{{'a':['b']}}}}");
     widens(
         "{'dependencies':{'a':['b','c']}}",
         &shortened,
         "DEPENDENCY_ARRAY_EXTENDED",
     );
+
     let with = |limit| format!("{{'dependencies':{{'a':{{'maxProperties':{limit}}}}}}}");
     widens(&with(1), &with(2), "MAX_PROPERTIES_DECREASED");
     widens(&with(1), "{'type':'object'}", "DEPENDENCY_SCHEMA_ADDED");
@@ -364,6 +394,7 @@ fn a_plain_schema_and_a_combination_need_one_compatible_branch() {
         &of("any", &[NULL, INTEGER]),
         "COMBINED_TYPE_SUBSCHEMAS_CHANGED",
     );
+
     allowed(INTEGER, &of("all", &[NUMBER]));
     widens(
         &of("all", &[INTEGER, "{'maximum':1}"]),
@@ -380,6 +411,7 @@ fn a_combinator_changes_to_any_of_or_with_a_single_branch() {
         &of("any", &[INTEGER, NULL]),
         "COMBINED_TYPE_CHANGED",
     );
+
     allowed(&of("any", &[INTEGER]), &of("all", &[NUMBER]));
     allowed(&of("all", &[INTEGER]), &of("one", &[NULL, NUMBER]));
     allowed(&of("all", &[INTEGER, NUMBER]), &of("one", &[INTEGER]));
@@ -397,17 +429,20 @@ fn each_branch_of_the_shorter_side_needs_its_own_partner() {
         &of("one", &[NULL, NUMBER]),
         "SUM_TYPE_NARROWED",
     );
+
     widens(
         &of("all", &[INTEGER, NUMBER]),
         &of("all", &[NUMBER]),
         "PRODUCT_TYPE_EXTENDED",
     );
+
     allowed(&of("any", &[NULL, NULL]), &of("any", &[NULL]));
     refused(
         &of("any", &[INTEGER, NUMBER]),
         &of("any", &[NUMBER, NULL]),
         "COMBINED_TYPE_SUBSCHEMAS_CHANGED",
     );
+
     // The first branch takes the only partner of the second one, and must give it up.
     allowed(
         &of("any", &[INTEGER, NUMBER]),
@@ -426,6 +461,7 @@ fn a_fault_within_a_branch_names_its_field() {
             ],
         )
     };
+
     assert_eq!(
         faults(&with("string"), &with("integer"))[0].path,
         "#/oneOf/1/properties/age"
@@ -450,6 +486,7 @@ fn what_a_failed_branch_has_assumed_is_forgotten() {
                'second':{{'$ref':'#/definitions/b'}}}}}}"
         )
     };
+
     let faults = faults(&with(NUMBER, ""), &with(INTEGER, ",{'type':'object'}"));
     assert_eq!(faults[0].path, "#/properties/second/items/properties/z");
 }
@@ -464,6 +501,7 @@ fn a_change_in_a_reference_is_found() {
         )
         .unwrap()
     };
+
     let faults = with(INTEGER)
         .incompatibilities(&with(NUMBER), &mut Effort::default())
         .unwrap();

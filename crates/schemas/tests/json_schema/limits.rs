@@ -12,6 +12,7 @@ fn chain(length: usize, link: &str, end: &str) -> String {
             link.replace("NEXT", &format!("'$ref':'#/$defs/{}'", index + 1))
         )
     };
+
     format!(
         "{{'$ref':'#/$defs/0','$defs':{{{}'{length}':{end}}}}}",
         (0..length).map(definition).collect::<String>()
@@ -78,6 +79,7 @@ fn thousands_of_branches_in_their_order_take_linear_work() {
             .collect();
         format!("{{'oneOf':[{}]}}", branches.join(","))
     };
+
     assert_eq!(faults(&with(3), &with(0)), []);
 }
 

@@ -69,6 +69,7 @@ fn a_malformed_keyword_is_refused_with_its_place_unless_the_schema_is_stored() {
         assert!(error.contains(message), "{text}: {error}");
         assert!(parse_with(text, &[], Strictness::Stored).is_ok(), "{text}");
     }
+
     assert!(parse_with("'string'", &[], Strictness::Stored).is_err());
 }
 
@@ -82,6 +83,7 @@ fn a_ref_finds_pointers_ids_anchors_and_references() {
             "{'$id':'urn:example:n','definitions':{'n':{'$ref':'#/definitions/m'},'m':{'type':'null'}}}",
         ),
     ];
+
     for text in [
         "{'$ref':'#/x/a~1b%20c/0','x':{'a/b c':[{'type':'null'}]}}",
         "{'$ref':'#n','definitions':{'a':{'$id':'#n','type':'null'}}}",

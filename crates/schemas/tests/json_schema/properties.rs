@@ -36,6 +36,7 @@ fn schemas() -> impl Strategy<Value = String> {
         "{'type':'integer','enum':[1,4]}",
         "{'type':'object','properties':{'a':{'$ref':'#'}}}",
     ]);
+
     let forms = select(vec![
         "{'anyOf':[A,B]}",
         "{'allOf':[A,B]}",
@@ -46,6 +47,7 @@ fn schemas() -> impl Strategy<Value = String> {
         "{'type':'object','properties':{'a':A},'additionalProperties':B}",
         "{'type':'object','properties':{'b':A},'required':['b']}",
     ]);
+
     leaves
         .prop_map(str::to_owned)
         .prop_recursive(3, 8, 2, move |inner| {

@@ -58,6 +58,7 @@ fn the_package_and_all_messages_stay() {
             "",
         ),
     ];
+
     check(proto3, &cases);
 }
 
@@ -72,6 +73,7 @@ fn fields_come_and_go_unless_they_are_required() {
         ("", "required bool a = 1;", "REQUIRED_FIELD_ADDED M.a"),
         ("required bool a = 1;", "", "REQUIRED_FIELD_REMOVED M.a"),
     ];
+
     check(in_message, &cases);
 }
 
@@ -83,6 +85,7 @@ fn scalars_change_within_their_group() {
         "fixed32 sfixed32",
         "fixed64 sfixed64",
     ];
+
     let groups = groups
         .into_iter()
         .chain(["string bytes", "float", "double"]);
@@ -141,6 +144,7 @@ fn messages_maps_and_labels_keep_their_kind() {
         ),
         ("int32 a = 1;", "repeated int32 a = 1;", ""),
     ];
+
     check(in_message, &cases);
 }
 
@@ -159,6 +163,7 @@ fn imported_messages_are_compared_apart_from_their_package() {
         }];
         Schema::parse(SchemaType::Protobuf, &text, &references, Strictness::New).unwrap()
     };
+
     assert_eq!(findings(&schema("v2", "int64"), &schema("v1", "int32")), "");
     assert_eq!(
         findings(&schema("v1", "string"), &schema("v1", "int32")),
@@ -190,6 +195,7 @@ fn oneofs_lose_no_value() {
             "FIELD_MOVED_TO_EXISTING_ONEOF M.o",
         ),
     ];
+
     check(in_message, &cases);
 }
 

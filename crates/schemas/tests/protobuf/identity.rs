@@ -50,6 +50,7 @@ enum Status {
   NEW = 0;
 }
 "#;
+
     assert_eq!(new(ORDER).canonical_text(), expected);
 }
 
@@ -60,6 +61,7 @@ fn all_forms_of_a_schema_match() {
         "map<string, Line> lines = 1;",
         &format!("repeated LinesEntry lines = 1; {entry}"),
     );
+
     let with_json_name = ORDER.replace("placed_at = 3", "placed_at = 3 [json_name = 'placedAt']");
     let original = new(ORDER);
     for text in [
@@ -71,6 +73,7 @@ fn all_forms_of_a_schema_match() {
         assert_eq!(new(&text).lookup_text(), original.lookup_text());
         assert_eq!(new(&text).normalized_text(), original.normalized_text());
     }
+
     assert!(
         new(&serialized(&original))
             .canonical_text()
@@ -92,6 +95,7 @@ fn messages_keep_their_indexes() {
         new("message A {} message B {}").lookup_text(),
         new("message B {} message A {}").lookup_text()
     );
+
     let schema = new(&proto3(
         "message M { message A {} map<bool, A> a = 1; message B {} map<bool, A> b = 2; }",
     ));

@@ -49,6 +49,7 @@ fn a_stored_schema_may_break_rules_that_a_new_one_must_keep() {
             "is set twice",
         ),
     ];
+
     for (declarations, expected) in cases {
         let error = parse(&proto3(declarations), Strictness::New)
             .unwrap_err()
@@ -80,6 +81,7 @@ fn size_and_depth_have_limits() {
         format!("package {};", "a".repeat(1000)),
         "enum E{}".repeat(60_000),
     ];
+
     for text in texts {
         assert!(
             matches!(

@@ -36,6 +36,7 @@ fn python() -> PathBuf {
             .args(["-m", "venv"])
             .arg(&environment));
     }
+
     let python = environment.join("bin/python");
     run(Command::new(&python)
         .args([
@@ -46,6 +47,7 @@ fn python() -> PathBuf {
             "--disable-pip-version-check",
         ])
         .args(PACKAGES));
+
     python
 }
 
@@ -55,6 +57,7 @@ fn answer(request: &[String]) -> Vec<String> {
         assert_eq!(question, "built-in");
         return vec![dohle_schemas::protobuf::built_in_file(path).unwrap()];
     }
+
     let references: Vec<_> = request[1..]
         .chunks(2)
         .map(|pair| Reference {
@@ -62,6 +65,7 @@ fn answer(request: &[String]) -> Vec<String> {
             text: &pair[1],
         })
         .collect();
+
     match Schema::parse(
         SchemaType::Protobuf,
         &request[0],
@@ -91,6 +95,7 @@ fn protoc_agrees() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
+
     let mut answers = judge.stdin.take().unwrap();
     for line in BufReader::new(judge.stdout.take().unwrap()).lines() {
         let decoded = |part: &str| String::from_utf8(STANDARD.decode(part).unwrap()).unwrap();
@@ -101,6 +106,7 @@ fn protoc_agrees() {
             .collect();
         writeln!(answers, "{}", parts.join(" ")).unwrap();
     }
+
     assert!(
         judge.wait().unwrap().success(),
         "the differences are printed above"

@@ -76,6 +76,7 @@ impl Offload for ThreadPool {
     fn spawn(&self, work: Job) {
         let mut queue = self.0.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.jobs.push_back(work);
+
         if queue.idle >= queue.jobs.len() {
             self.0.work.notify_one();
         } else if queue.threads < self.0.threads_max {
@@ -85,14 +86,17 @@ impl Offload for ThreadPool {
                     tracing::warn!(%error, "cannot start another thread");
                     return;
                 }
+
                 // Nobody else would do the work.
                 assert!(
                     attempts < START_ATTEMPTS_MAX,
                     "cannot start a thread for blocking work: {error}"
                 );
+
                 attempts += 1;
                 self.pause(START_PAUSE);
             }
+
             queue.threads += 1;
         }
     }
@@ -123,31 +127,39 @@ impl Shared {
             if let Some(job) = queue.jobs.pop_front() {
                 drop(queue);
                 first_job.get_or_insert_with(Instant::now);
+
                 if std::panic::catch_unwind(std::panic::AssertUnwindSafe(job)).is_err() {
                     tracing::error!("offloaded work panicked");
                 }
+
                 queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
                 continue;
             }
+
             // Only now, so that no queued job waits for a start. The successor takes this thread's place in the count.
             if first_job
                 .take_if(|began| began.elapsed() >= self.working_thread_life)
                 .is_some()
             {
                 drop(queue);
+
                 if self.start_thread().is_ok() {
                     return;
                 }
+
                 queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
                 continue;
             }
+
             queue.idle += 1;
+
             let (next, waited) = self
                 .work
                 .wait_timeout(queue, IDLE_THREAD_LIFE)
                 .unwrap_or_else(PoisonError::into_inner);
             queue = next;
             queue.idle -= 1;
+
             // The last thread stays, because a new one may not start when it is needed, unless nobody uses the pool any
             // more.
             let is_abandoned = Arc::strong_count(self) == queue.threads;
@@ -199,7 +211,9 @@ mod tests {
             threads.insert(pool.run(|| std::thread::current().id()).await);
             wait_until_idle(&pool);
         }
+
         assert_eq!(pool.0.queue.lock().unwrap().threads, 1);
+
         threads.len()
     }
 
@@ -222,6 +236,7 @@ mod tests {
                 job.await;
             }
         }
+
         assert!(done.lock().unwrap().iter().copied().eq(0..3000));
     }
 

@@ -46,6 +46,7 @@ pub(super) fn may_be_cached(file: &File, position: u64) -> bool {
         position,
         ReadWriteFlags::NOWAIT,
     );
+
     // Other errors do not mean that the data is not cached: the file system may not support this.
     !matches!(read, Err(Errno::AGAIN))
 }
@@ -116,6 +117,7 @@ pub(super) fn send(
     } else {
         SendFlags::NOSIGNAL
     };
+
     match parts {
         [part] => rustix::net::send(socket, part, flags),
         parts => rustix::net::sendmsg(socket, parts, &mut SendAncillaryBuffer::default(), flags),

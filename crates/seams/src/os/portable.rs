@@ -44,6 +44,7 @@ pub(super) fn read_ahead(_: &File, _: u64, _: u64) {}
 pub(super) fn read_random(bytes: &mut [u8]) -> io::Result<usize> {
     // It stays open, because a node may run out of file descriptors later.
     static SOURCE: OnceLock<File> = OnceLock::new();
+
     let mut source = match SOURCE.get() {
         Some(source) => source,
         None => {
@@ -51,6 +52,7 @@ pub(super) fn read_random(bytes: &mut [u8]) -> io::Result<usize> {
             SOURCE.get_or_init(|| opened)
         }
     };
+
     source.read_exact(bytes)?;
     Ok(bytes.len())
 }

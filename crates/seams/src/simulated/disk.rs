@@ -35,6 +35,7 @@ impl Change {
                 if content.blocks.len() < end {
                     content.blocks.resize(end, 0);
                 }
+
                 content.blocks[*position..end].copy_from_slice(bytes);
                 content.size = content.size.max(end);
             }
@@ -186,6 +187,7 @@ impl SimulatedDisk {
         let mut state = self.state.lock();
         state.life += 1;
         state.locks.clear();
+
         let State {
             files,
             durable_files,
@@ -196,13 +198,16 @@ impl SimulatedDisk {
             .chain(durable_files.keys())
             .filter_map(|path| Path::new(path).parent().map(Path::to_owned))
             .collect();
+
         for parent in parents {
             if !self.randomness.next().is_multiple_of(2) {
                 // The names in the folder revert to the last synced state.
                 copy_names(durable_files, files, &prefix(&parent));
             }
         }
+
         state.durable_files = state.files.clone();
+
         for inode in state.files.values() {
             let mut inode = inode.lock();
             let changes = std::mem::take(&mut inode.changes);
@@ -211,6 +216,7 @@ impl SimulatedDisk {
             for change in &changes[..kept] {
                 change.apply(&mut content);
             }
+
             if let Some(Change::Write { position, bytes }) = changes.get(kept) {
                 let torn = usize::try_from(self.randomness.next()).unwrap_or(0) % (bytes.len() + 1);
                 Change::Write {
@@ -219,6 +225,7 @@ impl SimulatedDisk {
                 }
                 .apply(&mut content);
             }
+
             inode.content = content.clone();
             inode.durable = content;
         }
@@ -228,6 +235,7 @@ impl SimulatedDisk {
     #[must_use]
     pub fn snapshot(&self) -> Arc<Self> {
         let state = self.state.lock();
+
         let copy = |inode: &SharedInode| {
             let content = inode.lock().content.clone();
             Arc::new(Mutex::new(Inode {
@@ -236,11 +244,13 @@ impl SimulatedDisk {
                 ..Inode::default()
             }))
         };
+
         let files: Files = state
             .files
             .iter()
             .map(|(path, inode)| (path.clone(), copy(inode)))
             .collect();
+
         let directories = state.directories.clone();
         let state = State {
             durable_files: files.clone(),
@@ -248,6 +258,7 @@ impl SimulatedDisk {
             directories,
             ..State::default()
         };
+
         Arc::new(Self {
             state: Arc::new(Mutex::new(state)),
             randomness: SeededRandomness::new(self.randomness.next()),
@@ -294,6 +305,7 @@ impl SimulatedDisk {
                 .get(path.as_os_str())
                 .expect("the file exists"),
         );
+
         inode.lock().is_broken = true;
     }
 
@@ -318,6 +330,7 @@ impl SimulatedDisk {
                 .get(path.as_os_str())
                 .expect("the file exists"),
         );
+
         let mut inode = inode.lock();
         inode.content.blocks[position] ^= 1;
         inode.durable = inode.content.clone();
@@ -360,19 +373,23 @@ fn position(position: u64) -> usize {
 impl DiskFile for SimulatedFile {
     fn write_vectored_at(&self, parts: &[IoSlice<'_>], at: u64) -> io::Result<()> {
         self.writable()?;
+
         let mut bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
         let room = self.state.lock().room();
         let mut inode = self.inode.lock();
         let growth = (position(at) + bytes.len()).saturating_sub(inode.content.blocks.len());
         let missing = growth.saturating_sub(room);
+
         // A disk that fills up still writes the part that fits.
         bytes.truncate(bytes.len().saturating_sub(missing));
+
         let change = Change::Write {
             position: position(at),
             bytes,
         };
         change.apply(&mut inode.content);
         inode.changes.push(change);
+
         if missing > 0 {
             Err(io::ErrorKind::StorageFull.into())
         } else {
@@ -382,10 +399,12 @@ impl DiskFile for SimulatedFile {
 
     fn read_at(&self, buffer: &mut [u8], at: u64) -> io::Result<usize> {
         self.alive()?;
+
         let mut inode = self.inode.lock();
         if inode.is_broken {
             return Err(Errno::IO.into());
         }
+
         inode.is_cold = false;
         Ok(inode.content.read(buffer, position(at)))
     }
@@ -401,10 +420,12 @@ impl DiskFile for SimulatedFile {
     fn sync(&self) -> io::Result<()> {
         self.alive()?;
         self.state.lock().change()?;
+
         let Inode {
             durable, changes, ..
         } = &mut *self.inode.lock();
         changes.drain(..).for_each(|change| change.apply(durable));
+
         Ok(())
     }
 
@@ -471,6 +492,7 @@ impl Disk for SimulatedDisk {
         {
             return Err(Errno::MFILE.into());
         }
+
         let existing = state.files.get(path.as_os_str()).cloned();
         let inode = match (existing, mode) {
             (Some(_), OpenMode::CreateNew) => return Err(io::ErrorKind::AlreadyExists.into()),
@@ -485,15 +507,19 @@ impl Disk for SimulatedDisk {
                 {
                     return Err(io::ErrorKind::NotFound.into());
                 }
+
                 state.change()?;
+
                 if state.room() == 0 {
                     return Err(io::ErrorKind::StorageFull.into());
                 }
+
                 let inode = SharedInode::default();
                 state.files.insert(path.into(), Arc::clone(&inode));
                 inode
             }
         };
+
         let _open = Arc::clone(&state.open_files);
         let is_writable = mode != OpenMode::Read;
         Ok(Arc::new(SimulatedFile {
@@ -517,9 +543,11 @@ impl Disk for SimulatedDisk {
         let mut state = self.state.lock();
         let from = from.as_os_str();
         let to = to.as_os_str();
+
         if state.files.contains_key(from) {
             state.change()?;
         }
+
         if to.len() > from.len() && state.room() == 0 {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -527,9 +555,11 @@ impl Disk for SimulatedDisk {
             state.files.insert(to.to_owned(), inode);
             return Ok(());
         }
+
         if !state.directories.contains(from) {
             return Err(io::ErrorKind::NotFound.into());
         }
+
         // Renaming a folder moves everything in it, durable or not, because only the folder's own name changes.
         let moved = |path: &OsString| match path.as_bytes().strip_prefix(from.as_bytes()) {
             Some(rest) if rest.first().is_none_or(|next| *next == b'/') => {
@@ -537,13 +567,16 @@ impl Disk for SimulatedDisk {
             }
             _ => path.clone(),
         };
+
         state.directories = state.directories.iter().map(moved).collect();
+
         let remap = |files: &Files| {
             files
                 .iter()
                 .map(|(path, inode)| (moved(path), Arc::clone(inode)))
                 .collect()
         };
+
         state.files = remap(&state.files);
         state.durable_files = remap(&state.durable_files);
         Ok(())
@@ -568,6 +601,7 @@ impl Disk for SimulatedDisk {
         state.files.retain(|file, _| is_outside(file));
         state.durable_files.retain(|file, _| is_outside(file));
         state.directories.retain(is_outside);
+
         Ok(())
     }
 
@@ -576,15 +610,18 @@ impl Disk for SimulatedDisk {
         if !state.directories.contains(path.as_os_str()) {
             return Err(io::ErrorKind::NotFound.into());
         }
+
         let prefix = prefix(path);
         let entry = |(path, is_directory): (&OsString, bool)| {
             let name = name_behind(&prefix, path)?.to_str()?.to_owned();
             Some(DirectoryEntry { name, is_directory })
         };
+
         let files = files_in(&state.files, &prefix).map(|(path, _)| (path, false));
         let directories = state.directories.iter().map(|path| (path, true));
         let mut entries: Vec<_> = files.chain(directories).filter_map(entry).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
+
         Ok(entries)
     }
 
@@ -598,6 +635,7 @@ impl Disk for SimulatedDisk {
                 is_directory: false,
             }));
         }
+
         Ok(state
             .directories
             .contains(path.as_os_str())
@@ -613,6 +651,7 @@ impl Disk for SimulatedDisk {
         let total_bytes = state
             .capacity_bytes
             .map_or(TOTAL_BYTES, |capacity| capacity as u64);
+
         Ok(DiskSpace {
             total_bytes,
             usable_bytes: total_bytes.saturating_sub(state.used_bytes() as u64),
@@ -630,12 +669,14 @@ impl Disk for SimulatedDisk {
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         state.change()?;
+
         let State {
             files,
             durable_files,
             ..
         } = &mut *state;
         copy_names(files, durable_files, &prefix(path));
+
         Ok(())
     }
 
@@ -644,6 +685,7 @@ impl Disk for SimulatedDisk {
         if !state.locks.insert(path.to_owned()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         Ok(Box::new(SimulatedLock {
             state: Arc::clone(&self.state),
             path: path.to_owned(),
@@ -661,11 +703,13 @@ mod tests {
         for seed in 0..200 {
             let disk = SimulatedDisk::new(seed);
             disk.create_directories(Path::new("/d")).unwrap();
+
             let file = disk.open(Path::new("/d/f"), OpenMode::CreateNew).unwrap();
             file.write_vectored_at(&[IoSlice::new(b"durable")], 0)
                 .unwrap();
             file.sync().unwrap();
             disk.sync_directory(Path::new("/d")).unwrap();
+
             file.write_vectored_at(&[IoSlice::new(b"lost?")], 7)
                 .unwrap();
             disk.power_loss();
@@ -673,6 +717,7 @@ mod tests {
                 file.sync().is_err(),
                 "files opened before the power loss are unusable"
             );
+
             let bytes = disk.read_to_end(Path::new("/d/f")).unwrap();
             assert!(
                 b"durablelost?".starts_with(&bytes[..]) && bytes.len() >= 7,
@@ -692,9 +737,11 @@ mod tests {
                     .sync()
                     .unwrap();
                 disk.power_loss();
+
                 disk.facts(Path::new("/d/f")).unwrap().is_none()
             })
             .count();
+
         assert!((1..100).contains(&lost));
     }
 
@@ -703,8 +750,10 @@ mod tests {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/")).unwrap();
         disk.set_capacity_bytes(Some(4));
+
         let file = disk.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
         file.write_vectored_at(&[IoSlice::new(b"1234")], 0).unwrap();
+
         let error = file
             .write_vectored_at(&[IoSlice::new(b"5")], 4)
             .unwrap_err();

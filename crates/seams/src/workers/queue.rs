@@ -67,16 +67,21 @@ impl DiskAccess {
             let Some(worker) = worker.get() else {
                 return work(context);
             };
+
             let _permit = loop {
                 let call = worker.begin_call();
+
                 if !worker.all.avoids_disks.load(Ordering::SeqCst) {
                     self.admission = None;
                     return work(context);
                 }
+
                 drop(call);
+
                 let Some(lines) = &worker.all.lines else {
                     break None;
                 };
+
                 let threads = if self.serves_follower {
                     &lines.followers
                 } else {
@@ -90,11 +95,14 @@ impl DiskAccess {
                         .as_mut()
                         .poll(context)
                 );
+
                 self.admission = None;
+
                 if permit.is_some() {
                     break permit;
                 }
             };
+
             tokio::task::block_in_place(|| work(context))
         })
     }
@@ -105,9 +113,11 @@ impl DiskAccess {
 async fn admit(workers: Arc<Workers>, threads: Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     // Created before the flag is read, so that no change is missed.
     let resumed = workers.resumed.notified();
+
     if !workers.avoids_disks.load(Ordering::SeqCst) {
         return None;
     }
+
     tokio::select! {
         biased;
         permit = threads.acquire_owned() => permit.ok(),

@@ -36,6 +36,7 @@ impl Task {
         if poll.is_ready() {
             *future = None;
         }
+
         Some(poll)
     }
 }
@@ -72,6 +73,7 @@ impl Tasks {
             .map(|(task, waker)| (Arc::downgrade(task), waker.clone()))
             .collect();
         drop(tasks);
+
         for (task, owner) in waiting {
             stand_ins.spawn_on(stand_in(task, Owner(owner)), runtime);
         }
@@ -122,6 +124,7 @@ impl Future for RescuableFuture {
             );
             self.workers = Some(workers);
         }
+
         self.task.has_run.store(true, Ordering::Relaxed);
         self.task.poll(context).unwrap_or(Poll::Pending)
     }
@@ -145,6 +148,7 @@ pub fn rescuable(
         has_run: AtomicBool::new(true),
         future: Mutex::new(Some(future)),
     };
+
     RescuableFuture {
         task: Arc::new(task),
         workers: None,

@@ -22,6 +22,7 @@ fn run<T: Send + 'static>(
     runtime
         .handle()
         .spawn(async move { sender.send(task.await) });
+
     receiver
         .recv_timeout(PATIENCE)
         .expect("the runtime runs tasks")
@@ -58,6 +59,7 @@ fn block_worker(runtime: &DataRuntime, before: impl FnOnce() + Send + 'static) -
             answer.recv().unwrap_err();
         });
     });
+
     has_entered
         .recv_timeout(PATIENCE)
         .expect("the call is made");
@@ -69,6 +71,7 @@ fn timers_run_while_the_only_worker_is_blocked_each_time() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     for _ in 0..3 {
         wait_until(&runtime, uses_disks);
+
         let disk = block_worker(&runtime, || ());
         let workers = Arc::clone(runtime.workers());
         let refused = run(&runtime, async move {
@@ -85,6 +88,7 @@ fn timers_run_while_the_only_worker_is_blocked_each_time() {
 fn task_that_the_blocked_worker_would_run_next_goes_on_and_returns_to_its_own_task() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     wait_until(&runtime, uses_disks);
+
     let (wake, woken) = oneshot::channel();
     let (finish, finished) = oneshot::channel();
     let (step, steps) = mpsc::channel();
@@ -94,7 +98,9 @@ fn task_that_the_blocked_worker_would_run_next_goes_on_and_returns_to_its_own_ta
         step.send("woken").unwrap();
         finished.await.unwrap();
     }));
+
     assert_eq!(steps.recv_timeout(PATIENCE), Ok("waits"));
+
     let disk = block_worker(&runtime, move || wake.send(()).unwrap());
     assert_eq!(steps.recv_timeout(PATIENCE), Ok("woken"));
     drop(disk);
@@ -107,6 +113,7 @@ fn task_that_the_blocked_worker_would_run_next_goes_on_and_returns_to_its_own_ta
 fn task_that_has_yielded_on_the_blocked_worker_goes_on() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     wait_until(&runtime, uses_disks);
+
     let (disk, answer) = mpsc::channel::<()>();
     let (step, steps) = mpsc::channel();
     runtime.handle().spawn(rescuable(async move {
@@ -122,6 +129,7 @@ fn task_that_has_yielded_on_the_blocked_worker_goes_on() {
 fn more_tasks_than_workers_may_wait_for_a_disk() {
     let runtime = DataRuntime::start("test", 2).unwrap();
     wait_until(&runtime, uses_disks);
+
     let (entered, have_entered) = mpsc::channel();
     let wait = |_| {
         let (disk, answer) = mpsc::channel::<()>();
@@ -133,12 +141,15 @@ fn more_tasks_than_workers_may_wait_for_a_disk() {
             })
             .await;
         });
+
         disk
     };
+
     let disks: Vec<_> = (0..20).map(wait).collect();
     for _ in &disks {
         have_entered.recv_timeout(PATIENCE).unwrap();
     }
+
     assert_eq!(run(&runtime, async { "served" }), "served");
 }
 
@@ -161,11 +172,14 @@ fn start_calls(
                 Poll::Ready(answer.recv().unwrap_err())
             });
             let _ = arrived.send(());
+
             result
         }));
+
         has_arrived.recv_timeout(PATIENCE).expect("the task runs");
         Some(disk)
     };
+
     ((0..count).map(start).collect(), have_entered)
 }
 
@@ -176,6 +190,7 @@ fn avoiding_disks() -> (Runtime, Arc<Workers>) {
         ..Workers::default()
     });
     workers.avoid_disks(true);
+
     let all = Arc::clone(&workers);
     let mut builder = Builder::new_multi_thread();
     (
@@ -193,6 +208,7 @@ fn tasks_wait_in_line_without_a_worker_once_all_permitted_threads_wait() {
     let (runtime, _workers) = avoiding_disks();
     let (mut disks, have_entered) = start_calls(runtime.handle(), 20);
     assert_eq!(have_entered.try_iter().collect::<Vec<_>>(), [0, 1]);
+
     for number in 2..20 {
         disks[number - 1] = None;
         assert_eq!(have_entered.recv_timeout(PATIENCE), Ok(number));
@@ -212,17 +228,21 @@ fn line_ends_when_workers_use_disks_again_although_no_thread_returns() {
 fn runtime_with_few_waiting_threads_serves_others_while_a_disk_hangs() {
     let runtime = DataRuntime::start_with_at_most("test", 1, 4).unwrap();
     wait_until(&runtime, uses_disks);
+
     // The blocked worker keeps the others from using disks.
     let _blocked = block_worker(&runtime, || ());
     wait_until(&runtime, |workers| !uses_disks(workers));
+
     let (_disks, have_entered) = start_calls(runtime.handle(), 20);
     assert_eq!(have_entered.try_iter().count(), 2);
+
     let sent_to_follower = run(&runtime, async {
         tokio::time::sleep(Duration::from_millis(1)).await;
         let mut access = DiskAccess::default();
         access.serves_follower = true;
         poll_fn(|context| access.poll_use(context, |_| Poll::Ready("sent"))).await
     });
+
     assert_eq!(sent_to_follower, "sent");
 }
 
@@ -231,11 +251,13 @@ fn watchdog_sleeps_once_no_calls_are_made() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     let is_asleep = |workers: &Workers| workers.is_watchdog_asleep.load(Ordering::SeqCst);
     wait_until(&runtime, is_asleep);
+
     let workers = Arc::clone(runtime.workers());
     assert_eq!(
         run(&runtime, async move { workers.try_disk(|| "quick") }),
         Some("quick")
     );
+
     wait_until(&runtime, is_asleep);
 }
 
@@ -243,11 +265,14 @@ fn watchdog_sleeps_once_no_calls_are_made() {
 fn spares_and_their_time_of_waiting_do_not_count_as_busy() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     wait_until(&runtime, uses_disks);
+
     let workers = runtime.workers();
     let second = Duration::from_secs(1);
     assert_eq!(workers.average_without_spares(second, 2), second);
+
     let _disk = block_worker(&runtime, || ());
     wait_until(&runtime, |workers| !workers.held.lock().is_zero());
+
     let held = *workers.held.lock();
     assert_eq!(workers.average_without_spares(held + second, 2), second);
 }

@@ -80,8 +80,10 @@ impl DataRuntime {
             lines,
             ..Workers::default()
         });
+
         // Until the spares are held, any number of workers could block.
         workers.avoid_disks(true);
+
         let all = Arc::clone(&workers);
         let runtime = Builder::new_multi_thread()
             .worker_threads(2 * count)
@@ -90,6 +92,7 @@ impl DataRuntime {
             .on_thread_start(move || register(&all))
             .enable_all()
             .build()?;
+
         let watch = WatchdogGuard {
             workers,
             spares: Arc::default(),
@@ -100,6 +103,7 @@ impl DataRuntime {
             runtime: runtime.handle().clone(),
             seen: BTreeSet::new(),
         };
+
         std::thread::Builder::new()
             .name("watchdog".to_owned())
             .spawn(move || watchdog.run())?;
@@ -153,6 +157,7 @@ impl Spares {
         for _ in 0..2 {
             tokio::spawn(async {});
         }
+
         let mut state = self.state.lock();
         let releases = state.1;
         state.0 += 1;
@@ -199,9 +204,11 @@ struct Activity {
 impl Watchdog {
     fn run(mut self) {
         self.workers.watchdog.get_or_init(std::thread::current);
+
         while !self.spares.is_stopped() {
             self.hold_spares();
             self.workers.avoid_disks(false);
+
             let blocked = self.wait_for_blocked_calls();
             self.workers.avoid_disks(true);
             self.spares.release();
@@ -219,7 +226,9 @@ impl Watchdog {
                 *workers.held.lock() += since.elapsed();
             });
         }
+
         self.spares.wait_until_held(self.workers.spare_count);
+
         // Tasks may have yielded on the workers that are held now.
         self.workers.tasks.wake_all();
     }
@@ -232,22 +241,27 @@ impl Watchdog {
                 self.sleep_until_call();
                 idle_intervals = 0;
             }
+
             let Activity { is_idle, blocked } = self.observe();
             if !blocked.is_empty() {
                 return blocked;
             }
+
             idle_intervals = if is_idle { idle_intervals + 1 } else { 0 };
         }
+
         BTreeSet::new()
     }
 
     fn sleep_until_call(&self) {
         let is_asleep = &self.workers.is_watchdog_asleep;
         is_asleep.store(true, Ordering::SeqCst);
+
         // A call that began before that has woken nobody.
         if self.positions().iter().any(is_in_call) || self.spares.is_stopped() {
             is_asleep.store(false, Ordering::SeqCst);
         }
+
         while is_asleep.load(Ordering::SeqCst) {
             std::thread::park();
         }
@@ -261,16 +275,20 @@ impl Watchdog {
         while quick_intervals < QUICK_INTERVALS && !self.spares.is_stopped() {
             let is_new = !blocked.is_subset(&known);
             known.append(&mut blocked);
+
             if is_new {
                 self.workers.report_blocked();
                 self.workers.tasks.wake_all();
             }
+
             blocked = self.observe().blocked;
+
             if is_new {
                 self.workers
                     .tasks
                     .start_stand_ins(&mut stand_ins, &self.runtime);
             }
+
             let is_slow =
                 self.workers.was_slow.swap(false, Ordering::Relaxed) || !blocked.is_empty();
             quick_intervals = if is_slow { 0 } else { quick_intervals + 1 };
@@ -280,6 +298,7 @@ impl Watchdog {
     /// Waits for one interval.
     fn observe(&mut self) -> Activity {
         std::thread::sleep(INTERVAL);
+
         let now = self.positions();
         let lasting = now
             .intersection(&self.seen)
@@ -288,6 +307,7 @@ impl Watchdog {
             .filter(|(thread, _)| !waits_for_processor(*thread))
             .copied()
             .collect();
+
         let is_idle = now == self.seen && !now.iter().any(is_in_call);
         self.seen = now;
         Activity { is_idle, blocked }

@@ -24,6 +24,7 @@ impl OffsetStates {
                     .or_insert(state);
             }
         }
+
         self.0.retain(|offset, _| *offset >= start_offset);
     }
 
@@ -38,6 +39,7 @@ impl OffsetStates {
                 _ => batches.push(batch(offset, offset, state, count)),
             }
         }
+
         batches
     }
 }
@@ -110,6 +112,7 @@ fn extreme_offsets_do_not_overflow() {
     ];
     let mut batches = StateBatches::combined(ends.clone(), i64::MIN);
     batches.update(&all, i64::MIN);
+
     assert_eq!(
         batches.as_slice(),
         [

@@ -78,6 +78,7 @@ impl Broker {
             prune_interval: INTERVAL,
             ..ShareCoordinatorConfig::default()
         };
+
         let logs = Arc::<MemoryLogs>::default();
         let topics = Arc::<Topics>::default();
         let environment = world(1, SimulatedDisk::new(1));
@@ -87,12 +88,14 @@ impl Broker {
             Arc::clone(&topics) as _,
             environment,
         );
+
         let mut broker = Self {
             coordinator,
             logs,
             topics,
             leader_epoch: 0,
         };
+
         broker.take_over().await;
         broker
     }
@@ -123,6 +126,7 @@ impl Broker {
                 at_ms: 1 << 50,
             }],
         );
+
         Arc::new(truncations.clone())
     }
 

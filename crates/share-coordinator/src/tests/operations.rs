@@ -24,12 +24,14 @@ async fn next_coordinator_has_the_written_state() {
         .write(key(0), update(0, &[batch(0, 9, AVAILABLE, 1)]))
         .await
         .unwrap();
+
     let second = StateUpdate {
         delivery_complete_count: 2,
         ..update(3, &[batch(8, 9, ACKNOWLEDGED, 2)])
     };
     broker.coordinator.write(key(0), second).await.unwrap();
     broker.take_over().await;
+
     let state_batches = vec![batch(3, 7, AVAILABLE, 1), batch(8, 9, ACKNOWLEDGED, 2)];
     let state = broker.coordinator.read(key(0), LeaderEpoch(4)).await;
     let offsets_epoch = Some(LeaderEpoch(1));
@@ -42,6 +44,7 @@ async fn next_coordinator_has_the_written_state() {
             offsets_epoch
         })
     );
+
     let summary = StateSummary {
         state_epoch: 1,
         leader_epoch: LeaderEpoch(4),
@@ -49,6 +52,7 @@ async fn next_coordinator_has_the_written_state() {
         delivery_complete_count: 2,
         offsets_epoch,
     };
+
     assert_eq!(broker.coordinator.read_summary(key(0)).await, Ok(summary));
 }
 
@@ -87,6 +91,7 @@ async fn delivery_complete_count_is_unknown_without_a_start_offset() {
             )
             .await
             .unwrap();
+
         let summary = coordinator.read_summary(key(0)).await.unwrap();
         assert_eq!(
             (summary.start_offset, summary.delivery_complete_count),
@@ -99,17 +104,20 @@ async fn delivery_complete_count_is_unknown_without_a_start_offset() {
 async fn invalid_numbers_and_unknown_partitions_are_refused() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
+
     let coordinator = &broker.coordinator;
     let initial = InitialState {
         state_epoch: 1,
         start_offset: 0,
     };
+
     let leader_epoch = LeaderEpoch(-1);
     let state_epoch = -1;
     assert_eq!(
         coordinator.read(key(0), leader_epoch).await,
         Err(ShareStateError::NEGATIVE_LEADER_EPOCH)
     );
+
     for (operation, expected) in [
         (
             coordinator.write(
@@ -168,6 +176,7 @@ async fn invalid_numbers_and_unknown_partitions_are_refused() {
     ] {
         assert_eq!(operation.await, Err(expected));
     }
+
     assert_eq!(
         coordinator.read_summary(key(PARTITION_COUNT)).await,
         Err(ShareStateError::UNKNOWN_PARTITION)
@@ -179,15 +188,18 @@ async fn invalid_numbers_and_unknown_partitions_are_refused() {
 async fn reading_fences_earlier_leaders_with_one_record() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
+
     let coordinator = &broker.coordinator;
     for _ in 0..2 {
         coordinator.read(key(0), LeaderEpoch(5)).await.unwrap();
     }
+
     assert_eq!(broker.record_kinds(), "Su");
     assert_eq!(
         coordinator.read(key(0), LeaderEpoch(4)).await,
         Err(ShareStateError::FENCED_LEADER_EPOCH)
     );
+
     let by = |epoch| StateUpdate {
         leader_epoch: LeaderEpoch(epoch),
         ..update(1, &[])
@@ -208,11 +220,13 @@ async fn reading_fences_earlier_leaders_with_one_record() {
 async fn initializing_again_drops_the_batches_and_fences_the_earlier_state() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
+
     let coordinator = &broker.coordinator;
     coordinator
         .write(key(0), update(10, &[batch(12, 19, ARCHIVED, 1)]))
         .await
         .unwrap();
+
     coordinator
         .initialize(
             key(0),
@@ -223,10 +237,12 @@ async fn initializing_again_drops_the_batches_and_fences_the_earlier_state() {
         )
         .await
         .unwrap();
+
     assert_eq!(
         coordinator.write(key(0), update(20, &[])).await,
         Err(ShareStateError::FENCED_STATE_EPOCH)
     );
+
     let earlier = InitialState {
         state_epoch: 1,
         start_offset: 0,
@@ -235,6 +251,7 @@ async fn initializing_again_drops_the_batches_and_fences_the_earlier_state() {
         coordinator.initialize(key(0), earlier).await,
         Err(ShareStateError::FENCED_STATE_EPOCH)
     );
+
     let state = coordinator.read(key(0), LeaderEpoch(0)).await;
     let offsets_epoch = Some(LeaderEpoch(1));
     assert_eq!(
@@ -252,6 +269,7 @@ async fn initializing_again_drops_the_batches_and_fences_the_earlier_state() {
 async fn initialization_fences_the_writes_of_a_leader_that_knows_only_an_earlier_epoch() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
+
     let by = |epoch| StateUpdate {
         leader_epoch: LeaderEpoch(epoch),
         is_epoch_current: true,
@@ -268,6 +286,7 @@ async fn initialization_fences_the_writes_of_a_leader_that_knows_only_an_earlier
 async fn late_write_lowers_neither_the_start_offset_nor_the_count() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
+
     for (written, expected) in [
         ((10, 5), (10, 5)),
         ((9, 8), (10, 5)),
@@ -280,6 +299,7 @@ async fn late_write_lowers_neither_the_start_offset_nor_the_count() {
             ..update(written.0, &[])
         };
         broker.coordinator.write(key(0), write).await.unwrap();
+
         let summary = broker.coordinator.read_summary(key(0)).await.unwrap();
         assert_eq!(
             (summary.start_offset, summary.delivery_complete_count),
@@ -294,6 +314,7 @@ async fn snapshot_follows_the_configured_number_of_updates() {
     for (updates_per_snapshot, expected) in [(0, "SSSSSSS"), (2, "SuuSuuS")] {
         let mut broker = Broker::start(updates_per_snapshot).await;
         broker.initialize(key(0)).await;
+
         // They arrive together, but each must see the one before.
         let writes = (0..6).map(|offset| {
             broker
@@ -302,7 +323,9 @@ async fn snapshot_follows_the_configured_number_of_updates() {
         });
         try_join_all(writes).await.unwrap();
         assert_eq!(broker.record_kinds(), expected);
+
         broker.take_over().await;
+
         let state = broker
             .coordinator
             .read(key(0), LeaderEpoch(0))
@@ -325,11 +348,13 @@ async fn different_share_partitions_share_an_append_without_lingering() {
     )
     .await
     .unwrap();
+
     try_join_all(
         (0..PARTITION_COUNT).map(|index| broker.coordinator.write(key(index), update(1, &[]))),
     )
     .await
     .unwrap();
+
     assert_eq!(
         (broker.logs.batches(0).len(), broker.records().len()),
         (2, 200)
@@ -342,6 +367,7 @@ async fn write_is_neither_confirmed_nor_revealed_before_it_is_committed() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
     broker.logs.set_commits_at_once(false);
+
     let mut write = broker.coordinator.write(key(0), update(5, &[]));
     let mut summary = broker.coordinator.read_summary(key(0));
     settle().await;
@@ -349,6 +375,7 @@ async fn write_is_neither_confirmed_nor_revealed_before_it_is_committed() {
         ((&mut write).now_or_never(), (&mut summary).now_or_never()),
         (None, None)
     );
+
     broker.logs.commit_all();
     assert_eq!(
         (write.await, summary.await.unwrap().start_offset),
@@ -363,6 +390,7 @@ async fn failed_append_changes_nothing() {
     broker
         .logs
         .fail_next_append(LogAccessError::NotEnoughReplicas);
+
     let error = broker
         .coordinator
         .write(key(0), update(5, &[]))
@@ -388,6 +416,7 @@ async fn failed_append_changes_nothing() {
 async fn deleting_forgets_the_epochs() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
+
     let coordinator = &broker.coordinator;
     coordinator.read(key(0), LeaderEpoch(5)).await.unwrap();
     coordinator.delete(key(0)).await.unwrap();
@@ -395,6 +424,7 @@ async fn deleting_forgets_the_epochs() {
         coordinator.read(key(0), LeaderEpoch(5)).await,
         Err(ShareStateError::READ_UNINITIALIZED)
     );
+
     coordinator
         .initialize(
             key(0),
@@ -405,6 +435,7 @@ async fn deleting_forgets_the_epochs() {
         )
         .await
         .unwrap();
+
     coordinator.read(key(0), LeaderEpoch(1)).await.unwrap();
     assert_eq!(broker.record_kinds(), "Su-Su");
 }
@@ -429,6 +460,7 @@ async fn state_of_a_deleted_topic_is_removed() {
             .await,
         Err(ShareStateError::UNKNOWN_PARTITION)
     );
+
     broker.coordinator.on_topics_deleted().await;
     assert_eq!(
         (broker.record_kinds().as_str(), &broker.records()[2].key),
@@ -454,6 +486,7 @@ async fn removal_of_a_deleted_topic_is_repeated_if_it_fails() {
         .fail_next_append(LogAccessError::NotEnoughReplicas);
     broker.coordinator.on_topics_deleted().await;
     assert_eq!(broker.record_kinds(), "SS");
+
     pass(INTERVAL).await;
     assert_eq!(
         (broker.record_kinds().as_str(), &broker.records()[2].key),
@@ -469,6 +502,7 @@ async fn only_records_that_are_still_archiving_are_found_in_a_log() {
         update(0, &[batch(3, 3, ARCHIVED, 1)]),
         update(4, &[]),
     ];
+
     for (index, later) in (0..).zip(later) {
         broker.initialize(key(index)).await;
         broker
@@ -478,12 +512,14 @@ async fn only_records_that_are_still_archiving_are_found_in_a_log() {
             .unwrap();
         broker.coordinator.write(key(index), later).await.unwrap();
     }
+
     let mut archiving = ArchivingRecords::default();
     for record in broker.logs.records(0) {
         archiving
             .note(&record.key.unwrap(), record.value.as_ref())
             .unwrap();
     }
+
     assert_eq!(archiving.share_partitions().collect::<Vec<_>>(), [&key(0)]);
 }
 
@@ -499,10 +535,12 @@ async fn only_new_share_partitions_wait_for_memory() {
             },
         )
     };
+
     let mut count = 0;
     while initialize(count).await.is_ok() {
         count += 1;
     }
+
     assert_eq!(initialize(count).await, Err(ShareStateError::NO_MEMORY));
     assert_eq!(initialize(0).await, Ok(()));
     assert_eq!(
@@ -513,6 +551,7 @@ async fn only_new_share_partitions_wait_for_memory() {
         Ok(())
     );
     assert_eq!(broker.coordinator.delete(key(0)).await, Ok(()));
+
     pass(INTERVAL).await;
     assert_eq!(initialize(count).await, Ok(()));
 }
@@ -526,6 +565,7 @@ async fn truncation_cuts_the_state_once_and_fences_the_former_leader() {
         .write(key(0), update(2, &[batch(4, 9, ACKNOWLEDGED, 1)]))
         .await
         .unwrap();
+
     broker
         .coordinator
         .on_truncated(&broker.truncate(0, 6))
@@ -534,6 +574,7 @@ async fn truncation_cuts_the_state_once_and_fences_the_former_leader() {
         broker.coordinator.write(key(0), update(20, &[])).await,
         Err(ShareStateError::FENCED_LEADER_EPOCH)
     );
+
     let state = broker
         .coordinator
         .read(key(0), LeaderEpoch(1))
@@ -564,7 +605,9 @@ async fn truncation_cuts_the_state_once_and_fences_the_former_leader() {
         )
         .await
         .unwrap();
+
     broker.take_over().await;
+
     assert_eq!(
         broker
             .coordinator

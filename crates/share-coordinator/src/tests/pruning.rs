@@ -16,6 +16,7 @@ async fn idle_share_partition_holds_back_pruning_until_its_cold_snapshot() {
         .unwrap();
     broker.initialize(key(1)).await;
     pass(INTERVAL).await;
+
     for start_offset in 1..=3 {
         broker
             .coordinator
@@ -23,16 +24,20 @@ async fn idle_share_partition_holds_back_pruning_until_its_cold_snapshot() {
             .await
             .unwrap();
     }
+
     assert_eq!(
         (broker.record_kinds().as_str(), broker.logs.start_offset(0)),
         ("SuSuSu", 0)
     );
+
     pass(INTERVAL).await;
     assert_eq!(
         (broker.record_kinds().as_str(), broker.logs.start_offset(0)),
         ("SuSuSuS", 4)
     );
+
     broker.take_over().await;
+
     let idle = broker
         .coordinator
         .read(key(0), LeaderEpoch(0))
@@ -75,7 +80,9 @@ async fn snapshot_that_is_not_committed_makes_nothing_redundant() {
         (broker.record_kinds().as_str(), broker.logs.start_offset(0)),
         ("SS", 0)
     );
+
     broker.take_over().await;
+
     assert_eq!(
         broker
             .coordinator
@@ -94,6 +101,7 @@ async fn log_without_share_partitions_is_emptied() {
     broker.coordinator.delete(key(0)).await.unwrap();
     pass(INTERVAL).await;
     assert_eq!(broker.logs.start_offset(0), 2);
+
     broker.take_over().await;
     assert_eq!(
         broker.coordinator.read(key(0), LeaderEpoch(0)).await,
@@ -116,15 +124,18 @@ async fn leader_that_has_read_a_new_state_fences_earlier_ones_after_pruning() {
             )
             .await
             .unwrap();
+
         broker
             .coordinator
             .read(key(0), LeaderEpoch(5))
             .await
             .unwrap();
     }
+
     pass(INTERVAL).await;
     settle().await;
     assert_eq!(broker.logs.start_offset(0), 2);
+
     broker.take_over().await;
     assert_eq!(
         broker.coordinator.read(key(0), LeaderEpoch(4)).await,

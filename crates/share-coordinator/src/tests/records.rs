@@ -57,6 +57,7 @@ fn records_are_encoded_as_by_kafka() {
         state_batches: StateBatches::combined(vec![batch(8, 9, ACKNOWLEDGED, 1)], 4),
         offsets_epoch: None,
     };
+
     for (value, kind, expected) in [
         (RecordValue::Snapshot(snapshot), "0000", Some(SNAPSHOT)),
         (
@@ -91,6 +92,7 @@ fn records_of_a_newer_release_are_skipped_and_damaged_ones_are_not() {
 async fn updates_of_kafka_may_keep_or_lower_the_start_offset() {
     let mut broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
+
     for (value, expected) in [
         (
             update(3, 10, batch(12, 13, AVAILABLE, 1)),
@@ -110,6 +112,7 @@ async fn updates_of_kafka_may_keep_or_lower_the_start_offset() {
         records.record(0, Some(&record_key), value.as_deref(), &[]);
         broker.logs.append_now(0, &records.build());
         broker.take_over().await;
+
         assert_eq!(
             broker
                 .coordinator
@@ -119,6 +122,7 @@ async fn updates_of_kafka_may_keep_or_lower_the_start_offset() {
                 .leader_epoch,
             LeaderEpoch(3)
         );
+
         let state = broker
             .coordinator
             .read(key(0), LeaderEpoch(3))

@@ -70,6 +70,7 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
                 start_offset: initial.start_offset,
                 offsets: OffsetStates::default(),
             };
+
             return vec![(Ok(None), Some(model))];
         }
         (None, _) => return vec![refused(ErrorCode::InvalidRequest)],
@@ -78,13 +79,17 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
             Operation::Read(leader_epoch) | Operation::Write(StateUpdate { leader_epoch, .. }),
         ) => (model, *leader_epoch),
     };
+
     let mut outcomes = Vec::new();
+
     if leader_epoch < model.former_leader_epoch {
         outcomes.push(refused(ErrorCode::FencedLeaderEpoch));
     }
+
     if leader_epoch < model.leader_epoch {
         return outcomes;
     }
+
     let mut next = model.clone();
     outcomes.push(match operation {
         Operation::Write(update) if update.state_epoch < model.state_epoch => {
@@ -107,6 +112,7 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
         _ => {
             next.leader_epoch = leader_epoch;
             next.former_leader_epoch = model.former_leader_epoch.max(leader_epoch);
+
             let state_epoch = model.state_epoch;
             let start_offset = model.start_offset;
             let state_batches = model.offsets.batches();
@@ -121,6 +127,7 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
             )
         }
     });
+
     outcomes
 }
 
@@ -137,6 +144,7 @@ fn check(history: Vec<(Operation, Answer)>) {
         } else {
             Vec::new()
         };
+
         for (expected, state) in possible
             .iter()
             .flat_map(|state| outcomes(state.as_ref(), operation))
@@ -145,11 +153,13 @@ fn check(history: Vec<(Operation, Answer)>) {
                 next.push(state);
             }
         }
+
         assert!(
             !next.is_empty(),
             "the last answer of {:#?} fits none of {possible:?}",
             &history[..=number]
         );
+
         possible = next;
     }
 }
@@ -165,6 +175,7 @@ fn start(broker: &Broker, index: usize, operation: Operation) -> BoxFuture<'stat
                     ..state
                 })
             };
+
             return coordinator
                 .read(key, epoch)
                 .map(move |it| it.map(as_with_kafka).map_err(|error| error.code))
@@ -174,6 +185,7 @@ fn start(broker: &Broker, index: usize, operation: Operation) -> BoxFuture<'stat
         Operation::Write(update) => coordinator.write(key, update),
         Operation::Delete => coordinator.delete(key),
     };
+
     done.map(|it| it.map(|()| None).map_err(|error| error.code))
         .boxed()
 }
@@ -181,6 +193,7 @@ fn start(broker: &Broker, index: usize, operation: Operation) -> BoxFuture<'stat
 async fn run(updates_per_snapshot: usize, steps: Vec<Step>) {
     let mut broker = Broker::start(updates_per_snapshot).await;
     let mut started = Vec::new();
+
     let all = |operation: Operation| {
         Step::Operate(
             (0..SHARE_PARTITIONS)
@@ -188,10 +201,12 @@ async fn run(updates_per_snapshot: usize, steps: Vec<Step>) {
                 .collect(),
         )
     };
+
     let first = all(Operation::Initialize(InitialState {
         state_epoch: 1,
         start_offset: 0,
     }));
+
     // At the end, the running coordinator and one that loads the log both show their states.
     let read = || all(Operation::Read(LeaderEpoch(100)));
     let last = [Step::Commit, read(), Step::TakeOver, read()];
@@ -213,8 +228,10 @@ async fn run(updates_per_snapshot: usize, steps: Vec<Step>) {
             Step::PassInterval => pass(INTERVAL).await,
             Step::TakeOver => broker.take_over().await,
         }
+
         settle().await;
     }
+
     let mut histories = vec![Vec::new(); SHARE_PARTITIONS];
     for (index, operation, answer) in started {
         histories[index].push((
@@ -222,6 +239,7 @@ async fn run(updates_per_snapshot: usize, steps: Vec<Step>) {
             answer.now_or_never().expect("every operation is answered"),
         ));
     }
+
     histories.into_iter().for_each(check);
 }
 
@@ -236,10 +254,12 @@ fn operation() -> impl Strategy<Value = Operation> {
             state_batches,
         },
     );
+
     let initial = (0..3, -1_i64..10).prop_map(|(state_epoch, start_offset)| InitialState {
         state_epoch,
         start_offset,
     });
+
     prop_oneof![
         12 => update.prop_map(Operation::Write),
         4 => (0..4).prop_map(|epoch| Operation::Read(LeaderEpoch(epoch))),

@@ -60,6 +60,7 @@ struct Coordinator {
 impl Coordinator {
     fn apply(&mut self, write: &StateWrite) {
         self.start_offset = self.start_offset.max(Some(write.start_offset));
+
         for batch in &write.batches {
             for offset in batch.first_offset.0..=batch.last_offset.0 {
                 let written = (batch.delivery_count, batch.state);
@@ -77,6 +78,7 @@ impl Coordinator {
             self.states.range(self.start_offset.unwrap_or_default().0..)
         {
             let offset = Offset(offset);
+
             match batches.last_mut() {
                 Some(last)
                     if (last.last_offset.plus(1), last.delivery_count, last.state)
@@ -92,6 +94,7 @@ impl Coordinator {
                 }),
             }
         }
+
         batches
     }
 }
@@ -147,6 +150,7 @@ impl History {
             },
             ..SETTINGS
         };
+
         Self {
             seed,
             random,
@@ -188,6 +192,7 @@ impl History {
 
     fn step(&mut self) {
         let member = self.pick(&MEMBERS);
+
         match self.below(103) {
             0..12 => self.produce(),
             12..37 => self.fetch(member),
@@ -246,7 +251,9 @@ impl History {
             batch_size,
             has_other_records: self.below(8) == 0,
         };
+
         self.window.advance_to_log_start(Offset(self.log_start));
+
         let Some(plan) = self
             .window
             .plan_fetch(&limits, Offset(self.log_end), &self.settings)
@@ -260,8 +267,10 @@ impl History {
                 "seed {}",
                 self.seed
             );
+
             return;
         };
+
         let batches = read(&self.log, plan);
         // A limit on the bytes may cut the read short.
         let batches = &batches[..batches.len().min(1 + self.below(6) as usize)];
@@ -270,6 +279,7 @@ impl History {
             .window
             .acquire(&member.into(), &limits, read, self.now, &self.settings);
         let seed = self.seed;
+
         // In the turn of unthrottled records, a throttled part of the same batch still comes first.
         let has_taken_earlier = acquired
             .first()
@@ -281,6 +291,7 @@ impl History {
                 "seed {seed}: stuck"
             );
         }
+
         let total: i64 = acquired.iter().map(|records| records.count()).sum();
         assert!(
             mode == AcquireMode::BatchOptimized || total <= limits.max_records.into(),
@@ -292,6 +303,7 @@ impl History {
                 .all(|pair| pair[0].last_offset < pair[1].first_offset),
             "seed {seed}"
         );
+
         for offset in acquired
             .iter()
             .flat_map(|records| records.first_offset.0..=records.last_offset.0)
@@ -303,9 +315,11 @@ impl History {
                 );
             }
         }
+
         if self.below(12) == 0 {
             return self.window.take_back(member, &acquired);
         }
+
         let is_alone = total == 1 && !limits.has_other_records;
         for records in acquired {
             let count = records.delivery_count;
@@ -315,6 +329,7 @@ impl History {
                 count < limit || limit == 2 || is_alone,
                 "seed {seed}: {records:?} is not alone"
             );
+
             for offset in (records.first_offset.0..=records.last_offset.0)
                 .filter(|it| !self.markers.contains(it))
             {
@@ -334,6 +349,7 @@ impl History {
                     self.batch_of(offset).is_none_or(|batch| !batch.is_aborted),
                     "seed {seed}: {offset}"
                 );
+
                 let expires = self.now + self.settings.lock_duration;
                 let delivery = Delivery {
                     member,
@@ -342,16 +358,19 @@ impl History {
                     acknowledged: None,
                     unwritten: None,
                 };
+
                 let other = self.deliveries.insert(offset, delivery);
                 assert!(
                     other.is_none(),
                     "seed {seed}: {offset} is still with {other:?}"
                 );
+
                 let before = self.counts.insert(offset, count);
                 assert!(
                     before.is_none_or(|before| before + 1 == count),
                     "seed {seed}: {offset} after {before:?}"
                 );
+
                 if count == limit {
                     self.discarded.insert(offset);
                 }
@@ -376,9 +395,11 @@ impl History {
             .copied()
             .filter(|offset| self.holds(member, *offset))
             .collect();
+
         if held.is_empty() {
             return;
         }
+
         let first = if self.below(2) == 0 {
             held[0]
         } else {
@@ -387,6 +408,7 @@ impl History {
         let count = (first..=first + self.below(20))
             .take_while(|offset| self.may_acknowledge(member, *offset))
             .count();
+
         let kinds = [
             Accept, Accept, Accept, Release, Release, Release, Reject, Renew, Gap,
         ];
@@ -415,9 +437,11 @@ impl History {
         let is_valid = offsets
             .clone()
             .all(|offset| offset < start || self.may_acknowledge(member, offset));
+
         let result = self
             .window
             .acknowledge(member, &acknowledgements, self.now, &self.settings);
+
         // With pauses, finished records may have been joined with a marker.
         let is_unknown =
             |offset| !self.deliveries.contains_key(&offset) && !self.markers.contains(&offset);
@@ -430,19 +454,23 @@ impl History {
             "seed {}: {acknowledgements:?} of {member}: {result:?}",
             self.seed
         );
+
         for (offset, &kind) in offsets.zip(types.iter().cycle()).filter(|_| result.is_ok()) {
             let Some(delivery) = self.deliveries.get_mut(&offset) else {
                 continue;
             };
+
             delivery.unwritten = None;
             self.last_accepted.remove(&offset);
             self.last_accepted
                 .extend(matches!(kind, Accept | Gap).then_some(offset));
+
             match kind {
                 _ if offset < start => drop(self.deliveries.remove(&offset)),
                 Renew => delivery.expires = self.now + self.settings.lock_duration,
                 _ => delivery.acknowledged = Some((kind, false)),
             }
+
             match kind {
                 Accept | Gap => drop(self.accepted.insert(offset)),
                 Reject => drop(self.discarded.insert(offset)),
@@ -453,6 +481,7 @@ impl History {
 
     fn close_session(&mut self, member: &str) {
         self.window.release_all(member, &self.settings);
+
         for delivery in self
             .deliveries
             .values_mut()
@@ -468,6 +497,7 @@ impl History {
     fn write(&mut self, fate: i64) {
         let Some(write) = self.write.take() else {
             self.write = self.window.begin_write();
+
             for (_, is_writing) in self
                 .deliveries
                 .values_mut()
@@ -475,13 +505,17 @@ impl History {
             {
                 *is_writing = self.write.is_some();
             }
+
             return;
         };
+
         if fate != 0 {
             self.coordinator.apply(&write);
         }
+
         let is_written = fate > 1;
         self.window.end_write(is_written, self.now, &self.settings);
+
         let is_own = self
             .window
             .is_stored_as(self.coordinator.start_offset, &self.coordinator.batches());
@@ -490,11 +524,13 @@ impl History {
             "seed {}: the window does not know its stored state",
             self.seed
         );
+
         self.deliveries.retain(|offset, delivery| {
             let Some((kind, _)) = delivery.acknowledged.take_if(|(_, is_writing)| *is_writing)
             else {
                 return true;
             };
+
             let is_final = kind != Release || delivery.count >= self.settings.delivery_count_limit;
             if is_written && is_final {
                 self.confirmed.insert(*offset);
@@ -502,6 +538,7 @@ impl History {
                 self.pauses
                     .insert(*offset, self.now + pause(&self.settings, delivery.count));
             }
+
             delivery.unwritten = Some(kind);
             !is_written
         });
@@ -511,6 +548,7 @@ impl History {
         self.now += time;
         self.window.expire_locks(self.now, &self.settings);
         self.window.repeat_failed_write();
+
         let expired = self.deliveries.extract_if(.., |_, it| {
             it.acknowledged.is_none() && it.expires <= self.now
         });
@@ -525,14 +563,17 @@ impl History {
                 let has_failed =
                     self.discarded.contains(&offset) && !self.last_accepted.contains(&offset);
                 assert!(has_failed, "seed {}: {offset} is no dead letter", self.seed);
+
                 let is_stored = self.coordinator.states[&offset].1 >= DeliveryState::Archiving;
                 assert!(
                     is_stored,
                     "seed {}: the letter for {offset} comes before its state",
                     self.seed
                 );
+
                 self.dead_letters.insert(offset);
             }
+
             self.window.end_dead_letters(&range);
         }
     }
@@ -543,11 +584,13 @@ impl History {
         if self.write.is_some() {
             self.write(self.below(8));
         }
+
         let first_offset = start_offset.map_or(self.log_start, |offset| offset.0);
         self.coordinator = Coordinator {
             start_offset,
             ..Coordinator::default()
         };
+
         if self.window.is_stored_as(start_offset, &[]) {
             let withheld = self
                 .confirmed
@@ -558,10 +601,13 @@ impl History {
                 "seed {}: the window misses a reset to {start_offset:?}",
                 self.seed
             );
+
             self.first_offset = self.first_offset.max(first_offset);
             return;
         }
+
         (self.first_offset, self.noticed_changes) = (first_offset, self.noticed_changes + 1);
+
         for offsets in [
             &mut self.confirmed,
             &mut self.accepted,
@@ -570,6 +616,7 @@ impl History {
         ] {
             offsets.retain(|offset| *offset < first_offset);
         }
+
         self.change_leader();
     }
 
@@ -577,13 +624,16 @@ impl History {
         if self.write.is_some() {
             self.write(self.below(2));
         }
+
         self.window = match self.coordinator.start_offset {
             Some(start_offset) => {
                 Window::restore(start_offset, &self.coordinator.batches(), &self.settings)
             }
             None => Window::new(Offset(self.first_offset)),
         };
+
         self.window.restart_pauses(self.now, &self.settings);
+
         let stored = self
             .coordinator
             .states
@@ -592,6 +642,7 @@ impl History {
         self.pauses = stored
             .map(|(offset, (count, _))| (*offset, self.now + pause(&self.settings, *count)))
             .collect();
+
         self.sending.clear();
         self.deliveries.clear();
         self.counts.clear();
@@ -604,33 +655,40 @@ impl History {
     fn finish(&mut self) {
         for _ in 0..4 * STEPS {
             self.fetch("a");
+
             let held: Vec<_> = self
                 .deliveries
                 .keys()
                 .copied()
                 .filter(|offset| self.holds("a", *offset))
                 .collect();
+
             for offset in held {
                 self.acknowledge("a", offset..=offset, &[Accept]);
             }
+
             self.write(2);
             self.pass(Duration::from_secs(10));
             self.send_dead_letters();
+
             if self.window.start_offset().0 == self.log_end {
                 break;
             }
         }
+
         let seed = self.seed;
         assert_eq!(
             (self.window.start_offset().0, self.window.span_count()),
             (self.log_end, 0),
             "seed {seed}"
         );
+
         let discarded = if self.settings.has_dead_letter_queue {
             &self.dead_letters
         } else {
             &self.discarded
         };
+
         for offset in self.log_start.max(self.first_offset)..self.log_end {
             let is_record = self
                 .batch_of(offset)
@@ -651,11 +709,13 @@ fn every_record_is_delivered_to_one_member_at_a_time_until_it_ends() {
         for _ in 0..STEPS {
             history.step();
         }
+
         confirmed = confirmed + history.confirmed.len();
         dead_letters = dead_letters + history.dead_letters.len();
         changes += history.noticed_changes;
         history.finish();
     }
+
     assert!(
         confirmed > 5000 && dead_letters > 500 && changes > 500,
         "too little has happened: {confirmed}, {dead_letters}, {changes}"

@@ -30,8 +30,10 @@ fn requests_follow_each_other_by_their_epochs() {
         cache.find(&key, FINAL_EPOCH).err(),
         Some(SessionError::NotFound)
     );
+
     cache.open(&key, 1, 10, drop).unwrap();
     assert_eq!(cache.find(&key, 1), Ok(&()));
+
     let mut session = ShareSession::default();
     let results = [2, 1, 1, -2, 2, FINAL_EPOCH].map(|epoch| session.advance(epoch).is_ok());
     assert_eq!(results, [false, true, false, false, true, true]);
@@ -45,6 +47,7 @@ fn full_cache_only_replaces_sessions() {
         cache.open(&key("h", "a"), 2, 1, drop).err(),
         Some(SessionError::LimitReached)
     );
+
     cache.open(&key("g", "a"), 2, 1, drop).unwrap();
     assert_eq!(cache.sessions().len(), 1);
 }
@@ -60,6 +63,7 @@ fn connection_ends_the_sessions_that_are_still_its_own() {
     ] {
         cache.open(&member, connection, 10, drop).unwrap();
     }
+
     assert_eq!(
         cache.close_connection(1),
         [key("g", "b"), key("h", "a")].into()
@@ -78,6 +82,7 @@ fn member_of_a_replaced_or_closed_session_has_no_id() {
     let [replaced, current] =
         [1, 2].map(|connection| cache.open(&key, connection, 10, |it| it).unwrap().clone());
     assert_eq!((replaced.id(), current.id()), (None, Some(&key.member_id)));
+
     cache.close(&key);
     assert_eq!(current.id(), None);
 }
@@ -90,8 +95,10 @@ fn partition_with_records_goes_last() {
         session.begin_fetch(),
         [2, 0, 1].map(|index| (partition(index), true))
     );
+
     session.end_fetch(partition(2), FetchOutcome::Records);
     session.update([0, 3].map(partition), [partition(1)]);
+
     assert_eq!(
         session.begin_fetch(),
         [
@@ -105,11 +112,13 @@ fn partition_with_records_goes_last() {
 #[test]
 fn empty_partition_is_reported_once_after_it_was_added_or_has_failed() {
     use FetchOutcome::{Empty, Failed, Records};
+
     let mut session = ShareSession::default();
     session.update([partition(0)], []);
     session.advance(1).unwrap();
     session.update([0, 1].map(partition), []);
     assert!(!session.end_fetch(partition(0), Empty));
+
     let reported = [Empty, Empty, Records, Empty, Failed, Empty, Empty]
         .map(|it| session.end_fetch(partition(1), it));
     assert_eq!(reported, [true, false, true, false, true, true, false]);
@@ -137,6 +146,7 @@ fn large_sessions_share_their_room_and_small_ones_always_fit() {
         Ok(()),
         "it has not grown"
     );
+
     cache.close_connection(1);
     assert_eq!(open(&mut cache, key("g", "b"), 2, 100), Ok(()));
 }
@@ -147,14 +157,17 @@ fn idle_partition_is_left_out_and_keeps_its_turn() {
     session.update([0, 1, 2].map(partition), []);
     session.begin_fetch();
     session.end_fetch(partition(1), FetchOutcome::Failed);
+
     let are_idle =
         [0, 1, 2, 3].map(|index| session.begin_idleness(partition(index), || index != 2));
     assert_eq!(are_idle, [true, false, false, false]);
+
     session.update([partition(0)], []);
     assert_eq!(
         session.begin_fetch(),
         [1, 2].map(|index| (partition(index), false))
     );
+
     session.end_idleness(partition(0));
     assert_eq!(
         session.begin_fetch(),

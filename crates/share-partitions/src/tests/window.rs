@@ -32,6 +32,7 @@ impl Queue {
             .map(|(base, last)| batch(*base, *last))
             .collect();
         let window = Window::restore(Offset(0), &[], &SETTINGS);
+
         Self {
             window,
             log,
@@ -60,6 +61,7 @@ impl Queue {
             batch_size,
             has_other_records,
         };
+
         let log_end = self
             .log
             .last()
@@ -67,10 +69,12 @@ impl Queue {
         let Some(plan) = self.window.plan_fetch(&limits, log_end, &self.settings) else {
             return Vec::new();
         };
+
         let read = (plan.fetch_offset, read(&self.log, plan));
         let acquired = self
             .window
             .acquire(&member.into(), &limits, read, self.now, &self.settings);
+
         acquired
             .iter()
             .map(|it| (it.first_offset.0, it.last_offset.0, it.delivery_count))
@@ -161,6 +165,7 @@ fn batch_size_divides_new_records_at_the_borders_of_batches() {
     let mut queue = Queue::new(&[(0, 1), (2, 3), (4, 9), (10, 10), (11, 11)]);
     queue.batch_size = 3;
     assert_eq!(queue.fetch("a"), [(0, 3, 1), (4, 9, 1), (10, 11, 1)]);
+
     queue.commit("a", &[(0, 11, Release)]);
     assert_eq!(
         queue.fetch_with("b", BatchOptimized, 5),
@@ -172,6 +177,7 @@ fn batch_size_divides_new_records_at_the_borders_of_batches() {
 fn released_records_come_before_new_ones() {
     let mut queue = Queue::new(&[(0, 4), (5, 9)]);
     queue.fetch_with("a", BatchOptimized, 5);
+
     let each = [Accept, Release, Reject, Gap, Release].map(|kind| kind as i8);
     let acknowledgements =
         Acknowledgements::new(vec![acknowledgement(0, 4, &each)], false).unwrap();
@@ -182,12 +188,14 @@ fn released_records_come_before_new_ones() {
             .acknowledge("a", &acknowledgements, queue.now, &SETTINGS),
         Ok(true)
     );
+
     let batches = vec![
         stored(0, 0, DeliveryState::Acknowledged, 1),
         stored(1, 1, DeliveryState::Available, 1),
         stored(2, 3, DeliveryState::Archived, 1),
         stored(4, 4, DeliveryState::Available, 1),
     ];
+
     assert_eq!(
         queue.write(),
         StateWrite {
@@ -230,8 +238,10 @@ fn acknowledgements_fail_together() {
         queue.acknowledge("a", &[(0, 0, Accept)]),
         Err(AcknowledgeError::NothingInFlight)
     );
+
     queue.fetch_with("a", BatchOptimized, 5);
     queue.fetch("b");
+
     for (second, error) in [
         ((5, 9, Accept), AcknowledgeError::BatchOfOtherMember),
         ((4, 4, Accept), AcknowledgeError::OffsetNotAcquired),
@@ -246,6 +256,7 @@ fn acknowledgements_fail_together() {
             Err(error)
         );
     }
+
     assert_eq!(
         (queue.window.begin_write(), queue.window.summary().acquired),
         (None, 10)
@@ -263,11 +274,13 @@ fn records_in_transition_return_to_their_member_if_the_write_fails() {
         Err(AcknowledgeError::BatchNotAcquired)
     );
     assert_eq!(queue.fetch("b"), []);
+
     queue.window.end_write(false, queue.now, &queue.settings);
     assert_eq!(
         (queue.fetch("b"), queue.window.next_expiry()),
         (vec![], Some(SETTINGS.lock_duration))
     );
+
     queue.commit("a", &[(0, 4, Accept)]);
     assert_eq!(queue.start(), 5);
 }
@@ -282,6 +295,7 @@ fn acknowledgements_during_a_write_share_the_next_one() {
             .unwrap();
         assert_eq!(queue.window.begin_write().is_some(), offset == 0);
     }
+
     queue.window.end_write(true, queue.now, &queue.settings);
     assert_eq!(queue.start(), 1);
     assert_eq!(
@@ -296,6 +310,7 @@ fn lock_expires_unless_it_is_renewed() {
     queue.fetch("a");
     queue.pass(20);
     assert_eq!(queue.acknowledge("a", &[(3, 4, Renew)]), Ok(false));
+
     queue.pass(10);
     assert_eq!(
         queue.fetch("b"),
@@ -311,6 +326,7 @@ fn lock_expires_unless_it_is_renewed() {
         Err(AcknowledgeError::OffsetOfOtherMember)
     );
     assert_eq!(queue.window.next_expiry(), Some(Duration::from_secs(50)));
+
     queue.settings.allows_renewal = false;
     assert_eq!(
         queue.acknowledge("a", &[(3, 4, Renew)]),
@@ -336,10 +352,12 @@ fn batch_is_halved_near_the_delivery_limit_down_to_single_records() {
         max_record_locks: 2000,
         ..SETTINGS
     };
+
     for (delivery, count) in (1..).zip([500, 500, 500, 500, 500, 250, 125, 62, 31, 1]) {
         assert_eq!(queue.fetch("a"), [(0, count - 1, delivery)]);
         queue.commit("a", &[(0, count - 1, Release)]);
     }
+
     assert_eq!((queue.start(), queue.fetch("a")), (1, vec![(1, 1, 10)]));
 }
 
@@ -351,6 +369,7 @@ fn records_near_the_delivery_limit_do_not_travel_with_others() {
         stored(1, 1, DeliveryState::Available, 3),
     ];
     queue.window = Window::restore(Offset(0), &batches, &SETTINGS);
+
     assert_eq!(
         ["a", "b", "c"].map(|member| queue.fetch(member)),
         [[(0, 0, 2)], [(1, 1, 4)], [(2, 2, 1)]]
@@ -363,13 +382,17 @@ fn one_unfinished_record_blocks_a_full_window() {
     let mut queue = Queue::new(&log);
     assert_eq!(queue.fetch("a"), [(0, 99, 1)]);
     assert_eq!(queue.blockage(200), None);
+
     for offset in 1..100 {
         queue.commit("a", &[(offset, offset, Accept)]);
     }
+
     assert_eq!((queue.fetch("b"), queue.window.span_count()), (vec![], 2));
     assert_eq!(queue.blockage(200), Some((0, BlockingCause::Record)));
+
     queue.commit("a", &[(0, 0, Release)]);
     assert_eq!(queue.fetch("b"), [(0, 0, 2)]);
+
     queue.commit("b", &[(0, 0, Accept)]);
     assert_eq!(queue.fetch("b"), [(100, 199, 1)]);
 }
@@ -378,6 +401,7 @@ fn one_unfinished_record_blocks_a_full_window() {
 fn offsets_that_compaction_has_removed_are_passed() {
     let mut queue = Queue::new(&[(1000, 1004), (1010, 1014)]);
     assert_eq!(queue.fetch("a"), [(1000, 1014, 1)]);
+
     queue.commit(
         "a",
         &[
@@ -386,6 +410,7 @@ fn offsets_that_compaction_has_removed_are_passed() {
             (1010, 1014, Release),
         ],
     );
+
     queue.log.remove(0);
     assert_eq!(
         (queue.fetch("a"), queue.start()),
@@ -431,6 +456,7 @@ fn restored_window_delivers_the_gaps_between_its_batches() {
         stored(12, 14, DeliveryState::Available, 2),
     ];
     queue.window = Window::restore(Offset(3), &batches, &SETTINGS);
+
     assert_eq!(
         queue.fetch("a"),
         [(5, 7, 1), (10, 11, 1), (12, 14, 3), (15, 29, 1)]
@@ -445,8 +471,10 @@ fn start_offset_of_a_new_group_is_written_with_its_first_delivery() {
         (queue.fetch("a"), queue.window.begin_write()),
         (vec![], None)
     );
+
     queue.log.push(batch(5, 9));
     queue.fetch("a");
+
     assert_eq!(
         queue.write(),
         StateWrite {
@@ -466,6 +494,7 @@ fn dead_letter_is_sent_between_two_writes() {
         delivery_count_limit: 2,
         ..SETTINGS
     };
+
     queue.fetch("a");
     queue
         .acknowledge("a", &[(0, 0, Reject), (1, 1, Gap), (2, 2, Release)])
@@ -476,8 +505,10 @@ fn dead_letter_is_sent_between_two_writes() {
         stored(0, 0, DeliveryState::Archiving, 1)
     );
     assert_eq!(queue.fetch("a"), [(2, 2, 2)]);
+
     queue.pass(30);
     queue.write();
+
     let letters = queue.window.begin_dead_letters();
     let causes: Vec<_> = letters
         .iter()
@@ -494,6 +525,7 @@ fn dead_letter_is_sent_between_two_writes() {
         (queue.start(), queue.window.begin_dead_letters()),
         (0, vec![])
     );
+
     let archiving = [
         stored(0, 0, DeliveryState::Archiving, 1),
         stored(2, 2, DeliveryState::Archiving, 2),
@@ -502,9 +534,11 @@ fn dead_letter_is_sent_between_two_writes() {
         Window::restore(Offset(0), &archiving, &queue.settings).begin_dead_letters(),
         letters
     );
+
     for range in &letters {
         queue.window.end_dead_letters(range);
     }
+
     assert_eq!(
         (queue.write().delivery_complete_count, queue.start()),
         (3, 3)
@@ -521,6 +555,7 @@ fn acknowledgements_never_split_a_window_into_more_ranges_than_it_has_announced(
             queue.window.is_idle(),
         )
     };
+
     assert_eq!(
         (queue.fetch("a"), counts(&queue)),
         (vec![(0, 9, 1)], (1, 10, false))
@@ -530,6 +565,7 @@ fn acknowledgements_never_split_a_window_into_more_ranges_than_it_has_announced(
         Ok(false)
     );
     assert_eq!(counts(&queue), (10, 10, false));
+
     queue.commit("a", &[(0, 0, Release), (1, 9, Accept)]);
     assert_eq!(counts(&queue), (2, 2, true));
 }
@@ -544,6 +580,7 @@ fn last_delivery() -> Queue {
         &SETTINGS,
     );
     assert_eq!(queue.fetch("a"), [(0, 0, 5)]);
+
     queue
 }
 
@@ -553,11 +590,13 @@ fn acceptance_that_could_not_be_written_applies_when_the_lock_ends() {
         let mut queue = last_delivery();
         queue.acknowledge("a", &[(0, 0, Accept)]).unwrap();
         queue.fail_write();
+
         if closes_session {
             queue.window.release_all("a", &queue.settings);
         } else {
             queue.pass(30);
         }
+
         assert_eq!(
             queue.write().batches,
             [stored(0, 0, DeliveryState::Acknowledged, 5)]
@@ -574,6 +613,7 @@ fn dead_letter_waits_until_a_failed_write_is_repeated() {
     let mut queue = last_delivery();
     queue.pass(30);
     queue.fail_write();
+
     assert_eq!(
         (
             queue.window.begin_dead_letters(),
@@ -581,12 +621,14 @@ fn dead_letter_waits_until_a_failed_write_is_repeated() {
         ),
         (vec![], false)
     );
+
     queue.window.repeat_failed_write();
     assert_eq!(
         queue.write().batches,
         [stored(0, 0, DeliveryState::Archiving, 5)]
     );
     assert_eq!(queue.window.begin_dead_letters().len(), 1);
+
     queue.window.repeat_failed_write();
     assert!(!queue.window.is_write_due());
 }
@@ -601,6 +643,7 @@ fn delivery_that_is_taken_back_does_not_count() {
     }];
     queue.window.take_back("b", &acquired);
     assert_eq!(queue.fetch("b"), []);
+
     queue.window.take_back("a", &acquired);
     assert_eq!(
         (queue.fetch("b"), queue.window.summary().redeliveries),
@@ -619,6 +662,7 @@ fn last_delivery_joins_no_records_of_other_partitions_even_if_the_limit_was_lowe
         );
         queue.has_other_records = true;
         assert_eq!(queue.fetch("a"), []);
+
         queue.has_other_records = false;
         assert_eq!(queue.fetch("a"), [(0, 0, deliveries + 1)]);
     }
@@ -633,6 +677,7 @@ fn marker_is_finished_whether_or_not_its_member_acknowledges_it() {
         (vec![(0, 0, 1)], Offset(1))
     );
     assert_eq!(queue.acknowledge("a", &[(0, 0, Gap)]), Ok(false));
+
     queue.log.extend([
         batch(1, 1),
         LogBatch {
@@ -641,6 +686,7 @@ fn marker_is_finished_whether_or_not_its_member_acknowledges_it() {
         },
         batch(3, 3),
     ]);
+
     assert_eq!(queue.fetch("a"), [(1, 3, 1)]);
     assert_eq!(
         queue
@@ -655,14 +701,17 @@ fn marker_is_finished_whether_or_not_its_member_acknowledges_it() {
 fn window_tells_its_own_stored_state_from_one_that_was_set_again() {
     let mut queue = Queue::new(&[(0, 4)]);
     queue.fetch("a");
+
     let written = queue.commit("a", &[(0, 4, Accept)]).batches;
     assert!(queue.window.is_stored_as(Some(Offset(0)), &written));
+
     for start_offset in [None, Some(0), Some(4), Some(6)] {
         assert!(
             !queue.window.is_stored_as(start_offset.map(Offset), &[]),
             "{start_offset:?}"
         );
     }
+
     let new = Window::new(Offset(9));
     assert!(new.is_stored_as(None, &[]) && !new.is_stored_as(Some(Offset(3)), &[]));
 }
@@ -673,6 +722,7 @@ fn truncated_window_delivers_the_new_records_and_stores_what_it_keeps() {
     let mut queue = Queue::new(&[(0, 4), (5, 9)]);
     queue.window = Window::restore(Offset(2), &batches, &SETTINGS);
     queue.window.truncate(Offset(5));
+
     let kept = [
         stored(2, 2, DeliveryState::Available, 0),
         stored(3, 4, DeliveryState::Acknowledged, 1),
@@ -681,6 +731,7 @@ fn truncated_window_delivers_the_new_records_and_stores_what_it_keeps() {
         (queue.write().batches, queue.fetch("a")),
         (kept.to_vec(), vec![(2, 2, 1), (5, 9, 1)])
     );
+
     queue.window = Window::restore(Offset(3), &batches, &SETTINGS);
     queue.window.truncate(Offset(0));
     assert_eq!(queue.fetch("a"), [(0, 9, 1)]);
@@ -690,8 +741,10 @@ fn truncated_window_delivers_the_new_records_and_stores_what_it_keeps() {
 fn pause_grows_up_to_its_limit_and_is_stored_as_available() {
     let mut queue = Queue::new(&[(0, 0)]);
     queue.settings.backoff = BACKOFF;
+
     for (delivery, pause) in (1..).zip([2, 6, 18, 20]) {
         assert_eq!(queue.fetch("a"), [(0, 0, delivery)]);
+
         let write = queue.commit("a", &[(0, 0, Release)]);
         assert_eq!(
             write.batches,
@@ -701,14 +754,18 @@ fn pause_grows_up_to_its_limit_and_is_stored_as_available() {
             queue.window.next_expiry(),
             Some(queue.now + Duration::from_secs(pause))
         );
+
         queue.pass(pause - 1);
         assert_eq!(
             (queue.fetch("a"), queue.window.summary().paused),
             (vec![], 1)
         );
+
         queue.pass(1);
     }
+
     assert_eq!(queue.fetch("a"), [(0, 0, 5)]);
+
     queue.commit("a", &[(0, 0, Release)]);
     assert_eq!(queue.start(), 1, "no pause follows the last delivery");
 }
@@ -722,24 +779,29 @@ fn paused_record_holds_up_no_other_and_those_behind_it_take_no_memory() {
     queue.settings.backoff = BACKOFF;
     queue.fetch_with("a", BatchOptimized, 10);
     queue.commit("a", &[(0, 0, Release), (1, 9, Accept)]);
+
     for &(first, last) in &log[1..1999] {
         assert_eq!(
             queue.fetch_with("a", BatchOptimized, 10),
             [(first, last, 1)]
         );
+
         let write = queue.commit("a", &[(first, first, Reject), (first + 1, last, Accept)]);
         assert!(
             first < 200 || (queue.window.span_count(), write.batches.len()) == (2, 2),
             "{write:?}"
         );
     }
+
     assert_eq!(queue.blockage(20_000), None);
+
     queue.pass(2);
     assert_eq!(
         queue.fetch("a"),
         [(0, 0, 2)],
         "with new records, the response would have all in between"
     );
+
     queue.commit("a", &[(0, 0, Accept)]);
     assert_eq!(
         (queue.start(), queue.fetch("a")),
@@ -754,14 +816,17 @@ fn window_takes_no_new_records_while_too_many_are_paused() {
         .collect();
     let mut queue = Queue::new(&log);
     queue.settings.backoff = BACKOFF;
+
     while let [(first, last, 1)] = queue.fetch("a")[..] {
         queue.commit("a", &[(first, last, Release)]);
     }
+
     assert_eq!(
         queue.window.summary().paused,
         PAUSED_RECORDS_MAX.unsigned_abs() + 100
     );
     assert_eq!(queue.blockage(20_000), Some((0, BlockingCause::Pauses)));
+
     queue.pass(2);
     assert_eq!(queue.fetch("a"), [(0, 99, 2)]);
 }
@@ -775,10 +840,12 @@ fn records_that_await_their_dead_letters_block_a_full_window() {
             backoff,
             ..SETTINGS
         };
+
         assert_eq!(
             (queue.fetch("a"), queue.blockage(200)),
             (vec![(0, 99, 1)], None)
         );
+
         queue.commit("a", &[(0, 99, Reject)]);
         assert_eq!(
             [queue.blockage(200), queue.blockage(100)],
@@ -797,10 +864,12 @@ fn new_records_take_turns_with_last_attempts_only_in_a_group_with_pauses() {
             &[stored(0, 299, DeliveryState::Available, 4)],
             &queue.settings,
         );
+
         assert_eq!(
             [queue.fetch("a"), queue.fetch("a")],
             [[(0, 0, 5)], [second]]
         );
+
         // Without new records, no fetch is left out.
         let [third, fourth] = [queue.fetch("a"), queue.fetch("a")].map(|acquired| acquired[0]);
         assert_eq!((third.2, fourth), (5, (third.0 + 1, third.0 + 1, 5)));
@@ -811,15 +880,19 @@ fn new_records_take_turns_with_last_attempts_only_in_a_group_with_pauses() {
 fn member_that_closes_its_session_hands_its_records_over_without_a_pause() {
     let mut queue = Queue::new(&[(0, 9), (10, 19)]);
     queue.settings.backoff = BACKOFF;
+
     for member in ["closing", "lost"] {
         queue.fetch_with(member, BatchOptimized, 10);
     }
+
     queue.commit("closing", &[(0, 0, Release)]);
     queue.window.hand_over("closing", &queue.settings);
     queue.acknowledge("closing", &[(1, 4, Release)]).unwrap();
+
     for member in ["closing", "lost"] {
         queue.window.release_all(member, &queue.settings);
     }
+
     queue.write();
     assert_eq!(
         (queue.fetch("next"), queue.window.summary().paused),
@@ -840,6 +913,7 @@ fn member_that_closes_its_session_hands_its_records_over_without_a_pause() {
 fn window_can_repeat_the_delivery_complete_count_of_its_last_write() {
     let mut queue = Queue::new(&[(0, 9)]);
     queue.fetch("a");
+
     let write = queue.commit("a", &[(0, 2, Accept), (3, 3, Release), (4, 5, Reject)]);
     let restored = Window::restore(write.start_offset, &write.batches, &SETTINGS);
     let counts = [queue.window, restored, Window::new(Offset(0))]

@@ -23,6 +23,7 @@ impl Window {
         settings: &Settings,
     ) -> Result<bool, AcknowledgeError> {
         self.check(member, acknowledgements, settings)?;
+
         let mut needs_write = false;
         for (offsets, kind) in acknowledgements
             .batches()
@@ -48,10 +49,12 @@ impl Window {
                         continue;
                     }
                 };
+
                 begin_transition(span, outcome);
                 needs_write = true;
             }
         }
+
         Ok(needs_write)
     }
 
@@ -75,11 +78,14 @@ impl Window {
             } else if batch.last_offset.0 >= self.end() {
                 return Err(AcknowledgeError::LastOffsetNotInFlight);
             }
+
             for (offsets, kind) in batch.runs().filter(|(offsets, _)| offsets.end > self.start) {
                 if offsets.start.max(self.start) < ended_until {
                     return Err(AcknowledgeError::OffsetNotAcquired);
                 }
+
                 self.check_owner(member, offsets.clone())?;
+
                 if kind != AcknowledgeType::Renew {
                     ended_until = offsets.end;
                 } else if !settings.allows_renewal {
@@ -87,6 +93,7 @@ impl Window {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -95,6 +95,7 @@ impl Window {
             .iter()
             .find(|span| span.is_available())
             .map(|span| span.offsets.start);
+
         available
             .or_else(|| (self.room(settings) > 0).then(|| self.end()))
             .map(Offset)
@@ -119,6 +120,7 @@ impl Window {
         if !self.has_delivered_throttled || !settings.backoff.is_on() {
             return None;
         }
+
         let is_unthrottled =
             |span: &&Span| span.is_available() && span.delivery_count < settings.throttled_from();
         let in_flight = self
@@ -146,7 +148,9 @@ impl Window {
         if wanted <= 0 {
             return None;
         }
+
         let mut end = fetch_offset.0;
+
         // A response has all batches between its records, and a pause can leave millions of finished ones there.
         let gap_max = if settings.backoff.is_on() {
             settings.max_record_locks.into()
@@ -164,13 +168,16 @@ impl Window {
                 _ => span.offsets.start + span.count().min(wanted),
             };
             wanted -= span.count();
+
             if wanted <= 0 {
                 break;
             }
         }
+
         if wanted > 0 && bound.min(reach) > self.end() {
             end = self.end().saturating_add(wanted);
         }
+
         Some(FetchPlan {
             fetch_offset,
             count: end.saturating_sub(fetch_offset.0).max(1),
@@ -193,16 +200,19 @@ impl Window {
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
             return Vec::new();
         };
+
         let (wanted, bound) = self.allowance(fetch_offset.0, limits.max_records, settings);
         let has_gap = fetch_offset < first.base_offset;
         if has_gap {
             self.extend_to(first.base_offset.0);
+
             let removed = self.spans.isolate(fetch_offset.0..first.base_offset.0);
             removed
                 .iter_mut()
                 .filter(|span| span.is_available())
                 .for_each(Span::skip);
         }
+
         let offsets = first.base_offset.0.max(self.start)..bound.min(last.last_offset.0 + 1);
         let expires = now + settings.lock_duration;
         let lock = Lock {
@@ -211,7 +221,9 @@ impl Window {
             unwritten: None,
             is_handed_over: false,
         };
+
         self.has_delivered_throttled = false;
+
         let mut acquisition = Acquisition {
             window: self,
             settings,
@@ -221,26 +233,32 @@ impl Window {
             wanted,
             acquired: Vec::new(),
         };
+
         acquisition.take(offsets);
+
         let mut acquired = acquisition.acquired;
         let has_aborted = batches.iter().any(|batch| batch.is_aborted);
         if has_aborted {
             acquired = self.skip_aborted(&acquired, batches);
         }
+
         if has_gap || has_aborted || batches.iter().any(|batch| !batch.has_data) {
             let markers = self.finish_markers(&acquired, batches);
             self.advance();
             // No acknowledgement may follow, and the offsets would count as backlog until one does.
             self.is_start_due |= markers == acquired.iter().map(AcquiredRecords::count).sum();
         }
+
         let repeated = acquired.iter().filter(|records| records.delivery_count > 1);
         self.redeliveries += repeated
             .map(|records| records.count().unsigned_abs())
             .sum::<u64>();
+
         if !acquired.is_empty() {
             // Otherwise the next leader would apply the reset policy again, and might start after these records.
             self.store_start_offset();
         }
+
         acquired
     }
 
@@ -293,6 +311,7 @@ impl Window {
                 }
             }
         }
+
         count
     }
 
@@ -318,13 +337,16 @@ impl Window {
                         records.delivery_count,
                     ));
                 }
+
                 rest.start = aborted.end;
                 self.spans.isolate(aborted).iter_mut().for_each(Span::skip);
             }
+
             if !rest.is_empty() {
                 kept.push(AcquiredRecords::new(&rest, records.delivery_count));
             }
         }
+
         kept
     }
 }
@@ -353,13 +375,16 @@ impl Acquisition<'_> {
             else {
                 return self.take_new(self.window.end().max(offsets.start)..offsets.end);
             };
+
             let start = span.offsets.start.max(offsets.start);
             let Some(batch) = span.batch.clone() else {
                 offsets.start = span.offsets.end.min(offsets.end);
                 self.take_new(start..offsets.start);
                 continue;
             };
+
             offsets.start = batch.end.min(offsets.end);
+
             let part = start..offsets.start;
             let is_throttled = |span: &Span| {
                 span.is_available() && span.delivery_count >= self.settings.throttled_from()
@@ -376,6 +401,7 @@ impl Acquisition<'_> {
                 }
                 return;
             }
+
             self.take_again(part, batch.end - batch.start);
         }
     }
@@ -385,6 +411,7 @@ impl Acquisition<'_> {
         if offsets.is_empty() {
             return;
         }
+
         let last_wanted = Offset(offsets.start.saturating_add(self.wanted - 1));
         let containing = self.batches.get(
             self.batches
@@ -395,12 +422,14 @@ impl Acquisition<'_> {
             .map_or(last_wanted, |it| it.last_offset);
         offsets.end = offsets.end.min(last.0.saturating_add(1));
         self.window.extend_to(offsets.end);
+
         if self.limits.mode == AcquireMode::RecordLimit {
             // The rest of the log's batch stays available.
             let taken = offsets.start..offsets.end.min(last_wanted.0.saturating_add(1));
             self.form_batch(offsets, taken);
             return;
         }
+
         let batches = self.batches;
         let batch_size = i64::from(self.limits.batch_size).max(1);
         for border in batches.iter().map(|batch| batch.base_offset.0) {
@@ -409,6 +438,7 @@ impl Acquisition<'_> {
                 offsets.start = border;
             }
         }
+
         self.form_batch(offsets.clone(), offsets);
     }
 
@@ -425,6 +455,7 @@ impl Acquisition<'_> {
         let throttled_from = self.settings.throttled_from();
         let wanted_before = self.wanted;
         let ranges_before = self.acquired.len();
+
         // The size of this part of the batch. It is halved with each delivery.
         let mut part_count = None;
         loop {
@@ -436,6 +467,7 @@ impl Acquisition<'_> {
             else {
                 return;
             };
+
             let deliveries = span.delivery_count;
             let taken = wanted_before - self.wanted;
             let is_last_delivery = self
@@ -444,11 +476,13 @@ impl Acquisition<'_> {
             if is_last_delivery && (taken > 0 || self.limits.has_other_records) {
                 return;
             }
+
             if deliveries >= throttled_from {
                 let halvings = (deliveries - throttled_from + 1).unsigned_abs();
                 part_count
                     .get_or_insert(batch_count.checked_shr(halvings.into()).unwrap_or(0).max(1));
             }
+
             let bounds = [
                 is_last_delivery.then_some(1),
                 (self.limits.mode == AcquireMode::RecordLimit).then_some(self.wanted),
@@ -456,6 +490,7 @@ impl Acquisition<'_> {
                     .map(|count| count - taken)
                     .filter(|left| *left > 0),
             ];
+
             let start = span.offsets.start.max(offsets.start);
             let bound = bounds
                 .into_iter()
@@ -463,8 +498,10 @@ impl Acquisition<'_> {
                 .min()
                 .map_or(i64::MAX, |count| start.saturating_add(count));
             offsets.start = span.offsets.end.min(offsets.end).min(bound);
+
             let records =
                 AcquiredRecords::new(&(start..offsets.start), deliveries.saturating_add(1));
+
             match self.acquired[ranges_before..].last_mut() {
                 Some(last)
                     if last.last_offset.0 + 1 == start
@@ -474,7 +511,9 @@ impl Acquisition<'_> {
                 }
                 _ => self.acquired.push(records),
             }
+
             self.deliver(start..offsets.start);
+
             if offsets.start == bound {
                 return;
             }

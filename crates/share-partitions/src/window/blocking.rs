@@ -23,6 +23,7 @@ impl Window {
         if self.room(settings) > 0 || self.end() >= log_end.0 {
             return None;
         }
+
         let count = |is_counted: fn(&Span) -> bool| -> i64 {
             self.spans
                 .iter()
@@ -30,6 +31,7 @@ impl Window {
                 .map(Span::count)
                 .sum()
         };
+
         let awaits_letter = |span: &Span| matches!(span.state, RecordState::Archiving { .. });
         let cause = if settings.backoff.is_on() {
             // Finished records take no room, so no single record fills such a window.
@@ -48,6 +50,7 @@ impl Window {
         } else {
             BlockingCause::Record
         };
+
         Some(Blockage {
             offset: self.start_offset(),
             cause,

@@ -78,6 +78,7 @@ impl Window {
                 });
             }
         }
+
         others.saturating_add((retried - PAUSED_RECORDS_MAX).max(0))
     }
 

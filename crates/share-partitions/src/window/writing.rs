@@ -75,6 +75,7 @@ impl StateBatch {
                 (DeliveryState::Archived, span.delivery_count)
             }
         };
+
         Self {
             first_offset: Offset(span.offsets.start),
             last_offset: Offset(span.offsets.end - 1),
@@ -132,9 +133,11 @@ impl Window {
             if offsets.is_empty() {
                 continue;
             }
+
             if end < offsets.start {
                 window.spans.push(Span::undelivered(end..offsets.start));
             }
+
             let delivery_count = batch.delivery_count.max(0);
             let outcome = match batch.state {
                 DeliveryState::Available => Outcome::Available,
@@ -146,6 +149,7 @@ impl Window {
                 DeliveryState::Archiving => Outcome::Archiving(DeadLetterCause::Rejected),
                 DeliveryState::Archived => Outcome::Archived,
             };
+
             let batch = Some(offsets.clone());
             window.spans.push(Span {
                 batch,
@@ -154,6 +158,7 @@ impl Window {
                 ..Span::undelivered(offsets)
             });
         }
+
         window.stored_end = window.end();
         window.advance();
         window
@@ -165,6 +170,7 @@ impl Window {
         self.start = self.start.min(end.0);
         self.spans.remove_from(end.0);
         (self.stored_start, self.stored_end) = (Some(self.start_offset()), self.start);
+
         for span in self.spans.iter_mut() {
             span.batch = span
                 .batch
@@ -225,9 +231,11 @@ impl Window {
         if !self.is_write_due() {
             return None;
         }
+
         self.writing = Some(self.start_offset());
         self.is_start_due = false;
         self.has_failed = false;
+
         let mut batches = Vec::<StateBatch>::new();
         let mut complete = 0_i64;
         for span in self.spans.iter_mut() {
@@ -238,10 +246,13 @@ impl Window {
             ) {
                 complete = complete.saturating_add(span.count());
             }
+
             if span.persistence == Persistence::Written {
                 continue;
             }
+
             span.persistence = Persistence::Writing;
+
             match batches.last_mut() {
                 Some(last)
                     if last.last_offset.plus(1) == batch.first_offset
@@ -253,6 +264,7 @@ impl Window {
                 _ => batches.push(batch),
             }
         }
+
         let delivery_complete_count = i32::try_from(complete).unwrap_or(i32::MAX);
         Some(StateWrite {
             start_offset: self.start_offset(),
@@ -266,11 +278,13 @@ impl Window {
     pub fn end_write(&mut self, is_written: bool, now: Duration, settings: &Settings) {
         let start_offset = self.writing.take();
         self.has_failed = !is_written;
+
         if is_written {
             self.stored_start = start_offset;
             self.stored_end =
                 start_offset.map_or(self.stored_end, |start| start.0.max(self.stored_end));
         }
+
         for span in self
             .spans
             .iter_mut()
@@ -279,11 +293,13 @@ impl Window {
             if is_written {
                 self.stored_end = self.stored_end.max(span.offsets.end);
             }
+
             span.persistence = if is_written {
                 Persistence::Written
             } else {
                 Persistence::Failed
             };
+
             span.state =
                 match std::mem::replace(&mut span.state, RecordState::Available) {
                     RecordState::InTransition(lock, outcome) if is_written => settings
@@ -296,7 +312,9 @@ impl Window {
                     state => state,
                 };
         }
+
         self.advance();
+
         if settings.backoff.is_on() && self.length() > settings.max_record_locks.into() {
             self.spans.merge_finished();
         }
@@ -320,6 +338,7 @@ impl Window {
                 let last_offset = Offset(span.offsets.end - 1);
                 let delivery_count = span.delivery_count;
                 let cause = *cause;
+
                 match ranges.last_mut() {
                     Some(last)
                         if last.last_offset.plus(1) == first_offset
@@ -336,6 +355,7 @@ impl Window {
                 }
             }
         }
+
         ranges
     }
 

@@ -40,11 +40,13 @@ pub fn encode_metadata(cluster_id: &str, image: &Image) -> Bytes {
     let mut writer = Writer::new();
     let mut frame = Writer::new();
     writer.bytes(cluster_id.as_bytes(), true);
+
     for record in image.to_records().into_iter().filter(is_portable) {
         frame.clear();
         record.encode_frame(&mut frame);
         writer.bytes(frame.as_slice(), true);
     }
+
     writer.into_bytes()
 }
 
@@ -54,10 +56,12 @@ pub fn decode_metadata(content: &Bytes, metadata_offset: i64) -> Option<(String,
     let mut reader = Reader::new(content);
     let mut records = Vec::new();
     let cluster_id = String::from_utf8(reader.bytes(true).ok()?.to_vec()).ok()?;
+
     while reader.remaining() > 0 {
         records
             .push(MetadataRecord::decode_frame(&mut Reader::new(&reader.bytes(true).ok()?)).ok()?);
     }
+
     Some((
         cluster_id,
         Image::from_records(metadata_offset, &records).ok()?,

@@ -44,6 +44,7 @@ impl PartitionSurvey {
             self.open_transaction =
                 Some(tail.last_stable_offset).filter(|stable| *stable < tail.offsets.end);
         }
+
         // One leader leaves no gap between its tails.
         let own = tails
             .iter()
@@ -92,6 +93,7 @@ impl RemotePartition {
             is_backup,
             tails,
         } = options;
+
         let manifest = match finding(self.manifest().await)? {
             Ok(Some((manifest, _))) => manifest,
             Ok(None) if self.stored_segments().await?.is_empty() => {
@@ -107,6 +109,7 @@ impl RemotePartition {
                 });
             }
         };
+
         let is_backup = is_backup || manifest.is_backup;
         // The producers of a backup follow from its batches.
         let state = if is_backup {
@@ -119,6 +122,7 @@ impl RemotePartition {
             Some(Ok((state, damage))) => (state.offset, damage),
             Some(Err(damage)) => (manifest.restorable_end(), Some(damage)),
         };
+
         let offsets = manifest.offsets.start..end;
         let mut survey = PartitionSurvey {
             has_manifest: true,
@@ -126,6 +130,7 @@ impl RemotePartition {
             leader_epoch: manifest.leader_epoch,
             ..Default::default()
         };
+
         let stored = BTreeSet::from_iter(self.stored_segments().await?);
         let mut damage = Vec::new();
         for segment in manifest.segments_in(offsets.clone()) {
@@ -136,8 +141,10 @@ impl RemotePartition {
                     continue;
                 }
             };
+
             survey.size_bytes += u64::from(segment.stored_bytes);
             survey.newest_ms = survey.newest_ms.max(Some(segment.newest_ms));
+
             let is_last = segment.offsets.end == offsets.end;
             if reads_all || is_last || !stored.contains(&segment.id) {
                 match finding(self.check_segment(segment, reads_all).await)? {
@@ -149,7 +156,9 @@ impl RemotePartition {
                 }
             }
         }
+
         damage.extend(snapshot_damage.map(|error| (end..manifest.restorable_end(), error)));
+
         // The retention of a running cluster may have deleted segments meanwhile.
         if !damage.is_empty() {
             let start = self
@@ -158,13 +167,17 @@ impl RemotePartition {
                 .map_or(offsets.start, |(manifest, _)| manifest.offsets.start);
             damage.retain(|(damaged, _)| damaged.end > start);
         }
+
         if let Some((damaged, _)) = damage.first().filter(|_| is_backup) {
             survey.offsets.end = damaged.start.max(offsets.start);
         }
+
         survey.damage = damage.into_iter().map(|(_, error)| error).collect();
+
         if !is_backup || manifest.has_backup() {
             survey.add_tails(&manifest, tails);
         }
+
         Ok(survey)
     }
 
@@ -175,6 +188,7 @@ impl RemotePartition {
         reads_all: bool,
     ) -> Result<Offset, TieringError> {
         let index = self.index(segment).await?;
+
         if reads_all {
             for chunk in index.chunks_in(segment.offsets.clone()) {
                 let key = self.chunk_key(segment.id, chunk.offsets.start);
@@ -183,6 +197,7 @@ impl RemotePartition {
                 }
             }
         }
+
         Ok(index.last_stable_offset)
     }
 }

@@ -40,6 +40,7 @@ async fn an_earlier_writer_never_replaces_a_backup() {
             .write(&store, &later)
             .await
             .unwrap();
+
         // First it has the wrong version, and then it has read the object.
         for _ in 0..2 {
             stale
@@ -47,6 +48,7 @@ async fn an_earlier_writer_never_replaces_a_backup() {
                 .await
                 .unwrap_err();
         }
+
         assert_eq!(Backup::read(&store, SUBJECT).await, Ok(later));
     }
 }
@@ -61,6 +63,7 @@ async fn the_same_content_is_only_written_again_after_a_failure_or_an_hour() {
         taken_at_ms: 2,
         ..first.clone()
     };
+
     writer.write(&store, &first).await.unwrap();
     writer.write(&store, &again).await.unwrap();
     assert_eq!(Backup::read(&store, SUBJECT).await, Ok(first));
@@ -73,6 +76,7 @@ async fn the_same_content_is_only_written_again_after_a_failure_or_an_hour() {
         .write(&store, &backup(0, 5, "second"))
         .await
         .unwrap_err();
+
     bucket.set_faults(Faults::each(0));
     writer.write(&store, &again).await.unwrap();
     assert_eq!(Backup::read(&store, SUBJECT).await, Ok(again.clone()));
@@ -94,6 +98,7 @@ async fn deleting_a_topic_leaves_only_the_others() {
         .concat()
         .iter()
         .for_each(|key| bucket.insert(key, Bytes::new()));
+
     store_in(&bucket)
         .remove(BucketRemoval::deleted_topic(deleted, &dohle_metadata::Image::default()).unwrap())
         .await
@@ -111,12 +116,14 @@ async fn old_disks_keep_a_copy_of_a_newer_backup() {
         (0, &[5, 6], true),
         (0, &[5, 60], true),
     ];
+
     for (rebuilt_at, positions, is_kept) in cases {
         let bucket = SimulatedBucket::new(1);
         let newer = backup(0, 50, "newer").encode(SUBJECT);
         let store = store_in(&bucket);
         let mut writer = BackupWriter::new(SUBJECT, rebuilt_at);
         bucket.insert(&SUBJECT.key(&store), newer.clone());
+
         for position in positions {
             assert_eq!(
                 writer
@@ -125,8 +132,10 @@ async fn old_disks_keep_a_copy_of_a_newer_backup() {
                     .is_ok(),
                 *position > 50
             );
+
             tokio::time::advance(LAG_MAX).await;
         }
+
         assert_eq!(
             bucket.content("c/f/kept/offsets/3.1"),
             is_kept.then_some(newer),
@@ -151,6 +160,7 @@ async fn each_start_keeps_the_former_backup_for_a_time() {
             .await
             .unwrap();
     }
+
     assert_eq!(
         store
             .bucket()
@@ -174,6 +184,7 @@ async fn a_restored_cluster_notices_another_bucket() {
         let store = Store::new(Arc::clone(&bucket) as _, claim);
         assert!(store.owner().await.unwrap_err().to_string().contains(key));
         assert!(store.writable().await.is_err());
+
         bucket.insert(key, "1".into());
         store.owner().await.unwrap();
     }
@@ -187,5 +198,6 @@ async fn a_slow_answer_about_the_owner_permits_no_write() {
         tokio::time::advance(crate::OWNER_CHECK_INTERVAL)
     );
     assert!(slow.unwrap_err().to_string().contains("took more than"));
+
     store.writable().await.unwrap();
 }

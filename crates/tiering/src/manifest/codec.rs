@@ -22,9 +22,11 @@ impl Previous {
             newest_ms,
             stored_bytes,
         } = segment;
+
         for offset in [id.base_offset, offsets.start, offsets.end, *stored_end] {
             out.numbers([offset.0 - std::mem::replace(&mut self.end, offset.0)]);
         }
+
         let later_ms = newest_ms.wrapping_sub(std::mem::replace(&mut self.newest_ms, *newest_ms));
         out.numbers([
             later_ms,
@@ -45,11 +47,13 @@ impl Previous {
         let end = next()?;
         let stored_end = next()?;
         self.newest_ms = from.after(self.newest_ms)?;
+
         let id = SegmentId {
             base_offset,
             leader_epoch: LeaderEpoch(from.number()?),
             attempt: from.number()?,
         };
+
         let is_valid = [Offset(0), base_offset, start, end, stored_end].is_sorted() && start < end;
         let stored_bytes = from.number()?;
         is_valid.then_some(RemoteSegment {
@@ -69,6 +73,7 @@ fn decode_unlisted(from: &mut Decoder<'_>) -> Option<UnlistedSegment> {
         leader_epoch: LeaderEpoch(from.number()?),
         attempt: from.number()?,
     };
+
     Some(UnlistedSegment {
         id,
         since_ms: from.number()?,
@@ -89,6 +94,7 @@ impl Manifest {
     pub fn encode(&self) -> Bytes {
         let mut out = Encoder::default();
         let mut previous = Previous::default();
+
         let Self {
             generation,
             leader_epoch,
@@ -96,6 +102,7 @@ impl Manifest {
             offsets,
             ..
         } = self;
+
         out.numbers([
             (*generation).into(),
             leader_epoch.0.into(),
@@ -103,6 +110,7 @@ impl Manifest {
             offsets.start.0,
             offsets.end.0,
         ]);
+
         out.epochs(&Vec::from_iter(self.cleared.clone()));
         out.epochs(&self.epochs);
         out.list(&self.segments, |out, segment| previous.encode(out, segment));
@@ -110,9 +118,11 @@ impl Manifest {
             previous.encode(out, segment);
             out.epochs(epochs);
         });
+
         if self.unlisted.is_empty() && !self.is_backup {
             return seal(Self::KIND, &out.0);
         }
+
         out.list(
             &self.unlisted,
             |out,
@@ -130,6 +140,7 @@ impl Manifest {
                 ]);
             },
         );
+
         seal(
             if self.is_backup {
                 Self::KIND_OF_BACKUP
@@ -163,6 +174,7 @@ impl Manifest {
             },
             is_backup: kind == Self::KIND_OF_BACKUP,
         };
+
         (from.0.is_empty() && manifest.is_ordered()).then_some(manifest)
     }
 

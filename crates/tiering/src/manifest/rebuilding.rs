@@ -61,6 +61,7 @@ impl RebuiltManifest {
             .chain(epochs.last().map(|(epoch, _)| *epoch))
             .max()
             .unwrap_or(LeaderEpoch(-1));
+
         stored.sort_by_key(|it| {
             (
                 it.segment.id.base_offset,
@@ -68,6 +69,7 @@ impl RebuiltManifest {
                 Reverse(it.segment.stored_end),
             )
         });
+
         let start = stored
             .first()
             .map_or(Offset(0), |first| first.segment.id.base_offset);
@@ -76,16 +78,19 @@ impl RebuiltManifest {
             offsets: start..start,
             ..Manifest::default()
         };
+
         let mut redundant = Vec::new();
         for StoredSegment { segment, .. } in stored {
             if segment.stored_end <= manifest.offsets.end {
                 redundant.push(segment.id);
                 continue;
             }
+
             let offsets = segment.id.base_offset.max(manifest.offsets.end)..segment.stored_end;
             manifest.offsets.end = offsets.end;
             manifest.segments.push(RemoteSegment { offsets, ..segment });
         }
+
         manifest.epochs = epochs_in(&epochs, &manifest.offsets);
         Ok(Self {
             manifest,
@@ -101,6 +106,7 @@ fn common_epochs(stored: &[StoredSegment]) -> Result<Vec<(LeaderEpoch, Offset)>,
         start: (Offset, SegmentId),
         end: (Offset, SegmentId),
     }
+
     let mut all = BTreeMap::<LeaderEpoch, Bounds>::new();
     for StoredSegment {
         segment, epochs, ..
@@ -114,6 +120,7 @@ fn common_epochs(stored: &[StoredSegment]) -> Result<Vec<(LeaderEpoch, Offset)>,
             bounds.end = bounds.end.max(end);
         }
     }
+
     for (earlier, later) in all.values().zip(all.values().skip(1)) {
         if earlier.end.0 > later.start.0 {
             return Err(Ambiguity {
@@ -123,6 +130,7 @@ fn common_epochs(stored: &[StoredSegment]) -> Result<Vec<(LeaderEpoch, Offset)>,
             });
         }
     }
+
     Ok(all
         .into_iter()
         .map(|(epoch, bounds)| (epoch, bounds.start.0))
@@ -147,6 +155,7 @@ impl RemotePartition {
         let Some((offsets, index)) = index.and_then(|index| Some((index.offsets()?, index))) else {
             return Ok(None);
         };
+
         let folder = self.segment_folder(id);
         let names = bucket.list(&folder).await?.objects;
         let keys: BTreeSet<String> = names
@@ -170,6 +179,7 @@ impl RemotePartition {
                     unread.insert(epochs.unwrap_or_default());
                 }
             }
+
             let before = read[&first].last();
             let behind = read[&last].first();
             let is_one_epoch = before
@@ -179,7 +189,9 @@ impl RemotePartition {
                 spans.extend([(first, first.midpoint(last)), (first.midpoint(last), last)]);
             }
         }
+
         let epochs: Vec<_> = read.into_values().flatten().collect();
+
         let segment = RemoteSegment {
             id,
             stored_end: offsets.end,
@@ -198,6 +210,7 @@ impl RemotePartition {
                 .fold(0, u32::saturating_add),
             offsets,
         };
+
         let is_usable = !epochs.is_empty()
             && segment.offsets.start == id.base_offset
             && id.base_offset >= Offset(0);
@@ -222,15 +235,18 @@ impl RemotePartition {
         let Some(object) = object.filter(|object| checksum(&object.bytes) == chunk.checksum) else {
             return Ok(None);
         };
+
         let mut epochs: Vec<(LeaderEpoch, Range<Offset>)> = Vec::new();
         for header in batch_headers(&object.bytes) {
             let epoch = LeaderEpoch(header.partition_leader_epoch);
             let end = Offset(header.last_offset().saturating_add(1));
+
             match epochs.last_mut() {
                 Some((last, offsets)) if *last == epoch => offsets.end = end,
                 _ => epochs.push((epoch, Offset(header.base_offset)..end)),
             }
         }
+
         Ok(Some(epochs))
     }
 }
@@ -258,6 +274,7 @@ mod tests {
             newest_ms: 1,
             stored_bytes: 1,
         };
+
         StoredSegment {
             segment,
             is_complete: true,
@@ -277,6 +294,7 @@ mod tests {
             stored(2, &[(0, 0..10)]),
             stored(3, &[(0, 5..12), (2, 12..20)]),
         ];
+
         let RebuiltManifest {
             manifest,
             redundant,

@@ -10,6 +10,7 @@ fn log(start: i64, local_base: i64, end: i64, epochs: &[(i32, i64)]) -> LocalLog
         .iter()
         .map(|(epoch, start)| (LeaderEpoch(*epoch), Offset(*start)))
         .collect();
+
     LocalLog {
         start: Offset(start),
         local_base: Offset(local_base),
@@ -37,6 +38,7 @@ fn upload(manifest: &mut Manifest, log: &LocalLog, end: i64) -> SegmentId {
         leader_epoch: manifest.leader_epoch,
         attempt: u32::MAX,
     };
+
     let stored_bytes = u32::try_from(end - base_offset.0).unwrap();
     manifest.append(
         RemoteSegment {
@@ -48,6 +50,7 @@ fn upload(manifest: &mut Manifest, log: &LocalLog, end: i64) -> SegmentId {
         },
         log,
     );
+
     id
 }
 
@@ -56,9 +59,11 @@ fn uploaded() -> Manifest {
     let mut manifest = Manifest::default();
     let log = log(0, 0, 35, &[(0, 0)]);
     elect(&mut manifest, &log);
+
     for end in [10, 20, 30] {
         upload(&mut manifest, &log, end);
     }
+
     manifest
 }
 
@@ -79,6 +84,7 @@ fn unclean_leader_deletes_nothing_and_the_former_one_gets_its_segments_back() {
         (ranges(&manifest), manifest.restorable_end()),
         (vec![(0, 10), (10, 15)], Offset(10))
     );
+
     upload(&mut manifest, &stale, 25);
     assert_eq!(
         elect(&mut manifest, &log(0, 30, 35, &[(0, 0), (2, 35)])),
@@ -102,9 +108,11 @@ fn deletion_by_an_earlier_leader_holds_but_spares_the_records_of_an_unclean_one(
             .len(),
         2
     );
+
     let mut clean = manifest.clone();
     elect(&mut clean, &log(0, 10, 35, &[(0, 0), (1, 35)]));
     assert_eq!(clean.offsets, Offset(22)..Offset(30));
+
     elect(&mut manifest, &log(0, 0, 40, &[(0, 0), (1, 5), (2, 40)]));
     assert_eq!(
         (manifest.offsets.clone(), ranges(&manifest)),
@@ -116,6 +124,7 @@ fn deletion_by_an_earlier_leader_holds_but_spares_the_records_of_an_unclean_one(
 fn leader_that_has_lost_its_epochs_keeps_the_segments() {
     let mut manifest = uploaded();
     elect(&mut manifest, &log(0, 30, 30, &[(4, 30)]));
+
     assert_eq!(
         manifest,
         Manifest {
@@ -144,8 +153,10 @@ fn old_manifest_leaves_a_gap_which_a_replica_with_these_records_keeps_and_fills(
     elect(&mut manifest, &leader);
     upload(&mut manifest, &leader, 50);
     assert_eq!(manifest.summary().gap, Some(Offset(30)..Offset(40)));
+
     let other = log(0, 25, 50, &[(0, 0), (1, 45), (2, 50)]);
     assert_eq!(manifest.uploaded_end(&other), Offset(30));
+
     elect(&mut manifest, &other);
     assert_eq!(
         (manifest.offsets.end, manifest.summary().gap),
@@ -161,6 +172,7 @@ fn old_manifest_of_an_unclean_leader_leaves_a_gap_where_other_records_were_delet
     elect(&mut manifest, &unclean);
     upload(&mut manifest, &unclean, 15);
     manifest.expire(Offset(8), Retention::default());
+
     assert_eq!(
         elect(&mut manifest, &log(8, 25, 40, &[(0, 0), (1, 5), (2, 40)])),
         []
@@ -205,6 +217,7 @@ fn records_from_before_tiering_was_off_leave_no_gap() {
 fn returning_leader_starts_after_what_has_expired_meanwhile() {
     let mut manifest = uploaded();
     elect(&mut manifest, &log(0, 0, 10, &[(0, 0), (1, 10)]));
+
     manifest.expire(
         Offset(0),
         Retention {
@@ -212,6 +225,7 @@ fn returning_leader_starts_after_what_has_expired_meanwhile() {
             excess_bytes: None,
         },
     );
+
     elect(&mut manifest, &log(0, 0, 5, &[(0, 0), (2, 5)]));
     elect(&mut manifest, &log(0, 30, 35, &[(0, 0), (3, 35)]));
     assert_eq!(
@@ -237,6 +251,7 @@ fn retention_takes_whole_segments_and_counts_deleted_ones_once() {
                 excess_bytes,
             },
         );
+
         assert_eq!(manifest.offsets, Offset(expected)..Offset(expected.max(30)));
     }
 }
@@ -253,7 +268,9 @@ fn format_stays_readable_and_every_damaged_byte_is_noticed() {
         &[0],
     ]
     .concat();
+
     assert_eq!(bytes, crate::encoding::seal(*b"DPM0", &content));
+
     for at in 0..bytes.len() {
         let mut damaged = bytes.to_vec();
         damaged[at] ^= 1;
@@ -280,6 +297,7 @@ impl Replica {
             .chain([epoch])
             .zip(0..)
             .collect();
+
         epochs.dedup_by_key(|(epoch, _)| *epoch);
         log(0, self.local_base, self.records.len() as i64, &epochs)
     }
@@ -327,6 +345,7 @@ fn segment_that_does_not_continue_the_manifest_is_refused() {
         &log(0, 0, 35, &[(0, 0)]),
     )
     .unwrap_err();
+
     assert_eq!(manifest, uploaded());
 }
 
@@ -338,6 +357,7 @@ fn only_segments_that_no_leader_can_list_again_may_be_deleted() {
         attempt: 1,
         ..listed
     };
+
     let of_later_leader = SegmentId {
         leader_epoch: LeaderEpoch(1),
         ..listed

@@ -23,10 +23,12 @@ impl Tail {
                 tail.offsets.start.0,
                 tail.offsets.end.0,
             ]);
+
             out.epochs(&tail.epochs);
             out.numbers([tail.last_stable_offset.0, tail.newest_ms]);
             out.bytes(&tail.batches);
         });
+
         seal(Self::KIND, &out.0)
     }
 
@@ -45,6 +47,7 @@ impl Tail {
             let batches = object.slice_ref(from.bytes()?);
             let size_bytes = batches.len() as u64;
             let is_valid = offsets.start >= Offset(0) && !offsets.is_empty();
+
             let tail = Self {
                 partition,
                 leader_epoch,
@@ -55,8 +58,10 @@ impl Tail {
                 size_bytes,
                 batches,
             };
+
             is_valid.then_some(tail)
         })?;
+
         from.0.is_empty().then_some(tails)
     }
 }

@@ -43,15 +43,18 @@ pub(crate) async fn keep_collecting(manager: Weak<RemoteLogManager>, services: A
     let mut failures = 0;
     loop {
         sleep(pause).await;
+
         let Some(manager) = manager.upgrade() else {
             return;
         };
+
         let Some(store) = manager
             .writable_store()
             .filter(|_| services.guards_bucket())
         else {
             continue;
         };
+
         let found = manager.find_former_backups(&store).await;
         let now_ms = services.environment.clock.now_ms();
         let mut pass = Pass {
@@ -69,11 +72,14 @@ pub(crate) async fn keep_collecting(manager: Weak<RemoteLogManager>, services: A
             obsolete_ends: BTreeMap::new(),
         };
         drop(manager);
+
         let error = pass.run().await.and(found).err();
         failures = if error.is_some() { failures + 1 } else { 0 };
+
         if let Some(error) = error.as_ref().filter(|_| failures == LASTING_FAILURES) {
             tracing::warn!(%error, "cannot delete temporary copies of records from the bucket; retrying");
         }
+
         pause = if failures == 1 { age_max } else { lifetime / 8 };
         services.tails.lock().deletion_problem = error.filter(|_| failures >= LASTING_FAILURES);
     }
@@ -97,6 +103,7 @@ impl Pass<'_> {
     async fn run(&mut self) -> Result<(), TieringError> {
         let node_id = self.services.node_id;
         let mut keys = self.own_keys().await?;
+
         let image = self.services.image.load_full();
         if image.first_broker_with_bucket() == Some(node_id) {
             for folder in self.store.tail_folders().await? {
@@ -105,11 +112,13 @@ impl Pass<'_> {
                     .next()
                     .and_then(|name| name.parse().ok())
                     .map(BrokerId);
+
                 if writer.is_some_and(|writer| !image.is_active(writer)) {
                     keys.extend(self.store.tail_keys_in(&folder).await?);
                 }
             }
         }
+
         drop(image);
         let mut result = Ok(());
         for key in keys {
@@ -118,6 +127,7 @@ impl Pass<'_> {
                 result = result.and(self.collect(key, written_ms).await);
             }
         }
+
         result
     }
 
@@ -133,6 +143,7 @@ impl Pass<'_> {
                 first,
                 "objects have vanished from the bucket, so their records are uploaded again; check its lifecycle rules"
             );
+
             self.services
                 .tails
                 .lock()
@@ -142,6 +153,7 @@ impl Pass<'_> {
                 .values()
                 .for_each(|replica| replica.progress.lock().forget_tails());
         }
+
         Ok(keys)
     }
 
@@ -155,6 +167,7 @@ impl Pass<'_> {
             }
             tails => tails?,
         };
+
         let count = tails.len();
         let mut needed = Vec::new();
         let mut result = Ok(());
@@ -171,6 +184,7 @@ impl Pass<'_> {
                 needed.push(tail);
             }
         }
+
         // One partition that stands still must not keep the deleted records of all others.
         if needed.is_empty() || needed.len() < count {
             services.tails.lock().written.remove(&key);
@@ -178,6 +192,7 @@ impl Pass<'_> {
                 .remove(BucketRemoval::obsolete_tails(key, &needed))
                 .await?;
         }
+
         result
     }
 
@@ -199,6 +214,7 @@ impl Pass<'_> {
                 .remove(BucketRemoval::obsolete_tails(key, &[]))
                 .await?;
         }
+
         Ok(())
     }
 
@@ -231,6 +247,7 @@ impl Pass<'_> {
                     .map(|(manifest, _)| manifest.summary())
             }
         };
+
         let image = self.services.image.load();
         let is_given_up = match image.topic_by_id(topic_id) {
             // The absence of a topic proves nothing, but the manifest of a deleted one goes after its grace period.
@@ -244,6 +261,7 @@ impl Pass<'_> {
                         .is_none_or(|summary| summary.segment_count == 0)
             }
         };
+
         Ok(if is_given_up {
             Offset(i64::MAX)
         } else {

@@ -51,6 +51,7 @@ impl TailRequests {
                 reply,
             },
         );
+
         self.has_more.notify_one();
         answer.await.unwrap_or(Err(TieringError::NotReady))
     }
@@ -68,11 +69,14 @@ impl TailRequests {
 pub(crate) async fn keep_gathering(services: Arc<Services>) {
     loop {
         services.tail_requests.has_more.notified().await;
+
         let mut requests = std::mem::take(&mut *services.tail_requests.waiting.lock());
         requests.retain(|_, request| !request.reply.is_closed());
+
         if requests.is_empty() {
             continue;
         }
+
         let result = pass(&services, &mut requests).await;
         for Request { found, reply, .. } in requests.into_values() {
             // The partition may have stopped waiting.
@@ -86,8 +90,10 @@ async fn pass(
     requests: &mut BTreeMap<PartitionKey, Request>,
 ) -> Result<(), TieringError> {
     let store = services.store.get().ok_or(TieringError::NotReady)?;
+
     // Partitions that do not lead yet upload nothing.
     let size_bytes_max = services.upload_memory.size_bytes as u64;
+
     let download = |key: String| {
         async move {
             let _memory = services.downloads.memory.take(OBJECT_BYTES).await;
@@ -95,6 +101,7 @@ async fn pass(
         }
         .boxed()
     };
+
     let downloads: Vec<_> = store.tail_keys().await?.into_iter().map(download).collect();
     let mut downloads = stream::iter(downloads).buffer_unordered(DOWNLOADS_MAX);
     let mut size_bytes = 0;
@@ -106,6 +113,7 @@ async fn pass(
             }
             other => other?,
         };
+
         for tail in tails {
             let Some(request) = requests
                 .get_mut(&tail.partition)
@@ -113,13 +121,16 @@ async fn pass(
             else {
                 continue;
             };
+
             size_bytes += tail.size_bytes;
+
             // A slice would keep the whole object in memory.
             request.found.push(Tail {
                 batches: Bytes::copy_from_slice(&tail.batches),
                 ..tail
             });
         }
+
         while size_bytes > size_bytes_max
             && requests.len() > 1
             && let Some((partition, request)) = requests.pop_last()
@@ -132,5 +143,6 @@ async fn pass(
             services.tail_requests.postpone(partition, request);
         }
     }
+
     Ok(())
 }

@@ -24,6 +24,7 @@ fn ends(tails: &[Tail], offset: i64, epoch: Option<i32>) -> Vec<i64> {
         offset: Offset(offset),
         epoch: epoch.map(LeaderEpoch),
     };
+
     continuation(tails, end)
         .iter()
         .map(|tail| tail.offsets.end.0)
@@ -57,6 +58,7 @@ fn objects_are_read_back_and_damage_is_detected() {
     let tails = vec![tail(1, 4..7, &[(0, 3), (1, 4)]), tail(5, 0..1 << 40, &[])];
     let object = Tail::encode_all(&tails);
     assert_eq!(Tail::decode_all(&object), Some(tails));
+
     for position in 0..object.len() {
         let mut damaged = object.to_vec();
         damaged[position] ^= 1;

@@ -37,12 +37,15 @@ pub(crate) async fn keep_uploading(manager: Weak<RemoteLogManager>, services: Ar
     let Some(age_max) = services.config().copy_max_age else {
         return;
     };
+
     let mut failures = 0;
     loop {
         sleep(age_max / 8).await;
+
         let Some(replicas) = manager.upgrade().map(|manager| manager.replicas()) else {
             return;
         };
+
         let may_write = services.is_checked.load(Ordering::Acquire) && !services.only_reads();
         // The other half of the time is for the next look and for the upload.
         let is_due = may_write
@@ -55,9 +58,11 @@ pub(crate) async fn keep_uploading(manager: Weak<RemoteLogManager>, services: Ar
             None
         };
         failures = if error.is_some() { failures + 1 } else { 0 };
+
         if let Some(error) = error.as_ref().filter(|_| failures == LASTING_FAILURES) {
             tracing::warn!(%error, "cannot upload the newest records of quiet partitions; retrying");
         }
+
         services.tails.lock().upload_problem = error.filter(|_| failures >= LASTING_FAILURES);
     }
 }
@@ -69,9 +74,11 @@ async fn upload_all(
     let store = services.store.get().ok_or(TieringError::NotReady)?;
     // During an outage, this spares all partitions their sync.
     store.writable().await?;
+
     // Encoding an object copies it.
     let object_bytes = OBJECT_BYTES.min(services.upload_memory.size_bytes / 4);
     let _memory = services.upload_memory.take(3 * object_bytes).await;
+
     let read = |replica: Arc<TieredReplica>| {
         async move {
             let task = ReplicaTask {
@@ -83,6 +90,7 @@ async fn upload_all(
         }
         .boxed()
     };
+
     let reads: Vec<_> = replicas
         .into_iter()
         .filter(|it| it.progress.lock().may_share)
@@ -95,13 +103,16 @@ async fn upload_all(
         let Some((replica, tail)) = found else {
             continue;
         };
+
         size_bytes += tail.batches.len();
         gathered.push((replica, tail));
+
         if size_bytes >= object_bytes {
             upload(services, store, std::mem::take(&mut gathered)).await?;
             size_bytes = 0;
         }
     }
+
     if gathered.is_empty() {
         Ok(())
     } else {
@@ -121,6 +132,7 @@ async fn upload(
         folder_of(store, services.node_id),
         services.timestamp_ms().max(0)
     );
+
     let object = Tail::encode_all(&tails);
     services.upload_quota.take(object.len()).await;
     store.put(&key, object).await?;
@@ -130,11 +142,13 @@ async fn upload(
         "uploaded the tails of quiet partitions"
     );
     services.tails.lock().written.insert(key);
+
     let now_ms = services.environment.clock.now_ms();
     for (replica, tail) in replicas.iter().zip(&tails) {
         replica.count(RemoteCount::CopyBytes, tail.batches.len());
         replica.progress.lock().note_tail(tail, now_ms);
     }
+
     Ok(())
 }
 
@@ -143,6 +157,7 @@ impl TieredReplica {
         let Some(partition) = self.partition.upgrade() else {
             return false;
         };
+
         let committed_end = partition.high_watermark();
         let progress = self.progress.lock();
         progress.may_share

@@ -48,6 +48,7 @@ impl ReplicaTask {
             NewBackup::Needed | NewBackup::UnderWay { .. } => Some(Offset(0)),
         };
         self.replica.progress.lock().compactable_end = compactable_end;
+
         result
     }
 
@@ -55,16 +56,20 @@ impl ReplicaTask {
         if !leadership.has_claim() {
             self.claim_backup(leadership).await?;
         }
+
         if !matches!(leadership.new_backup, NewBackup::Unneeded) {
             // A listing would take its segments for garbage, so nothing is deleted meanwhile.
             return self.upload_new_backup(leadership).await;
         }
+
         if self.partition.reader().log_start_offset() > leadership.summary()?.offsets.start {
             self.change(leadership, ManifestChange::Retention(Retention::default()))
                 .await?;
         }
+
         let uploaded = self.continue_backup(leadership).await;
         let deleted = self.delete_garbage(leadership).await;
+
         if uploaded? == Backlog::More {
             Ok(Backlog::More)
         } else {
@@ -80,17 +85,20 @@ impl ReplicaTask {
         if !leadership.has_claim() && !leadership.is_emptied {
             self.claim_backup(leadership).await?;
         }
+
         // The settings of a rebuilt quorum may be outdated, which matters if the backup has more than the log.
         let may_be_last_copy =
             matches!(leadership.new_backup, NewBackup::Needed) && !leadership.is_emptied;
         if !leadership.has_claim() || (may_be_last_copy && self.partition.may_have_stale_limits()) {
             return Ok(Backlog::None);
         }
+
         if !leadership.is_emptied {
             self.change(leadership, ManifestChange::RemoteStorageDisabled)
                 .await?;
             leadership.is_emptied = true;
         }
+
         self.delete_garbage(leadership).await
     }
 
@@ -98,29 +106,36 @@ impl ReplicaTask {
     async fn claim_backup(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
         let remote = self.replica.remote()?;
         remote.store.writable().await?;
+
         let is_suspect = remote.store.is_freshly_claimed();
         let _permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) = remote.manifest().await?.unzip();
         let manifest = manifest.unwrap_or_default();
         let has_segments = manifest.listed().next().is_some();
         let has_garbage = !has_segments && !manifest.unlisted.is_empty();
+
         // Only the settings for tiering delete the segments of a tiered log, of which older metadata may know nothing.
         let is_given_up = has_segments && self.partition.config().remote_log_delete_on_disable;
         if leadership.duty != Duty::Backup && !(manifest.is_backup || has_garbage || is_given_up) {
             leadership.is_emptied = true;
             return Ok(());
         }
+
         self.begin_claim(leadership, &manifest)?;
+
         let log = self.local_log(leadership)?;
+
         if leadership.new_backup.is_listed_in(&manifest) {
             leadership.new_backup = NewBackup::Unneeded;
         }
+
         let summary = manifest.summary();
         let can_continue =
             manifest.is_backup_of(&log) && summary.is_restorable && summary.gap.is_none();
         if (is_suspect || !can_continue) && matches!(leadership.new_backup, NewBackup::Unneeded) {
             leadership.new_backup = NewBackup::Needed;
         }
+
         self.write(
             leadership,
             manifest,
@@ -144,6 +159,7 @@ impl ReplicaTask {
             else {
                 return Ok(Backlog::None);
             };
+
             if summary.segment_count > 0 {
                 let uploaded = self.try_upload(leadership, &part).await?;
                 if !uploaded.has_gap {
@@ -151,9 +167,11 @@ impl ReplicaTask {
                         .await?;
                     return Ok(Backlog::More);
                 }
+
                 leadership.garbage.expect_unlisted_objects();
             }
         }
+
         leadership.new_backup = NewBackup::Needed;
         Ok(Backlog::More)
     }
@@ -165,8 +183,10 @@ impl ReplicaTask {
     ) -> Result<Backlog, TieringError> {
         let reader = self.partition.reader();
         self.replica.progress.lock().may_share = false;
+
         let NewBackup::UnderWay { snapshot, uploaded } = &leadership.new_backup else {
             self.note_log_end();
+
             let snapshot = self
                 .on_disk(|partition| partition.change_log(|log| Ok(log.snapshot())))
                 .await?;
@@ -176,6 +196,7 @@ impl ReplicaTask {
             };
             return Ok(Backlog::More);
         };
+
         let next = uploaded
             .last()
             .map_or(snapshot.start, |segment| segment.offsets.end);
@@ -184,9 +205,11 @@ impl ReplicaTask {
             self.list_new_backup(leadership, change).await?;
             return Ok(Backlog::More);
         };
+
         if part.offsets.end > self.partition.high_watermark() {
             return Ok(Backlog::None);
         }
+
         let result = self.try_upload(leadership, &part).await;
         match (result, &mut leadership.new_backup) {
             (Ok(next), NewBackup::UnderWay { uploaded, .. }) => uploaded.push(next.segment),
@@ -194,6 +217,7 @@ impl ReplicaTask {
             // Segments from before and after a compaction do not fit together.
             (_, new_backup) => *new_backup = NewBackup::Needed,
         }
+
         Ok(Backlog::More)
     }
 
@@ -205,6 +229,7 @@ impl ReplicaTask {
         self.list(leadership, change).await?;
         leadership.new_backup = NewBackup::Unneeded;
         self.replica.progress.lock().missing = None;
+
         let RemoteSummary {
             offsets,
             size_bytes,
@@ -212,6 +237,7 @@ impl ReplicaTask {
         } = leadership.summary()?;
         let topic_partition = self.partition.topic_partition();
         tracing::info!(%topic_partition, end_offset = offsets.end.0, size_bytes, "made a new backup of a compacted log");
+
         Ok(())
     }
 }

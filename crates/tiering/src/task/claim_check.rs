@@ -31,6 +31,7 @@ pub(crate) async fn check_claim(
         .iter()
         .map(ReplicaTask::is_continued_in_bucket)
         .collect();
+
     let answers = try_join_all(answers).await?;
     let continued = leaders
         .iter()
@@ -43,6 +44,7 @@ pub(crate) async fn check_claim(
         let other_count = names.split_off(NAMES_MAX).len();
         names.push(format!("and {other_count} more"));
     }
+
     if names.is_empty() {
         Ok(())
     } else {
@@ -60,12 +62,14 @@ fn leaders(
         .iter()
         .map(|replica| (replica.key, replica))
         .collect();
+
     let mut leaders = Vec::new();
     for topic in image.topics() {
         if !is_tiered(&image, &topic.name) && services.has_backup(&image, &topic.name) != Some(true)
         {
             continue;
         }
+
         for (index, _) in topic
             .partitions()
             .filter(|(_, it)| it.leader.is_none_or(|id| id == services.node_id))
@@ -75,16 +79,19 @@ fn leaders(
                     .partition
                     .upgrade()
                     .filter(|partition| partition.leader_epoch().is_some())?;
+
                 Some(ReplicaTask {
                     replica: Arc::clone(replica),
                     partition,
                 })
             });
+
             leaders.push(
                 leader.ok_or_else(|| TieringError::Offline(format!("{}-{index}", topic.name)))?,
             );
         }
     }
+
     Ok(leaders)
 }
 
@@ -93,6 +100,7 @@ impl ReplicaTask {
     async fn is_continued_in_bucket(&self) -> Result<bool, TieringError> {
         let services = &self.replica.services;
         let remote = self.replica.remote()?;
+
         let end = self.log_end();
         let tails = services
             .tail_requests
@@ -101,8 +109,10 @@ impl ReplicaTask {
         if !continuation(&tails, end).is_empty() {
             return Ok(true);
         }
+
         drop(tails);
         let _permit = services.manifests.acquire().await;
+
         match retrying(|| remote.manifest()).await {
             Ok(Some((manifest, _))) if manifest.is_backup => Ok(manifest.is_longer_backup(end)),
             Ok(Some((manifest, _))) => {

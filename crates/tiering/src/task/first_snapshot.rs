@@ -32,6 +32,7 @@ impl ReplicaTask {
     async fn state_at(&self, offset: Offset) -> Result<LogState, TieringError> {
         let remote = self.replica.remote()?;
         let permit = self.replica.services.manifests.acquire().await;
+
         let (manifest, _) = remote
             .manifest()
             .await?
@@ -40,12 +41,14 @@ impl ReplicaTask {
         if !manifest.agrees_at(last, self.partition.reader().leader_epoch_at(last)) {
             return Err(TieringError::Outdated);
         }
+
         let (mut state, _) = remote.state_before(&manifest, offset).await?;
         let segments = manifest
             .segments_in(state.offset..offset)
             .map(|found| found.cloned());
         let segments: Result<Vec<_>, _> = segments.collect();
         drop((manifest, permit));
+
         for segment in &segments.map_err(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))? {
             let end = segment.offsets.end.min(offset);
             for chunk in retrying(|| remote.index(segment))
@@ -56,6 +59,7 @@ impl ReplicaTask {
                 state.advance(&batches, chunk.offsets.end.min(end));
             }
         }
+
         // The manifest may begin later.
         Ok(LogState { offset, ..state })
     }

@@ -91,12 +91,14 @@ impl Garbage {
                 },
             );
         }
+
         // An operator may have put back a manifest that lists them.
         if !segments.is_empty() {
             for segment in changed.listed() {
                 segments.remove(&segment.id);
             }
         }
+
         segments.into_values().collect()
     }
 
@@ -122,6 +124,7 @@ impl Garbage {
                 .get(id)
                 .is_none_or(|failed| failed.retry_at <= Instant::now())
         };
+
         self.due(latest_ms)
             .map(|segment| segment.id)
             .filter(may_try)
@@ -139,6 +142,7 @@ impl ReplicaTask {
         if Instant::now() >= leadership.garbage.sweep_at {
             self.sweep(leadership).await?;
         }
+
         let latest_ms = self.latest_deletable_ms();
         let deleted = self.delete_next(leadership, latest_ms).await;
         let garbage = &leadership.garbage;
@@ -148,11 +152,13 @@ impl ReplicaTask {
             .collect();
         let mut progress = self.replica.progress.lock();
         progress.delete_lag = (sizes.len(), sizes.iter().sum());
+
         let lasting = garbage
             .failed
             .values()
             .find(|failed| failed.count >= LASTING_FAILURES);
         progress.deletion_problem = lasting.map(|failed| failed.error.clone());
+
         deleted.map(|()| {
             if garbage.next(latest_ms).is_empty() {
                 Backlog::None
@@ -182,6 +188,7 @@ impl ReplicaTask {
         if next.is_empty() {
             return Ok(());
         }
+
         let remote = &self.replica.remote()?;
         let permit = self.replica.services.manifests.acquire().await;
         let (manifest, _) = self.claimed(leadership).await?;
@@ -191,8 +198,10 @@ impl ReplicaTask {
                 BucketRemoval::unlisted_segment(remote, &manifest, *id)?,
             ))
         });
+
         let permitted: Vec<_> = permitted.collect::<Result<_, TieringError>>()?;
         drop((manifest, permit));
+
         let delete = |(id, removal): (SegmentId, BucketRemoval)| async move {
             let _permit = self.replica.services.deletions.acquire().await;
             (id, remote.store.remove(removal).await)
@@ -205,15 +214,18 @@ impl ReplicaTask {
                 RemoteCount::DeleteErrors,
                 &deleted,
             );
+
             let count = garbage.failed.remove(&id).map_or(0, |failed| failed.count);
             let Err(error) = deleted else {
                 garbage.segments.remove(&id);
                 continue;
             };
+
             if count + 1 == LASTING_FAILURES {
                 self.replica
                     .warn(&error, "cannot delete a segment from the bucket; retrying");
             }
+
             let retry_at = Instant::now() + DELETION_BACKOFF.pause_after(count);
             garbage.failed.insert(
                 id,
@@ -223,8 +235,10 @@ impl ReplicaTask {
                     error: error.clone(),
                 },
             );
+
             errors.push(error);
         }
+
         // That is probably an outage, in which the other segments need not be tried at once.
         if errors.len() == DELETIONS_PER_ROUND {
             Err(errors.remove(0))
@@ -242,6 +256,7 @@ impl ReplicaTask {
         let summary = leadership.summary()?;
         let listing = Listing::of(&remote, &summary).await?;
         let permit = self.replica.services.manifests.acquire().await;
+
         // A quiet partition has no other occasion to miss its manifest.
         let (manifest, _) = self.read_claimed(leadership).await?;
         let mut lacking = manifest
@@ -253,6 +268,7 @@ impl ReplicaTask {
             first: remote.segment_folder(first.id),
         });
         let listed: HashSet<SegmentId> = manifest.listed().map(|segment| segment.id).collect();
+
         // The objects for a gap may still be there, if only the manifest is old.
         let has_gap = leadership.summary()?.gap.is_some();
         drop((manifest, permit, deletions));
@@ -261,6 +277,7 @@ impl ReplicaTask {
         let since_ms = self.replica.services.timestamp_ms();
         let garbage = &mut leadership.garbage;
         let known_count = garbage.segments.len();
+
         for id in listing
             .stored
             .into_iter()
@@ -272,7 +289,9 @@ impl ReplicaTask {
                 stored_bytes: 0,
             });
         }
+
         let has_found_more = garbage.segments.len() > known_count;
+
         garbage.sweep_at = began
             + match &missing {
                 _ if began < garbage.unsettled_until => SWEEP_DELAY,
@@ -280,14 +299,17 @@ impl ReplicaTask {
                 None if has_gap => MISSING_INTERVAL,
                 None => SWEEP_INTERVAL,
             };
+
         let before = std::mem::replace(&mut self.replica.progress.lock().missing, missing.clone());
         if let Some(error) = missing.filter(|_| before.is_none()) {
             let topic_partition = self.partition.topic_partition();
             tracing::error!(%topic_partition, %error, "records are missing from the bucket");
         }
+
         if has_found_more && self.replica.services.guards_bucket() {
             self.change(leadership, ManifestChange::Sweep).await?;
         }
+
         Ok(())
     }
 }

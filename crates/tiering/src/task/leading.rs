@@ -85,6 +85,7 @@ async fn find_later_upload(
     if manifest.skipped(log).is_empty() {
         return Ok(None);
     }
+
     for segment in manifest.later_uploads(log, remote.stored_segments().await?) {
         // The index follows the records, so an interrupted upload has none.
         let index = remote
@@ -92,10 +93,12 @@ async fn find_later_upload(
             .bucket()
             .get(&remote.index_key(segment))
             .await?;
+
         if index.is_some() {
             return Ok(Some(segment));
         }
     }
+
     Ok(None)
 }
 
@@ -104,12 +107,15 @@ impl ReplicaTask {
         if self.partition.config().remote_storage_enable {
             leadership.is_emptied = false;
         }
+
         if leadership.claim.is_none() && !leadership.is_emptied {
             self.claim(leadership).await?;
         }
+
         if leadership.claim.is_none() {
             return Ok(Backlog::None);
         }
+
         self.expire(leadership).await?;
 
         // None of these steps holds up the others if it fails.
@@ -124,6 +130,7 @@ impl ReplicaTask {
         if uploaded? == Backlog::More {
             return Ok(Backlog::More);
         }
+
         let backlog = deleted?;
         freed?;
         Ok(backlog)
@@ -141,10 +148,12 @@ impl ReplicaTask {
     async fn claim(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
         let remote = self.replica.remote()?;
         remote.store.writable().await?;
+
         let is_suspect = remote.store.is_freshly_claimed();
         let _permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) = remote.manifest().await?.unzip();
         let mut manifest = manifest.unwrap_or_default();
+
         let log = self.local_log(leadership)?;
         if version.is_none() && log.start < log.local_base {
             return Err(TieringError::Missing(remote.manifest_key()));
@@ -153,21 +162,28 @@ impl ReplicaTask {
             leadership.is_emptied = true;
             return Ok(());
         }
+
         self.begin_claim(leadership, &manifest)?;
+
         if manifest.is_backup {
             let change = ManifestChange::ClaimAfterBackup(leadership.epoch);
             return self
                 .write(leadership, manifest, version, change, &log)
                 .await;
         }
+
         if find_later_upload(&remote, &manifest, &log).await?.is_some() {
             manifest.forget_cleared();
         }
+
         let former_end = manifest.offsets.end;
+
         if is_suspect {
             manifest.distrust(&log);
         }
+
         let newest_ms = manifest.newest_before(&log);
+
         self.write(
             leadership,
             manifest,
@@ -176,12 +192,14 @@ impl ReplicaTask {
             &log,
         )
         .await?;
+
         // After a claim, it uploads its local records again.
         let end = if is_suspect {
             log.end
         } else {
             leadership.summary()?.offsets.end
         };
+
         if end < former_end {
             tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
@@ -190,6 +208,7 @@ impl ReplicaTask {
                 "set aside remote records that this leader does not have; they stay in the bucket until they expire"
             );
         }
+
         if let Some(newest_ms) = newest_ms.filter(|_| self.partition.reader().lacks_newest_remote())
         {
             let note = move |it: &Partition| {
@@ -197,6 +216,7 @@ impl ReplicaTask {
             };
             self.on_disk(note).await?;
         }
+
         Ok(())
     }
 
@@ -212,7 +232,9 @@ impl ReplicaTask {
         if manifest.leader_epoch > leadership.epoch {
             return Err(TieringError::LaterLeader(manifest.leader_epoch));
         }
+
         leadership.garbage.inherit(manifest);
+
         // An operator may have put back a manifest that the tails do not continue.
         let mut progress = self.replica.progress.lock();
         if progress
@@ -222,6 +244,7 @@ impl ReplicaTask {
         {
             progress.forget_tails();
         }
+
         Ok(())
     }
 
@@ -236,6 +259,7 @@ impl ReplicaTask {
             .ok_or(TieringError::Outdated)?
             .version
             .clone();
+
         let cached = self
             .replica
             .services
@@ -243,12 +267,14 @@ impl ReplicaTask {
             .manifests
             .lock()
             .get(self.replica.key);
+
         if let Some(cached) = cached
             .and_then(Result::ok)
             .filter(|cached| cached.version == own)
         {
             return Ok((cached.manifest.clone(), own));
         }
+
         self.read_claimed(leadership).await
     }
 
@@ -263,6 +289,7 @@ impl ReplicaTask {
             .ok_or(TieringError::Outdated)?
             .version
             .clone();
+
         let remote = self.replica.remote()?;
         remote
             .manifest()
@@ -306,6 +333,7 @@ impl ReplicaTask {
             Vec::new()
         };
         leadership.claim = None;
+
         let written = self
             .replica
             .remote()?
@@ -314,6 +342,7 @@ impl ReplicaTask {
         let version = written.inspect_err(|_| leadership.garbage.expect_unlisted_objects())?;
         unlisted.log(self.partition.topic_partition());
         leadership.garbage.set(garbage);
+
         let summary = manifest.summary();
         leadership.claim = Some(Claim {
             version: version.clone(),
@@ -321,23 +350,28 @@ impl ReplicaTask {
         });
         self.replica.publish(manifest, version);
         self.replica.progress.lock().note_manifest(summary);
+
         Ok(())
     }
 
     /// Applies the total retention, DeleteRecords and the end of tiering to the manifest and to the log start offset.
     async fn expire(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
         let summary = leadership.summary()?;
+
         if self.partition.gives_up_remote_records() {
             self.give_up_remote_records().await?;
             self.follow_remote_start(summary.offsets.start, leadership.epoch)
                 .await?;
+
             if !leadership.is_emptied {
                 self.change(leadership, ManifestChange::RemoteStorageDisabled)
                     .await?;
                 leadership.is_emptied = true;
             }
+
             return Ok(());
         }
+
         if summary.first.as_ref().is_some_and(|first| {
             self.total_retention(&summary, Some(self.now_ms()))
                 .expires(first)
@@ -345,6 +379,7 @@ impl ReplicaTask {
         {
             replicas.compare_clocks().await;
         }
+
         let retention = self.total_retention(&summary, self.partition.expiry_time_ms());
         let has_deleted_records =
             self.partition.reader().log_start_offset() > summary.offsets.start;
@@ -353,6 +388,7 @@ impl ReplicaTask {
             self.change(leadership, ManifestChange::Retention(retention))
                 .await?;
         }
+
         self.follow_remote_start(leadership.summary()?.offsets.start, leadership.epoch)
             .await
     }
@@ -367,12 +403,14 @@ impl ReplicaTask {
         {
             return Retention::default();
         }
+
         let size_bytes = remote.size_bytes
             + self
                 .partition
                 .reader()
                 .local_tail(remote.offsets.end)
                 .size_bytes;
+
         let size_max = u64::try_from(config.retention_bytes).ok();
         Retention {
             excess_bytes: size_max.and_then(|max| size_bytes.checked_sub(max)),
@@ -389,21 +427,25 @@ impl ReplicaTask {
             self.replica.progress.lock().may_share = false;
             return Ok(Backlog::None);
         }
+
         let Some(part) = self
             .next_part(leadership, self.partition.last_stable_offset())
             .await?
         else {
             return Ok(Backlog::None);
         };
+
         let newest_ms = self.read(&part, SegmentPart::newest_ms).await?;
         let following_bytes = self
             .partition
             .reader()
             .local_tail(part.offsets.end)
             .size_bytes;
+
         if !config.is_remote_copy_due(self.now_ms().saturating_sub(newest_ms), following_bytes) {
             return Ok(Backlog::None);
         }
+
         let uploaded = self.try_upload(leadership, &part).await?;
         self.list(leadership, ManifestChange::Upload(uploaded.segment))
             .await?;

@@ -38,6 +38,7 @@ impl Listing {
                 objects: None,
             });
         }
+
         Ok(Self::of_objects(remote.segment_objects().await?))
     }
 
@@ -50,10 +51,12 @@ impl Listing {
         if segments.len() as u64 > object_count(summary).div_ceil(PAGE_NAMES) {
             return Self::of(remote, summary).await;
         }
+
         let mut objects = BTreeMap::new();
         for segment in segments {
             objects.insert(segment.id, remote.objects_of(segment.id).await?);
         }
+
         Ok(Self::of_objects(objects))
     }
 

@@ -43,6 +43,7 @@ impl ReplicaTask {
         let reader = self.partition.reader();
         let now_ms = self.now_ms();
         let mut end = None;
+
         if wants_uploads(&self.partition.config())
             && reader.first_base_offset() < reader.log_end_offset()
         {
@@ -51,9 +52,11 @@ impl ReplicaTask {
             };
             end = Some(self.on_disk(find).await?).filter(|end| *end > reader.first_base_offset());
         }
+
         if end.is_none() {
             self.replica.progress.lock().missing_copy = None;
         }
+
         Ok(end)
     }
 
@@ -67,15 +70,19 @@ impl ReplicaTask {
         let Ok(summary) = leadership.summary() else {
             return Ok(());
         };
+
         let end = summary.offsets.end.min(expired_end);
         // The next leader would set the uploads after a claim aside, too.
         if self.replica.remote()?.store.is_freshly_claimed() || !self.has_segment_before(end) {
             return Ok(());
         }
+
         let permit = self.replica.services.manifests.acquire().await;
+
         // An operator may have replaced it, to have the records of a missing object uploaded again.
         let copies = self.copies(&self.read_claimed(leadership).await?.0, end);
         drop(permit);
+
         let end = self.complete_end(copies).await?;
         let epoch = leadership.epoch();
         self.remove_records(move |partition| {
@@ -96,12 +103,15 @@ impl ReplicaTask {
         let Some(expired_end) = self.locally_expired_end().await? else {
             return Ok(());
         };
+
         let remote = self.replica.remote()?;
         // While the token is foreign, so may be the records that the manifest lists.
         remote.store.writable().await?;
+
         if remote.store.is_freshly_claimed() {
             return Ok(());
         }
+
         let permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) = remote
             .manifest()
@@ -109,6 +119,7 @@ impl ReplicaTask {
             .ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;
         let cached = self.replica.publish(manifest, version);
         drop(permit);
+
         let end = cached
             .manifest
             .uploaded_end(&LocalLog::of(self.partition.reader()))
@@ -116,6 +127,7 @@ impl ReplicaTask {
         if !self.has_segment_before(end) {
             return Ok(());
         }
+
         let end = self
             .complete_end(self.copies(&cached.manifest, end))
             .await?;
@@ -173,16 +185,19 @@ impl ReplicaTask {
                     missing.look_at,
                 ))
             });
+
         // The last look has found the earlier ones complete.
         if let Some((start, _, look_at)) = known
             && Instant::now() < look_at
         {
             return Ok(start);
         }
+
         let remote = self.replica.remote()?;
         let permit = self.replica.services.deletions.acquire().await;
         let listing = Listing::with(&segments, &remote, &summary).await?;
         segments.retain(|segment| !listing.is_complete(segment));
+
         // A store that lists other sizes than it serves must not fill the disks.
         while let Some(first) = segments.first() {
             match self.verify(first).await {
@@ -191,7 +206,9 @@ impl ReplicaTask {
             }
             segments.remove(0);
         }
+
         drop(permit);
+
         let missing = segments.first().map(|first| {
             let error = TieringError::SegmentsMissing {
                 count: segments.len(),
@@ -201,6 +218,7 @@ impl ReplicaTask {
                 &error,
                 "local retention stops before records that are missing from the bucket",
             );
+
             let earlier_looks = known.map_or(0, |(_, looks, _)| looks.saturating_add(1));
             let look_at = Instant::now() + MISSING_BACKOFF.pause_after(earlier_looks);
             MissingCopy {
@@ -210,6 +228,7 @@ impl ReplicaTask {
                 error,
             }
         });
+
         self.replica.progress.lock().missing_copy = missing;
         Ok(segments.first().map_or(end, |first| first.offsets.start))
     }
@@ -225,9 +244,11 @@ impl ReplicaTask {
         {
             return Err(TieringError::Missing(remote.segment_folder(segment.id)));
         }
+
         for chunk in &index.chunks {
             drop(self.download(segment, chunk).await?);
         }
+
         Ok(())
     }
 }

@@ -61,6 +61,7 @@ impl Progress {
             .missing
             .as_ref()
             .or(self.missing_copy.as_ref().map(|copy| &copy.error));
+
         missing
             .or(self.problem.as_ref())
             .or(self.deletion_problem.as_ref())
@@ -127,14 +128,17 @@ impl Progress {
             .iter_mut()
             .for_each(|tails| tails.since_ms = now_ms.min(tails.since_ms));
         self.samples.pop_back_if(|(last, _)| *last >= end);
+
         let uploaded_end = self.uploaded_end().unwrap_or(Offset(0));
         let passed = self
             .samples
             .partition_point(|(offset, _)| *offset <= uploaded_end);
         self.samples.drain(..passed.saturating_sub(1));
+
         if self.samples.len() >= SAMPLES_MAX {
             self.samples = self.samples.iter().copied().step_by(2).collect();
         }
+
         self.samples.push_back((end, now_ms));
     }
 

@@ -40,11 +40,13 @@ impl ReplicaTask {
         wait: &mut Option<Wait>,
     ) -> Result<(), TieringError> {
         wait.take_if(|wait| wait.epoch != epoch);
+
         let wait = wait.get_or_insert(Wait {
             epoch,
             since: Instant::now(),
             backup: None,
         });
+
         let is_empty = self.is_empty();
         let own_end = self.log_end().offset;
         let filled = if self.asks_bucket(is_empty) {
@@ -53,6 +55,7 @@ impl ReplicaTask {
             Ok(())
         };
         let is_empty = is_empty || self.partition.reader().is_half_restored();
+
         match filled {
             Ok(()) if self.log_end().offset > own_end => self.warn_of_foreign_token(own_end).await,
             Ok(()) => {}
@@ -73,6 +76,7 @@ impl ReplicaTask {
             ),
             Err(error) => return Err(error),
         }
+
         self.on_disk(move |partition| partition.finish_restoring(epoch))
             .await
     }
@@ -109,12 +113,14 @@ impl ReplicaTask {
         if !self.may_give_up(wait) {
             return request.await;
         }
+
         let slow = || {
             BucketError::Unavailable(format!(
                 "the bucket takes more than {RESTORING_PAUSE_MAX:?}"
             ))
             .into()
         };
+
         timeout(RESTORING_PAUSE_MAX, request)
             .await
             .unwrap_or_else(|_| Err(slow()))
@@ -125,6 +131,7 @@ impl ReplicaTask {
         let Ok(remote) = self.replica.remote() else {
             return;
         };
+
         if let Ok(Ok(Some(TieringError::ForeignToken(_)))) =
             timeout(RESTORING_PAUSE_MAX, remote.store.check_token()).await
         {
@@ -144,6 +151,7 @@ impl ReplicaTask {
         if !is_empty && services.only_reads() {
             return false;
         }
+
         // The settings of a restored cluster may select other topics than those of the former one.
         self.partition.config().remote_storage_enable
             || services.backs_up(&self.partition.topic_partition().topic)
@@ -162,11 +170,13 @@ impl ReplicaTask {
             Ok((self.read_manifest(wait.epoch).await?, permit))
         };
         let (manifest, permit) = self.limit(wait, read).await?;
+
         // The topic may have become a tiered one after its leader has last written the manifest.
         if manifest.is_backup || !self.partition.config().remote_storage_enable {
             drop(permit);
             return self.replace_by_backup(wait, &manifest).await;
         }
+
         let state = self.limit(wait, self.remote_state(&manifest)).await?;
         drop((manifest, permit));
         self.continue_after_segments(wait, state).await
@@ -180,6 +190,7 @@ impl ReplicaTask {
             None if remote.stored_segments().await?.is_empty() => {
                 // In another bucket than the cluster's, every partition would seem empty.
                 remote.store.owner().await?;
+
                 match remote.store.check_token().await? {
                     Some(error @ TieringError::MissingToken(_)) => return Err(error),
                     _ => Manifest::default(),
@@ -188,9 +199,11 @@ impl ReplicaTask {
             // A new manifest would turn the last copy of the records into garbage.
             None => return Err(TieringError::Missing(remote.manifest_key())),
         };
+
         if manifest.leader_epoch > epoch {
             return Err(TieringError::LaterLeader(manifest.leader_epoch));
         }
+
         Ok(manifest)
     }
 
@@ -205,6 +218,7 @@ impl ReplicaTask {
         let end = state
             .as_ref()
             .map_or(own_end, |state| LogEnd::of(state.offset, &state.epochs));
+
         // The segments count even if the tails cannot be read.
         let tails = self.limit(wait, self.tails_after(end, wait.epoch)).await;
         let is_filled_anew =
@@ -213,6 +227,7 @@ impl ReplicaTask {
             self.restart(wait.epoch, RestoredStart::AfterRemote(state))
                 .await?;
         }
+
         self.append_tails(wait.epoch, tails?).await
     }
 
@@ -222,6 +237,7 @@ impl ReplicaTask {
         if !self.partition.reader().is_unconfirmed() && !manifest.continues(&log) {
             return Ok(None);
         }
+
         let (mut state, damage) = self.replica.remote()?.restorable_state(manifest).await?;
         if let Some(error) = damage {
             tracing::error!(
@@ -231,6 +247,7 @@ impl ReplicaTask {
                 "a log cannot continue after the last remote segments, which will be set aside"
             );
         }
+
         state.log_start_offset = state.log_start_offset.max(log.start);
         Ok(Some(state))
     }
@@ -243,8 +260,10 @@ impl ReplicaTask {
         if !manifest.has_backup() {
             return Ok(());
         }
+
         let topic_partition = self.partition.topic_partition();
         let first = manifest.segments.first().map(|segment| segment.id);
+
         if manifest.is_longer_backup(self.log_end()) {
             if first.is_none() || wait.backup != first {
                 let size_bytes = manifest.summary().size_bytes;
@@ -253,6 +272,7 @@ impl ReplicaTask {
                     .await?;
                 wait.backup = first;
             }
+
             match self.append_backup(wait.epoch, manifest).await {
                 // Ending here brings back the keys that were deleted later, so only the operator may choose that.
                 Err(error) if error.is_damage() && self.is_waived(wait) => tracing::error!(
@@ -264,6 +284,7 @@ impl ReplicaTask {
                 appended => appended?,
             }
         }
+
         let tails = self
             .limit(wait, self.tails_after(self.log_end(), wait.epoch))
             .await?;
@@ -282,6 +303,7 @@ impl ReplicaTask {
                 .replica
                 .unless_deleted(segment.id, retrying(|| remote.index(segment)).await)
                 .await?;
+
             let chunks = index.chunks_in(self.log_end().offset..segment.offsets.end);
             let downloads: Vec<_> = chunks
                 .map(|chunk| self.download(segment, chunk).boxed())
@@ -292,6 +314,7 @@ impl ReplicaTask {
                 self.append(epoch, &batches, segment.offsets.end).await?;
             }
         }
+
         Ok(())
     }
 
@@ -304,12 +327,14 @@ impl ReplicaTask {
         let remote = self.replica.remote()?;
         let memory = downloads.memory.take(chunk.size_bytes as usize).await;
         downloads.quota.take(chunk.size_bytes as usize).await;
+
         let key = remote.chunk_key(segment.id, chunk.offsets.start);
         let bytes = self
             .replica
             .unless_deleted(segment.id, retrying(|| remote.get(&key)).await)
             .await?;
         self.replica.count(RemoteCount::FetchBytes, bytes.len());
+
         if checksum(&bytes) == chunk.checksum {
             Ok((bytes, memory))
         } else {
@@ -328,6 +353,7 @@ impl ReplicaTask {
             .tail_requests
             .gather(self.replica.key, end.offset)
             .await?;
+
         // The metadata may be older than the bucket, and even than the level that tails need.
         tails.retain(|tail| tail.leader_epoch < epoch);
         Ok(continuation(&tails, end).into_iter().cloned().collect())
@@ -337,15 +363,18 @@ impl ReplicaTask {
         let Some(last) = tails.last() else {
             return Ok(());
         };
+
         tracing::info!(
             topic_partition = %self.partition.topic_partition(),
             first_offset = self.log_end().offset.0,
             last_offset = last.offsets.end.0 - 1,
             "appending the newest records from the bucket"
         );
+
         for tail in &tails {
             self.append(epoch, &tail.batches, tail.offsets.end).await?;
         }
+
         Ok(())
     }
 

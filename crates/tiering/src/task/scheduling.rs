@@ -46,8 +46,10 @@ impl ReplicaTask {
         let summary = leadership.summary()?;
         let next = summary.offsets.end;
         self.date_inherited_records(next).await?;
+
         let is_due = self.schedule(leadership.duty, &summary);
         leadership.cut.take_if(|cut| cut.offset <= next);
+
         let part = match reader.sealed_segment(next) {
             Some(sealed) => Some(sealed),
             None => {
@@ -58,12 +60,14 @@ impl ReplicaTask {
                             .await?,
                     );
                 }
+
                 leadership
                     .cut
                     .as_ref()
                     .and_then(|cut| reader.part_before(next, cut))
             }
         };
+
         Ok(part.filter(|part| part.offsets.end <= committed_end))
     }
 
@@ -82,6 +86,7 @@ impl ReplicaTask {
                 .await?;
             self.replica.progress.lock().note_inherited(next, timestamp);
         }
+
         Ok(())
     }
 
@@ -91,6 +96,7 @@ impl ReplicaTask {
         let reader = self.partition.reader();
         let has_copy_lag = duty == Duty::Tiering && self.partition.config().delays_remote_copy();
         let age_max = services.config().copy_max_age.filter(|_| !has_copy_lag);
+
         // The tails of a former backup must not pass for a new one, so each begins with a segment.
         let can_be_continued =
             summary.is_restorable && (duty == Duty::Tiering || summary.is_backup);
@@ -100,6 +106,7 @@ impl ReplicaTask {
         let now_ms = self.now_ms();
         let mut progress = self.replica.progress.lock();
         progress.may_share = is_fit && !progress.has_unfit_tail;
+
         let Some(age_max) = age_max else { return false };
         // The other half of the time is for their commit, the next round and the upload.
         let has_old_records =
@@ -120,14 +127,17 @@ impl ReplicaTask {
         if let Some(unreadable) = leadership.unreadable.as_ref().filter(is_recent) {
             return Err(unreadable.error.clone());
         }
+
         let uploaded = self.upload(part, leadership.epoch()).await;
         self.replica.count_attempt(
             RemoteCount::CopyRequests,
             RemoteCount::CopyErrors,
             &uploaded,
         );
+
         if let Err(error) = &uploaded {
             leadership.garbage.expect_unlisted_objects();
+
             let is_unreadable = matches!(error, TieringError::Local(_))
                 && self.partition.reader().has_segment_of(part);
             let unreadable = UnreadableSegment {
@@ -137,6 +147,7 @@ impl ReplicaTask {
             };
             leadership.unreadable = is_unreadable.then_some(unreadable);
         }
+
         uploaded
     }
 }

@@ -47,6 +47,7 @@ impl ReplicaTask {
         let epoch = self.partition.leader_epoch();
         self.on_disk(move |partition| {
             let _reading = partition.directory().reading();
+
             // DeleteRecords, compaction or a truncation may have taken its bytes.
             let is_gone =
                 || !partition.reader().has_segment_of(&part) || partition.leader_epoch() != epoch;
@@ -66,10 +67,12 @@ impl ReplicaTask {
     async fn sync(&self) -> Result<(), TieringError> {
         let flushed = self.on_disk(|partition| Ok(partition.flush_log())).await?;
         flushed.map_err(|error| TieringError::Local(error.to_string()))?;
+
         let note = |log: &mut PartitionLog| {
             log.note_synced_segments();
             Ok(())
         };
+
         self.on_disk(move |partition| partition.change_log(note))
             .await
     }
@@ -82,6 +85,7 @@ impl ReplicaTask {
         let memory = &self.replica.services.upload_memory;
         let max_bytes = CHUNK_BYTES.min(memory.size_bytes);
         let permit = memory.take(max_bytes).await;
+
         let read = move |part: &SegmentPart| {
             let ChunkContent {
                 bytes,
@@ -90,6 +94,7 @@ impl ReplicaTask {
                 max_timestamp,
                 has_gap,
             } = part.chunk(offset, max_bytes)?;
+
             let size_bytes = u32::try_from(bytes.len()).expect("a segment is smaller than 2 GiB");
             let offsets = offset..end_offset;
             let entry = ChunkEntry {
@@ -99,8 +104,10 @@ impl ReplicaTask {
                 size_bytes,
                 checksum: checksum(&bytes),
             };
+
             Ok((entry, bytes, has_gap))
         };
+
         // The permit stays here, so that a disk that hangs does not keep it.
         let (entry, bytes, has_gap) = self.read(part, read).await?;
         Ok(ReadChunk {
@@ -120,9 +127,11 @@ impl ReplicaTask {
         let services = &self.replica.services;
         let remote = &self.replica.remote()?;
         let _permit = services.uploads.acquire().await;
+
         if !part.is_durable() {
             self.sync().await?;
         }
+
         let offsets = part.offsets.clone();
         let attempt = services.environment.randomness.below(1 << 32) as u32;
         let id = SegmentId {
@@ -134,10 +143,14 @@ impl ReplicaTask {
             if offset >= part.offsets.end {
                 return Ok(None);
             }
+
             self.partition.check_leadership(Some(leader_epoch))?;
+
             let chunk = self.read_chunk(part, offset).await?;
             services.upload_quota.take(chunk.bytes.len()).await;
+
             let next = chunk.entry.offsets.end;
+
             let upload = async move {
                 // All of it, so that its memory counts until the upload has ended.
                 let chunk = chunk;
@@ -147,10 +160,13 @@ impl ReplicaTask {
                     .await?;
                 self.replica
                     .count(RemoteCount::CopyBytes, chunk.entry.size_bytes as usize);
+
                 Ok((chunk.entry, chunk.has_gap))
             };
+
             Ok::<_, TieringError>(Some((upload, next)))
         });
+
         let uploaded: Vec<_> = read
             .try_buffered(CHUNKS_IN_FLIGHT)
             .try_collect()
@@ -159,6 +175,7 @@ impl ReplicaTask {
         let has_gap = uploaded.iter().any(|(_, has_gap)| *has_gap);
         let chunks: Vec<ChunkEntry> = uploaded.into_iter().map(|(entry, _)| entry).collect();
         let stored_bytes = chunks.iter().map(|chunk| chunk.size_bytes).sum();
+
         let newest_ms = match chunks
             .iter()
             .map(|chunk| chunk.max_timestamp)
@@ -168,6 +185,7 @@ impl ReplicaTask {
             Some(timestamp) => timestamp,
             None => self.read(part, SegmentPart::newest_ms).await?,
         };
+
         let _memory = services.upload_memory.take(CHUNK_BYTES).await;
         let end = self.read(part, SegmentPart::end).await?;
         let index = SegmentIndex {
@@ -175,12 +193,15 @@ impl ReplicaTask {
             aborted: end.aborted,
             last_stable_offset: end.last_stable_offset,
         };
+
         let index_key = remote.index_key(id);
         let snapshot_key = remote.snapshot_key(id);
         let snapshot = remote.store.put(&snapshot_key, end.producer_snapshot);
         try_join(remote.store.put(&index_key, index.encode()), snapshot).await?;
+
         let topic_partition = self.partition.topic_partition();
         tracing::debug!(%topic_partition, segment = %id, size_bytes = stored_bytes, "uploaded a segment");
+
         let segment = RemoteSegment {
             id,
             stored_end: offsets.end,
@@ -188,6 +209,7 @@ impl ReplicaTask {
             newest_ms,
             stored_bytes,
         };
+
         Ok(UploadedSegment { segment, has_gap })
     }
 
@@ -201,13 +223,16 @@ impl ReplicaTask {
                 .uploaded_end()
                 .filter(|_| progress.may_share && progress.epoch == Some(leader_epoch))?
         };
+
         let offsets = start..self.partition.high_watermark();
         let last_stable_offset = self.partition.last_stable_offset().min(offsets.end);
+
         // The next round of its task deals with a burst, and with records that were deleted.
         let is_large = reader.local_tail(start).size_bytes >= TAIL_BYTES_MAX;
         if offsets.is_empty() || is_large || start < reader.local_log_start_offset() {
             return None;
         }
+
         let mut tail = Tail {
             partition: self.replica.key,
             leader_epoch,
@@ -218,19 +243,24 @@ impl ReplicaTask {
             size_bytes: 0,
             batches: Bytes::new(),
         };
+
         let is_fit = self.read_batches(&mut tail).await.is_some();
+
         // A follower may have truncated the log.
         self.partition.check_leadership(Some(leader_epoch)).ok()?;
+
         if !is_fit {
             // Its own upload reports an error, and copes with a gap.
             self.replica.progress.lock().has_unfit_tail = true;
         }
+
         is_fit.then_some(tail)
     }
 
     /// Fills a tail. `None` if its records cannot be read, have a gap, or are much larger than was estimated.
     async fn read_batches(&self, tail: &mut Tail) -> Option<()> {
         self.sync().await.ok()?;
+
         let mut batches = Vec::new();
         let mut offset = tail.offsets.start;
         while offset < tail.offsets.end {
@@ -244,13 +274,17 @@ impl ReplicaTask {
                 })
                 .await
                 .ok()?;
+
             batches.extend_from_slice(&chunk.bytes);
+
             if chunk.has_gap || batches.len() as u64 > 2 * TAIL_BYTES_MAX {
                 return None;
             }
+
             tail.newest_ms = tail.newest_ms.max(chunk.max_timestamp);
             offset = chunk.end_offset;
         }
+
         tail.size_bytes = batches.len() as u64;
         tail.batches = batches.into();
         Some(())

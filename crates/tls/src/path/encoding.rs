@@ -15,6 +15,7 @@ pub(crate) fn check_encoding(certificate: &X509Certificate<'_>) -> Result<(), Vi
     {
         return Err(Violation::WrongVersion);
     }
+
     let subject = certificate.subject();
     let issuer = certificate.issuer();
     if !is_complete(subject) || !is_complete(issuer) || issuer.iter().next().is_none() {
@@ -23,6 +24,7 @@ pub(crate) fn check_encoding(certificate: &X509Certificate<'_>) -> Result<(), Vi
     if elements(certificate.as_raw()).is_none_or(|all| all.len() != 3) {
         return Err(Violation::DataAfterSignature);
     }
+
     Ok(())
 }
 

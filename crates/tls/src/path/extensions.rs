@@ -37,10 +37,12 @@ pub(super) fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), 
         if !seen.insert(id) {
             return Err(Violation::RepeatedExtension(id.to_string()));
         }
+
         let is_enforced = ENFORCED.contains(id);
         if extension.critical && !is_enforced {
             return Err(Violation::UnsupportedCriticalExtension(id.to_string()));
         }
+
         // Policies only grant, so a certificate gains nothing if they cannot be read.
         let restricts =
             is_enforced && (extension.critical || *id != ids::OID_X509_EXT_CERTIFICATE_POLICIES);
@@ -49,14 +51,17 @@ pub(super) fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), 
             return Err(Violation::MalformedExtension(id.to_string()));
         }
     }
+
     let has_critical_names = certificate
         .subject_alternative_name()
         .ok()
         .flatten()
         .is_some_and(|names| names.critical);
+
     if certificate.subject().iter().next().is_none() && !has_critical_names {
         return Err(Violation::NoName);
     }
+
     Ok(())
 }
 
@@ -68,7 +73,9 @@ pub(crate) fn check_end_entity_usage(
     if !has_key_usage(certificate, KeyUsage::digital_signature) {
         return Err(Violation::NoDigitalSignature);
     }
+
     check_extended_key_usage(certificate, purpose)?;
+
     let is_of_other_type =
         certificate
             .extensions()
@@ -78,9 +85,11 @@ pub(crate) fn check_end_entity_usage(
                 (ParsedExtension::NSCertType(kind), Purpose::Client) => !kind.ssl_client(),
                 _ => it.oid == ids::OID_X509_EXT_CERT_TYPE,
             });
+
     if is_of_other_type {
         return Err(Violation::OtherNetscapeType);
     }
+
     Ok(())
 }
 
@@ -100,15 +109,18 @@ pub(super) fn check_authority(
     else {
         return Err(Violation::NoAuthority);
     };
+
     if !may_sign_certificates(certificate) {
         return Err(Violation::NoKeyCertSign);
     }
+
     if let Some(limit) = constraints
         .path_len_constraint
         .filter(|limit| authorities_below > *limit as usize)
     {
         return Err(Violation::PathLength(limit));
     }
+
     check_extended_key_usage(certificate, purpose)
 }
 
@@ -133,6 +145,7 @@ fn check_extended_key_usage(
     else {
         return Ok(());
     };
+
     let (is_named, violation) = match purpose {
         Purpose::Server => (usage.value.server_auth, Violation::NotForServers),
         Purpose::Client => (usage.value.client_auth, Violation::NotForClients),
@@ -140,5 +153,6 @@ fn check_extended_key_usage(
     if is_named || usage.value.any {
         return Ok(());
     }
+
     Err(violation)
 }

@@ -47,18 +47,22 @@ pub(super) fn check(
 
     let subject = certificate.subject();
     let alternatives = host_name::alternatives(certificate);
+
     // An address that is no text stays in the list, where no subtree permits it.
     let emails: Vec<String> = subject
         .iter_email()
         .map(|it| distinguished_name::decoded(it).unwrap_or_default())
         .collect();
     let mut names = alternatives.to_vec();
+
     if subject.iter().next().is_some() {
         names.push(GeneralName::DirectoryName(subject.clone()));
     }
+
     if alternatives.is_empty() {
         names.extend(emails.iter().map(|email| GeneralName::RFC822Name(email)));
     }
+
     let common_name = subject
         .iter_common_name()
         .last()
@@ -75,6 +79,7 @@ pub(super) fn check(
         None if rule == CommonName::Strict && common_name.contains(['*', '_']) => None,
         None => looks_like_host(&common_name).then_some(GeneralName::DNSName(&common_name)),
     };
+
     names.extend(host.filter(|host| {
         alternatives
             .iter()
@@ -89,6 +94,7 @@ pub(super) fn check(
     *comparisons_left = comparisons_left
         .checked_sub(names.len().saturating_mul(subtrees))
         .ok_or(Violation::TooManyNames)?;
+
     for name in &names {
         let mut permitted = permitted_subtrees
             .iter()
@@ -99,6 +105,7 @@ pub(super) fn check(
             .iter()
             .flatten()
             .filter(|it| is_of_same_kind(&it.base, name));
+
         let is_permitted = permitted.peek().is_none()
             || permitted.any(|it| contains(&it.base, name) == Some(true));
         let is_excluded = excluded.any(|it| contains(&it.base, name) != Some(false));
@@ -109,6 +116,7 @@ pub(super) fn check(
             });
         }
     }
+
     Ok(())
 }
 
@@ -125,6 +133,7 @@ fn constraints<'a>(
     let ParsedExtension::NameConstraints(constraints) = extension.parsed_extension() else {
         return Err(ConstraintsError::Malformed);
     };
+
     // The parser of certificates skips the distances, and whatever it cannot read. This one does neither.
     let complete = x509_cert::ext::pkix::NameConstraints::from_der(extension.value)
         .map_err(|_| ConstraintsError::Malformed)?;
@@ -134,17 +143,20 @@ fn constraints<'a>(
         .chain(&complete.excluded_subtrees)
         .flatten()
         .collect();
+
     if complete
         .iter()
         .any(|subtree| subtree.minimum != 0 || subtree.maximum.is_some())
     {
         return Err(ConstraintsError::Distances);
     }
+
     let subtrees = constraints
         .permitted_subtrees
         .iter()
         .chain(&constraints.excluded_subtrees)
         .flatten();
+
     if subtrees
         .filter(|subtree| !matches!(subtree.base, GeneralName::Invalid(..)))
         .count()
@@ -152,6 +164,7 @@ fn constraints<'a>(
     {
         return Err(ConstraintsError::Malformed);
     }
+
     Ok(Some(constraints))
 }
 

@@ -43,17 +43,20 @@ impl<'a> Policies<'a> {
     ) -> Result<(), Violation> {
         let counts = is_end_entity || !is_self_issued;
         self.continue_with(certificate, self.inhibit_any_policy > 0 || !counts)?;
+
         let extensions = || {
             certificate
                 .extensions()
                 .iter()
                 .map(|extension| extension.parsed_extension())
         };
+
         for extension in extensions().filter(|_| !is_end_entity) {
             if let ParsedExtension::PolicyMappings(mappings) = extension {
                 self.map(&mappings.mappings)?;
             }
         }
+
         if counts {
             for counter in [
                 &mut self.explicit_policy,
@@ -63,6 +66,7 @@ impl<'a> Policies<'a> {
                 *counter = counter.saturating_sub(1);
             }
         }
+
         let lower = |counter: &mut u32, limit: Option<u32>| {
             *counter = limit.unwrap_or(u32::MAX).min(*counter)
         };
@@ -81,10 +85,12 @@ impl<'a> Policies<'a> {
                 _ => {}
             }
         }
+
         // Neither the set nor the counter ever recovers, so one check at the end covers those of the RFC along the way.
         if is_end_entity && self.explicit_policy == 0 && self.expected.is_empty() {
             return Err(Violation::NoPermittedPolicy);
         }
+
         Ok(())
     }
 
@@ -104,6 +110,7 @@ impl<'a> Policies<'a> {
             else {
                 continue;
             };
+
             for policy in policies {
                 let id = policy.policy_id.as_bytes();
                 if id == ANY_POLICY {
@@ -116,6 +123,7 @@ impl<'a> Policies<'a> {
                 }
             }
         }
+
         self.expected = valid;
         Ok(())
     }
@@ -130,18 +138,23 @@ impl<'a> Policies<'a> {
                 )
             })
         };
+
         if pairs().any(|(from, to)| from == ANY_POLICY || to == ANY_POLICY) {
             return Err(Violation::MapsAnyPolicy);
         }
+
         let valid = self.expected.clone();
+
         for (from, _) in pairs() {
             self.expected.remove(from);
         }
+
         if self.policy_mapping > 0 {
             let continued =
                 pairs().filter(|(from, _)| valid.contains(from) || valid.contains(ANY_POLICY));
             self.expected.extend(continued.map(|(_, to)| to));
         }
+
         Ok(())
     }
 }

@@ -47,6 +47,7 @@ impl Authority {
             ..TlsOptions::default()
         };
         let keys = self.keys(&params("broker", &["broker.example.com"]));
+
         (
             client,
             TlsOptions {
@@ -74,11 +75,13 @@ pub(super) fn params(name: &str, hosts: &[&str]) -> CertificateParams {
             .collect::<Vec<_>>(),
     )
     .unwrap();
+
     params.distinguished_name = rcgen::DistinguishedName::new();
     params
         .distinguished_name
         .push(DnType::OrganizationName, "Dohle");
     params.distinguished_name.push(DnType::CommonName, name);
+
     params
 }
 

@@ -65,11 +65,13 @@ impl Case {
             (oddity.apply)(&mut chain, at as usize);
             description += &format!(" | {place:?} {at}: {}", oddity.name);
         }
+
         let oddities = oddities
             .iter()
             .map(|(oddity, place)| format!("{place:?}: {}", oddity.name))
             .collect();
         let (trusted, sent) = chain.encode();
+
         Self {
             oddities,
             description,
@@ -87,6 +89,7 @@ fn pick<T: Copy>(random: &SeededRandomness, all: &[T]) -> T {
 /// Each oddity alone at each of its places, and then random combinations.
 fn cases(folder: &Path) -> Vec<Case> {
     use Topic::{Constraints, Content, Names, Policies, Structure};
+
     const COMBINATIONS: [&[Topic]; 8] = [
         &[Content, Structure],
         &[Structure, Structure],
@@ -97,9 +100,11 @@ fn cases(folder: &Path) -> Vec<Case> {
         &[Policies, Policies, Policies],
         &[Policies, Policies, Policies, Policies, Policies],
     ];
+
     let number =
         |name, default| std::env::var(name).map_or(default, |text| text.parse().expect(name));
     let random = SeededRandomness::new(number("DOHLE_CHAINS_SEED", 1));
+
     let oddities = oddities::all(folder);
     let purpose = || pick(&random, &[Purpose::Client, Purpose::Server]);
     let mut cases = Vec::new();
@@ -111,10 +116,12 @@ fn cases(folder: &Path) -> Vec<Case> {
                 .map(|place| Case::new(&random, purpose(), &[(oddity, *place)])),
         );
     }
+
     for _ in 0..number("DOHLE_CHAINS", 600) {
         let mut chosen: Vec<(&Oddity, Place)> = Vec::new();
         for topic in pick(&random, &COMBINATIONS) {
             let mut candidates: Vec<_> = oddities.iter().filter(|it| it.topic == *topic).collect();
+
             // A constraint has no effect on the names of other kinds, so most names are of its own.
             if let Some(kind) = chosen
                 .first()
@@ -123,11 +130,14 @@ fn cases(folder: &Path) -> Vec<Case> {
             {
                 candidates.retain(|it| it.name_kind.is_none_or(|own| own == kind));
             }
+
             let oddity = pick(&random, &candidates);
             chosen.push((oddity, pick(&random, oddity.places)));
         }
+
         cases.push(Case::new(&random, purpose(), &chosen));
     }
+
     cases
 }
 
@@ -139,6 +149,7 @@ fn output(command: &mut Command) -> Vec<u8> {
         "{command:?}: {}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     output.stdout
 }
 
@@ -149,6 +160,7 @@ fn pem(certificates: &[Vec<u8>]) -> String {
             STANDARD.encode(der)
         )
     };
+
     certificates.iter().map(section).collect()
 }
 
@@ -163,6 +175,7 @@ fn ask_dohle(case: &Case) -> Refusal {
         .map(|der| CertificateDer::from(&der[..]))
         .collect();
     let now = UnixTime::since_unix_epoch(Duration::from_secs(NOW_SECONDS));
+
     match store {
         Ok(store) => store
             .check(&sent[0], &sent[1..], now, case.purpose, None)
@@ -183,6 +196,7 @@ fn ask_openssl(folder: &Path, case: &Case) -> Refusal {
     ] {
         std::fs::write(folder.join(name), pem(certificates)).unwrap();
     }
+
     let purpose = if case.purpose == Purpose::Client {
         "sslclient"
     } else {
@@ -197,11 +211,13 @@ fn ask_openssl(folder: &Path, case: &Case) -> Refusal {
         .current_dir(folder)
         .output()
         .unwrap();
+
     let text = String::from_utf8_lossy(&output.stderr);
     let errors: Vec<_> = text
         .lines()
         .filter_map(|line| Some(line.split_once(" depth lookup: ")?.1))
         .collect();
+
     (!output.status.success()).then(|| {
         if errors.is_empty() {
             text.replace('\n', " ")
@@ -218,6 +234,7 @@ fn ask_java(folder: &Path, cases: &[Case]) -> Vec<Refusal> {
             .collect::<Vec<_>>()
             .join(",")
     };
+
     let lines = cases.iter().map(|case| {
         format!(
             "{:?} {} {}\n",
@@ -226,22 +243,26 @@ fn ask_java(folder: &Path, cases: &[Case]) -> Vec<Refusal> {
             list(&case.sent)
         )
     });
+
     std::fs::write(folder.join("cases"), lines.collect::<String>()).unwrap();
     std::fs::write(
         folder.join("Verdicts.java"),
         include_str!("generated_paths/Verdicts.java"),
     )
     .unwrap();
+
     let arguments = [
         "-XX:+UseSerialGC",
         "Verdicts.java",
         "cases",
         &NOW_SECONDS.to_string(),
     ];
+
     let text = String::from_utf8(output(
         Command::new("java").args(arguments).current_dir(folder),
     ))
     .unwrap();
+
     text.lines()
         .map(|line| Some(line.to_owned()).filter(|line| !line.is_empty()))
         .collect()
@@ -250,6 +271,7 @@ fn ask_java(folder: &Path, cases: &[Case]) -> Vec<Refusal> {
 /// Prints how often each expected difference has occurred.
 fn compare(validator: Validator, cases: &[Case], theirs: &[Refusal]) {
     assert_eq!(cases.len(), theirs.len());
+
     let mut counts = BTreeMap::new();
     let mut unexpected = Vec::new();
     for (case, theirs) in cases.iter().zip(theirs) {
@@ -263,6 +285,7 @@ fn compare(validator: Validator, cases: &[Case], theirs: &[Refusal]) {
         } else {
             validator
         };
+
         match DIFFERENCES
             .iter()
             .find(|it| it.explains(refuser, accepter, &case.oddities, &message))
@@ -274,11 +297,13 @@ fn compare(validator: Validator, cases: &[Case], theirs: &[Refusal]) {
             )),
         }
     }
+
     let accepted_count = theirs.iter().filter(|refusal| refusal.is_none()).count();
     println!(
         "{validator:?} accepts {accepted_count} of {} chains. The expected differences: {counts:#?}",
         cases.len()
     );
+
     assert!(
         unexpected.is_empty(),
         "{} unexpected differences:\n{}",
@@ -296,13 +321,16 @@ fn verdicts_differ_from_those_of_openssl_and_java_only_as_listed() {
     if !is_installed("openssl") {
         return;
     }
+
     let folder = tempfile::tempdir().unwrap();
     let (folder, cases) = (folder.path(), cases(folder.path()));
+
     // A failure of one comparison must not hide the differences that the other finds.
     std::thread::scope(|scope| {
         if is_installed("java") {
             scope.spawn(|| compare(Validator::Java, &cases, &ask_java(folder, &cases)));
         }
+
         compare(
             Validator::OpenSsl,
             &cases,
@@ -325,6 +353,7 @@ fn no_peer_gets_in_under_the_beginning_of_its_name() {
             attribute(ORGANIZATION, UTF8_STRING, "Guests"),
         ]);
         chain.trusted = vec![trusted];
+
         let (trusted, sent) = chain.encode();
         let case = Case {
             oddities: Vec::new(),
@@ -333,6 +362,7 @@ fn no_peer_gets_in_under_the_beginning_of_its_name() {
             trusted,
             sent,
         };
+
         assert!(
             ask_dohle(&case)
                 .unwrap()

@@ -33,12 +33,14 @@ fn protect(key: &[u8], password: &str) -> Vec<u8> {
             .to_vec();
         encrypted.extend(block.iter().zip(&last).map(|(byte, mask)| byte ^ mask));
     }
+
     encrypted.extend(
         Sha1::new()
             .chain_update(&password)
             .chain_update(key)
             .finalize(),
     );
+
     let algorithm = [6, 10, 43, 6, 1, 4, 1, 42, 2, 17, 1, 1, 5, 0];
     der(0x30, &[der(0x30, &algorithm), der(4, &encrypted)].concat())
 }
@@ -80,9 +82,11 @@ fn example(root: &Authority) -> Vec<u8> {
     else {
         unreachable!("the store is text")
     };
+
     let key = KeyPair::from_pem(&key).unwrap().serialize_der();
     let own = crate::pem::certificates(&certificates).unwrap();
     let authority = crate::pem::certificates(&root.pem()).unwrap();
+
     let key = [
         entry(1),
         block(&protect(&key, "of-key")),
@@ -90,6 +94,7 @@ fn example(root: &Authority) -> Vec<u8> {
         certificate(&own[0]),
     ]
     .concat();
+
     store(
         &[key, [entry(2), certificate(&authority[0])].concat()],
         "of-store",
@@ -101,17 +106,20 @@ async fn keys_and_certificates_are_found() {
     let root = Authority::new("root");
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(&example(&root)).unwrap();
+
     let store = |password: Option<&str>| {
         Some(Store::File {
             path: file.path().to_owned(),
             password: password.map(str::to_owned),
         })
     };
+
     let server = TlsOptions {
         keys: store(Some("of-store")),
         key_password: Some("of-key".to_owned()),
         ..TlsOptions::default()
     };
+
     for password in [None, Some("of-store")] {
         let client = TlsOptions {
             trust: store(password),
@@ -120,6 +128,7 @@ async fn keys_and_certificates_are_found() {
         let meeting = Meeting::of(&client, &server).await;
         assert!(meeting.client.is_ok(), "{:?}", meeting.client.err());
     }
+
     let error = |options: TlsOptions| crate::ServerTls::new(&options).unwrap_err().to_string();
     let wrong = error(TlsOptions {
         keys: store(Some("wrong")),
@@ -151,6 +160,7 @@ fn damaged_stores_are_errors_at_worst() {
     let good = example(&Authority::new("root"));
     assert_eq!(jks::keys(&good, None, Some("of-key")).unwrap().len(), 1);
     assert_eq!(jks::trusted(&good, None).unwrap().len(), 2);
+
     let randomness = SeededRandomness::new(1);
     let below = |limit: usize| usize::try_from(randomness.next() >> 8).unwrap() % limit;
     let mut refused = 0;
@@ -158,6 +168,7 @@ fn damaged_stores_are_errors_at_worst() {
         let mut bytes = good.clone();
         for _ in 0..=below(3) {
             let at = below(bytes.len());
+
             match below(4) {
                 0 => bytes[at] = below(256).to_be_bytes()[7],
                 1 => bytes.truncate(at.max(1)),
@@ -166,10 +177,12 @@ fn damaged_stores_are_errors_at_worst() {
                 _ => bytes[at] ^= 1 << below(8),
             }
         }
+
         // Without the password, nothing hides the damage from the reader.
         let keys = jks::keys(&bytes, None, Some("of-key"));
         let trusted = jks::trusted(&bytes, None);
         refused += usize::from(keys.is_err());
+
         let held: usize = trusted
             .iter()
             .flatten()
@@ -180,5 +193,6 @@ fn damaged_stores_are_errors_at_worst() {
             "a store takes no more memory than its file"
         );
     }
+
     assert!(refused > 10_000, "{refused}");
 }

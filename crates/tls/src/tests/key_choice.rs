@@ -24,9 +24,11 @@ fn joined(stores: &[&Option<Store>]) -> Option<Store> {
         else {
             unreachable!("the store is text")
         };
+
         all_certificates += certificates;
         all_keys += key;
     }
+
     Some(Store::Pem {
         certificates: all_certificates,
         key: Some(all_keys),
@@ -45,8 +47,10 @@ async fn each_peer_gets_a_certificate_that_it_accepts() {
     let other = Authority::new("other");
     let mut expired = params("expired", &["broker.example.com"]);
     expired.not_after = date_time_ymd(2020, 1, 1);
+
     let mut other_host = only_for(ExtendedKeyUsagePurpose::ServerAuth, "other host");
     other_host.subject_alt_names = params("", &["other.example.com"]).subject_alt_names;
+
     let stores = [
         root.keys(&expired),
         other.keys(&only_for(
@@ -57,9 +61,11 @@ async fn each_peer_gets_a_certificate_that_it_accepts() {
         root.keys(&only_for(ExtendedKeyUsagePurpose::ClientAuth, "client")),
         root.keys(&only_for(ExtendedKeyUsagePurpose::ServerAuth, "server")),
     ];
+
     let mut stores: Vec<_> = stores.iter().collect();
     for _ in 0..stores.len() {
         stores.rotate_left(1);
+
         let keys = joined(&stores);
         let trust = root.trust();
         let node = TlsOptions {
@@ -68,6 +74,7 @@ async fn each_peer_gets_a_certificate_that_it_accepts() {
             client_auth: ClientAuth::Required,
             ..TlsOptions::default()
         };
+
         let meeting = Meeting::of(&node, &node).await;
         assert_eq!(meeting.client_name().as_deref(), Some("CN=client,O=Dohle"));
         assert_eq!(
@@ -84,12 +91,14 @@ fn a_chain_has_the_current_certificate_of_a_renewed_ca() {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params
     };
+
     let new_key = || KeyPair::generate().unwrap();
     let root = CertifiedIssuer::self_signed(authority("root"), new_key()).unwrap();
     let current = CertifiedIssuer::signed_by(authority("issuing"), new_key(), &root).unwrap();
     let with_former_key = authority("issuing").signed_by(&new_key(), &root).unwrap();
     let mut expired = authority("issuing");
     expired.not_after = date_time_ymd(2020, 1, 1);
+
     let expired = expired.signed_by(current.key(), &root).unwrap();
     let key = new_key();
     let own = params("broker", &[]).signed_by(&key, &current).unwrap();
@@ -102,6 +111,7 @@ fn a_chain_has_the_current_certificate_of_a_renewed_ca() {
         root.pem(),
     ]
     .concat();
+
     let keys = Some(Store::Pem {
         certificates,
         key: Some(key.serialize_pem()),
@@ -116,6 +126,7 @@ fn a_chain_has_the_current_certificate_of_a_renewed_ca() {
     )
     .unwrap()
     .unwrap();
+
     let schemes = provider
         .signature_verification_algorithms
         .supported_schemes();

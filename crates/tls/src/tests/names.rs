@@ -76,6 +76,7 @@ fn the_first_rule_that_matches_the_whole_name_wins() {
             "{name}"
         );
     }
+
     assert_eq!(
         PrincipalRules::default().apply("CN=x").as_deref(),
         Some("CN=x")
@@ -144,6 +145,7 @@ fn patterns_mean_what_they_mean_in_java() {
         assert!(mapped(&rule, matching).is_some(), "{pattern} {matching}");
         assert_eq!(mapped(&rule, other), None, "{pattern} {other}");
     }
+
     for (pattern, cause) in [
         (r"\X", r"\X is not"),
         ("(?d)a", "the flag d"),
@@ -177,6 +179,7 @@ fn lists_of_rules_are_split_at_commas_between_rules() {
             "{rules}"
         );
     }
+
     for rules in [
         "default",
         "DEFAUL",
@@ -203,6 +206,7 @@ fn chart_gives_each_holder_a_principal_of_their_own() {
         .lines()
         .find_map(|line| line.strip_prefix("ssl.principal.mapping.rules="))
         .unwrap();
+
     // A properties file doubles backslashes.
     let rules = PrincipalRules::parse(&written.replace(r"\\", r"\")).unwrap();
     for (subject, principal) in [
@@ -214,6 +218,7 @@ fn chart_gives_each_holder_a_principal_of_their_own() {
     ] {
         assert_eq!(rules.apply(subject).as_deref(), Some(principal));
     }
+
     for subject in [
         "CN=bob,CN=admin",
         "CN=admin,CN=bob",

@@ -85,6 +85,7 @@ fn verdict_for_host(
         &crate::cipher_suites::provider(&[]).unwrap(),
     )
     .unwrap();
+
     let sent: Vec<_> = sent.iter().map(|it| it.der().clone()).collect();
     trust
         .check(&sent[0], &sent[1..], NOW, purpose, host.as_ref())
@@ -98,6 +99,7 @@ fn expect_for(purpose: Purpose, path: &[CertificateParams], expected: &str) {
     for params in path {
         chain.push(signed(params.clone(), chain.last().map(|issuer| &**issuer)));
     }
+
     let verdict = verdict_on(
         &[&chain[0]],
         &chain[1..].iter().rev().collect::<Vec<_>>(),
@@ -127,16 +129,19 @@ fn keys_serve_only_their_usage() {
             &[root(), only(alice(), KeyUsagePurpose::DigitalSignature)],
             VALID,
         );
+
         expect_for(
             purpose,
             &[root(), only(alice(), KeyUsagePurpose::KeyEncipherment)],
             "lacks digitalSignature",
         );
     }
+
     expect(
         &[root(), only(issuing(), KeyUsagePurpose::KeyCertSign)],
         "lacks digitalSignature",
     );
+
     expect(
         &[
             root(),
@@ -145,6 +150,7 @@ fn keys_serve_only_their_usage() {
         ],
         VALID,
     );
+
     expect(
         &[root(), only(issuing(), KeyUsagePurpose::CrlSign), alice()],
         "lacks keyCertSign",
@@ -153,10 +159,12 @@ fn keys_serve_only_their_usage() {
         &[only(root(), KeyUsagePurpose::CrlSign), alice()],
         "no certificate of the trust store",
     );
+
     let for_mail = with(issuing(), |it| {
         it.extended_key_usages = vec![ExtendedKeyUsagePurpose::EmailProtection]
     });
     expect(&[root(), for_mail, alice()], "lacks clientAuth");
+
     let netscape_server =
         CustomExtension::from_oid_content(&[2, 16, 840, 1, 113_730, 1, 1], vec![3, 2, 6, 0x40]);
     let path = [
@@ -175,6 +183,7 @@ fn only_a_valid_ca_issues_certificates_and_only_as_deep_as_it_may() {
             "not that of a CA",
         );
     }
+
     expect(
         &[
             root(),
@@ -183,6 +192,7 @@ fn only_a_valid_ca_issues_certificates_and_only_as_deep_as_it_may() {
         ],
         "has expired",
     );
+
     let limited = |length| {
         with(authority("Policy CA"), |it| {
             it.is_ca = IsCa::Ca(BasicConstraints::Constrained(length))
@@ -190,11 +200,13 @@ fn only_a_valid_ca_issues_certificates_and_only_as_deep_as_it_may() {
     };
     expect(&[root(), limited(0), alice()], VALID);
     expect(&[root(), limited(0), authority("A CA as a client")], VALID);
+
     expect(
         &[root(), limited(0), issuing(), alice()],
         "path length of 0",
     );
     expect(&[root(), limited(1), issuing(), alice()], VALID);
+
     // A new key of the same CA does not count.
     expect(
         &[root(), limited(0), authority("Policy CA"), alice()],
@@ -212,17 +224,20 @@ fn no_restriction_is_ignored() {
         &[root(), critical(issuing(), 99, "0500"), alice()],
         "critical extension 2.5.29.99",
     );
+
     expect(
         &[root(), critical(authority("A CA as a client"), 99, "0500")],
         "critical extension 2.5.29.99",
     );
     expect(&[root(), critical(issuing(), 19, "3000"), alice()], "twice");
+
     for number in [15, 17, 30, 32, 33, 36, 37, 54] {
         expect(
             &[root(), critical(issuing(), number, "0500"), alice()],
             "malformed",
         );
     }
+
     // Permits the hosts of `a` at a distance of at least one label.
     expect(
         &[
@@ -232,6 +247,7 @@ fn no_restriction_is_ignored() {
         ],
         "minimum",
     );
+
     expect(
         &[
             root(),
@@ -253,6 +269,7 @@ fn a_required_policy_must_hold_along_the_path() {
     let requires = |params| critical(params, 36, "3003800100");
     let maps = |params| critical(params, 33, "300a300806022a0106022a02");
     let refused = "no certificate policy";
+
     expect(
         &[root(), has(issuing(), first), has(alice(), second)],
         VALID,
@@ -261,6 +278,7 @@ fn a_required_policy_must_hold_along_the_path() {
         &[root(), requires(has(issuing(), first)), has(alice(), first)],
         VALID,
     );
+
     expect(
         &[root(), requires(has(issuing(), first)), has(alice(), any)],
         VALID,
@@ -269,6 +287,7 @@ fn a_required_policy_must_hold_along_the_path() {
         &[root(), requires(has(issuing(), any)), has(alice(), second)],
         VALID,
     );
+
     expect(
         &[
             root(),
@@ -277,9 +296,11 @@ fn a_required_policy_must_hold_along_the_path() {
         ],
         refused,
     );
+
     expect(&[root(), requires(has(issuing(), first)), alice()], refused);
     expect(&[root(), requires(issuing()), has(alice(), first)], refused);
     expect(&[root(), requires(alice())], refused);
+
     let requires_after_two = || critical(authority("Policy CA"), 36, "3003800102");
     expect(&[root(), requires_after_two(), alice()], VALID);
     expect(&[root(), requires_after_two(), issuing(), alice()], refused);
@@ -296,6 +317,7 @@ fn a_required_policy_must_hold_along_the_path() {
         ],
         VALID,
     );
+
     expect(
         &[
             root(),
@@ -304,6 +326,7 @@ fn a_required_policy_must_hold_along_the_path() {
         ],
         refused,
     );
+
     let inhibits_mapping = critical(has(authority("Policy CA"), first), 36, "3006800100810100");
     expect(
         &[
@@ -314,6 +337,7 @@ fn a_required_policy_must_hold_along_the_path() {
         ],
         refused,
     );
+
     expect(
         &[
             root(),
@@ -322,6 +346,7 @@ fn a_required_policy_must_hold_along_the_path() {
         ],
         "maps anyPolicy",
     );
+
     expect(
         &[
             root(),
@@ -362,8 +387,10 @@ fn subjects_stay_within_the_constraints_of_every_issuer() {
                 .push(DnType::OrganizationName, company)
         })
     };
+
     expect(&[root(), within(issuing()), alice()], VALID);
     expect(&[root(), within(issuing()), of("Other")], "do not permit");
+
     expect(
         &[
             root(),
@@ -373,6 +400,7 @@ fn subjects_stay_within_the_constraints_of_every_issuer() {
         ],
         "do not permit",
     );
+
     expect(&[within(root()), issuing(), alice()], VALID);
     expect(&[within(root()), issuing(), of("Other")], "do not permit");
     expect(&[root(), outside(), of("Other")], VALID);
@@ -385,6 +413,7 @@ fn hosts_and_addresses_stay_within_the_constraints() {
     let domain = |name: &str| GeneralSubtree::DnsName(name.to_owned());
     let network = || GeneralSubtree::IpAddress("10.0.0.0/8".parse().unwrap());
     let mail = |name: &str| GeneralSubtree::Rfc822Name(name.to_owned());
+
     let host = |name: &str| params("A broker", &[name]);
     let named = |name: SanType| with(alice(), |it| it.subject_alt_names.push(name));
     let address = |address: &str| named(SanType::Rfc822Name(address.try_into().unwrap()));
@@ -435,11 +464,13 @@ fn hosts_and_addresses_stay_within_the_constraints() {
             ],
             inside,
         );
+
         expect(
             &[root(), excludes(issuing(), subtree), certificate],
             outside,
         );
     }
+
     expect(
         &[
             root(),
@@ -448,10 +479,12 @@ fn hosts_and_addresses_stay_within_the_constraints() {
         ],
         "do not permit",
     );
+
     expect(
         &[root(), permits(issuing(), domain(".")), host("example.com")],
         "do not permit",
     );
+
     expect(
         &[
             root(),
@@ -460,6 +493,7 @@ fn hosts_and_addresses_stay_within_the_constraints() {
         ],
         "do not permit",
     );
+
     expect(
         &[
             root(),
@@ -468,6 +502,7 @@ fn hosts_and_addresses_stay_within_the_constraints() {
         ],
         VALID,
     );
+
     // Permits URIs of the host `a`.
     let uris = || critical(issuing(), 30, "3007a0053003860161");
     expect(
@@ -478,6 +513,7 @@ fn hosts_and_addresses_stay_within_the_constraints() {
         ],
         VALID,
     );
+
     expect(
         &[
             root(),
@@ -486,6 +522,7 @@ fn hosts_and_addresses_stay_within_the_constraints() {
         ],
         "do not permit",
     );
+
     // A common name is a host for a client that checks it, and the name of a user for a server.
     for (issuers, name) in [
         ([permits(root(), domain("example.com")), issuing()], "alice"),
@@ -498,6 +535,7 @@ fn hosts_and_addresses_stay_within_the_constraints() {
         expect_for(Purpose::Client, &path, VALID);
         expect_for(Purpose::Server, &path, "do not permit");
     }
+
     // It is no host for a client that dials an address, or checks no name.
     let anchor = signed(permits(root(), domain("example.com")), None);
     let broker = signed(params("kafka1", &["10.1.2.3"]), Some(&anchor));
@@ -524,6 +562,7 @@ fn the_valid_path_is_found_among_renewed_issuers() {
             &new_root,
         )
     };
+
     let expired = again(with(issuing(), |it| {
         it.not_after = date_time_ymd(2020, 1, 1)
     }))
@@ -534,12 +573,14 @@ fn the_valid_path_is_found_among_renewed_issuers() {
             DnValue::PrintableString("ISSUING  CA".try_into().unwrap()),
         );
     }));
+
     let own = signed(alice(), Some(&current));
     let verdict = |sent: &[&Signer]| verdict_on(&[&old_root, &new_root], sent, Purpose::Client);
     assert_eq!(verdict(&[&own, &former, &expired, &current]), VALID);
     assert_eq!(verdict(&[&own, &respelled.unwrap()]), VALID);
     assert!(verdict(&[&own, &former, &expired]).contains("has expired"));
     assert!(verdict(&[&own, &former]).contains("no certificate of the trust store"));
+
     // A stranger's root does not help, whatever its name.
     assert!(
         verdict_on(&[&old_root], &[&own, &current, &new_root], Purpose::Client)
@@ -565,6 +606,7 @@ fn repeated_signatures_do_not_use_up_the_search() {
     let useless = signed(issuing(), Some(&stranger));
     let current = signed(issuing(), Some(&anchor));
     let own = signed(alice(), Some(&current));
+
     // They make 65 paths to the anchor's name, which begin with only five different signatures.
     let strangers: Vec<_> = (0..4).map(|_| signed(root(), None)).collect();
     let sent: Vec<_> = [&own, &useless, &current]
@@ -584,6 +626,7 @@ fn another_type_of_string_evades_no_exclusion() {
             "3018a1163014a4123010310e300c060355040a1305444f484c45",
         )
     };
+
     for (company, expected) in [("Dohle", "do not permit"), ("Other", VALID)] {
         for value in [
             DnValue::TeletexString(company.try_into().unwrap()),
@@ -596,6 +639,7 @@ fn another_type_of_string_evades_no_exclusion() {
             expect(&[root(), excluding(), own], expected);
         }
     }
+
     let email = DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]);
     let address = DnValue::BmpString("alice@example.com".try_into().unwrap());
     let own = with(alice(), |it| it.distinguished_name.push(email, address));
@@ -625,6 +669,7 @@ fn common_name_is_a_host_in_every_type_of_string() {
             }),
             None,
         );
+
         let own = crate::trust::parse(own.der()).unwrap();
         assert_eq!(
             crate::host_name::check(&own, &ServerName::try_from(host).unwrap()),
@@ -644,6 +689,7 @@ fn comparisons_with_name_constraints_are_bounded() {
             permitted_subtrees: Vec::new(),
             excluded_subtrees,
         };
+
         let names = hosts("example.com").map(|host| SanType::DnsName(host.try_into().unwrap()));
         let own = with(alice(), |it| it.subject_alt_names.extend(names));
         expect(

@@ -16,12 +16,14 @@ async fn both_protocol_versions_work() {
         };
         let meeting = Meeting::of(&client, &server).await;
         assert_eq!(meeting.client_name(), None);
+
         let server_name = meeting
             .client
             .unwrap()
             .peer_certificate_name()
             .map(str::to_owned);
         assert_eq!(server_name.as_deref(), Some("CN=broker,O=Dohle"));
+
         let other = ["TLSv1.2", "TLSv1.3"]
             .into_iter()
             .find(|other| *other != version)
@@ -83,6 +85,7 @@ async fn a_client_proves_its_name() {
                 Some("CN=client,O=Dohle")
             );
         }
+
         let not_asking = TlsOptions {
             protocols: protocols.clone(),
             ..server.clone()
@@ -101,14 +104,17 @@ async fn a_requested_certificate_may_be_missing_but_not_bad() {
         keys: Authority::new("root").keys(&params("client", &[])),
         ..client.clone()
     };
+
     let requesting = TlsOptions {
         client_auth: ClientAuth::Requested,
         ..server.clone()
     };
     assert_eq!(Meeting::of(&client, &requesting).await.client_name(), None);
+
     Meeting::of(&foreign, &requesting)
         .await
         .refused_by_server("invalid peer certificate");
+
     let requiring = TlsOptions {
         client_auth: ClientAuth::Required,
         ..server
@@ -116,9 +122,11 @@ async fn a_requested_certificate_may_be_missing_but_not_bad() {
     Meeting::of(&client, &requiring)
         .await
         .refused_by_server("peer sent no certificates");
+
     Meeting::of(&foreign, &requiring)
         .await
         .refused_by_server("invalid peer certificate");
+
     let trusting_none = TlsOptions {
         trust: None,
         ..requesting
@@ -134,6 +142,7 @@ async fn expired_and_foreign_certificates_are_refused() {
     let (client, server) = root.options();
     let mut expired = params("broker", &["broker.example.com"]);
     expired.not_after = date_time_ymd(2020, 1, 1);
+
     let expired = TlsOptions {
         keys: root.keys(&expired),
         ..server.clone()
@@ -141,8 +150,10 @@ async fn expired_and_foreign_certificates_are_refused() {
     Meeting::of(&client, &expired)
         .await
         .refused_by_client("expired");
+
     let mut early = params("broker", &["broker.example.com"]);
     early.not_before = date_time_ymd(2999, 1, 1);
+
     let early = TlsOptions {
         keys: root.keys(&early),
         ..server.clone()
@@ -150,6 +161,7 @@ async fn expired_and_foreign_certificates_are_refused() {
     Meeting::of(&client, &early)
         .await
         .refused_by_client("not valid yet");
+
     let (_, foreign) = Authority::new("other").options();
     Meeting::of(&client, &foreign)
         .await
@@ -169,6 +181,7 @@ async fn the_server_has_the_name_that_the_client_looked_for() {
     })
     .unwrap();
     let client = ClientTls::new(&client).unwrap();
+
     let named = |name: &str, hosts: &[&str]| {
         ServerTls::new(&TlsOptions {
             keys: root.keys(&params(name, hosts)),
@@ -176,6 +189,7 @@ async fn the_server_has_the_name_that_the_client_looked_for() {
         })
         .unwrap()
     };
+
     for (server, host, is_right) in [
         (
             named("x", &["broker.example.com"]),
@@ -207,6 +221,7 @@ async fn the_server_has_the_name_that_the_client_looked_for() {
         );
         assert!(Meeting::with(&careless, &server, host).await.client.is_ok());
     }
+
     let wrong = Meeting::with(&client, &named("x", &["a.b", "c.d"]), "localhost")
         .await
         .client
@@ -227,6 +242,7 @@ async fn a_certificate_in_the_trust_store_is_accepted_but_vouches_for_no_other()
     ] {
         let mut own = params("broker", &["broker.example.com"]);
         own.is_ca = is_ca;
+
         let (keys, certificate) = self_signed(&own);
         let client = TlsOptions {
             trust: trust(&certificate),
@@ -240,8 +256,10 @@ async fn a_certificate_in_the_trust_store_is_accepted_but_vouches_for_no_other()
             },
         )
         .await;
+
         assert!(meeting.client.is_ok(), "{:?}", meeting.client.err());
     }
+
     let host_key = rcgen::KeyPair::generate().unwrap();
     let host = rcgen::CertifiedIssuer::self_signed(params("host", &["host"]), host_key).unwrap();
     let key = rcgen::KeyPair::generate().unwrap();
@@ -252,6 +270,7 @@ async fn a_certificate_in_the_trust_store_is_accepted_but_vouches_for_no_other()
         certificates: forged.pem(),
         key: Some(key.serialize_pem()),
     });
+
     let client = TlsOptions {
         trust: trust(&host.pem()),
         ..TlsOptions::default()
@@ -278,6 +297,7 @@ async fn intermediate_authorities_are_sent_in_any_order() {
     else {
         unreachable!("the store is text")
     };
+
     for certificates in [
         [certificates.clone(), second.pem(), first.pem()].concat(),
         [first.pem(), second.pem(), certificates.clone(), root.pem()].concat(),
@@ -294,8 +314,10 @@ async fn intermediate_authorities_are_sent_in_any_order() {
             },
         )
         .await;
+
         assert!(meeting.client.is_ok(), "{:?}", meeting.client.err());
     }
+
     let keys = Some(crate::Store::Pem { certificates, key });
     Meeting::of(
         &client,
@@ -323,6 +345,7 @@ async fn certificates_serve_only_their_purpose() {
     ] {
         let mut params = params("client", &[]);
         params.extended_key_usages = vec![purpose];
+
         let client = TlsOptions {
             keys: root.keys(&params),
             ..client.clone()
@@ -348,6 +371,7 @@ async fn new_keys_serve_new_connections_only() {
     let before = Meeting::with(&client, &server, "broker.example.com").await;
     let mut client_end = before.client.unwrap();
     let mut server_end = before.server.unwrap();
+
     let missing = crate::Store::File {
         path: "/does/not/exist".into(),
         password: None,
@@ -359,6 +383,7 @@ async fn new_keys_serve_new_connections_only() {
         })
         .unwrap_err()
         .to_string();
+
     assert!(error.contains("/does/not/exist"), "{error}");
     assert!(
         Meeting::with(&client, &server, "broker.example.com")
@@ -367,6 +392,7 @@ async fn new_keys_serve_new_connections_only() {
             .is_ok(),
         "an error changes nothing"
     );
+
     server.clone().reload(&new_server).unwrap();
     assert!(
         Meeting::with(&client, &server, "broker.example.com")
@@ -374,6 +400,7 @@ async fn new_keys_serve_new_connections_only() {
             .client
             .is_err()
     );
+
     client.reload(&new_client).unwrap();
     assert!(
         Meeting::with(&client, &server, "broker.example.com")
@@ -381,6 +408,7 @@ async fn new_keys_serve_new_connections_only() {
             .client
             .is_ok()
     );
+
     write_all(&mut client_end, b"still open").await.unwrap();
     assert_eq!(read(&mut server_end, 100).await.unwrap(), b"still open");
 }
@@ -397,6 +425,7 @@ fn names_change_only_if_allowed() {
     let none = NameChanges::default();
     tls.reload_within(&named("Broker", &["b", "a", "c"]), none)
         .unwrap();
+
     let error = tls
         .reload_within(&named("other", &["a", "b", "c"]), none)
         .unwrap_err()
@@ -405,11 +434,13 @@ fn names_change_only_if_allowed() {
         error.contains("CN=other,O=Dohle instead of CN=Broker,O=Dohle"),
         "{error}"
     );
+
     let error = tls
         .reload_within(&named("broker", &["a", "b"]), none)
         .unwrap_err()
         .to_string();
     assert!(error.contains("(c) is missing"), "{error}");
+
     tls.reload_within(
         &named("other", &["a", "b", "c"]),
         NameChanges {
@@ -418,6 +449,7 @@ fn names_change_only_if_allowed() {
         },
     )
     .unwrap();
+
     tls.reload_within(
         &named("other", &["a"]),
         NameChanges {
@@ -426,6 +458,7 @@ fn names_change_only_if_allowed() {
         },
     )
     .unwrap();
+
     tls.reload(&named("broker", &["b"])).unwrap();
 }
 
@@ -435,15 +468,18 @@ fn settings_that_cannot_work_are_explained() {
     let (client, server) = root.options();
     let error = |options: &TlsOptions| ServerTls::new(options).unwrap_err().to_string();
     assert!(error(&client).contains("needs a key store"));
+
     let requiring = TlsOptions {
         client_auth: ClientAuth::Required,
         trust: None,
         ..server.clone()
     };
     assert!(error(&requiring).contains("set ssl.truststore.location"));
+
     let Some(crate::Store::Pem { key, .. }) = &server.keys else {
         unreachable!("the store is text")
     };
+
     let keys = Some(crate::Store::Pem {
         certificates: root.pem(),
         key: key.clone(),
@@ -455,6 +491,7 @@ fn settings_that_cannot_work_are_explained() {
         })
         .contains("no certificate belongs to the private key")
     );
+
     let keys = Some(crate::Store::Pem {
         certificates: root.pem(),
         key: None,
@@ -473,6 +510,7 @@ fn settings_that_cannot_work_are_explained() {
         })
         .contains("TLSv1.1")
     );
+
     let client = ClientTls::new(&client).unwrap();
     assert!(
         format!("{server:?}{client:?}").len() < 2000

@@ -29,6 +29,7 @@ impl Content {
         let chain = PrivateKeyChain::new("id", key, [Certificate::from_der(self.1.der()).unwrap()]);
         let mut store = KeyStore::new();
         store.add_entry("broker", KeyStoreEntry::PrivateKeyChain(chain));
+
         Pfx::from_der(
             &store
                 .writer(password)
@@ -49,6 +50,7 @@ impl Content {
         let keys = parts(&self.store("of-key"))
             .into_iter()
             .filter(|part| part.content_type == DATA);
+
         refilled(
             store,
             &certificates
@@ -84,6 +86,7 @@ fn refilled(mut store: Pfx, content: &[u8], password: &str) -> Vec<u8> {
         mac.iterations,
         32,
     );
+
     let digest = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key.unwrap()), content);
     mac.mac.digest = OctetString::new(digest.as_ref()).unwrap();
     store.auth_safe.content = der::Any::new(der::Tag::OctetString, content).unwrap();
@@ -97,6 +100,7 @@ fn streamed(mut elements: &[u8]) -> Vec<u8> {
         let (tag, element);
         tag = elements[0];
         (elements, element) = Any::from_der(elements).unwrap();
+
         let content = if element.header.is_constructed() {
             streamed(element.data)
         } else if element.data.len() > 100 {
@@ -104,6 +108,7 @@ fn streamed(mut elements: &[u8]) -> Vec<u8> {
                 .data
                 .chunks(100)
                 .map(|piece| Any::from_tag_and_data(Tag::OctetString, piece));
+
             pieces
                 .flat_map(|piece| piece.to_der_vec().unwrap())
                 .collect()
@@ -111,8 +116,10 @@ fn streamed(mut elements: &[u8]) -> Vec<u8> {
             bytes.extend(element.to_der_vec().unwrap());
             continue;
         };
+
         bytes.extend([&[tag | 0x20, 0x80], &content[..], &[0, 0]].concat());
     }
+
     bytes
 }
 
@@ -134,6 +141,7 @@ fn a_store_in_ber_is_read_and_its_mac_still_counts() {
         part.content =
             der::Any::new(der::Tag::OctetString, streamed(part.content.value())).unwrap();
     }
+
     let inner = streamed(&parts.to_der().unwrap());
     let bytes = streamed(&refilled(content.store("secret"), &inner, "secret"));
     assert_eq!(content.is_in(&bytes, "secret", None), Ok(true));
@@ -141,6 +149,7 @@ fn a_store_in_ber_is_read_and_its_mac_still_counts() {
         crate::pkcs12::trusted(&bytes, Some("secret")).unwrap(),
         [content.1.der().clone()]
     );
+
     // The password would decrypt all parts of this one.
     let error = content
         .is_in(&streamed(&refilled(store, &inner, "other")), "secret", None)
@@ -149,9 +158,11 @@ fn a_store_in_ber_is_read_and_its_mac_still_counts() {
         error.contains("the password is wrong, or the file is damaged"),
         "{error}"
     );
+
     for size in (0..bytes.len()).step_by(7) {
         assert!(content.is_in(&bytes[..size], "secret", None).is_err());
     }
+
     assert!(
         content
             .is_in(&[0x30, 0x80].repeat(100_000), "secret", None)
@@ -180,6 +191,7 @@ fn a_key_is_read_if_the_password_of_the_store_happens_to_give_it_a_valid_padding
         .find(is_such)
         .unwrap();
     assert_eq!(content.is_in(&bytes, "of-store", Some("of-key")), Ok(true));
+
     let error = content.is_in(&bytes, "of-store", None).unwrap_err();
     assert!(
         error.contains("the password of the store or of its key may be wrong"),
@@ -198,12 +210,14 @@ fn a_wrong_password_is_named_if_it_happens_to_give_the_certificates_a_valid_padd
         .to_der()
         .unwrap()
     };
+
     let is_such = |bytes: &Vec<u8>| {
         let read = p12_keystore::Pkcs12Archive::from_pkcs12(bytes, "wrong");
         matches!(read, Err(p12_keystore::error::Error::DerError(_)))
     };
     let bytes = (0..10_000).map(|_| without_mac()).find(is_such).unwrap();
     assert_eq!(content.is_in(&bytes, "secret", None), Ok(true));
+
     let error = content.is_in(&bytes, "wrong", None).unwrap_err();
     assert!(
         error.contains("the password of the store or of its key may be wrong"),
@@ -214,15 +228,18 @@ fn a_wrong_password_is_named_if_it_happens_to_give_the_certificates_a_valid_padd
 #[test]
 fn the_password_is_not_blamed_for_an_unknown_cipher() {
     const AES_256_CBC: &[u8] = &[0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x01, 0x2a];
+
     let content = Content::new();
     let mut parts = parts(&content.store("secret"));
     parts.retain(|part| part.content_type != DATA);
+
     let mut inner = parts.to_der().unwrap();
     let at = inner
         .windows(AES_256_CBC.len())
         .position(|bytes| bytes == AES_256_CBC)
         .unwrap();
     inner[at + AES_256_CBC.len() - 1] = 0x7f;
+
     let error = content
         .is_in(
             &refilled(content.store("secret"), &inner, "secret"),
@@ -230,6 +247,7 @@ fn the_password_is_not_blamed_for_an_unknown_cipher() {
             None,
         )
         .unwrap_err();
+
     assert!(
         error.contains("unsupported OID") && !error.contains("password"),
         "{error}"

@@ -34,6 +34,7 @@ impl Service for Echo {
         let key = ApiKey::from_code(header.api_key).unwrap();
         encode_response_header(&mut writer, key, header.api_version, header.correlation_id);
         writer.raw(&frame[reader.position()..]);
+
         Outcome::Now(Response::from_writer(writer))
     }
 
@@ -67,12 +68,14 @@ impl ServerSettings {
             name: "SSL".to_owned(),
             acceptor,
         }];
+
         let server = Server::start(
             listeners,
             Arc::new(Echo),
             ConnectionLimits::default(),
             &Handle::current(),
         );
+
         Self {
             network,
             server,
@@ -89,6 +92,7 @@ impl ServerSettings {
                 Box::new(self.network.connect("SSL").unwrap()),
             )
             .unwrap();
+
         let client = Client::new(stream, "test", &Handle::current());
         let deadline = Instant::now() + Duration::from_secs(1);
         client
@@ -116,12 +120,14 @@ async fn an_unfinished_handshake_ends_and_delays_no_other() {
         stuck.write_all(beginning).await.unwrap();
         assert!(served.serves(b"x").await);
         assert_eq!(stuck.read(&mut [0; 100]).await.unwrap(), 0);
+
         let took = start.elapsed();
         assert!(
             took >= Duration::from_secs(10) && took < Duration::from_secs(11),
             "{took:?}"
         );
     }
+
     let NetworkCounters { accepted, .. } = served.server.counters();
     assert_eq!(accepted, 4);
 }
@@ -132,6 +138,7 @@ async fn a_shutdown_does_not_wait_for_handshakes() {
     let mut stuck = served.network.connect("SSL").unwrap();
     stuck.write_all(&BEGINNING).await.unwrap();
     assert!(served.serves(b"x").await);
+
     let start = Instant::now();
     served.server.shutdown(Duration::from_secs(5)).await;
     assert!(start.elapsed() < Duration::from_secs(1));
@@ -153,6 +160,7 @@ async fn a_request_does_not_wait_longer_for_a_silent_server() {
         Bytes::new(),
         start + Duration::from_secs(3),
     );
+
     assert!(matches!(call.await, Err(CallError::TimedOut)));
     assert_eq!(start.elapsed().as_secs(), 3);
     assert!(
@@ -160,6 +168,7 @@ async fn a_request_does_not_wait_longer_for_a_silent_server() {
         "the handshake has begun"
     );
     drop(client);
+
     // The end of an unfinished connection may be a reset.
     while read(&mut server, 1000)
         .await
@@ -173,12 +182,14 @@ async fn ended(sent: &[u8]) -> (io::Error, Vec<u8>) {
     let (mut client, server_end) = plain_pair(1).await;
     let mut server = ServerTls::new(&server).unwrap().accept(server_end);
     write_all(&mut client, sent).await.unwrap();
+
     if sent.first() != Some(&BEGINNING[0]) && !sent.is_empty() {
         // The server decides without waiting for the end.
         let error = established(&mut server).await.unwrap_err();
         drop(server);
         return (error, read(&mut client, 100).await.unwrap());
     }
+
     drop(client);
     (established(&mut server).await.unwrap_err(), Vec::new())
 }

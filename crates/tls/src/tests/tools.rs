@@ -23,12 +23,14 @@ pub(super) fn is_installed(tool: &str) -> bool {
     if Command::new(tool).arg("-help").output().is_ok() {
         return true;
     }
+
     let is_set =
         |name| std::env::var(name).is_ok_and(|value| !matches!(value.as_str(), "" | "0" | "false"));
     assert!(
         !is_set("CI") && !is_set("DOHLE_REQUIRE_ALL"),
         "required here, but missing: {tool}"
     );
+
     // The test harness would hide what `println!` writes in a test that passes.
     writeln!(std::io::stderr(), "skipped: {tool} is not installed").unwrap();
     false
@@ -75,6 +77,7 @@ async fn stores_of_keytool_work_in_both_formats() {
     let Some(folder) = Folder::with("keytool") else {
         return;
     };
+
     let keys = "-genkeypair -alias broker -keyalg EC -dname CN=broker,O=Dohle -ext san=dns:broker.example.com -validity 9 -storepass secret1";
     folder.run(&format!(
         "keytool {FAST} {keys} -keystore keys.jks -storetype JKS -keypass secret2"
@@ -82,11 +85,13 @@ async fn stores_of_keytool_work_in_both_formats() {
     folder.run(&format!(
         "keytool {FAST} {keys} -keystore keys.p12 -storetype PKCS12"
     ));
+
     folder
         .run(&format!("keytool {FAST} -exportcert -alias broker -keystore keys.p12 -storepass secret1 -file own.cer"));
     folder.run(&format!(
         "keytool {FAST} -importcert -noprompt -file own.cer -keystore trust.p12 -storetype PKCS12 -storepass secret1"
     ));
+
     // The own certificate of each key is trusted, too.
     for (kind, trust, key_password) in [
         ("jks", "keys.jks", Some("secret2".to_owned())),
@@ -99,6 +104,7 @@ async fn stores_of_keytool_work_in_both_formats() {
             client_auth: ClientAuth::Required,
             ..TlsOptions::default()
         };
+
         assert_eq!(
             Meeting::of(&options, &options)
                 .await
@@ -106,6 +112,7 @@ async fn stores_of_keytool_work_in_both_formats() {
                 .as_deref(),
             Some("CN=broker,O=Dohle")
         );
+
         for options in [
             TlsOptions {
                 keys: folder.store(&format!("keys.{kind}"), "wrong12"),
@@ -139,7 +146,9 @@ async fn certificates_of_version_1_work() {
     let Some(folder) = Folder::with("openssl") else {
         return;
     };
+
     version_1_certificates(&folder);
+
     let text = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
     std::fs::write(
         folder.path().join("all.pem"),
@@ -149,6 +158,7 @@ async fn certificates_of_version_1_work() {
     folder
         .run("openssl pkcs12 -export -in own.pem -inkey own.key -passin pass:secret -passout pass:secret -out own.p12");
     folder.run("openssl pkcs12 -export -nokeys -in ca.pem -passout pass:secret -out trust.p12");
+
     for (keys, trust) in [("all.pem", "ca.pem"), ("own.p12", "trust.p12")] {
         for version in ["TLSv1.2", "TLSv1.3"] {
             let options = TlsOptions {
@@ -158,10 +168,12 @@ async fn certificates_of_version_1_work() {
                 protocols: vec![version.to_owned()],
                 ..TlsOptions::default()
             };
+
             let name = Meeting::of(&options, &options).await.client_name();
             assert_eq!(name.as_deref(), Some("CN=broker.example.com,O=Dohle"));
         }
     }
+
     let wrong = TlsOptions {
         keys: folder.store("all.pem", "wrong"),
         ..TlsOptions::default()
@@ -175,6 +187,7 @@ async fn signatures_of_companies_are_verified_or_named() {
     let Some(folder) = Folder::with("openssl") else {
         return;
     };
+
     let text = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
     let curve = |name: &str| format!("ec -pkeyopt ec_paramgen_curve:{name}");
     let new_key = |kind: &str, name: &str| {
@@ -184,10 +197,12 @@ async fn signatures_of_companies_are_verified_or_named() {
         "{} -x509 -out root.pem",
         new_key(&curve("P-256"), "root")
     ));
+
     folder.run(&format!(
         "{} -new -out own.csr",
         new_key(&curve("P-256"), "own")
     ));
+
     let (_, server) = Authority::new("other").options();
     let pss = "-sigopt rsa_padding_mode:pss";
     for (kind, signature, refusal) in [
@@ -223,6 +238,7 @@ async fn signatures_of_companies_are_verified_or_named() {
         folder.run(&format!(
             "openssl x509 -req -in own.csr -CA ca.pem -CAkey ca.key {signature} -out own.pem"
         ));
+
         let keys = Some(Store::Pem {
             certificates: text("own.pem") + &text("ca.pem"),
             key: Some(text("own.key")),
@@ -230,21 +246,25 @@ async fn signatures_of_companies_are_verified_or_named() {
         let Some(Store::Pem { certificates, .. }) = &server.keys else {
             unreachable!("the store is text")
         };
+
         let client = TlsOptions {
             keys,
             trust: trust(certificates),
             ..TlsOptions::default()
         };
+
         let server = TlsOptions {
             trust: trust(&text("root.pem")),
             client_auth: ClientAuth::Required,
             ..server.clone()
         };
         let meeting = Meeting::of(&client, &server).await;
+
         if let Some(refusal) = refusal {
             meeting.refused_by_server(refusal);
             continue;
         }
+
         assert_eq!(
             meeting.client_name().as_deref(),
             Some("CN=own"),
@@ -259,6 +279,7 @@ async fn signatures_of_companies_are_verified_or_named() {
             .position(|bytes| bytes == b"\x0c\x03own")
             .unwrap();
         forged[name + 2] = b'a';
+
         let forged = forged.into();
         let algorithms = provider(&[]).unwrap().signature_verification_algorithms;
         let verified = signatures::verify(
@@ -275,7 +296,9 @@ fn keys_are_decrypted_with_the_schemes_that_java_reads() {
     let Some(folder) = Folder::with("openssl") else {
         return;
     };
+
     version_1_certificates(&folder);
+
     let text = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
     for scheme in [
         "-v1 PBE-SHA1-3DES",
@@ -285,18 +308,22 @@ fn keys_are_decrypted_with_the_schemes_that_java_reads() {
         folder.run(&format!(
             "openssl pkcs8 -topk8 -in own.key -passin pass:secret {scheme} -passout pass:new -out new.key"
         ));
+
         let open = |password: &str| {
             let keys = Some(Store::Pem {
                 certificates: text("own.pem"),
                 key: Some(text("new.key")),
             });
+
             ServerTls::new(&TlsOptions {
                 keys,
                 key_password: Some(password.to_owned()),
                 ..TlsOptions::default()
             })
         };
+
         open("new").expect(scheme);
+
         let error = open("wrong").unwrap_err().to_string();
         assert!(error.contains("password may be wrong"), "{scheme}: {error}");
     }
@@ -307,8 +334,10 @@ fn kind_of_an_unsupported_key_is_named() {
     let Some(folder) = Folder::with("openssl") else {
         return;
     };
+
     let text = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
     folder.run("openssl dsaparam -out dsa.pem 1024");
+
     for (kind, words) in [
         ("rsa:1024", "an RSA key with 1024 bits"),
         (
@@ -320,6 +349,7 @@ fn kind_of_an_unsupported_key_is_named() {
         folder.run(&format!(
             "openssl req -new -x509 -newkey {kind} -nodes -keyout own.key -out own.pem -subj /CN=a"
         ));
+
         let keys = Some(Store::Pem {
             certificates: text("own.pem"),
             key: Some(text("own.key")),
@@ -330,6 +360,7 @@ fn kind_of_an_unsupported_key_is_named() {
         })
         .unwrap_err()
         .to_string();
+
         assert!(error.contains(words), "{error}");
     }
 }
@@ -339,10 +370,13 @@ async fn openssl_sees_an_orderly_end() {
     let Some(folder) = Folder::with("openssl") else {
         return;
     };
+
     version_1_certificates(&folder);
     folder.run("openssl pkcs8 -in own.key -passin pass:secret -nocrypt -topk8 -out open.key");
+
     let path = |name: &str| -> PathBuf { folder.path().join(name) };
     let text = |name: &str| std::fs::read_to_string(path(name)).unwrap();
+
     let keys = Some(Store::Pem {
         certificates: text("own.pem"),
         key: Some(text("open.key")),
@@ -352,6 +386,7 @@ async fn openssl_sees_an_orderly_end() {
         ..TlsOptions::default()
     })
     .unwrap();
+
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for version in ["-tls1_2", "-tls1_3"] {
         let mut client = tokio::process::Command::new("openssl")
@@ -369,16 +404,20 @@ async fn openssl_sees_an_orderly_end() {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
+
         let (stream, peer) = listener.accept().await.unwrap();
         let mut server = tls.accept(Box::new(TcpByteStream::new(stream, peer).unwrap()));
         established(&mut server).await.unwrap();
+
         let mut input = client.stdin.take().unwrap();
         tokio::io::AsyncWriteExt::write_all(&mut input, b"question\n")
             .await
             .unwrap();
         assert_eq!(read_exactly(&mut server, 9).await.unwrap(), b"question\n");
+
         write_all(&mut server, b"answer").await.unwrap();
         drop(server);
+
         let mut answer = Vec::new();
         client
             .stdout
@@ -387,7 +426,9 @@ async fn openssl_sees_an_orderly_end() {
             .read_to_end(&mut answer)
             .await
             .unwrap();
+
         assert_eq!(answer, b"answer");
+
         let output = client.wait_with_output().await.unwrap();
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(
@@ -402,10 +443,12 @@ async fn java_clients_prove_their_name_each_time() {
     let Some(folder) = Folder::with("java") else {
         return;
     };
+
     folder.run(&format!(
         "keytool {FAST} -genkeypair -alias any -keyalg RSA -dname CN=client,O=Dohle -ext san=dns:localhost -keystore all.p12 -storepass \
          secret1"
     ));
+
     let store = folder.store("all.p12", "secret1");
     let options = TlsOptions {
         keys: store.clone(),
@@ -413,11 +456,14 @@ async fn java_clients_prove_their_name_each_time() {
         client_auth: ClientAuth::Required,
         ..TlsOptions::default()
     };
+
     let tls = ServerTls::new(&options).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+
     // Clones share the compiled test, so the one in which it was compiled may be gone.
     let source = folder.path().join("Peer.java");
     std::fs::write(&source, include_str!("Peer.java")).unwrap();
+
     let mut client = tokio::process::Command::new("java")
         .arg(FAST.trim_start_matches("-J"))
         .arg(source)
@@ -430,6 +476,7 @@ async fn java_clients_prove_their_name_each_time() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
+
     // The second connection of each version resumes the session of the first.
     for _ in 0..4 {
         let (stream, peer) = tokio::select! {
@@ -443,8 +490,10 @@ async fn java_clients_prove_their_name_each_time() {
             read_exactly(&mut server, 100_000).await.unwrap(),
             vec![7; 100_000]
         );
+
         write_all(&mut server, &[8; 100_000]).await.unwrap();
     }
+
     let output = client.wait_with_output().await.unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(

@@ -26,18 +26,21 @@ async fn exchange(stream: &mut Stream, sent: &[u8], expected: &[u8], seed: u64) 
     let below = |limit: usize| usize::try_from(randomness.next() >> 8).unwrap() % limit + 1;
     let mut written = 0;
     let mut buffer = BytesMut::new();
+
     // A pending write must be repeated with the same bytes.
     let mut parts_end = 0;
     while written < sent.len() || buffer.len() < expected.len() {
         if parts_end <= written {
             parts_end = (written + below(300_000)).min(sent.len());
         }
+
         let middle = written + (parts_end - written) / 3;
         let parts = [
             IoSlice::new(&sent[written..middle]),
             IoSlice::new(&[]),
             IoSlice::new(&sent[middle..parts_end]),
         ];
+
         let limit = below(100_000).min((expected.len() - buffer.len()).max(1));
         let (wrote, received) = poll_fn(|context| {
             let wrote = if written < sent.len() {
@@ -46,24 +49,29 @@ async fn exchange(stream: &mut Stream, sent: &[u8], expected: &[u8], seed: u64) 
                 std::task::Poll::Pending
             };
             buffer.reserve(limit);
+
             let received = if buffer.len() < expected.len() {
                 stream.poll_read(context, &mut buffer, limit)
             } else {
                 std::task::Poll::Pending
             };
+
             match (wrote, received) {
                 (std::task::Poll::Pending, std::task::Poll::Pending) => std::task::Poll::Pending,
                 both => std::task::Poll::Ready(both),
             }
         })
         .await;
+
         if let std::task::Poll::Ready(count) = wrote {
             written += count.unwrap();
         }
+
         if let std::task::Poll::Ready(count) = received {
             assert_ne!(count.unwrap(), 0, "the connection ended early");
         }
     }
+
     assert!(buffer == expected, "the bytes arrive unchanged");
 }
 
@@ -78,6 +86,7 @@ async fn large_transfers_arrive_in_both_directions() {
             ..client.clone()
         })
         .unwrap();
+
         let server = ServerTls::new(&server).unwrap();
         let (client_end, server_end) = plain_pair(seed).await;
         let mut client = client.connect("broker.example.com", client_end).unwrap();
@@ -97,12 +106,15 @@ async fn tiny_sockets() -> io::Result<(Stream, Stream)> {
         socket.set_recv_buffer_size(4096)?;
         Ok(socket)
     };
+
     let listening = socket()?;
     listening.bind("127.0.0.1:0".parse().unwrap())?;
+
     let listener = listening.listen(1)?;
     let address = listener.local_addr()?;
     let (client, accepted) = tokio::join!(socket()?.connect(address), listener.accept());
     let (server, peer) = accepted?;
+
     Ok((
         Box::new(TcpByteStream::new(client?, address)?),
         Box::new(TcpByteStream::new(server, peer)?),
@@ -117,6 +129,7 @@ async fn tiny_socket_buffers_only_slow_things_down() {
         .unwrap()
         .connect("broker.example.com", client_end)
         .unwrap();
+
     let mut server = ServerTls::new(&server).unwrap().accept(server_end);
     let there = pattern(1_000_000, 1);
     let back = pattern(1_000_000, 2);
@@ -135,21 +148,25 @@ async fn one_read_returns_several_records() {
     let sent = pattern(60_000, 1);
     write_all(&mut client, &sent).await.unwrap();
     drop(client);
+
     // The end arrives after everything else.
     poll_fn(|context| server.poll_readable(context))
         .await
         .unwrap();
+
     let mut received = read(&mut server, 100).await.unwrap();
     assert_eq!(received.len(), 100);
     assert!(
         now(|context| server.poll_readable(context)).await.is_some(),
         "decrypted bytes are readable"
     );
+
     while let more = read(&mut server, 64 * 1024).await.unwrap()
         && !more.is_empty()
     {
         received.extend(more);
     }
+
     assert!(received == sent);
 }
 
@@ -161,6 +178,7 @@ async fn a_closed_connection_says_so() {
         .unwrap()
         .connect("broker.example.com", client_end)
         .unwrap();
+
     let tls = ServerTls::new(&server).unwrap();
     let mut server = tls.accept(server_end);
     let (client_result, server_result) =
@@ -169,9 +187,11 @@ async fn a_closed_connection_says_so() {
     write_all(&mut server, b"last words").await.unwrap();
     drop(server);
     assert_eq!(read_exactly(&mut client, 10).await.unwrap(), b"last words");
+
     poll_fn(|context| client.poll_readable(context))
         .await
         .unwrap();
+
     for _ in 0..2 {
         assert!(read(&mut client, 10).await.unwrap().is_empty());
         assert!(now(|context| client.poll_readable(context)).await.is_some());
@@ -182,6 +202,7 @@ async fn a_closed_connection_says_so() {
 async fn damaged_records_end_the_connection() {
     let (client, server) = Authority::new("root").options();
     let (client_end, server_end) = plain_pair(1).await;
+
     // Changes a byte of what the client sends once the handshake is over.
     let mut client = ClientTls::new(&client)
         .unwrap()
@@ -192,10 +213,12 @@ async fn damaged_records_end_the_connection() {
         tokio::join!(established(&mut client), established(&mut server));
     client_result.and(server_result).unwrap();
     write_all(&mut client, &[7; 1000]).await.unwrap();
+
     for _ in 0..2 {
         let error = read(&mut server, 1000).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{error}");
     }
+
     write_all(&mut server, b"x").await.unwrap_err();
 }
 
@@ -249,6 +272,7 @@ impl dohle_network::ByteStream for Damaging {
             // The first byte behind the record's header.
             bytes[5] ^= 1;
         }
+
         self.0
             .poll_write(context, &[IoSlice::new(&bytes)], following)
     }

@@ -102,6 +102,7 @@ impl AbsentBrokers {
             .first()
             .copied()
             .filter(|_| sources.iter().all(|id| !self.alive.contains(id)));
+
         targets
             .into_iter()
             .chain(source)
@@ -114,6 +115,7 @@ impl AbsentBrokers {
         if self.alive.contains(&id) {
             return Readiness::Ready;
         }
+
         let since = self.since.entry(id).or_insert_with(|| {
             say(format!(
                 "Broker {id} is down. The moves that need it wait for up to {} s.",
@@ -121,14 +123,17 @@ impl AbsentBrokers {
             ));
             Instant::now()
         });
+
         if since.elapsed() < self.timeout {
             return Readiness::Waiting;
         }
+
         if self.lost.insert(id) {
             say(format!(
                 "Broker {id} has not returned, so the run gives up the moves that need it."
             ));
         }
+
         Readiness::TimedOut
     }
 }

@@ -56,12 +56,14 @@ pub(super) async fn set(
             say(format!("Broker {id} is not running, and is not cordoned."));
             continue;
         }
+
         let Some(before) = read(admin, id).await? else {
             say(format!(
                 "Broker {id} is too old to be cordoned, so new topics may still get replicas on it."
             ));
             continue;
         };
+
         match (
             write(admin, id, Some(ALL)).await,
             before.value.filter(|it| !it.is_empty() && it != ALL),
@@ -80,6 +82,7 @@ pub(super) async fn set(
             (Err(error), _) => return Err(error),
         }
     }
+
     Ok(())
 }
 
@@ -88,6 +91,7 @@ async fn name_unregistered(admin: &Admin, ids: &BTreeSet<i32>) {
     let Ok(cluster) = admin.describe_cluster_with_fenced_brokers().await else {
         return;
     };
+
     for id in ids - &cluster.nodes.iter().map(|node| node.id).collect() {
         say(format!(
             "No broker {id} is registered. Check the id, unless that broker is about to return."
@@ -125,15 +129,20 @@ pub(super) async fn lift(
                 }
                 None => say(format!("Broker {id} is not cordoned.")),
             }
+
             left.remove(&id);
         }
+
         if left.is_empty() {
             return Ok(());
         }
+
         let down = listed(&left, ", ");
+
         if !has_said_why {
             name_unregistered(admin, &left).await;
         }
+
         if is_dry_run || began.elapsed() >= timeout {
             return Err(Failure::text(format!(
                 "Only a running broker can lift its cordon, and these are not up: {down}."
@@ -141,6 +150,7 @@ pub(super) async fn lift(
         } else if !std::mem::replace(&mut has_said_why, true) {
             say(format!("Waiting for brokers to be up: {down}."));
         }
+
         sleep(POLL).await;
     }
 }

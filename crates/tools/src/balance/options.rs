@@ -121,6 +121,7 @@ fn rate(text: &str) -> Result<u64, InvalidRate> {
         "GiB" => Some(1 << 30),
         _ => None,
     };
+
     let rate = factor
         .and_then(|factor| number.parse::<i64>().ok()?.checked_mul(factor))
         .filter(|rate| *rate > 0);
@@ -137,6 +138,7 @@ mod tests {
             ["7", "20MB", "1 KiB/s"].map(|text| rate(text).unwrap()),
             [7, 20_000_000, 1024]
         );
+
         for wrong in ["", "0", "-1", "1.5MB", "MB", "10Mb", "9999999999999GB"] {
             assert!(rate(wrong).is_err(), "{wrong}");
         }

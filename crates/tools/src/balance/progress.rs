@@ -35,9 +35,11 @@ impl ProgressPrinter {
     /// outgrow it. `awaited` lists the brokers that moves wait for.
     pub(super) fn observe(&mut self, journal: &Journal, copied: u64, arriving: u64, awaited: &str) {
         self.first.get_or_insert((Instant::now(), copied));
+
         if self.advanced.1 != (journal.moves.done, arriving) {
             self.advanced = (Instant::now(), (journal.moves.done, arriving));
         }
+
         if self.reported_at.elapsed() >= REPORT_EVERY {
             self.report(journal, copied, awaited);
         }
@@ -45,6 +47,7 @@ impl ProgressPrinter {
 
     pub(super) fn report(&mut self, journal: &Journal, copied: u64, awaited: &str) {
         self.reported_at = Instant::now();
+
         let moves = journal.moves;
         let total = journal.bytes.total;
         let mut line = format!(
@@ -54,6 +57,7 @@ impl ProgressPrinter {
             size(copied),
             size(total)
         );
+
         let waiting = journal.running.keys().next();
         match (waiting, self.first) {
             _ if !awaited.is_empty() => {
@@ -78,6 +82,7 @@ impl ProgressPrinter {
             }
             _ => {}
         }
+
         say(format!("{line}."));
     }
 }

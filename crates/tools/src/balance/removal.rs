@@ -19,6 +19,7 @@ pub(super) async fn preview(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Fa
     let quorum = admin.describe_metadata_quorum().await?;
     refuse_needed_voters(&quorum, ids)?;
     refuse_holders(admin, ids).await?;
+
     for id in ids {
         let votes = quorum.voters.iter().any(|voter| voter.replica_id == *id);
         say(format!(
@@ -26,6 +27,7 @@ pub(super) async fn preview(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Fa
             if votes { "its vote and " } else { "" }
         ));
     }
+
     say("Nothing was changed.");
     Ok(())
 }
@@ -41,6 +43,7 @@ pub(super) async fn remove(
     refuse_holders(admin, ids).await?;
     wait_until_down(admin, ids, timeout).await?;
     refuse_holders(admin, ids).await?;
+
     for &id in ids {
         // The quorum changes by one voter at a time, and refuses another change until that one is committed.
         while let Some(voter) = admin
@@ -63,14 +66,17 @@ pub(super) async fn remove(
                     )));
                 }
             }
+
             sleep(POLL).await;
         }
+
         match admin.unregister_broker(id).await {
             Err(error) if error.code() != Some(ErrorCode::BrokerIdNotRegistered) => {
                 return Err(error.into());
             }
             _ => {}
         }
+
         match admin.unregister_controller(id).await {
             Err(error) if is_unsupported(&error) => {
                 say(format!(
@@ -83,6 +89,7 @@ pub(super) async fn remove(
             _ => say(format!("Node {id} is not registered.")),
         }
     }
+
     forget_rates(admin, ids).await
 }
 
@@ -97,6 +104,7 @@ async fn forget_rates(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failure>
     else {
         return Ok(());
     };
+
     if running.is_empty()
         && !former_rates.is_empty()
         && former_rates.keys().all(|id| ids.contains(&id.0))
@@ -107,6 +115,7 @@ async fn forget_rates(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failure>
             "A node that returns with one of these ids has the throttled rates of the last run: {ids}."
         ));
     }
+
     Ok(())
 }
 
@@ -121,6 +130,7 @@ async fn refuse_holders(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failur
             "This client may not describe {topic}, which the brokers may hold. Allow it Describe on all topics. Nothing was changed."
         )));
     }
+
     let held: usize = ids.iter().filter_map(|id| survey.held.get(id)).sum();
     if held > 0 {
         let held = counted(held, "replica");
@@ -129,6 +139,7 @@ async fn refuse_holders(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failur
             "The brokers still hold {held}. Run `dohle drain {ids} --yes` first. Nothing was changed."
         )));
     }
+
     Ok(())
 }
 
@@ -157,6 +168,7 @@ fn refuse_needed_voters(quorum: &QuorumInfo, ids: &BTreeSet<i32>) -> Result<(), 
     } else {
         return Ok(());
     };
+
     Err(Failure::text(format!("{reason} Nothing was changed.")))
 }
 
@@ -177,6 +189,7 @@ async fn wait_until_down(
                 .filter(|it| it.is_active || !it.is_silent())
                 .map(|it| it.id),
         );
+
         let running = listed(running.intersection(ids), ", ");
         if running.is_empty() {
             return Ok(());
@@ -187,6 +200,7 @@ async fn wait_until_down(
         } else if !std::mem::replace(&mut has_said_why, true) {
             say(format!("Waiting for nodes to go down: {running}."));
         }
+
         sleep(POLL).await;
     }
 }
@@ -209,10 +223,12 @@ mod tests {
                 voters: (1..=count).map(voter).collect(),
                 ..QuorumInfo::default()
             };
+
             refuse_needed_voters(&quorum, &ids.iter().copied().collect())
                 .err()
                 .map(|failure| failure.message())
         };
+
         assert_eq!([refusal(1, 5, &[4, 5]), refusal(0, 3, &[4])], [None, None]);
         assert!(
             refusal(1, 4, &[3, 4])

@@ -18,12 +18,14 @@ const LISTED_MAX: usize = 20;
 
 pub(super) fn show_plan(plan: &BalancePlan, options: &Common) -> io::Result<()> {
     let mut text = table(&brokers(plan));
+
     if !plan.moves.is_empty() {
         let shown = if options.all {
             plan.moves.len()
         } else {
             plan.moves.len().min(LISTED_MAX)
         };
+
         let mut rows = vec![
             ["PARTITION", "FROM", "TO", "COPIES"]
                 .map(str::to_owned)
@@ -31,6 +33,7 @@ pub(super) fn show_plan(plan: &BalancePlan, options: &Common) -> io::Result<()> 
         ];
         rows.extend(plan.moves[..shown].iter().map(row));
         text += &format!("\n{}", table(&rows));
+
         if shown < plan.moves.len() {
             text += &format!(
                 "... and {} more, which --all lists.\n",
@@ -38,10 +41,12 @@ pub(super) fn show_plan(plan: &BalancePlan, options: &Common) -> io::Result<()> 
             );
         }
     }
+
     text.push('\n');
     plan.remarks
         .iter()
         .for_each(|remark| text += &format!("{remark}\n"));
+
     if !plan.moves.is_empty() {
         let copies: u64 = plan.moves.iter().map(PlannedMove::copies).sum();
         text += &format!(
@@ -57,6 +62,7 @@ pub(super) fn show_plan(plan: &BalancePlan, options: &Common) -> io::Result<()> 
             counted(options.max_moves, "partition"),
         );
     }
+
     io::stdout().write_all(text.as_bytes())
 }
 
@@ -69,6 +75,7 @@ pub(super) async fn show_next_step(
     // A plan needs fewer permissions than the journal does.
     let journal = admin.read_journal().await.ok().flatten();
     let elections = plan.survey.needing_preferred_election.len();
+
     if let Some(journal) = journal {
         let command = journal.command();
         let line = format!(
@@ -76,6 +83,7 @@ pub(super) async fn show_next_step(
         );
         return writeln!(io::stdout(), "{line}");
     }
+
     let line = match goal {
         _ if !plan.moves.is_empty() => {
             "Nothing was changed. Add --yes to carry the plan out.".to_owned()
@@ -90,6 +98,7 @@ pub(super) async fn show_next_step(
         Goal::Balance { .. } if plan.remarks.is_empty() => "The cluster is balanced.".to_owned(),
         Goal::Balance { .. } => "The rest of the cluster is balanced.".to_owned(),
     };
+
     writeln!(io::stdout(), "{line}")
 }
 
@@ -98,6 +107,7 @@ fn brokers(plan: &BalancePlan) -> Vec<Vec<String>> {
         .loads
         .values()
         .any(|[load, _]| load.bytes_in + load.bytes_out > 0);
+
     let mut rows = vec![
         [
             "BROKER", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE", "IN/S", "OUT/S",
@@ -105,6 +115,7 @@ fn brokers(plan: &BalancePlan) -> Vec<Vec<String>> {
         .map(str::to_owned)
         .to_vec(),
     ];
+
     for (id, loads) in &plan.loads {
         let broker = plan
             .survey
@@ -112,6 +123,7 @@ fn brokers(plan: &BalancePlan) -> Vec<Vec<String>> {
             .brokers
             .iter()
             .find(|broker| broker.id == *id);
+
         let state = state_of(plan, *id);
         let change = |of: fn(&Load) -> String| match loads.each_ref().map(of) {
             [before, after] if before == after => before,
@@ -130,6 +142,7 @@ fn brokers(plan: &BalancePlan) -> Vec<Vec<String>> {
             change(|load| size(load.bytes_out)),
         ]);
     }
+
     rows.iter_mut()
         .for_each(|row| row.truncate(if has_traffic { 8 } else { 6 }));
     rows
@@ -159,11 +172,13 @@ pub(super) fn as_json(plan: &BalancePlan) -> Value {
     let brokers = plan.loads.iter().map(|(id, [before, after])| {
         json!({ "id": id.0, "state": state_of(plan, *id), "before": load(before), "after": load(after) })
     });
+
     let moves = plan.moves.iter().map(|it| {
         let paths = it
             .changed_paths
             .iter()
             .map(|(broker, path)| json!({ "broker": broker, "path": path }));
+
         json!({
             "topic": it.partition.0,
             "partition": it.partition.1,
@@ -173,6 +188,7 @@ pub(super) fn as_json(plan: &BalancePlan) -> Value {
             "copied_bytes": it.copied_bytes(),
         })
     });
+
     json!({
         "brokers": Value::from_iter(brokers),
         "moves": Value::from_iter(moves),
@@ -192,6 +208,7 @@ fn row(planned: &PlannedMove) -> Vec<String> {
         .changed_paths
         .iter()
         .for_each(|(id, path)| copies += &format!(", to {path} on broker {id}"));
+
     let (topic, index) = &planned.partition;
     vec![
         format!("{topic}-{index}"),

@@ -98,6 +98,7 @@ impl<'a> Run<'a> {
                 (claimed?.ok_or_else(|| Failure::text(text))?, true)
             }
         };
+
         Ok(Self {
             admin,
             maybe_not_started: journal.running.keys().cloned().collect(),
@@ -143,6 +144,7 @@ impl<'a> Run<'a> {
         {
             return Err(Halt::Superseded);
         }
+
         Ok(())
     }
 
@@ -169,6 +171,7 @@ impl<'a> Run<'a> {
             running,
             ..
         } = &mut self.journal;
+
         count.total = count.done + (running.len() + moves.len()) as u64;
         bytes.total = bytes.done
             + running
@@ -176,19 +179,24 @@ impl<'a> Run<'a> {
                 .map(|it| it.bytes)
                 .chain(moves.iter().map(PlannedMove::copied_bytes))
                 .sum::<u64>();
+
         let Progress { done, total } = *count;
+
         // The plan had to leave the inherited moves as they are.
         let has_inherited = !self.is_idle();
         self.check_ownership().await?;
+
         if has_inherited {
             say(format!(
                 "Resuming {} of an earlier run.",
                 counted(self.journal.running.len(), "move")
             ));
         }
+
         let mut started: Vec<&PlannedMove> = Vec::new();
         while !copying.is_empty() || !reordering.is_empty() || !self.is_idle() {
             self.absences.observe(self.admin.list_node_ids().await?);
+
             if copying.is_empty() && self.is_idle() {
                 let next = self.next_moves(&mut reordering, REORDERED_MAX).await?;
                 if !next.is_empty() {
@@ -205,24 +213,29 @@ impl<'a> Run<'a> {
             } else {
                 self.cancel_timed_out().await?;
                 self.check_disks(&started).await?;
+
                 let room =
                     usize::from(options.max_moves).saturating_sub(self.journal.running.len());
                 let next = self.next_moves(&mut copying, room).await?;
                 self.limit_brokers(options.throttle).await?;
+
                 if !next.is_empty() {
                     self.start(&next).await?;
                     started.extend(next);
                 }
             }
+
             sleep(POLL).await;
             self.check_ownership().await?;
             self.follow().await?;
             started.retain(|it| self.journal.running.contains_key(&it.partition));
         }
+
         if self.journal.moves.done > done {
             self.printer
                 .report(&self.journal, self.journal.bytes.done, "");
         }
+
         Ok(has_inherited || self.journal.moves.total < total)
     }
 
@@ -247,15 +260,19 @@ impl<'a> Run<'a> {
                 Readiness::TimedOut => self.subtract_from_totals(1, planned.copied_bytes()),
             }
         }
+
         waiting
             .into_iter()
             .rev()
             .for_each(|planned| queue.push_front(planned));
+
         if next.is_empty() {
             return Ok(next);
         }
+
         let bytes = |moves: &[&PlannedMove]| moves.iter().map(|it| it.copied_bytes()).sum::<u64>();
         let mut valid = self.still_valid(next.clone()).await?;
+
         // Producers may have used up the room since the plan was made.
         let rooms = self.rooms(&valid).await?;
         valid.retain(|planned| {
@@ -264,6 +281,7 @@ impl<'a> Run<'a> {
                 .all(|(it, _, room)| *it != &planned.partition || *room >= planned.size_bytes)
         });
         self.subtract_from_totals(next.len() - valid.len(), bytes(&next) - bytes(&valid));
+
         Ok(valid)
     }
 
@@ -287,6 +305,7 @@ impl<'a> Run<'a> {
             let disk = path.map_or_else(|| disks.values().next(), |path| disks.get(path))?;
             Some((&it.partition, id, disk.room_bytes?))
         };
+
         Ok(moves
             .iter()
             .flat_map(|it| targets(it).into_iter().filter_map(|id| room(it, id)))
@@ -324,10 +343,12 @@ impl<'a> Run<'a> {
                 added.chain(&it.changing_disks).map(|id| id.0),
             ) == Readiness::TimedOut
         });
+
         if !timed_out.is_empty() {
             self.take_back(&timed_out).await.map_err(Halt::Failed)?;
             self.conclude(&timed_out, &BTreeSet::new()).await?;
         }
+
         Ok(())
     }
 
@@ -338,10 +359,12 @@ impl<'a> Run<'a> {
         arrived: &BTreeSet<PartitionName>,
     ) -> Result<(), Halt> {
         throttles::remove_replicas(self.admin, ended).await?;
+
         for (partition, ours) in ended {
             self.journal.running.remove(partition);
             self.missing_since.remove(partition);
             self.maybe_not_started.remove(partition);
+
             if arrived.contains(partition) {
                 self.journal.moves.done += 1;
                 self.journal.bytes.done += ours.bytes;
@@ -349,6 +372,7 @@ impl<'a> Run<'a> {
                 self.subtract_from_totals(1, ours.bytes);
             }
         }
+
         self.save().await
     }
 
@@ -364,6 +388,7 @@ impl<'a> Run<'a> {
             !running.contains_key(partition) && !self.journal.running.contains_key(partition)
         };
         moves.retain(|it| current.get(&it.partition) == Some(&it.from) && is_free(&it.partition));
+
         Ok(moves)
     }
 
@@ -390,10 +415,12 @@ impl<'a> Run<'a> {
             self.limited = &self.limited - &unlimited;
             self.rates_checked_at = Instant::now();
         }
+
         let ids = self.absences.alive() - &self.limited;
         if ids.is_empty() {
             return Ok(());
         }
+
         let ids = throttles::note_rates(self.admin, &mut self.journal, &ids).await?;
         self.journal.throttles.retain(|earlier| *earlier != rate);
         self.journal.throttles.push(rate);
@@ -402,6 +429,7 @@ impl<'a> Run<'a> {
         throttles::set_rates(self.admin, &ids, rate).await?;
         self.is_starting = false;
         self.limited.extend(ids);
+
         Ok(())
     }
 
@@ -411,11 +439,13 @@ impl<'a> Run<'a> {
         self.is_starting = true;
         self.save().await?;
         throttles::add_replicas(self.admin, &entries).await?;
+
         let mut paths = LogDirMoves::new();
         for it in moves {
             let of_move = it.new_paths.iter().chain(&it.changed_paths);
             paths.extend(of_move.map(|(id, path)| ((*id, it.partition.clone()), path.clone())));
         }
+
         for ((id, partition), placed) in without_retries(self.admin)
             .alter_replica_log_dirs(&paths, Duration::ZERO)
             .await
@@ -440,6 +470,7 @@ impl<'a> Run<'a> {
                 Ok(()) => {}
             }
         }
+
         let placed: Vec<_> = moves
             .iter()
             .copied()
@@ -447,6 +478,7 @@ impl<'a> Run<'a> {
             .collect();
         self.reassign(&placed).await?;
         self.is_starting = false;
+
         Ok(())
     }
 
@@ -456,9 +488,11 @@ impl<'a> Run<'a> {
             .filter(|it| it.to != it.from)
             .map(|it| (it.partition.clone(), it.to.clone()))
             .collect();
+
         if targets.is_empty() {
             return Ok(());
         }
+
         // The planner keeps the replication factor, and Kafka before 4.1 cannot be asked to check that.
         for ((topic, index), result) in self
             .admin
@@ -476,6 +510,7 @@ impl<'a> Run<'a> {
                 _ => {}
             }
         }
+
         Ok(())
     }
 
@@ -493,8 +528,10 @@ impl<'a> Run<'a> {
                 .iter()
                 .any(|id| !answered.contains(&id.0))
         };
+
         let mut ended = self.journal.running.clone();
         ended.retain(|partition, ours| !is_under_way(partition, ours));
+
         let current = self.replicas_of(ended.keys()).await?;
         let mut arrived = BTreeSet::new();
         let mut overruled = None;
@@ -526,18 +563,22 @@ impl<'a> Run<'a> {
                 }
                 Some(_) => overruled = Some(partition.clone()),
             }
+
             true
         });
+
         if !ended.is_empty() {
             elect(self.admin, &arrived).await?;
             self.conclude(&ended, &arrived).await?;
         }
+
         if let Some((topic, index)) = overruled {
             let text = format!(
                 "Somebody else has cancelled or replaced the move of {topic}-{index}, so this run stops."
             );
             return Err(Halt::Failed(Failure::text(text)));
         }
+
         let ours = moves
             .iter()
             .filter(|(name, _)| self.journal.running.contains_key(*name));
@@ -548,20 +589,24 @@ impl<'a> Run<'a> {
                 "Broker {id} lacks its new replica of {topic}-{index}, so a disk may have failed. The same command plans the rest."
             ))));
         }
+
         // The wait for a broker has a limit of its own.
         let copying = moves
             .iter()
             .filter(|(name, _)| self.journal.running.contains_key(*name));
+
         if self.absences.awaited().next().is_some() {
             self.stalls.pause(Instant::now());
         } else if let Some(stall) = self.stalls.observe(copying, Instant::now()) {
             return Err(Halt::Stalled(stall));
         }
+
         let copied = self
             .journal
             .running
             .iter()
             .filter_map(|(name, ours)| Some(moves.get(name)?.copied_bytes.min(ours.bytes)));
+
         let arriving = self
             .journal
             .running
@@ -569,6 +614,7 @@ impl<'a> Run<'a> {
             .filter_map(|name| moves.get(name))
             .map(|it| it.copied_bytes)
             .sum();
+
         let copied = self.journal.bytes.done + copied.sum::<u64>();
         self.printer.observe(
             &self.journal,
@@ -576,6 +622,7 @@ impl<'a> Run<'a> {
             arriving,
             &listed(self.absences.awaited(), ", "),
         );
+
         Ok(())
     }
 
@@ -585,8 +632,10 @@ impl<'a> Run<'a> {
         if self.is_starting {
             sleep(HAND_OVER).await;
         }
+
         let count = self.take_back(&self.journal.running).await?;
         self.close().await?;
+
         say(match count {
             0 => "No move was under way.".to_owned(),
             _ => format!(
@@ -594,6 +643,7 @@ impl<'a> Run<'a> {
                 counted(count, "move")
             ),
         });
+
         Ok(())
     }
 
@@ -613,6 +663,7 @@ impl<'a> Run<'a> {
             .filter(|(_, it, ours)| is_reassignment_of(it, ours))
             .map(|it| it.0.clone())
             .collect();
+
         let mut orders = Replicas::new();
         let mut refusal = None;
         let refuse = |(topic, index): &PartitionName, reason: &str| {
@@ -621,11 +672,13 @@ impl<'a> Run<'a> {
                  the command again, or with --cancel."
             ))
         };
+
         // The controller refuses this only if the topic allows no unclean election. Otherwise, it gives up the records.
         for partition in self.held_by_new_replicas(moves, &reassigned).await? {
             reassigned.remove(&partition);
             refusal = refuse(&partition, "Only its new replicas are in sync.");
         }
+
         if !reassigned.is_empty() {
             for (partition, result) in self
                 .admin
@@ -634,6 +687,7 @@ impl<'a> Run<'a> {
             {
                 let left = &running[&partition].from;
                 let before = &node_ids(&moves[&partition].from);
+
                 match result {
                     Ok(())
                         if left != before
@@ -659,6 +713,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
+
         // A cancellation puts the replicas that were to leave last, which changes the preferred leader. The controller
         // refuses to restore an order that names a cordoned broker.
         if !orders.is_empty() {
@@ -674,6 +729,7 @@ impl<'a> Run<'a> {
                 ],
             )?;
         }
+
         let disks = both().flat_map(|(name, it, ours)| {
             let own = ours
                 .changing_disks
@@ -681,6 +737,7 @@ impl<'a> Run<'a> {
                 .filter(|id| it.changing_disks.contains(&id.0));
             own.map(|id| ((id.0, name.clone()), String::new()))
         });
+
         let disks: LogDirMoves = disks.collect();
         if !disks.is_empty() {
             let locations = self
@@ -692,6 +749,7 @@ impl<'a> Run<'a> {
                 .alter_replica_log_dirs(&locations.cancellations(&disks), Duration::ZERO)
                 .await)?;
         }
+
         let count = both()
             .filter(|(_, it, ours)| is_reassignment_of(it, ours) || changes_disk_of(it, ours))
             .count();
@@ -706,9 +764,11 @@ impl<'a> Run<'a> {
     ) -> Result<Vec<PartitionName>, ClientError> {
         let topics: BTreeSet<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
         let mut found = Vec::new();
+
         if topics.is_empty() {
             return Ok(found);
         }
+
         for (topic, described) in self.admin.describe_topics(&Vec::from_iter(topics)).await {
             if described
                 .as_ref()
@@ -716,6 +776,7 @@ impl<'a> Run<'a> {
             {
                 continue;
             }
+
             for it in described?
                 .partitions
                 .into_iter()
@@ -729,6 +790,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
+
         Ok(found)
     }
 
@@ -737,17 +799,20 @@ impl<'a> Run<'a> {
         throttles::remove_replicas(self.admin, &self.journal.running).await?;
         self.journal.running = Moves::new();
         throttles::restore_rates(self.admin, &mut self.journal).await?;
+
         let down = listed(self.journal.former_rates.keys(), ", ");
         if !down.is_empty() {
             say(format!(
                 "Brokers that are down keep the rates of this run: {down}. Once they are up, run `dohle rebalance --cancel`."
             ));
         }
+
         if self.can_store_journal {
             self.admin
                 .write_journal((!down.is_empty()).then_some(&self.journal))
                 .await?;
         }
+
         Ok(())
     }
 }
@@ -763,27 +828,33 @@ async fn claim_journal(
         let mut journal = earlier.clone().unwrap_or_default();
         journal.began_ms = now_ms().max(journal.began_ms + 1);
         journal.id = LiveRandomness.below(u64::MAX);
+
         if journal.draining != draining {
             journal.moves = Default::default();
             journal.bytes = Default::default();
             journal.draining = draining.clone();
         }
+
         admin.write_journal(Some(&journal)).await?;
+
         if let Some(earlier) = &earlier {
             say(format!("Taking over from `{}`.", earlier.command()));
             sleep(HAND_OVER).await;
         }
+
         let began = Instant::now();
         let mut shown = admin.read_journal().await?;
         while shown == earlier && began.elapsed() < PROPAGATION_MAX {
             sleep(POLL / 5).await;
             shown = admin.read_journal().await?;
         }
+
         // Otherwise, the earlier run has written once more.
         if shown.is_some_and(|it| it.began_ms >= journal.began_ms) {
             return Ok(Some(journal));
         }
     }
+
     Ok(None)
 }
 
@@ -828,6 +899,7 @@ pub(super) async fn elect(
                 Some(&together.iter().cloned().collect()),
             )
             .await?;
+
         for ((topic, index), result) in &results {
             if result
                 .as_ref()
@@ -838,6 +910,7 @@ pub(super) async fn elect(
                 ));
             }
         }
+
         let harmless = [
             ErrorCode::ElectionNotNeeded,
             ErrorCode::PreferredLeaderNotAvailable,
@@ -845,5 +918,6 @@ pub(super) async fn elect(
         ];
         all_except(results, &harmless)?;
     }
+
     Ok(())
 }

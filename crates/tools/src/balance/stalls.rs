@@ -47,6 +47,7 @@ impl StallWatch {
         now: Instant,
     ) -> Option<String> {
         self.observed_at = now;
+
         let (partitions, left): (BTreeSet<_>, Vec<u64>) = moves
             .map(|(name, it)| (name.clone(), it.total_bytes - it.copied_bytes))
             .unzip();
@@ -57,6 +58,7 @@ impl StallWatch {
             self.since = now;
             return None;
         }
+
         (now.duration_since(self.since) >= self.limit).then(|| {
             format!(
                 "These moves have not come closer to their end for {} s: {}.",
@@ -73,6 +75,7 @@ impl StallWatch {
             .iter()
             .take(NAMED_MAX)
             .map(|(topic, index)| format!("{topic}-{index}"));
+
         listed(
             names.chain((self.partitions.len() > NAMED_MAX).then(|| "...".to_owned())),
             ", ",
@@ -131,6 +134,7 @@ mod tests {
                 )
                 .is_some()
         });
+
         assert_eq!(stalls, [false, false, true]);
     }
 }

@@ -51,8 +51,10 @@ async fn read(
                 };
                 names.iter().map(|name| own(name)?.value.clone()).collect()
             });
+
             (resource, values)
         });
+
     described.collect()
 }
 
@@ -73,6 +75,7 @@ fn users_rates(journal: &Journal, id: i32, current: &Values) -> ThrottleRates {
     let former = journal.former_rates.get(&BrokerId(id));
     let users_rate = |current: &Option<String>, of: fn(&ThrottleRates) -> Option<u64>| {
         let current = current.as_ref().and_then(|value| value.trim().parse().ok());
+
         match former {
             Some(former) if current.is_some_and(|rate| journal.throttles.contains(&rate)) => {
                 of(former)
@@ -80,6 +83,7 @@ fn users_rates(journal: &Journal, id: i32, current: &Values) -> ThrottleRates {
             _ => current,
         }
     };
+
     // The values are in the order of `RATES`.
     ThrottleRates {
         leader: users_rate(&current[0], |it| it.leader),
@@ -99,7 +103,9 @@ async fn read_rates(
         &RATES,
     )
     .await;
+
     rates.retain(|_, result| !result.as_ref().is_err_and(ClientError::is_temporary));
+
     let mut rates = all(rates)?;
     Ok(ids
         .iter()
@@ -132,6 +138,7 @@ pub(super) async fn note_rates(
             .former_rates
             .insert(BrokerId(*id), users_rates(journal, *id, rates));
     }
+
     Ok(current.into_keys().collect())
 }
 
@@ -155,16 +162,19 @@ pub(super) async fn set_rates(
 pub(super) async fn restore_rates(admin: &Admin, journal: &mut Journal) -> Result<(), ClientError> {
     let ids = &admin.list_node_ids().await? & &journal.former_rates.keys().map(|id| id.0).collect();
     let current = read_rates(admin, &ids).await?;
+
     let former = |id: i32, rates| {
         let ThrottleRates {
             leader,
             follower,
             disks,
         } = users_rates(journal, id, rates);
+
         [leader, follower, disks]
             .map(|it| Some(it?.to_string()))
             .to_vec()
     };
+
     write(
         admin,
         current
@@ -174,9 +184,11 @@ pub(super) async fn restore_rates(admin: &Admin, journal: &mut Journal) -> Resul
         &RATES,
     )
     .await?;
+
     journal
         .former_rates
         .retain(|id, _| !current.contains_key(&id.0));
+
     if !journal.former_rates.is_empty()
         && let Ok(cluster) = admin.describe_cluster_with_fenced_brokers().await
     {
@@ -184,6 +196,7 @@ pub(super) async fn restore_rates(admin: &Admin, journal: &mut Journal) -> Resul
             .former_rates
             .retain(|id, _| cluster.nodes.iter().any(|node| node.id == id.0));
     }
+
     Ok(())
 }
 
@@ -223,6 +236,7 @@ pub(super) async fn entries_for(
     let entry = |planned: &&PlannedMove| {
         let (topic, index) = &planned.partition;
         let brokers = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
+
         let receivers: Vec<_> = planned.added_brokers().map(BrokerId).collect();
         let senders = if receivers.is_empty() {
             Vec::new()
@@ -243,6 +257,7 @@ pub(super) async fn entries_for(
                     .any(|it| it == "*" || *it == format!("{index}:{id}"))
             });
         }
+
         let [throttled_leaders, throttled_followers] = throttled;
         let changing_disks = planned
             .changed_paths
@@ -250,6 +265,7 @@ pub(super) async fn entries_for(
             .copied()
             .map(BrokerId)
             .collect();
+
         (
             planned.partition.clone(),
             JournalMove {
@@ -262,6 +278,7 @@ pub(super) async fn entries_for(
             },
         )
     };
+
     Ok(moves.iter().map(entry).collect())
 }
 
@@ -298,17 +315,20 @@ async fn change_lists(
                     .iter()
                     .for_each(|id| change(&mut list, format!("{index}:{id}")));
             }
+
             if list == entries(value.as_ref()) {
                 value.clone()
             } else {
                 Some(list.join(",")).filter(|it| !it.is_empty())
             }
         };
+
         let after: Values = before.iter().enumerate().map(of_side).collect();
         if after != before {
             changed.insert(resource, after);
         }
     }
+
     write(admin, changed, &LISTS).await
 }
 
@@ -328,14 +348,17 @@ async fn write(
         .await;
     results.retain(|_, result| !result.as_ref().is_err_and(is_deleted));
     all(results)?;
+
     let began = Instant::now();
     loop {
         let shown = read(admin, &wanted.keys().cloned().collect::<Vec<_>>(), names).await;
         wanted.retain(|resource, values| shown[resource].as_ref().is_ok_and(|it| it != values));
+
         // A value that never appears was overwritten by somebody else.
         if wanted.is_empty() || began.elapsed() > PROPAGATION_MAX {
             return Ok(());
         }
+
         sleep(POLL / 5).await;
     }
 }

@@ -18,6 +18,7 @@ pub(super) async fn list(
     out: &mut dyn Write,
 ) -> Ended {
     write!(out, "{{\"letters\": [")?;
+
     let mut reader = RecordReader::default();
     for (index, letter) in letters.iter().enumerate() {
         let name = &letter.record;
@@ -33,8 +34,10 @@ pub(super) async fn list(
             "record": content.as_ref().ok().map(record),
             "error": content.as_ref().err(),
         });
+
         write!(out, "{}\n{value}", if index == 0 { "" } else { "," })?;
     }
+
     writeln!(out, "\n]}}")?;
     Ok(reader.status())
 }
@@ -46,11 +49,13 @@ fn record(content: &LetterContent) -> Value {
         LetterContent::Copy(record) => ("copy", record),
         LetterContent::Gone => return Value::Null,
     };
+
     let encoded = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| BASE64_STANDARD.encode(bytes));
     let headers = record
         .headers
         .iter()
         .map(|(name, value)| json!({ "name": name, "value": encoded(value) }));
+
     json!({
         "origin": origin,
         "key": encoded(&record.key),

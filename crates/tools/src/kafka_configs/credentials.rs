@@ -36,6 +36,7 @@ fn upsertion(
             .map(|(number, rest)| (Some(number), rest))
             .ok_or_else(invalid)?,
     };
+
     let password = rest.strip_prefix("password=").ok_or_else(invalid)?;
     if password.is_empty() {
         ClientError::check(
@@ -43,6 +44,7 @@ fn upsertion(
             Some("Password must not be empty"),
         )?;
     }
+
     let iterations: i32 = match iterations {
         // Kafka's sign for its default.
         None | Some("-1") => ITERATIONS_MIN.cast_signed(),
@@ -70,6 +72,7 @@ pub(super) async fn alter(user: &str, changes: &Changes, admin: &Admin) -> Resul
         .iter()
         .filter_map(|name| Some((user.to_owned(), hash_of(name)?)))
         .collect();
+
     Ok(only(
         admin
             .alter_user_scram_credentials(set.collect::<Result<_, _>>()?, &deletions)
@@ -102,6 +105,7 @@ pub(super) async fn describe(
                         info.iterations
                     )
                 });
+
                 writeln!(
                     out,
                     "SCRAM credential configs for user-principal '{user}' are {}",
@@ -110,6 +114,7 @@ pub(super) async fn describe(
             }
         }
     }
+
     Ok(())
 }
 
@@ -129,6 +134,7 @@ mod tests {
                 (made.name.as_str(), made.mechanism, made.iterations),
                 ("alice", 2, iterations)
             );
+
             let salted =
                 ScramHash::Sha512.salted_password(password, &made.salt, iterations.unsigned_abs());
             assert_eq!(made.salted_password, salted, "{value}");

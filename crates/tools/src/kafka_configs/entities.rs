@@ -92,8 +92,10 @@ impl Entities {
                     all.join(", ")
                 )));
             };
+
             types.push(kind);
         }
+
         let mut names: Vec<String> = options
             .in_order(&["entity-name", "entity-default"])
             .map(|value| value.unwrap_or_default().to_owned())
@@ -104,12 +106,14 @@ impl Entities {
                 names.push(name.to_owned());
             }
         }
+
         for (option, kind) in DEFAULTS {
             if options.has(option) {
                 types.push(kind);
                 names.push(String::new());
             }
         }
+
         Ok(Self { types, names })
     }
 
@@ -117,6 +121,7 @@ impl Entities {
     pub(super) fn check(&self, options: &Options) -> Result<(), Failure> {
         let types = &self.types;
         let has = |kinds: &[EntityType]| types.iter().any(|kind| kinds.contains(kind));
+
         let listed = || {
             types
                 .iter()
@@ -124,7 +129,9 @@ impl Entities {
                 .collect::<Vec<_>>()
                 .join(",")
         };
+
         let refuse = |text: String| Err(Failure::Text(text));
+
         if let Some((_, twice)) = types
             .iter()
             .enumerate()
@@ -135,14 +142,17 @@ impl Entities {
                 twice.name()
             ));
         }
+
         if !options.has("bootstrap-server") && !options.has("bootstrap-controller") {
             return refuse(
                 "Either --bootstrap-server or --bootstrap-controller must be specified.".to_owned(),
             );
         }
+
         if types.is_empty() {
             return refuse("At least one entity type must be specified".to_owned());
         }
+
         let is_client_of_user =
             types.len() == 2 && has(&[EntityType::Users]) && has(&[EntityType::Clients]);
         if types.len() > 1 && !is_client_of_user {
@@ -150,6 +160,7 @@ impl Entities {
                 "Only 'users' and 'clients' entity types may be specified together".to_owned(),
             );
         }
+
         let long = ["entity-name", "entity-type", "entity-default"]
             .iter()
             .any(|option| options.has(option));
@@ -163,12 +174,14 @@ impl Entities {
                 "--entity-{type,name,default} should not be used in conjunction with specific entity flags".to_owned(),
             );
         }
+
         if options.has("bootstrap-server") && options.has("bootstrap-controller") {
             return refuse(
                 "Only one of --bootstrap-server or --bootstrap-controller can be specified"
                     .to_owned(),
             );
         }
+
         let mut named = self.names.iter().filter(|name| !name.is_empty());
         if has(&[EntityType::Brokers, EntityType::BrokerLoggers])
             && let Some(wrong) = named.clone().find(|name| name.parse::<i32>().is_err())
@@ -178,6 +191,7 @@ impl Entities {
                 "The entity name for {kind} must be a valid integer broker id, but it is: {wrong}"
             ));
         }
+
         if has(&[EntityType::Ips])
             && let Some(wrong) = named
                 .clone()
@@ -188,6 +202,7 @@ impl Entities {
                 "The entity name for {kind} must be a valid IP or resolvable host, but it is: {wrong}"
             ));
         }
+
         let has_name = named.next().is_some();
         let has_default = self.names.iter().any(String::is_empty);
         let with_defaults = has(&[
@@ -196,6 +211,7 @@ impl Entities {
             EntityType::Brokers,
             EntityType::Ips,
         ]);
+
         if options.has("describe") {
             if !with_defaults && options.has("entity-default") {
                 return refuse(format!(
@@ -203,26 +219,31 @@ impl Entities {
                     listed()
                 ));
             }
+
             if has(&[EntityType::BrokerLoggers]) && !has_name {
                 return refuse(format!(
                     "An entity name must be specified with --describe of {}",
                     listed()
                 ));
             }
+
             return Ok(());
         }
+
         if with_defaults && !has_name && !has_default {
             return refuse(
                 "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips"
                     .to_owned(),
             );
         }
+
         if !with_defaults && !has_name {
             return refuse(format!(
                 "An entity name must be specified with --alter of {}",
                 listed()
             ));
         }
+
         match ["add-config", "add-config-file", "delete-config"].map(|option| options.has(option)) {
             [true, true, _] => refuse("Only one of --add-config or --add-config-file must be specified".to_owned()),
             [false, false, false] => refuse(
@@ -264,6 +285,7 @@ mod tests {
                 )
             );
         }
+
         entities("--describe --entity-type topics").unwrap();
     }
 

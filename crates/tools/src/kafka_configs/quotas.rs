@@ -35,6 +35,7 @@ fn check(entities: &Entities, changes: &Changes) -> Result<(), Failure> {
         .chain(&changes.deleted)
         .map(String::as_str)
         .collect();
+
     let unexpected = |is_known: &dyn Fn(&str) -> bool| -> Vec<&str> {
         names
             .iter()
@@ -42,6 +43,7 @@ fn check(entities: &Entities, changes: &Changes) -> Result<(), Failure> {
             .filter(|name| !is_known(name))
             .collect()
     };
+
     let refuse = |what: &str, kind: &str, unexpected: Vec<&str>| {
         let is_added = kind == "ips"
             || changes
@@ -49,12 +51,14 @@ fn check(entities: &Entities, changes: &Changes) -> Result<(), Failure> {
                 .keys()
                 .any(|name| unexpected.contains(&name.as_str()));
         let done = if is_added { "added" } else { "deleted" };
+
         let shown =
             java::hash_order(unexpected, |name| name).join(if kind == "ips" { ", " } else { "," });
         Err(Failure::text(format!(
             "Only {what} can be {done} for '{kind}' using --bootstrap-server. Unexpected config names: {shown}"
         )))
     };
+
     if entities.types[0] == EntityType::Ips {
         let unexpected = unexpected(&|name| name == ADDRESS_QUOTA);
         return if unexpected.is_empty() {
@@ -63,6 +67,7 @@ fn check(entities: &Entities, changes: &Changes) -> Result<(), Failure> {
             refuse("connection quota configs", "ips", unexpected)
         };
     }
+
     if entities.types.contains(&EntityType::Clients) {
         let unexpected = unexpected(&|name| QUOTAS.contains(&name));
         return if unexpected.is_empty() {
@@ -71,28 +76,33 @@ fn check(entities: &Entities, changes: &Changes) -> Result<(), Failure> {
             refuse("quota configs", "clients", unexpected)
         };
     }
+
     let unexpected =
         unexpected(&|name| QUOTAS.contains(&name) || credentials::hash_of(name).is_some());
     if !unexpected.is_empty() {
         return refuse("quota and SCRAM credential configs", "users", unexpected);
     }
+
     if !names
         .iter()
         .any(|name| credentials::hash_of(name).is_some())
     {
         return Ok(());
     }
+
     if entities.names.iter().any(String::is_empty) {
         return Err(Failure::text(
             "The use of --entity-default or --user-defaults is not allowed with User SCRAM Credentials using \
              --bootstrap-server.",
         ));
     }
+
     if names.iter().any(|name| QUOTAS.contains(name)) {
         return Err(Failure::text(
             "Cannot alter both quota and SCRAM credential configs simultaneously for 'users' using --bootstrap-server.",
         ));
     }
+
     Ok(())
 }
 
@@ -106,6 +116,7 @@ async fn quotas(
             "More entity names specified than entity types",
         ));
     }
+
     let filter = entities.types.iter().enumerate().map(|(at, kind)| {
         let names = match entities.names.get(at) {
             None => QuotaMatch::Any,
@@ -114,6 +125,7 @@ async fn quotas(
         };
         (quota_type(*kind), names)
     });
+
     Ok(admin
         .describe_client_quotas(&filter.collect::<Vec<_>>())
         .await?)
@@ -125,6 +137,7 @@ pub(super) async fn alter(
     admin: &Admin,
 ) -> Result<(), Failure> {
     check(entities, changes)?;
+
     if changes
         .set
         .keys()
@@ -133,6 +146,7 @@ pub(super) async fn alter(
     {
         return credentials::alter(&entities.names[0], changes, admin).await;
     }
+
     let before = quotas(entities, admin).await?;
     let is_set = |name: &&String| {
         before
@@ -140,18 +154,21 @@ pub(super) async fn alter(
             .flat_map(|(_, values)| values)
             .any(|(key, _)| key == *name)
     };
+
     let unset: Vec<&str> = changes
         .deleted
         .iter()
         .filter(|name| !is_set(name))
         .map(String::as_str)
         .collect();
+
     if !unset.is_empty() {
         return Err(Failure::text(format!(
             "Invalid config(s): {}",
             unset.join(",")
         )));
     }
+
     let mut values = Vec::new();
     for (key, value) in &changes.set {
         let Ok(number) = value.parse() else {
@@ -159,9 +176,12 @@ pub(super) async fn alter(
                 "Cannot parse quota configuration value for {key}: {value}"
             )));
         };
+
         values.push((key.clone(), Some(number)));
     }
+
     values.extend(changes.deleted.iter().map(|key| (key.clone(), None)));
+
     let names = entities
         .names
         .iter()
@@ -173,6 +193,7 @@ pub(super) async fn alter(
         .map(quota_type)
         .zip(names)
         .collect();
+
     Ok(only(
         admin
             .alter_client_quotas(&[(entity, values)].into(), Execution::Apply)
@@ -192,11 +213,13 @@ pub(super) async fn describe(
             } else {
                 kind.name()
             };
+
             name.map_or_else(
                 || format!("the default {label}"),
                 |name| format!("{label} '{name}'"),
             )
         });
+
         let values = java::tight_hash_order(values, |(key, _)| key);
         let values = values
             .iter()
@@ -208,9 +231,11 @@ pub(super) async fn describe(
             java::joined(values, ", ")
         )?;
     }
+
     let are_users = entities.types == [EntityType::Users];
     if are_users && !entities.names.iter().any(String::is_empty) {
         credentials::describe(&entities.names, admin, out).await?;
     }
+
     Ok(())
 }

@@ -42,6 +42,7 @@ pub(super) async fn alter(
                 .map(|(name, it)| (name.clone(), Some(it.clone()))),
         )
         .collect();
+
     if kind == EntityType::BrokerLoggers {
         let known = admin
             .describe_configs(
@@ -49,10 +50,12 @@ pub(super) async fn alter(
                 &DescribeConfigsOptions::default(),
             )
             .await;
+
         let known: BTreeSet<String> = only(known)?
             .into_iter()
             .map(|setting| setting.name)
             .collect();
+
         // Dohle lists neither the former names of its modules nor those that have not logged yet, so it judges such
         // names itself.
         let is_unknown = |name: &&String| !known.contains(*name) && !name.contains("::");
@@ -61,6 +64,7 @@ pub(super) async fn alter(
             .map(|(name, _)| name)
             .filter(is_unknown)
             .collect();
+
         if !unknown.is_empty() {
             return Err(Failure::text(format!(
                 "Invalid broker logger(s): {}",
@@ -68,6 +72,7 @@ pub(super) async fn alter(
             )));
         }
     }
+
     Ok(only(
         admin
             .incremental_alter_configs(&[(resource, changes)].into(), Execution::Apply)
@@ -112,6 +117,7 @@ async fn names(kind: EntityType, admin: &Admin) -> Result<Vec<String>, Failure> 
                 .into_iter()
                 .map(|group| group.group_id)
                 .collect();
+
             names.extend(groups_with_settings(admin).await?.unwrap_or_default());
             names.into_iter().collect()
         }
@@ -135,6 +141,7 @@ pub(super) async fn describe(
                     .validate()
                     .map_err(|error| Failure::text(error.to_string()))?;
             }
+
             if !all && is_missing(kind, name, admin).await? {
                 writeln!(
                     out,
@@ -143,10 +150,12 @@ pub(super) async fn describe(
                 )?;
                 return Ok(());
             }
+
             vec![name.to_owned()]
         }
         None => names(kind, admin).await?,
     };
+
     let resources: Vec<_> = entities
         .iter()
         .map(|name| resource_type(kind).named(name))
@@ -160,6 +169,7 @@ pub(super) async fn describe(
             },
         )
         .await;
+
     for resource in resources {
         if resource.name.is_empty() {
             writeln!(
@@ -176,11 +186,13 @@ pub(super) async fn describe(
                 resource.name
             )?;
         }
+
         let mut settings = described[&resource].clone()?;
         settings.retain(|it| {
             all || kind == EntityType::BrokerLoggers || it.source == resource.own_source()
         });
         settings.sort_by(|a, b| a.name.cmp(&b.name));
+
         for setting in settings {
             let text = |value: &Option<String>| value.as_deref().unwrap_or("null").to_owned();
             let synonyms = setting
@@ -197,5 +209,6 @@ pub(super) async fn describe(
             )?;
         }
     }
+
     Ok(())
 }

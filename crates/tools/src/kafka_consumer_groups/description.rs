@@ -19,20 +19,25 @@ pub(super) async fn describe(
     output: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let is_verbose = options.has("verbose");
+
     // All are read before any is shown, as in Kafka: an error shows no half of the answer.
     let groups = all(admin.describe_consumer_groups(&groups).await)?;
     let mut tables = BTreeMap::new();
+
     if !options.has("members") && !options.has("state") {
         for (id, lags) in all(admin.describe_consumer_group_lag(&groups).await)? {
             let rows = rows(&groups[&id], &lags)?;
             tables.insert(id, rows);
         }
     }
+
     for (id, group) in groups {
         output.out.flush()?;
+
         if !is_shown(&id, &group, output)? {
             continue;
         }
+
         if options.has("members") {
             write_members(&id, &group, is_verbose, output.out)?;
         } else if options.has("state") {
@@ -41,6 +46,7 @@ pub(super) async fn describe(
             write_rows(&id, rows, is_verbose, output.out)?;
         }
     }
+
     Ok(())
 }
 
@@ -65,6 +71,7 @@ fn is_shown(
             "\nWarning: Consumer group '{id}' is rebalancing."
         )?,
     }
+
     Ok(true)
 }
 
@@ -90,6 +97,7 @@ fn rows(
             Err(error) if error.is_missing_leader() => None,
             listed => Some(listed?),
         };
+
         Ok(Row {
             partition: partition.clone(),
             committed,
@@ -97,8 +105,10 @@ fn rows(
             member: member.map(str::to_owned),
         })
     };
+
     let mut members: Vec<&MemberDescription> = group.members.iter().collect();
     members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
+
     let mut rows = Vec::new();
     for member in members {
         rows.extend(
@@ -108,6 +118,7 @@ fn rows(
                 .map(|it| row(it, [&member.id, &member.host, &member.client_id])),
         );
     }
+
     let assigned: BTreeSet<_> = group
         .members
         .iter()
@@ -118,6 +129,7 @@ fn rows(
             .filter(|partition| !assigned.contains(partition))
             .map(|it| row(it, [NONE; 3])),
     );
+
     rows.into_iter().collect()
 }
 
@@ -142,15 +154,18 @@ fn write_rows(
             out,
             "\n{group:group_width$} {topic:topic_width$} {index:10} "
         )?;
+
         if is_verbose {
             write!(out, "{epoch:15} ")?;
         }
+
         let [id, host, client_id] = member;
         write!(
             out,
             "{offset:15} {end:15} {lag:15} {id:id_width$} {host:host_width$} {client_id}"
         )
     };
+
     write(
         "GROUP",
         "TOPIC",
@@ -159,6 +174,7 @@ fn write_rows(
         ["CURRENT-OFFSET", "LOG-END-OFFSET", "LAG"],
         ["CONSUMER-ID", "HOST", "CLIENT-ID"],
     )?;
+
     for row in rows {
         let text =
             |number: Option<i64>| number.map_or(NONE.to_owned(), |number| number.to_string());
@@ -168,6 +184,7 @@ fn write_rows(
             .committed
             .and_then(|committed| committed.leader_epoch)
             .map(i64::from);
+
         let [member, host, client_id] = &row.member;
         write(
             id,
@@ -178,6 +195,7 @@ fn write_rows(
             [member, host, client_id],
         )?;
     }
+
     writeln!(out)
 }
 
@@ -196,16 +214,19 @@ fn write_members(
             .unwrap_or(0)
             .max(label.len())
     };
+
     let group_width = id.len().max(15);
     let id_width = width("CONSUMER-ID    ", &|member| member.id.len());
     let instance_width = width("GROUP-INSTANCE-ID", &|member| {
         member.instance_id.as_ref().map_or(0, String::len)
     });
+
     let host_width = width("HOST           ", &|member| member.host.len());
     let client_width = width("CLIENT-ID      ", &|member| member.client_id.len());
     let current_width = width("CURRENT-ASSIGNMENT  ", &|member| {
         assignment(&member.assignment).len()
     });
+
     let target_width = width("TARGET-ASSIGNMENT   ", &|member| {
         assignment(&member.target_assignment).len()
     });
@@ -213,31 +234,38 @@ fn write_members(
         .members
         .iter()
         .any(|member| member.instance_id.is_some());
+
     let is_mixed = [true, false]
         .iter()
         .all(|kind| group.members.iter().any(|it| it.is_upgraded == Some(*kind)));
     let mut write = |[group, member, instance, host, client_id, count]: [&str; 6],
                      more: [&str; 5]| {
         write!(out, "{group:group_width$} {member:id_width$} ")?;
+
         if has_instances {
             write!(out, "{instance:instance_width$} ")?;
         }
+
         write!(
             out,
             "{host:host_width$} {client_id:client_width$} {count:15} "
         )?;
+
         if is_verbose {
             let [epoch, current, target_epoch, target, upgraded] = more;
             write!(
                 out,
                 "{epoch:15} {current:current_width$} {target_epoch:15} {target:target_width$}"
             )?;
+
             if is_mixed {
                 write!(out, " {upgraded}")?;
             }
         }
+
         writeln!(out)
     };
+
     let header = [
         "GROUP",
         "CONSUMER-ID",
@@ -246,6 +274,7 @@ fn write_members(
         "CLIENT-ID",
         "#PARTITIONS",
     ];
+
     // The table begins after an empty line.
     let header = header.map(|label| if label == "GROUP" { "\nGROUP" } else { label });
     let group_header = format!("{:width$}", header[0], width = group_width + 1);
@@ -266,12 +295,14 @@ fn write_members(
             "UPGRADED",
         ],
     )?;
+
     for member in &group.members {
         let number =
             |number: Option<i32>| number.map_or(NONE.to_owned(), |number| number.to_string());
         let upgraded = member
             .is_upgraded
             .map_or(NONE.to_owned(), |it| it.to_string());
+
         let count = member.assignment.len().to_string();
         let target_epoch = number(group.assignment_epoch);
         write(
@@ -292,6 +323,7 @@ fn write_members(
             ],
         )?;
     }
+
     Ok(())
 }
 
@@ -307,6 +339,7 @@ fn write_state(
         port,
         ..
     } = &group.coordinator;
+
     let coordinator = format!("{host}:{port}  ({node})");
     let group_width = id.len().max(15);
     let coordinator_width = coordinator.len().max(25);
@@ -315,11 +348,14 @@ fn write_state(
             out,
             "\n{id:group_width$} {coordinator:coordinator_width$} {assignor:20} {state:20} "
         )?;
+
         if is_verbose {
             write!(out, "{epoch:15} {target:25} ")?;
         }
+
         write!(out, "{count}")
     };
+
     write([
         "GROUP",
         "COORDINATOR (ID)",
@@ -329,12 +365,14 @@ fn write_state(
         "TARGET-ASSIGNMENT-EPOCH",
         "#MEMBERS",
     ])?;
+
     let number = |number: Option<i32>| number.map_or(NONE.to_owned(), |number| number.to_string());
     let assignor = if group.assignor.is_empty() {
         NONE
     } else {
         &group.assignor
     };
+
     let epoch = number(group.group_epoch);
     let target = number(group.assignment_epoch);
     write([
@@ -346,6 +384,7 @@ fn write_state(
         &target,
         &group.members.len().to_string(),
     ])?;
+
     writeln!(out)
 }
 
@@ -364,8 +403,10 @@ mod tests {
             end_offset: Some(7),
             member: [NONE; 3].map(str::to_owned),
         };
+
         let mut out = Vec::new();
         write_rows("g1", &[row], false, &mut out).unwrap();
+
         let expected = "
 GROUP           TOPIC           PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG             CONSUMER-ID     HOST            CLIENT-ID
 g1              orders          0          3               7               4               -               -               -
@@ -386,7 +427,9 @@ g1              orders          0          3               7               4    
             ]),
             ..MemberDescription::default()
         };
+
         assert_eq!(assignment(&member.assignment), "b:2;orders:0,1");
+
         let group = ConsumerGroupDescription {
             coordinator: Node {
                 id: 1,
@@ -401,8 +444,10 @@ g1              orders          0          3               7               4    
             assignment_epoch: None,
             members: vec![member],
         };
+
         let mut out = Vec::new();
         write_members("g1", &group, false, &mut out).unwrap();
+
         let expected = "
 GROUP           CONSUMER-ID     HOST            CLIENT-ID       #PARTITIONS     \n\
 g1              m               /127.0.0.1      c               3               \n";

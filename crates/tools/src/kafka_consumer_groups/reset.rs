@@ -26,6 +26,7 @@ pub(super) async fn reset(
         .transpose()?;
     plan.iter()
         .for_each(|plan| warn_of_other_groups(plan, |group| groups.iter().any(|id| id == group)));
+
     let mut results: Plan = groups
         .iter()
         .map(|id| (id.clone(), Offsets::new()))
@@ -34,16 +35,19 @@ pub(super) async fn reset(
     if !inactive.is_empty() {
         let scope = scope(options, admin).await?;
         let target = target(options, plan)?;
+
         // All are planned before any changes, so that a mistake leaves no half of a reset.
         let plans = all(admin.plan_offset_reset(&inactive, &scope, &target).await)?;
         for (id, plan) in &plans {
             review(options, id, plan, &target, out)?;
             results.insert(id.clone(), new_offsets(plan));
         }
+
         if options.has("execute") {
             all(admin.apply_offset_reset(&plans).await)?;
         }
     }
+
     Ok(write_offsets(options, &results, !is_single, out)?)
 }
 
@@ -75,5 +79,6 @@ async fn inactive(
             _ => inactive.push(id),
         }
     }
+
     Ok(inactive)
 }

@@ -39,15 +39,19 @@ impl View {
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
         writeln!(out, "{}", title(path)?)?;
+
         let mut file = SegmentFile::open(path)?;
         file.size_bytes = file.size_bytes.min(self.size_bytes_max.unwrap_or(u64::MAX));
+
         let mut previous: i64 = -1;
         while let Some((header, batch)) = file.next_batch()? {
             let position = file.position - batch.len() as u64;
             write_batch(&header, &batch, position, out)?;
+
             if !self.shows_records {
                 continue;
             }
+
             for record in records(&batch)
                 .map_err(|error| Failure::File(format!("{path}, position {position}: {error}")))?
             {
@@ -58,10 +62,12 @@ impl View {
                         format!("  {previous} is followed by {}", record.offset),
                     );
                 }
+
                 previous = record.offset;
                 self.write_record(&header, &record, out)?;
             }
         }
+
         if file.position < file.size_bytes && self.size_bytes_max.is_none() {
             writeln!(
                 out,
@@ -70,6 +76,7 @@ impl View {
                 file_name(path)
             )?;
         }
+
         Ok(())
     }
 
@@ -80,6 +87,7 @@ impl View {
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
         let mut parts = Vec::new();
+
         if self.shows_record_metadata {
             let size = |bytes: &Option<Bytes>| {
                 bytes.as_ref().map_or(-1, |bytes| bytes.len().cast_signed())
@@ -90,6 +98,7 @@ impl View {
                     (base + record.offset.wrapping_sub(header.base_offset)) & i64::from(i32::MAX)
                 }
             };
+
             let names = java::joined(record.headers.iter().map(|(name, _)| name), ",");
             parts.push(format!(
                 "offset: {} {}: {}",
@@ -97,6 +106,7 @@ impl View {
                 time_kind(header),
                 record.timestamp
             ));
+
             parts.push(format!(
                 "keySize: {} valueSize: {}",
                 size(&record.key),
@@ -105,11 +115,13 @@ impl View {
             parts.push(format!("sequence: {sequence} headerKeys: [{names}]"));
             parts.extend(header.is_control().then(|| decoders::control(record)));
         }
+
         if let Some(decoder) = self.decoder.as_ref().filter(|_| !header.is_control()) {
             let (key, value) = decoder.decode(record)?;
             parts.extend(key.map(|key| format!("key: {key}")));
             parts.extend(value.map(|value| format!("payload: {value}")));
         }
+
         Ok(writeln!(
             out,
             "{}{}",
@@ -160,6 +172,7 @@ fn write_batch(
         |_| "unknown".to_owned(),
         |codec| format!("{codec:?}").to_lowercase(),
     );
+
     write!(
         out,
         "baseOffset: {} lastOffset: {} count: {} ",
@@ -167,32 +180,38 @@ fn write_batch(
         header.last_offset(),
         header.record_count
     )?;
+
     write!(
         out,
         "baseSequence: {} lastSequence: {last_sequence} ",
         header.base_sequence
     )?;
+
     write!(
         out,
         "producerId: {} producerEpoch: {} ",
         header.producer_id, header.producer_epoch
     )?;
+
     write!(
         out,
         "partitionLeaderEpoch: {} ",
         header.partition_leader_epoch
     )?;
+
     write!(
         out,
         "isTransactional: {} isControl: {} ",
         header.is_transactional(),
         header.is_control()
     )?;
+
     write!(
         out,
         "deleteHorizonMs: {} ",
         java::optional("OptionalLong", header.delete_horizon_ms())
     )?;
+
     write!(
         out,
         "position: {position} {}: {} size: {} ",
@@ -200,6 +219,7 @@ fn write_batch(
         header.max_timestamp,
         batch.len()
     )?;
+
     writeln!(
         out,
         "magic: {} compresscodec: {codec} crc: {} isvalid: {}",

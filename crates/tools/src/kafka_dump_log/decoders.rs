@@ -33,6 +33,7 @@ impl Decoder {
                 "--remote-log-metadata-decoder is not supported: only Apache Kafka writes such records, and its tool reads them",
             ));
         }
+
         Ok(if options.has("offsets-decoder") {
             Some(Self::Coordinator(CoordinatorLog::Group))
         } else if options.has("transaction-log-decoder") {
@@ -61,6 +62,7 @@ impl Decoder {
                 "Failed to decode message at offset {offset}: {cause}. Use another decoder."
             ))
         };
+
         match self {
             Self::Plain { key, value } => {
                 let text = |kind: &Plain, bytes: Option<&Bytes>| {
@@ -71,6 +73,7 @@ impl Decoder {
                         })
                         .transpose()
                 };
+
                 Ok((
                     text(key, record.key.as_ref())?,
                     text(value, record.value.as_ref())?,
@@ -106,6 +109,7 @@ impl Plain {
         let Some(class) = options.value(option)? else {
             return Ok(Self::Text);
         };
+
         match class.strip_prefix("org.apache.kafka.tools.api.") {
             Some("StringDecoder") => Ok(Self::Text),
             Some("IntegerDecoder") => Ok(Self::Integer),
@@ -138,6 +142,7 @@ fn of_coordinator(log: CoordinatorLog, key: &Bytes, record: &Record) -> Result<T
             None,
         ));
     };
+
     let key = Some(format!(
         r#"{{"type":"{kind}","data":{}}}"#,
         record_type.key_json(&mut key)?
@@ -145,6 +150,7 @@ fn of_coordinator(log: CoordinatorLog, key: &Bytes, record: &Record) -> Result<T
     let Some(value) = &record.value else {
         return Ok((key, Some("<DELETE>".to_owned())));
     };
+
     let (version, data) = record_type.value_json(value, Embedded::Json)?;
     let data = crate::formatter::in_kafkas_form(log, data);
     Ok((
@@ -167,11 +173,13 @@ fn of_metadata(value: &Bytes) -> Result<String, DecodeError> {
             "this is no known record of the metadata",
         ));
     };
+
     let mut name = String::new();
     for letter in schema.name().chars() {
         name.extend((letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
         name.push(letter.to_ascii_uppercase());
     }
+
     Ok(format!(
         r#"{{"type":"{name}","version":{version},"data":{}}}"#,
         schema.json(&mut reader, version, Embedded::Json)?
@@ -189,10 +197,12 @@ pub(super) fn control(record: &Record) -> String {
         "KRaftVersion",
         "KRaftVoters",
     ];
+
     let [key, value] = [&record.key, &record.value].map(|bytes| bytes.clone().unwrap_or_default());
     let text = || -> Result<String, DecodeError> {
         let mut key = Reader::new(&key);
         let mut fields = Reader::new(&value);
+
         let (_, kind) = (key.int16()?, key.int16()?);
         if kind == PRODUCER_RESET {
             return Ok(format!("controlType: PRODUCER_RESET({kind})"));
@@ -200,6 +210,7 @@ pub(super) fn control(record: &Record) -> String {
         let Some(label) = LABELS.get(usize::from(kind.cast_unsigned())) else {
             return Ok(format!("controlType: UNKNOWN({kind})"));
         };
+
         let version = fields.int16()?;
         Ok(match RecordSchema::find("control", kind.into()) {
             // The version is their first field.
@@ -213,5 +224,6 @@ pub(super) fn control(record: &Record) -> String {
             ),
         })
     };
+
     text().unwrap_or_else(|error| format!("invalid control record: {error}"))
 }

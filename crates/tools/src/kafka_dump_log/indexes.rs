@@ -59,6 +59,7 @@ impl Index {
     ) -> Result<Self, Failure> {
         let base = base_offset(path)?;
         let bytes = files::bytes(path)?;
+
         // Kafka fills the index of the active segment with zeros.
         let used = bytes
             .chunks_exact(entry_bytes)
@@ -100,14 +101,17 @@ pub(super) fn dump_offsets(
 ) -> Result<(), Failure> {
     let index = Index::of_offsets(path)?;
     let mut segment = SegmentFile::open(&sibling(path, "log"))?;
+
     if index.entries.is_empty() {
         return Ok(writeln!(out, "{path} is empty.")?);
     }
     if depth == Depth::Sanity {
         return index.check(path, out);
     }
+
     for (offset, position) in index.entries {
         segment.position = position.unsigned_abs();
+
         let found = segment
             .next_batch()?
             .map_or(-1, |(header, _)| header.last_offset());
@@ -118,10 +122,12 @@ pub(super) fn dump_offsets(
                 format!("  Index offset: {offset}, log offset: {found}"),
             );
         }
+
         if depth == Depth::Entries {
             writeln!(out, "offset: {offset} position: {position}")?;
         }
     }
+
     Ok(())
 }
 
@@ -133,9 +139,11 @@ pub(super) fn dump_times(
 ) -> Result<(), Failure> {
     let index = Index::of_times(path)?;
     let mut segment = SegmentFile::open(&sibling(path, "log"))?;
+
     if depth == Depth::Sanity {
         return index.check(path, out);
     }
+
     let offsets = Index::of_offsets(&sibling(path, "index"))?;
     let mut previous = -1;
     for (offset, time) in index.entries {
@@ -148,6 +156,7 @@ pub(super) fn dump_times(
                     );
                     findings.add("Found timestamp mismatch in :", path, line);
                 }
+
                 if previous >= time {
                     let line = format!(
                         "  Index timestamp: {time}, Previously indexed timestamp: {previous}"
@@ -167,11 +176,14 @@ pub(super) fn dump_times(
                 );
             }
         }
+
         if depth == Depth::Entries {
             writeln!(out, "timestamp: {time} offset: {offset}")?;
         }
+
         previous = time;
     }
+
     Ok(())
 }
 
@@ -185,10 +197,12 @@ fn batch_with(
     segment.position = earlier
         .last()
         .map_or(0, |(_, position)| position.unsigned_abs());
+
     while let Some((header, _)) = segment.next_batch()? {
         if header.last_offset() >= offset {
             return Ok(Some(header));
         }
     }
+
     Ok(None)
 }

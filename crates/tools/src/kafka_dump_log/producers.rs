@@ -15,6 +15,7 @@ const SNAPSHOT_HEADER_BYTES: usize = 10;
 pub(super) fn dump_aborted(path: &str, out: &mut dyn Write) -> Result<(), Failure> {
     for mut entry in files::bytes(path)?.chunks_exact(ABORTED_BYTES) {
         write!(out, "version: {}", entry.get_i16())?;
+
         for name in [
             "producerId",
             "firstOffset",
@@ -23,8 +24,10 @@ pub(super) fn dump_aborted(path: &str, out: &mut dyn Write) -> Result<(), Failur
         ] {
             write!(out, " {name}: {}", entry.get_i64())?;
         }
+
         writeln!(out)?;
     }
+
     Ok(())
 }
 
@@ -40,6 +43,7 @@ pub(super) fn dump_snapshot(path: &str, output: &mut Output<'_>) -> Result<(), F
             "Snapshot is corrupt: {path} has a wrong size, version or checksum"
         )?);
     }
+
     let out = &mut *output.out;
     for mut entry in bytes[SNAPSHOT_HEADER_BYTES..].chunks_exact(PRODUCER_BYTES) {
         write!(
@@ -48,16 +52,19 @@ pub(super) fn dump_snapshot(path: &str, output: &mut Output<'_>) -> Result<(), F
             entry.get_i64(),
             entry.get_i16()
         )?;
+
         let sequence = entry.get_i32();
         let offset = entry.get_i64();
         let delta = entry.get_i32();
         let time = entry.get_i64();
         write!(out, " coordinatorEpoch: {}", entry.get_i32())?;
+
         let open = java::optional(
             "OptionalLong",
             Some(entry.get_i64()).filter(|first| *first >= 0),
         );
         write!(out, " currentTxnFirstOffset: {open} lastTimestamp: {time}")?;
+
         if offset >= 0 {
             write!(
                 out,
@@ -69,7 +76,9 @@ pub(super) fn dump_snapshot(path: &str, output: &mut Output<'_>) -> Result<(), F
                 " lastOffset: {offset} offsetDelta: {delta} timestamp: {time}"
             )?;
         }
+
         writeln!(out)?;
     }
+
     Ok(())
 }

@@ -60,6 +60,7 @@ pub(super) fn name_and_level(text: &str) -> Result<(&str, i16), Failure> {
         .split_once('=')
         .ok_or_else(|| wrong("equals sign not found"))?;
     let level = level.trim();
+
     Ok((
         name.trim(),
         level
@@ -74,6 +75,7 @@ pub(super) fn write_mapping(release: Option<&str>, out: &mut dyn Write) -> Resul
         .unwrap_or_default();
     let level = metadata_version(release)?;
     writeln!(out, "{METADATA_VERSION}={level} ({release})")?;
+
     Ok(levels(level)
         .iter()
         .try_for_each(|(name, level)| writeln!(out, "{name}={level}"))?)
@@ -88,17 +90,21 @@ pub(super) fn write_dependencies(text: &str, out: &mut dyn Write) -> Result<(), 
     if name == METADATA_VERSION {
         return Ok(writeln!(out, "{} has no dependencies.", release(level)?)?);
     }
+
     if !FEATURES.contains(&name) {
         return Err(Failure::text(format!("Unknown feature: {name}")));
     }
+
     if !features::is_supported(name, level) {
         return Err(Failure::text(format!(
             "No feature:{name} with feature level {level}"
         )));
     }
+
     match features::required_metadata_version(name, level) {
         Some(required) => writeln!(out, "{name}={level} requires:\n    {}", release(required)?)?,
         None => writeln!(out, "{name}={level} has no dependencies.")?,
     }
+
     Ok(())
 }

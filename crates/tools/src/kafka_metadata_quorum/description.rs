@@ -36,6 +36,7 @@ pub(super) async fn status(admin: &Admin, out: &mut dyn Write) -> Result<(), Fai
         (now @ 0.., then @ 0..) => now - then,
         _ => -1,
     };
+
     let members = |replicas: &[ReplicaState]| {
         java::list(replicas.iter().map(|replica| member(replica, &state)))
     };
@@ -54,17 +55,20 @@ pub(super) async fn status(admin: &Admin, out: &mut dyn Write) -> Result<(), Fai
     ] {
         writeln!(out, "{label:24}{value}")?;
     }
+
     Ok(())
 }
 
 fn member(replica: &ReplicaState, quorum: &QuorumInfo) -> String {
     let mut fields = vec![format!("\"id\": {}", replica.replica_id)];
+
     if !replica.replica_directory_id.is_zero() {
         fields.push(format!(
             "\"directoryId\": \"{}\"",
             replica.replica_directory_id
         ));
     }
+
     if let Some(endpoints) = quorum
         .endpoints
         .get(&replica.replica_id)
@@ -73,6 +77,7 @@ fn member(replica: &ReplicaState, quorum: &QuorumInfo) -> String {
         let endpoints = endpoints.iter().map(|it| format!("\"{}\"", endpoint(it)));
         fields.push(format!("\"endpoints\": {}", java::list(endpoints)));
     }
+
     format!("{{{}}}", fields.join(", "))
 }
 
@@ -82,6 +87,7 @@ pub(super) async fn replication(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let (state, leader) = quorum(admin).await?;
+
     let time = |ms: i64| {
         if shows_ages && ms >= 0 {
             format!("{} ms ago", now_ms() - ms)
@@ -89,12 +95,14 @@ pub(super) async fn replication(
             ms.to_string()
         }
     };
+
     let followers = state
         .voters
         .iter()
         .filter(|it| it.replica_id != leader.replica_id)
         .map(|it| (it, "Follower"));
     let observers = state.observers.iter().map(|it| (it, "Observer"));
+
     let mut table = Table::new([
         "NodeId",
         "DirectoryId",
@@ -104,6 +112,7 @@ pub(super) async fn replication(
         "LastCaughtUpTimestamp",
         "Status",
     ]);
+
     for (it, role) in [(&leader, "Leader")]
         .into_iter()
         .chain(followers)
@@ -122,5 +131,6 @@ pub(super) async fn replication(
             &role,
         ]);
     }
+
     Ok(table.write(out)?)
 }

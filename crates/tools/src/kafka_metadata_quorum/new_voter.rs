@@ -18,10 +18,12 @@ impl NewVoter {
         configuration
             .get("node.id")
             .ok_or_else(|| doubt("node.id not found in configuration file"))?;
+
         let id = configuration.number("node.id", 0)?;
         if id < 0 {
             return Err(doubt("node.id was negative in configuration file"));
         }
+
         if !configuration
             .get("process.roles")
             .is_some_and(|roles| roles.contains("controller"))
@@ -30,6 +32,7 @@ impl NewVoter {
                 "process.roles did not contain 'controller' in configuration file",
             ));
         }
+
         let directory = directory_id(configuration)?;
         let names = configuration
             .get("controller.listener.names")
@@ -38,6 +41,7 @@ impl NewVoter {
             .split(',')
             .map(|name| listener(configuration, name.trim()))
             .collect::<Result<_, _>>()?;
+
         Ok(Self {
             id,
             directory,
@@ -84,12 +88,14 @@ fn listener(configuration: &Properties, name: &str) -> Result<RaftVoterEndpoint,
         } else {
             host.trim_matches(['[', ']'])
         };
+
         Some(RaftVoterEndpoint {
             name: name.clone(),
             host: host.to_owned(),
             port: port.parse().ok()?,
         })
     });
+
     found.ok_or_else(|| {
         Failure::text(format!(
             "Cannot find information about controller listener name: {name}"

@@ -28,8 +28,10 @@ pub(super) fn tree(snapshot: &Snapshot) -> Node {
             Node::directory(values.map(|(name, value)| (name, Node::Text(java::double(value))))),
         )
     });
+
     let brokers = Node::directory(image.brokers().map(|it| (it.id, broker(it))));
     let controllers = Node::directory(image.controllers().map(|it| (it.id, controller(it))));
+
     let users = |mechanism| {
         Node::directory(
             accounts
@@ -38,8 +40,10 @@ pub(super) fn tree(snapshot: &Snapshot) -> Node {
                 .map(|(user, _, it)| (user, credential(it))),
         )
     };
+
     let by_id = Node::directory(image.topics().map(|it| (it.id, topic(it))));
     let by_name = Node::directory(image.topics().map(|it| (&it.name, topic(it))));
+
     // Kafka has no number before the first block.
     let next_producer_id = Some(image.next_producer_id())
         .filter(|id| *id > 0)
@@ -71,6 +75,7 @@ pub(super) fn tree(snapshot: &Snapshot) -> Node {
             Node::directory([("byId", by_id), ("byName", by_name)]),
         ),
     ]);
+
     Node::directory([
         ("image", image),
         (
@@ -117,6 +122,7 @@ fn features(levels: &BTreeMap<String, i16>) -> Node {
             .get(METADATA_VERSION)
             .map(|level| known(level_name(*level))),
     );
+
     let others = levels.iter().filter(|(name, _)| *name != METADATA_VERSION);
     let others = others.map(|(name, level)| (format!("finalized_{name}"), Node::text(level)));
     Node::directory(others.chain([("metadataVersion".to_owned(), Node::Text(release))]))
@@ -132,10 +138,12 @@ fn configs(image: &Image) -> Node {
             config_resource_type::GROUP => "GROUP",
             _ => "UNKNOWN",
         };
+
         let settings = image
             .overrides(resource)
             .into_iter()
             .map(|(name, value)| (name, Node::Text(value)));
+
         (
             if name.is_empty() {
                 kind.to_owned()
@@ -183,6 +191,7 @@ fn broker(it: &BrokerImage) -> Node {
     // Java compares the two halves of an id as signed numbers.
     let mut directories = it.log_directories.clone();
     directories.sort_by_key(|id| i128::from_be_bytes(id.0.0));
+
     object(
         "BrokerRegistration",
         &[
@@ -236,6 +245,7 @@ fn supported(features: &BTreeMap<String, FeatureRange>) -> String {
             format!("{name}: {min}-{max}")
         }
     });
+
     format!("{{{}}}", java::joined(ranges, ", "))
 }
 
@@ -261,6 +271,7 @@ fn entity_name(entity: &QuotaEntity) -> String {
             name.as_deref().unwrap_or_default()
         )
     });
+
     java::joined(parts, "_")
 }
 

@@ -33,9 +33,12 @@ impl<'a> Shell<'a> {
         let Some((command, given)) = words.split_first() else {
             return Ok(());
         };
+
         self.history.push(words.join(" "));
+
         let here = [".".to_owned()];
         let paths = if given.is_empty() { &here } else { given };
+
         match command.as_str() {
             "ls" => self.list(paths, out),
             "cat" | "tree" | "find" => paths
@@ -80,6 +83,7 @@ impl<'a> Shell<'a> {
                 if command == "find" { "no" } else { "No" }
             )?;
         }
+
         found
             .into_iter()
             .try_for_each(|(_, node)| match (command, node) {
@@ -96,28 +100,34 @@ impl<'a> Shell<'a> {
             if found.is_empty() {
                 writeln!(out, "ls: {path}: no such file or directory.")?;
             }
+
             all.extend(
                 found
                     .into_iter()
                     .map(|(mut names, node)| (names.pop().unwrap_or("/"), node)),
             );
         }
+
         all.sort_by_key(|(_, node)| matches!(node, Node::Directory(_)));
+
         for (at, (name, node)) in all.iter().enumerate() {
             match node {
                 Node::Text(_) => writeln!(out, "{name}")?,
                 Node::Directory(children) if all.len() == 1 || children.is_empty() => {}
                 Node::Directory(_) => writeln!(out, "{}{name}:", if at == 0 { "" } else { "\n" })?,
             }
+
             node.children()
                 .try_for_each(|(name, _)| writeln!(out, "{name}"))?;
         }
+
         Ok(())
     }
 }
 
 fn write_paths(path: &str, node: &Node, out: &mut dyn Write) -> Result<()> {
     writeln!(out, "{path}")?;
+
     node.children().try_for_each(|(name, child)| {
         write_paths(
             &format!("{}/{name}", path.trim_end_matches('/')),
@@ -131,10 +141,12 @@ fn write_content(node: &Node, indent: usize, out: &mut dyn Write) -> Result<()> 
     if let Node::Text(text) = node {
         writeln!(out, "{:indent$}{text}", "")?;
     }
+
     for (name, child) in node.children() {
         writeln!(out, "{:indent$}{name}:", "")?;
         write_content(child, indent + 2, out)?;
     }
+
     Ok(())
 }
 
@@ -153,6 +165,7 @@ mod tests {
         for line in ["cd a", "pwd", "cat x ../b /?/*", "cd x", "cd y", "cd", "ls"] {
             shell.run(&shlex::split(line).unwrap(), &mut out).unwrap();
         }
+
         assert_eq!(
             String::from_utf8(out).unwrap(),
             "/a\n1\n2\n1\ncd: x: not a directory.\ncd: y: no such directory.\na\nb\n"

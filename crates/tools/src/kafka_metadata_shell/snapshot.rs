@@ -38,6 +38,7 @@ pub(super) fn read(path: &str) -> Result<Snapshot, Failure> {
             other => replay.apply(&other).map_err(|error| unfit(path, &error))?,
         }
     }
+
     features.retain(|_, level| *level > 0);
     Ok(Snapshot {
         image: replay.image().clone(),
@@ -66,6 +67,7 @@ fn committed_records(path: &str) -> Result<(Vec<MetadataRecord>, BatchHeader), F
                 &format!("the batch at offset {} is damaged", header.base_offset),
             ));
         }
+
         for record in records(&batch)
             .map_err(|error| unfit(path, &error))?
             .into_iter()
@@ -84,9 +86,12 @@ fn committed_records(path: &str) -> Result<(Vec<MetadataRecord>, BatchHeader), F
                 other => all.push(other),
             }
         }
+
         last = Some(header);
     }
+
     all.truncate(transaction_start.unwrap_or(usize::MAX));
+
     let last = last.filter(|_| file.position == file.size_bytes);
     Ok((
         all,

@@ -23,6 +23,7 @@ impl Node {
                 .into_iter()
                 .map(|(name, node)| (name.to_string(), node)),
         );
+
         Self::Directory(by_name)
     }
 
@@ -46,6 +47,7 @@ impl Node {
                 _ => steps.push(step),
             }
         }
+
         let mut found = vec![(Vec::new(), self)];
         for step in steps {
             let pattern = Pattern::new(step);
@@ -59,6 +61,7 @@ impl Node {
                 );
             }
         }
+
         found
     }
 }

@@ -30,6 +30,7 @@ impl Period {
         records
             .iter()
             .for_each(|record| self.volume.add(record.value.as_ref().map_or(0, Bytes::len)));
+
         for run in records.chunk_by(|a, b| a.timestamp_ms == b.timestamp_ms) {
             self.latencies.add(
                 u64::try_from(now_ms - run[0].timestamp_ms).unwrap_or(0),
@@ -44,6 +45,7 @@ impl Period {
         let (rate, mebibytes) = self.volume.rates(self.began.elapsed());
         let mean = self.latencies.mean();
         let max = self.latencies.max();
+
         format!(
             "{count} {label} sent, {rate:.rate_digits$} records/sec ({mebibytes:.2} MB/sec), {mean:.digits$} ms avg latency, \
              {max:.digits$} ms max latency"
@@ -89,6 +91,7 @@ impl<'a> Report<'a> {
                 "Warmup first {warmup_records} records. Steady state results will print after the complete test summary."
             )?;
         }
+
         out.flush()?;
         let total = Period::begin();
         let window = Period::begin();
@@ -113,23 +116,29 @@ impl<'a> Report<'a> {
                 self.add(&records);
                 continue;
             };
+
             self.refused += records.len();
+
             if self.first_error.is_none() {
                 warn(&format!("records were not sent: {error}"));
                 self.first_error = Some(error);
             }
         }
+
         if self.window.volume.records == 0 || self.window.began.elapsed() < self.interval {
             return Ok(());
         }
+
         if self.steady.is_some() && !std::mem::replace(&mut self.has_announced_steady, true) {
             writeln!(self.out, "In steady state.")?;
         }
+
         writeln!(
             self.out,
             "{}.",
             std::mem::replace(&mut self.window, Period::begin()).summary("records", 1, 1)
         )?;
+
         self.out.flush()
     }
 
@@ -140,11 +149,13 @@ impl<'a> Report<'a> {
                 .saturating_sub(self.total.volume.records),
         )
         .unwrap_or(usize::MAX);
+
         if let Some(steady) = records.get(warming..).filter(|_| self.warmup_records > 0) {
             self.steady
                 .get_or_insert_with(Period::begin)
                 .add(steady, now);
         }
+
         self.total.add(records, now);
         self.window.add(records, now);
         self.batches += 1;
@@ -172,6 +183,7 @@ impl<'a> Report<'a> {
                 volume.records as f64 / self.batches.max(1) as f64,
             ),
         ];
+
         writeln!(
             self.out,
             "{}",

@@ -16,6 +16,7 @@ use crate::tool::{Ended, Failure};
 pub(super) fn state(locations: &ReplicaLocations, replica: &Replica, wanted: &str) -> String {
     let broker = replica.0;
     let partition = java::partition(&replica.1);
+
     match [&locations.current, &locations.future]
         .map(|kind| kind.get(replica).map(|it| it.path.as_str()))
     {
@@ -75,12 +76,14 @@ pub(super) async fn start(
     out: &mut dyn Write,
 ) -> Ended {
     out.flush()?;
+
     let mut late = Vec::new();
     let mut failure = None;
     for (replica, result) in admin.alter_replica_log_dirs(moves, patience).await {
         let broker = replica.0;
         let partition = java::partition(&replica.1);
         let path = &moves[&replica];
+
         match result {
             Ok(()) => {
                 writeln!(
@@ -97,6 +100,7 @@ pub(super) async fn start(
             ))),
         }
     }
+
     match (failure, late.len()) {
         (Some(failure), _) => Err(Failure::Text(failure)),
         (None, 0) => Ok(ExitCode::SUCCESS),

@@ -41,6 +41,7 @@ impl Plan {
     pub(super) fn read(path: &str) -> Result<Self, Failure> {
         let file: PlanFile = json_file::read(path, EXAMPLE)?;
         json_file::check_version(file.version)?;
+
         let mut plan = Self::default();
         let mut entries = BTreeMap::new();
         for Entry {
@@ -60,21 +61,25 @@ impl Plan {
                     "Size of replicas list {replicas} is different from size of log dirs list {paths} for partition {topic}-{partition}"
                 )));
             }
+
             let name = (topic, partition);
             let entry = (replicas.clone(), log_dirs.clone());
             if *entries.entry(name.clone()).or_insert_with(|| entry.clone()) != entry {
                 return Err(Failure::Text(duplicates([name].into())));
             }
+
             let placed = replicas
                 .iter()
                 .map(|broker| (*broker, name.clone()))
                 .zip(log_dirs.unwrap_or_default());
             plan.directories
                 .extend(placed.filter(|(_, path)| path != ANY));
+
             if plan.replicas.insert(name.clone(), replicas).is_some() {
                 plan.repeated.insert(name);
             }
         }
+
         Ok(plan)
     }
 
@@ -93,6 +98,7 @@ impl Plan {
                 )
             })
             .collect();
+
         let mistake = if self.replicas.is_empty() {
             "Partition reassignment list cannot be empty".to_owned()
         } else if self.replicas.values().any(Vec::is_empty) {
@@ -107,6 +113,7 @@ impl Plan {
         } else {
             return Ok(());
         };
+
         Err(Failure::Text(mistake))
     }
 
@@ -141,6 +148,7 @@ pub(super) fn to_json(replicas: &Replicas, directories: &LogDirMoves) -> String 
                 .map_or(ANY, String::as_str)
                 .to_owned()
         };
+
         Entry {
             topic: name.0.clone(),
             partition: name.1,
@@ -148,6 +156,7 @@ pub(super) fn to_json(replicas: &Replicas, directories: &LogDirMoves) -> String 
             log_dirs: Some(brokers.iter().map(path).collect()),
         }
     });
+
     serde_json::to_string(&PlanFile {
         version: Some(1),
         partitions: entries.collect(),

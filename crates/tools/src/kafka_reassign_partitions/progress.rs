@@ -16,15 +16,18 @@ pub(super) async fn show(
     if !shows_progress() || admin.cluster().endpoint() == Endpoint::Controller {
         return Ok(());
     }
+
     output.out.flush()?;
     let mut brokers = plan::brokers_of(moves);
     brokers.extend(running.values().flat_map(|it| &it.replicas));
+
     match admin.describe_replica_log_dirs(&brokers).await {
         Ok(locations) => lines(running, &locations)
             .iter()
             .try_for_each(|line| writeln!(output.err, "{line}"))?,
         Err(error) => writeln!(output.err, "The progress is not known: {}", error.message())?,
     }
+
     Ok(())
 }
 
@@ -35,6 +38,7 @@ fn lines(running: &Reassignments, locations: &ReplicaLocations) -> Vec<String> {
         let total = mebibytes(total.unsigned_abs());
         format!("{topic}-{index}: {percent} % of {total:.1} MiB copied to broker {broker}")
     };
+
     let mut lines = Vec::new();
     for (partition, it) in running {
         let replica = |broker: &i32| (*broker, partition.clone());
@@ -44,6 +48,7 @@ fn lines(running: &Reassignments, locations: &ReplicaLocations) -> Vec<String> {
             .map(|broker| size(&replica(broker)))
             .max()
             .unwrap_or(0);
+
         lines.extend(
             it.adding_replicas
                 .iter()
@@ -51,6 +56,7 @@ fn lines(running: &Reassignments, locations: &ReplicaLocations) -> Vec<String> {
                 .map(|new| line(&new, size(&new), total)),
         );
     }
+
     for (replica, copy) in &locations.future {
         lines.push(format!(
             "{}, {}",
@@ -58,6 +64,7 @@ fn lines(running: &Reassignments, locations: &ReplicaLocations) -> Vec<String> {
             copy.path
         ));
     }
+
     lines
 }
 
@@ -79,6 +86,7 @@ mod tests {
                 },
             )
         };
+
         let locations = ReplicaLocations {
             current: [at(1, 8), at(2, 2)].into(),
             future: [at(1, 4)].into(),

@@ -35,10 +35,13 @@ pub(super) async fn generate(
 ) -> Result<(), Failure> {
     let brokers = options.broker_ids("broker-list")?;
     refuse_repeated("Broker list", &brokers)?;
+
     let file: TopicFile = json_file::read(options.text("topics-to-move-json-file")?, EXAMPLE)?;
     json_file::check_version(file.version)?;
+
     let topics: Vec<String> = file.topics.into_iter().map(|entry| entry.topic).collect();
     refuse_repeated("List of topics to reassign", &topics)?;
+
     let current = current_replicas(admin, &topics).await?;
     let candidates = candidates(admin, &brokers, !options.has("disable-rack-aware")).await?;
     let mut proposed = Replicas::new();
@@ -53,11 +56,13 @@ pub(super) async fn generate(
             );
         }
     }
+
     writeln!(
         out,
         "Current partition replica assignment\n{}\n",
         directories::as_plan(admin, &current).await?
     )?;
+
     Ok(writeln!(
         out,
         "Proposed partition reassignment configuration\n{}",
@@ -94,6 +99,7 @@ async fn candidates(
             )),
         }
     }
+
     if candidates.iter().any(|it| it.rack.is_some())
         && candidates.iter().any(|it| it.rack.is_none())
     {
@@ -101,5 +107,6 @@ async fn candidates(
             "Not all brokers have rack information. Set broker.rack on all, or use --disable-rack-aware.",
         ));
     }
+
     Ok(candidates)
 }

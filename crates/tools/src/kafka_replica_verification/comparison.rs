@@ -48,6 +48,7 @@ pub(super) fn compare(copies: &Copies, mut offset: i64) -> Comparison {
                 }
             }
         }
+
         let (first, last_offset, checksum, _) = batches[0];
         for (broker, its_offset, its_checksum, batch) in batches {
             if its_offset != last_offset {
@@ -59,9 +60,11 @@ pub(super) fn compare(copies: &Copies, mut offset: i64) -> Comparison {
                     findings,
                 };
             }
+
             let unmatched = |detail: String| {
                 format!(" has unmatched checksum at offset {last_offset}; {detail}")
             };
+
             if its_checksum != checksum {
                 findings.push(unmatched(format!(
                     "replica {first}'s checksum {checksum}; replica {broker}'s checksum {its_checksum}"
@@ -71,6 +74,7 @@ pub(super) fn compare(copies: &Copies, mut offset: i64) -> Comparison {
                 findings.push(unmatched(format!("replica {broker}'s records are damaged")));
             }
         }
+
         offset = last_offset + 1;
     }
 }
@@ -126,12 +130,14 @@ mod tests {
             Some(2),
             Some("unmatched checksum at offset 1; replica 1's checksum"),
         );
+
         check(
             batch(&["a"]),
             2,
             None,
             Some("replica 1's offset 1 doesn't match replica 2's offset 0"),
         );
+
         let mut damaged = batch(&["a", "b"]);
         *damaged.last_mut().unwrap() ^= 1;
         check(damaged, 2, Some(2), Some("replica 2's records are damaged"));

@@ -26,6 +26,7 @@ pub(super) async fn delete_groups(
         true => states.keys().map(String::as_str).collect(),
         false => options.values("group").collect(),
     };
+
     let mut empty = Vec::new();
     let mut results = BTreeMap::new();
     for id in named {
@@ -47,11 +48,13 @@ pub(super) async fn delete_groups(
                 format!("Group '{id}' is not a share group."),
             ),
         };
+
         results.insert(
             id.to_owned(),
             Err(ClientError::refused(code.code(), Some(&text))),
         );
     }
+
     results.extend(admin.delete_share_groups(&empty).await);
     Ok(report_deletions("share", results, out)?)
 }
@@ -71,6 +74,7 @@ pub(super) async fn delete_offsets(
             .map(|it| (it.clone(), Err(error.clone())))
             .collect()
     });
+
     if let Some(error) = results.values().find_map(|result| result.as_ref().err()) {
         match error.code() {
             Some(
@@ -83,8 +87,10 @@ pub(super) async fn delete_offsets(
             _ => report(out, &format!("Encounter some unknown error: {error}"))?,
         }
     }
+
     let width = column_width(&topics);
     write!(out, "\n{:width$} STATUS", "TOPIC")?;
+
     for (topic, result) in results {
         let status = result.map_or_else(
             |error| format!("Error: {}", error.message()),
@@ -92,5 +98,6 @@ pub(super) async fn delete_offsets(
         );
         write!(out, "\n{topic:width$} {status}")?;
     }
+
     Ok(writeln!(out)?)
 }

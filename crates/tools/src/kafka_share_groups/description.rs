@@ -23,9 +23,12 @@ pub(super) async fn describe(
             .collect(),
         false => options.values("group").map(str::to_owned).collect(),
     };
+
     let is_verbose = options.has("verbose");
+
     // All are read before any is shown, as in Kafka: an error shows no half of the answer.
     let groups = all(admin.describe_share_groups(&ids).await)?;
+
     if !options.has("members") && !options.has("state") {
         let offsets =
             all(admin.list_share_group_offsets(&ids).await).map_err(|error| wrapped(&error))?;
@@ -33,19 +36,23 @@ pub(super) async fn describe(
             .iter()
             .try_for_each(|(id, offsets)| write_offsets(id, offsets, is_verbose, output.out))?);
     }
+
     for (id, group) in groups {
         output.out.flush()?;
+
         match group.state.as_str() {
             "Dead" => report(output.out, &format!("Share group '{id}' does not exist."))?,
             "Empty" => writeln!(output.err, "\nShare group '{id}' has no active members.")?,
             _ => {}
         }
+
         if options.has("state") {
             write_state(&id, &group, is_verbose, output.out)?;
         } else if !group.members.is_empty() {
             write_members(&id, group.members, is_verbose, output.out)?;
         }
     }
+
     Ok(())
 }
 
@@ -64,9 +71,11 @@ fn write_offsets(
             )),
         }
     }
+
     if rows.is_empty() {
         return writeln!(out, "\nShare group '{id}' has no offset information.");
     }
+
     let group_width = column_width([id]);
     let topic_width = column_width(rows.iter().map(|(topic, ..)| *topic));
     let mut write = |[group, topic, index, epoch, offset, lag]: [&str; 6]| {
@@ -74,11 +83,14 @@ fn write_offsets(
             out,
             "\n{group:group_width$} {topic:topic_width$} {index:10} "
         )?;
+
         if is_verbose {
             write!(out, "{epoch:13} ")?;
         }
+
         write!(out, "{offset:13} {lag}")
     };
+
     write([
         "GROUP",
         "TOPIC",
@@ -87,6 +99,7 @@ fn write_offsets(
         "START-OFFSET",
         "LAG",
     ])?;
+
     for (topic, index, info) in rows {
         let epoch = cell(info.and_then(|it| it.leader_epoch));
         let offset = cell(info.map(|it| it.start_offset));
@@ -99,6 +112,7 @@ fn write_offsets(
             &cell(info.and_then(|it| it.lag)),
         ])?;
     }
+
     writeln!(out)
 }
 
@@ -114,6 +128,7 @@ fn write_state(
         port,
         ..
     } = &group.coordinator;
+
     let coordinator = format!("{host}:{port}  ({node})");
     let group_width = column_width([id]);
     let coordinator_width = coordinator.len().max(25);
@@ -122,11 +137,14 @@ fn write_state(
             out,
             "\n{id:group_width$} {coordinator:coordinator_width$} {state:15} "
         )?;
+
         if is_verbose {
             write!(out, "{epoch:12} {assignment_epoch:17} ")?;
         }
+
         write!(out, "{count}")
     };
+
     write([
         "GROUP",
         "COORDINATOR (ID)",
@@ -135,6 +153,7 @@ fn write_state(
         "ASSIGNMENT-EPOCH",
         "#MEMBERS",
     ])?;
+
     let epoch = group.group_epoch.to_string();
     let assignment_epoch = group.assignment_epoch.to_string();
     write([
@@ -145,6 +164,7 @@ fn write_state(
         &assignment_epoch,
         &group.members.len().to_string(),
     ])?;
+
     writeln!(out)
 }
 
@@ -155,6 +175,7 @@ fn write_members(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     members.sort_by(|first, second| first.id.cmp(&second.id));
+
     let group_width = column_width([id]);
     let id_width = column_width(members.iter().map(|member| &member.id));
     let host_width = column_width(members.iter().map(|member| &member.host));
@@ -164,11 +185,14 @@ fn write_members(
             out,
             "\n{group:group_width$} {member:id_width$} {host:host_width$} {client_id:client_width$} {count:12} "
         )?;
+
         if is_verbose {
             write!(out, "{epoch:13} ")?;
         }
+
         write!(out, "{partitions}")
     };
+
     write([
         "GROUP",
         "CONSUMER-ID",
@@ -178,6 +202,7 @@ fn write_members(
         "MEMBER-EPOCH",
         "ASSIGNMENT",
     ])?;
+
     for member in &members {
         let count = member.assignment.len();
         let partitions = if count > 0 {
@@ -195,5 +220,6 @@ fn write_members(
             &partitions,
         ])?;
     }
+
     writeln!(out)
 }

@@ -21,7 +21,9 @@ pub(super) async fn reset(options: &Options, admin: &Admin, output: &mut Output<
     listed
         .iter()
         .for_each(|listed| warn_of_other_groups(listed, |group| group == id));
+
     let target = target(options, listed)?;
+
     let obstacle = match only(admin.describe_share_groups(&[id.to_owned()]).await) {
         Ok(group) => group
             .is_active()
@@ -29,23 +31,28 @@ pub(super) async fn reset(options: &Options, admin: &Admin, output: &mut Output<
         // Offsets can be set before the group exists.
         Err(error) => (error.code() != Some(ErrorCode::GroupIdNotFound)).then(|| error.message()),
     };
+
     if let Some(text) = obstacle {
         writeln!(output.err, "{text}")?;
         return Ok(ExitCode::FAILURE);
     }
+
     let plan = admin
         .plan_share_group_offset_reset(id, &scope(options, admin).await?, &target)
         .await;
     let plan = plan.map_err(|error| Failure::Text(error.message()))?;
     review(options, id, &plan, &target, output.out)?;
+
     let offsets = new_offsets(&plan);
     let mut results = Plan::new();
+
     if !offsets.is_empty() {
         if options.has("execute") {
             apply(admin, id, &offsets).await?;
         }
         results.insert(id.to_owned(), offsets);
     }
+
     write_offsets(options, &results, false, output.out)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -63,9 +70,11 @@ async fn apply(admin: &Admin, id: &str, offsets: &Offsets) -> Result<(), Failure
             .collect(),
         Err(error) => return Err(Failure::Text(error.message())),
     };
+
     let Some(cause) = failed.first().map(|(_, error)| error.message()) else {
         return Ok(());
     };
+
     let partitions = java::list(java::partition_set(
         failed.into_iter().map(|(partition, _)| partition),
     ));

@@ -23,6 +23,7 @@ impl Reset<'_> {
                 .plan_offset_reset(&[self.group.to_owned()], &scope, &target)
                 .await,
         )?;
+
         for (
             (topic, index),
             OffsetReset {
@@ -50,11 +51,13 @@ impl Reset<'_> {
                 (_, Some(wanted)) if wanted <= start => (wanted, "lower than earliest"),
                 _ => continue,
             };
+
             writeln!(
                 self.out,
                 "New offset ({wanted}) is {relation} offset. Value will be set to {offset}"
             )?;
         }
+
         Ok(plan
             .into_iter()
             .map(|(partition, reset)| (partition, reset.offset))
@@ -65,8 +68,10 @@ impl Reset<'_> {
         let Some(path) = self.options.value("from-file")? else {
             return Ok(reset_target(self.options)?.unwrap_or(ResetTarget::Earliest));
         };
+
         let plan = read_plan(path, Some(self.group))?;
         warn_of_other_groups(&plan, |group| group == self.group);
+
         if !plan
             .get(self.group)
             .is_some_and(|offsets| offsets.keys().eq(partitions))
@@ -76,6 +81,7 @@ impl Reset<'_> {
                 "{path} must list exactly the partitions of the input topics: {names}"
             )));
         }
+
         Ok(ResetTarget::Listed(plan))
     }
 }

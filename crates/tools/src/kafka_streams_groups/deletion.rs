@@ -33,6 +33,7 @@ pub(super) async fn delete_groups(
         true => states.keys().map(String::as_str).collect(),
         false => options.values("group").collect(),
     };
+
     let mut empty = Vec::new();
     let mut failed = Vec::new();
     for id in named {
@@ -41,6 +42,7 @@ pub(super) async fn delete_groups(
             None => empty.push(id.to_owned()),
         }
     }
+
     let mut topics = TopicsOfGroups::new();
     if options.has("delete-all-internal-topics") {
         for (id, group) in admin.describe_streams_groups(&empty).await {
@@ -54,6 +56,7 @@ pub(super) async fn delete_groups(
             }
         }
     }
+
     let mut deleted = Vec::new();
     for (id, result) in admin.delete_consumer_groups(&empty).await {
         match result {
@@ -61,11 +64,14 @@ pub(super) async fn delete_groups(
             Err(error) => failed.push((id, error.to_string())),
         }
     }
+
     topics.retain(|id, topics| deleted.contains(id) && !topics.is_empty());
+
     let failed_topics = delete_topics(admin, &topics).await;
     for topic in failed_topics.values().flat_map(BTreeMap::keys) {
         writeln!(out, "Failed to delete internal topic: {topic}")?;
     }
+
     report_groups(deleted, failed, out)?;
     Ok(report_topics(topics, &failed_topics, out)?)
 }
@@ -99,10 +105,13 @@ fn report_groups(
             quoted(deleted)
         );
     }
+
     report(out, "Deletion of some streams groups failed:")?;
+
     for (id, error) in failed {
         writeln!(out, "* Group '{id}' could not be deleted due to: {error}")?;
     }
+
     if !deleted.is_empty() {
         writeln!(
             out,
@@ -110,6 +119,7 @@ fn report_groups(
             quoted(deleted)
         )?;
     }
+
     Ok(())
 }
 
@@ -121,6 +131,7 @@ fn report_topics(
     if topics.is_empty() {
         return Ok(());
     }
+
     if failed.is_empty() {
         let groups = quoted(topics.into_keys().collect());
         return writeln!(
@@ -128,7 +139,9 @@ fn report_topics(
             "Deletion of associated internal topics of the streams groups ({groups}) was successful."
         );
     }
+
     writeln!(out, "Deletion of some associated internal topics failed:")?;
+
     for (id, error) in failed
         .iter()
         .filter_map(|(id, errors)| Some((id, errors.values().next()?)))
@@ -138,6 +151,7 @@ fn report_topics(
             "* Internal topics of the streams group '{id}' could not be deleted due to: {error}"
         )?;
     }
+
     Ok(())
 }
 
@@ -158,6 +172,7 @@ pub(super) fn internal_topics(
         .into_iter()
         .cloned()
         .partition(|it| is_internal(it, id));
+
     for topic in others {
         let finding = format!("The internal topic '{topic}' is not inferred as internal");
         report(
@@ -165,6 +180,7 @@ pub(super) fn internal_topics(
             &format!("{finding} and thus will not be deleted with the group '{id}'."),
         )?;
     }
+
     Ok(own)
 }
 
@@ -177,6 +193,7 @@ pub(super) async fn delete_topics(admin: &Admin, topics: &TopicsOfGroups) -> Fai
     if names.is_empty() {
         return FailedTopics::new();
     }
+
     let results = admin.delete_topics(&Vec::from_iter(names)).await;
     let errors = |topics: &BTreeSet<String>| -> BTreeMap<String, ClientError> {
         topics
@@ -184,6 +201,7 @@ pub(super) async fn delete_topics(admin: &Admin, topics: &TopicsOfGroups) -> Fai
             .filter_map(|topic| Some((topic.clone(), results[topic].clone().err()?)))
             .collect()
     };
+
     topics
         .iter()
         .map(|(id, topics)| (id.clone(), errors(topics)))
@@ -199,6 +217,7 @@ pub(super) async fn delete_input_offsets(
     if !options.has("all-input-topics") {
         return delete_named_offsets(options, "input-topic", admin, out).await;
     }
+
     let ids = [options.text("group")?.to_owned()];
     let group = only(admin.describe_streams_groups(&ids).await).map_err(|error| wrapped(&error))?;
     let committed =

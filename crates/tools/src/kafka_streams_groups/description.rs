@@ -30,8 +30,10 @@ pub(super) async fn describe(
     } else {
         None
     };
+
     for id in ids {
         let group = groups[id].as_ref().map_err(ClientError::clone)?;
+
         if options.has("state") {
             write_state(id, group, is_verbose, out)?;
         } else if group.members.is_empty() {
@@ -45,6 +47,7 @@ pub(super) async fn describe(
             write_members(id, group, is_verbose, out)?;
         }
     }
+
     Ok(())
 }
 
@@ -76,10 +79,12 @@ impl GroupOffsets {
             .flatten()
             .flat_map(active_partitions)
             .collect();
+
         let committed = admin.list_consumer_group_offsets(&ids).await;
         let starts = admin
             .list_offsets(&partitions, OffsetSpec::Earliest)
             .await?;
+
         // The ends are read last, so that no lag is negative.
         Ok(Self {
             committed,
@@ -98,6 +103,7 @@ impl GroupOffsets {
             Err(error) if error.is_missing_leader() => Ok(None),
             offset => offset.clone().map(Some),
         };
+
         let mut rows = BTreeMap::new();
         for partition in active_partitions(group) {
             let end = &self.ends[&partition];
@@ -108,6 +114,7 @@ impl GroupOffsets {
             {
                 continue;
             }
+
             let committed = offsets.get(&partition).copied();
             let end_offset = known(end)?;
             let position = committed
@@ -125,6 +132,7 @@ impl GroupOffsets {
                 },
             );
         }
+
         Ok(rows)
     }
 }
@@ -147,12 +155,14 @@ fn write_offsets(
     let topic_width = column_width(rows.keys().map(|(topic, _)| topic));
     let mut write = |[group, topic, index, offset, epoch, end, lag]: [&str; 7]| {
         write!(out, "{group:group_width$} {topic:topic_width$} {index:10} ")?;
+
         if is_verbose {
             writeln!(out, "{offset:15} {epoch:15} {end:15} {lag:15}")
         } else {
             writeln!(out, "{lag}")
         }
     };
+
     write([
         "GROUP",
         "TOPIC",
@@ -162,6 +172,7 @@ fn write_offsets(
         "LOG-END-OFFSET",
         "OFFSET-LAG",
     ])?;
+
     for (
         (topic, index),
         Row {
@@ -183,6 +194,7 @@ fn write_offsets(
             &cell(*lag),
         ])?;
     }
+
     Ok(())
 }
 
@@ -197,12 +209,14 @@ fn write_state(
         "Empty" => report(out, &format!("Streams group '{id}' has no active members."))?,
         _ => {}
     }
+
     let Node {
         id: node,
         host,
         port,
         ..
     } = &group.coordinator;
+
     let coordinator = format!("{host}:{port} ({node})");
     let group_width = column_width([id]);
     let coordinator_width = coordinator.len().max(25);
@@ -220,11 +234,14 @@ fn write_state(
             out,
             "{id:group_width$} {coordinator:coordinator_width$} {assignor:assignor_width$} {state:25} "
         )?;
+
         if is_verbose {
             write!(out, "{epoch:15} {assignment_epoch:25} ")?;
         }
+
         writeln!(out, "{count}")
     };
+
     write([
         "GROUP",
         "COORDINATOR (ID)",
@@ -234,6 +251,7 @@ fn write_state(
         "TARGET-ASSIGNMENT-EPOCH",
         "#MEMBERS",
     ])?;
+
     let epoch = group.group_epoch.to_string();
     let assignment_epoch = group.assignment_epoch.to_string();
     let count = group.members.len().to_string();
@@ -261,6 +279,7 @@ fn write_members(
     let mut write = |[group, assignment_epoch, topology_epoch]: [&str; 3], member: [&str; 6]| {
         let [member, protocol, epoch, process, client_id, tasks] = member;
         write!(out, "{group:group_width$} ")?;
+
         if is_verbose {
             write!(
                 out,
@@ -269,11 +288,13 @@ fn write_members(
         } else {
             write!(out, "{member:id_width$} ")?;
         }
+
         writeln!(
             out,
             "{process:process_width$} {client_id:client_width$} {tasks}"
         )
     };
+
     write(
         ["GROUP", "TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH"],
         [
@@ -285,6 +306,7 @@ fn write_members(
             "ASSIGNMENTS",
         ],
     )?;
+
     let assignment_epoch = group.assignment_epoch.to_string();
     let topology_epoch = cell(group.topology_epoch);
     for member in &group.members {
@@ -294,9 +316,11 @@ fn write_members(
             "streams"
         };
         let mut assigned = tasks("", &member.assignment);
+
         if is_verbose {
             assigned += &tasks("TARGET-", &member.target_assignment);
         }
+
         write(
             [id, &assignment_epoch, &topology_epoch],
             [
@@ -309,6 +333,7 @@ fn write_members(
             ],
         )?;
     }
+
     Ok(())
 }
 
@@ -328,5 +353,6 @@ fn tasks(prefix: &str, assignment: &StreamsAssignment) -> String {
                 .map(|(id, partitions)| format!("{id}:[{}]; ", java::joined(partitions, ",")));
             format!("{prefix}{role}: {}", java::joined(tasks, ""))
         });
+
     roles.collect()
 }

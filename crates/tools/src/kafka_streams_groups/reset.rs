@@ -39,6 +39,7 @@ pub(super) async fn reset(
     listed
         .iter()
         .for_each(|listed| warn_of_other_groups(listed, |group| ids.iter().any(|id| id == group)));
+
     let mut results: Plan = ids.iter().map(|id| (id.clone(), Offsets::new())).collect();
     let groups = inactive_groups(options, admin, ids, out).await?;
     let input: BTreeSet<&String> = groups
@@ -46,6 +47,7 @@ pub(super) async fn reset(
         .values()
         .flat_map(StreamsGroupDescription::input_topics)
         .collect();
+
     if let Some(topic) = options
         .values("delete-internal-topic")
         .find(|name| input.iter().any(|it| it == name))
@@ -55,6 +57,7 @@ pub(super) async fn reset(
             "--delete-internal-topic names the input topic {topic}. Nothing was changed."
         )));
     }
+
     if !groups.streams.is_empty() || !groups.others.is_empty() {
         // All are planned before any changes, so that a mistake leaves no half of a reset.
         let plans = plan(options, admin, &groups, listed, out).await?;
@@ -63,17 +66,20 @@ pub(super) async fn reset(
                 .iter()
                 .map(|(id, plan)| (id.clone(), new_offsets(plan))),
         );
+
         if options.has("execute") {
             all(admin.apply_offset_reset(&plans).await)
                 .map_err(|error| Failure::Text(error.message()))?;
             delete_internal_topics(options, admin, &groups, plans.keys(), out).await?;
         }
     }
+
     if options.has("export") {
         write_plan(&results, !is_single, out)?;
     } else {
         write_table(&results, out)?;
     }
+
     Ok(writeln!(out)?)
 }
 
@@ -111,6 +117,7 @@ async fn inactive_groups(
             Err(error) => return Err(wrapped(&error)),
         }
     }
+
     Ok(groups)
 }
 
@@ -130,6 +137,7 @@ async fn plan(
             "One of the reset scopes should be defined: --all-input-topics, --input-topic.",
         ));
     }
+
     let target = target(options, listed)?;
     let planned = if options.has("all-input-topics") {
         admin
@@ -143,8 +151,10 @@ async fn plan(
             .chain(&groups.others)
             .cloned()
             .collect();
+
         admin.plan_offset_reset(&ids, &scope, &target).await
     };
+
     let mut plans = BTreeMap::new();
     for (id, plan) in all(planned).map_err(|error| Failure::Text(error.message()))? {
         let is_listed = matches!(target, ResetTarget::Listed(_));
@@ -155,11 +165,14 @@ async fn plan(
             )?;
             continue;
         }
+
         review(options, &id, &plan, &target, out)?;
+
         if !(is_listed && plan.is_empty()) {
             plans.insert(id, plan);
         }
     }
+
     Ok(plans)
 }
 
@@ -179,6 +192,7 @@ async fn delete_internal_topics(
     if named.is_empty() && !deletes_all {
         return Ok(());
     }
+
     let mut topics = TopicsOfGroups::new();
     for id in reset {
         let Some(group) = groups.streams.get(id) else {
@@ -187,6 +201,7 @@ async fn delete_internal_topics(
             ));
             continue;
         };
+
         let inferred = if deletes_all {
             internal_topics(id, group, out)?
         } else {
@@ -194,6 +209,7 @@ async fn delete_internal_topics(
         };
         topics.insert(id.clone(), &named | &inferred);
     }
+
     for (id, errors) in delete_topics(admin, &topics).await {
         let is_missing =
             |error: &&ClientError| error.code() == Some(ErrorCode::UnknownTopicOrPartition);
@@ -206,6 +222,7 @@ async fn delete_internal_topics(
             &format!("Deleting internal topics for group '{id}' failed {cause}"),
         )?;
     }
+
     Ok(())
 }
 
@@ -213,13 +230,16 @@ fn write_table(results: &Plan, out: &mut dyn Write) -> io::Result<()> {
     let mut write = |[group, topic, index, offset]: [&str; 4]| {
         write!(out, "\n{group:30} {topic:30} {index:10} {offset:15}")
     };
+
     if !results.is_empty() {
         write(["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"])?;
     }
+
     for (id, offsets) in results {
         for ((topic, index), offset) in offsets {
             write([id, topic, &index.to_string(), &offset.to_string()])?;
         }
     }
+
     Ok(())
 }

@@ -40,18 +40,22 @@ pub(super) async fn describe(admin: &Admin, ids: &[String], out: &mut dyn Write)
                 format!("No topology description is available for {group} (status: {code}).")
             }
         };
+
         report(out, &text)?;
         status = ExitCode::FAILURE;
     }
+
     Ok(status)
 }
 
 fn write_topology(topology: &TopologyDescription, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "Topologies:")?;
+
     for subtopology in &topology.subtopologies {
         writeln!(out, "   Sub-topology: {}", subtopology.subtopology_id)?;
         write_nodes(&Vec::from_iter(&subtopology.nodes), out)?;
     }
+
     for (store, id) in topology
         .global_stores
         .iter()
@@ -63,6 +67,7 @@ fn write_topology(topology: &TopologyDescription, out: &mut dyn Write) -> io::Re
         )?;
         write_nodes(&[&store.source, &store.processor], out)?;
     }
+
     writeln!(out)
 }
 
@@ -70,6 +75,7 @@ fn write_nodes(nodes: &[&TopologyNode], out: &mut dyn Write) -> io::Result<()> {
     let sorted = |names: &[String]| java::list(BTreeSet::from_iter(names));
     for node in nodes {
         let name = &node.name;
+
         match node.node_type {
             SOURCE => writeln!(
                 out,
@@ -88,6 +94,7 @@ fn write_nodes(nodes: &[&TopologyNode], out: &mut dyn Write) -> io::Result<()> {
             )?,
             other => writeln!(out, "    Node: {name} (type: {other})")?,
         }
+
         if node.node_type != SINK {
             writeln!(
                 out,
@@ -95,6 +102,7 @@ fn write_nodes(nodes: &[&TopologyNode], out: &mut dyn Write) -> io::Result<()> {
                 neighbours(node.successors.iter().collect())
             )?;
         }
+
         if node.node_type != SOURCE {
             let predecessors = nodes.iter().filter(|other| other.successors.contains(name));
             writeln!(
@@ -104,6 +112,7 @@ fn write_nodes(nodes: &[&TopologyNode], out: &mut dyn Write) -> io::Result<()> {
             )?;
         }
     }
+
     writeln!(out)
 }
 
@@ -143,6 +152,7 @@ mod tests {
             node(PROCESSOR, "count", &["counts"], &["write"]),
             node(SINK, "write", &["output"], &[]),
         ];
+
         let source = node(SOURCE, "rates", &["c"], &["keep"]);
         let processor = node(PROCESSOR, "keep", &[], &[]);
         let topology = TopologyDescription {
@@ -152,8 +162,10 @@ mod tests {
             }],
             global_stores: vec![TopologyDescriptionGlobalStore { source, processor }],
         };
+
         let mut text = Vec::new();
         write_topology(&topology, &mut text).unwrap();
+
         let expected = "\
 Topologies:
    Sub-topology: 0
@@ -174,6 +186,7 @@ Topologies:
 
 
 ";
+
         assert_eq!(String::from_utf8(text).unwrap(), expected);
     }
 }

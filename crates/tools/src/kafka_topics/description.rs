@@ -29,6 +29,7 @@ pub(super) async fn describe(
     let configs = all(admin
         .describe_configs(&resources, &DescribeConfigsOptions::default())
         .await)?;
+
     let alive = admin.list_node_ids().await?;
     let partitions = topics::replicas(topics.clone()).into_keys().collect();
     let reassignments = match admin.list_partition_reassignments(Some(&partitions)).await {
@@ -38,6 +39,7 @@ pub(super) async fn describe(
         }
         listed => listed?,
     };
+
     let reports_partitions = REPORTS.iter().any(|report| options.has(report));
     // Both are ordered by name.
     for ((name, TopicDescription { id, partitions, .. }), configs) in
@@ -49,6 +51,7 @@ pub(super) async fn describe(
             .filter(|config| config.source != ConfigSource::Default)
             .collect();
         let moving = |index| reassignments.get(&(name.clone(), index));
+
         if !reports_partitions
             && (!options.has("topics-with-overrides") || !set.is_empty())
             && let Some(first) = partitions.first()
@@ -58,9 +61,11 @@ pub(super) async fn describe(
                 .iter()
                 .map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or("null")));
             write!(out, "Topic: {name}")?;
+
             if id != Uuid::ZERO {
                 write!(out, "\tTopicId: {id}")?;
             }
+
             write!(
                 out,
                 "\tPartitionCount: {}\tReplicationFactor: {replicas}",
@@ -68,9 +73,11 @@ pub(super) async fn describe(
             )?;
             writeln!(out, "\tConfigs: {}", java::joined(settings, ","))?;
         }
+
         if options.has("topics-with-overrides") {
             continue;
         }
+
         let min_isr = configs
             .iter()
             .find(|config| config.name == "min.insync.replicas");
@@ -88,11 +95,13 @@ pub(super) async fn describe(
                 || options.has("under-min-isr-partitions")
                     && (partition.leader.is_none() || isr < min_isr)
                 || options.has("at-min-isr-partitions") && isr == min_isr;
+
             if is_shown {
                 write_partition(&name, partition, moving, out)?;
             }
         }
     }
+
     Ok(())
 }
 
@@ -111,12 +120,14 @@ fn write_partition(
         "\tTopic: {topic}\tPartition: {}\tLeader: {leader}",
         partition.index
     )?;
+
     write!(
         out,
         "\tReplicas: {}\tIsr: {}",
         ids(&partition.replicas),
         ids(&partition.isr)
     )?;
+
     if let Some(moving) = moving {
         write!(out, "\tAdding Replicas: {}", ids(&moving.adding_replicas))?;
         write!(
@@ -125,6 +136,7 @@ fn write_partition(
             ids(&moving.removing_replicas)
         )?;
     }
+
     match &partition.eligible {
         Some((eligible, last_known)) => writeln!(
             out,

@@ -51,6 +51,7 @@ impl Search {
             .find_hanging_transactions(producers, before)
             .await
             .map_err(failed_to("describe transactions"))?;
+
         // No coordinator of this cluster knows a copied transaction, so each one would seem to hang.
         let mirrors = visible_mirrors(admin).await?;
         let copied = open.extract_if(.., |((topic, _), _)| mirrors.is_copy(topic));
@@ -60,6 +61,7 @@ impl Search {
                 "The mirror topic {topic} has an open transaction. Look for it at the source."
             )?;
         }
+
         let mut table = Table::new([
             "Topic",
             "Partition",
@@ -70,6 +72,7 @@ impl Search {
             "LastTimestamp",
             "Duration(min)",
         ]);
+
         for ((topic, index), it) in open {
             let minutes = now.saturating_sub(it.last_timestamp) / MINUTE_MS;
             table.add([
@@ -83,6 +86,7 @@ impl Search {
                 &minutes,
             ]);
         }
+
         Ok(table.write(out)?)
     }
 
@@ -102,9 +106,11 @@ impl Search {
             (Some(topic), Some(index)) => return Ok(BTreeSet::from([(topic.clone(), index)])),
             (Some(topic), None) => admin.list_replicas(std::slice::from_ref(topic)).await?,
         };
+
         if let Some(topic) = self.topic.as_ref().filter(|_| replicas.is_empty()) {
             return Err(Failure::text(format!("Topic {topic} does not exist")));
         }
+
         replicas.retain(|_, brokers| self.broker_id.is_none_or(|id| brokers.contains(&id)));
         Ok(replicas.into_keys().collect())
     }
@@ -139,6 +145,7 @@ impl Abort {
                 "The topic is a mirror. Abort the transaction at its source.",
             ));
         }
+
         let producer = self.producer(admin).await?;
         let step = format!("abort transaction of producer {}", producer.producer_id);
         admin
@@ -163,6 +170,7 @@ impl Abort {
                 ..Default::default()
             });
         };
+
         let name = java::partition(&self.partition.name());
         let producers = only(
             admin
@@ -175,6 +183,7 @@ impl Abort {
         let found = producers
             .into_iter()
             .find(|it| u64::try_from(it.current_txn_start_offset) == Ok(offset));
+
         found.ok_or_else(|| {
             Failure::text(format!(
                 "Could not find any open transactions starting at offset {offset} on partition {name}"

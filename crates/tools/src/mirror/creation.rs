@@ -26,18 +26,21 @@ pub(super) async fn check(
 ) -> Ended {
     let name = &definition.mirror;
     let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
+
     if *json {
         let check = admin
             .check_mirror(name, &settings, CheckPurpose::Mirroring)
             .await?;
         let raises_version = change_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
         print_json(&json::check(&check, raises_version), &mut std::io::stdout())?;
+
         return Ok(if source_if_passed(&check).is_some() {
             ExitCode::SUCCESS
         } else {
             ExitCode::FAILURE
         });
     }
+
     pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
     raise_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
     say("Nothing stands in the way.")?;
@@ -53,16 +56,20 @@ pub(super) async fn create(
 ) -> Ended {
     let name = &definition.mirror;
     let settings = settings::effective(definition, None)?;
+
     if find(admin, name).await?.is_some() {
         return Err(Failure::text(format!(
             "The mirror {name} exists already. `dohle mirror alter` changes it."
         )));
     }
+
     let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
+
     if *dry_run {
         raise_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
         return preview(format!("The mirror {name} would be created."));
     }
+
     raise_version(admin, MIRRORS_FROM, Execution::Apply).await?;
     admin.create_mirror(name, &source_id, &settings).await?;
     say(format!("Created the mirror {name}."))?;
@@ -80,6 +87,7 @@ async fn wait_for_topics(admin: &Admin, name: &str, expected: usize) -> Ended {
             .filter(|topic| topic.is_settled)
             .count();
         let state = format!("{created} of {} exist.", counted(expected, "topic"));
+
         let is_complete = mirror.metadata_age.is_some() && created == mirror.topics.len();
         let has_error = mirror
             .remarks
@@ -90,11 +98,14 @@ async fn wait_for_topics(admin: &Admin, name: &str, expected: usize) -> Ended {
                 "It copies {}. `dohle mirror describe` shows how far it is.",
                 counted(created, "topic")
             ))?;
+
             if created < expected {
                 say(HIDDEN_TOPICS)?;
             }
+
             return Ok(ExitCode::SUCCESS);
         }
+
         if is_complete || !wait.goes_on(std::slice::from_ref(&state)).await {
             show_findings(&mirror.remarks)?;
             return Err(Failure::text(format!(
@@ -122,6 +133,7 @@ pub(super) async fn pass_check(
             "Source: {}, cluster {id}, round trip {round_trip}",
             check.source_version
         ))?;
+
         let topics = counted(check.topic_count, "topic");
         let partitions = counted(check.partition_count, "partition");
         say(format!(
@@ -129,7 +141,9 @@ pub(super) async fn pass_check(
             counted(check.group_count, "group")
         ))?;
     }
+
     show_findings(&check.findings)?;
+
     let id = source_if_passed(&check)
         .ok_or_else(|| Failure::text("The check has found errors. Nothing was changed."))?;
     Ok((id, check))
@@ -170,6 +184,7 @@ pub(super) async fn advise(admin: &Admin, name: &str, settings: &MirrorSettings)
         Ok(Err(error)) => error.message(),
         Err(_) => "The source has not answered in time.".to_owned(),
     };
+
     tell(format!(
         "warning: `dohle mirror check` cannot tell what stays behind. {reason}"
     ));
@@ -192,6 +207,7 @@ pub(super) async fn raise_version(
             "{verb} {DOHLE_VERSION} to {level}. That cannot be undone, and shuts out earlier builds."
         ))?;
     }
+
     Ok(())
 }
 
@@ -206,6 +222,7 @@ async fn change_version(admin: &Admin, level: i16, execution: Execution) -> Resu
     {
         return Ok(false);
     }
+
     let levels = [(DOHLE_VERSION.to_owned(), level)];
     only(
         admin
@@ -218,5 +235,6 @@ async fn change_version(admin: &Admin, level: i16, execution: Execution) -> Resu
             error.message()
         )))
     })?;
+
     Ok(true)
 }

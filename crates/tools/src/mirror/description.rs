@@ -25,10 +25,12 @@ const NONE: &str = "-";
 
 pub(super) async fn list(admin: &Admin, is_json: bool) -> Ended {
     let mirrors = admin.describe_mirrors(None).await?;
+
     if is_json {
         print_json(&json::mirrors(&mirrors), &mut io::stdout())?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let rows = mirrors.by_name.values().map(|mirror| {
         let is_stopped = mirror.state == Some(MirrorState::Stopped);
         let [records, time, _] = lag_cells(mirror.lag(), !is_stopped);
@@ -50,6 +52,7 @@ pub(super) async fn list(admin: &Admin, is_json: bool) -> Ended {
                 .to_owned(),
         ]
     });
+
     show_table(
         [
             "MIRROR",
@@ -63,6 +66,7 @@ pub(super) async fn list(admin: &Admin, is_json: bool) -> Ended {
         ],
         rows,
     )?;
+
     show_rest(&mirrors)
 }
 
@@ -75,6 +79,7 @@ pub(super) async fn describe(admin: &Admin, options: &DescribeOptions) -> Ended 
     {
         return Err(unknown_mirror(name));
     }
+
     if let Some(patterns) = &options.topics {
         let names = mirrors
             .by_name
@@ -82,6 +87,7 @@ pub(super) async fn describe(admin: &Admin, options: &DescribeOptions) -> Ended 
             .flat_map(|it| it.topics.keys())
             .chain(mirrors.former_topics.keys());
         require_matches(patterns, names, "mirrored topic")?;
+
         for topics in mirrors
             .by_name
             .values_mut()
@@ -91,28 +97,35 @@ pub(super) async fn describe(admin: &Admin, options: &DescribeOptions) -> Ended 
             topics.retain(|name, _| patterns.matches(name));
         }
     }
+
     if options.json {
         print_json(&json::mirrors(&mirrors), &mut io::stdout())?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let show = if options.partitions {
         show_partitions
     } else {
         show_topics
     };
+
     for mirror in mirrors.by_name.values() {
         show_heading(mirror)?;
         show(&mirror.topics)?;
+
         if mirror.topics.is_empty() && options.topics.is_none() {
             say(HIDDEN_TOPICS)?;
         }
+
         show_problems(mirror)?;
         say("")?;
     }
+
     if !mirrors.former_topics.is_empty() {
         say("Topics of deleted mirrors:")?;
         show(&mirrors.former_topics)?;
     }
+
     show_rest(&mirrors)
 }
 
@@ -120,18 +133,21 @@ fn show_rest(mirrors: &Mirrors) -> Ended {
     if mirrors.by_name.is_empty() {
         say("This cluster has no mirrors.")?;
     }
+
     if !mirrors.read_only_topics.is_empty() {
         say(format!(
             "Read-only until `dohle mirror writable`: {}",
             named(&mirrors.read_only_topics)
         ))?;
     }
+
     for (broker, error) in &mirrors.unanswered {
         tell(format!(
             "warning: Broker {broker} has not answered: {}",
             error.message()
         ));
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -142,13 +158,16 @@ fn show_heading(mirror: &MirrorDescription) -> io::Result<()> {
         mirror.source_cluster_id,
         mirror.state_name()
     ))?;
+
     mirror
         .settings
         .iter()
         .try_for_each(|(name, value)| say(format!("  {name}={value}")))?;
+
     if mirror.state == Some(MirrorState::Stopped) {
         return say("");
     }
+
     let copied = |age| match age {
         Some(_) => format!("copied {}", ago(age)),
         None if mirror.has_coordinator_answered => {
@@ -156,6 +175,7 @@ fn show_heading(mirror: &MirrorDescription) -> io::Result<()> {
         }
         None => "unknown, because the coordinator has not answered".to_owned(),
     };
+
     let groups = mirror
         .copied_groups
         .map_or_else(|| "groups".to_owned(), |count| counted(count, "group"));
@@ -163,10 +183,12 @@ fn show_heading(mirror: &MirrorDescription) -> io::Result<()> {
         "Offsets of {groups}: {}",
         copied(mirror.offsets_age)
     ))?;
+
     say(format!(
         "Topics and settings: {}",
         copied(mirror.metadata_age)
     ))?;
+
     say("")
 }
 
@@ -179,6 +201,7 @@ fn show_topics(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
             .filter(|it| it.failure.is_some())
             .count()
             .to_string();
+
         [
             name.clone(),
             topic.state_name().to_owned(),
@@ -189,6 +212,7 @@ fn show_topics(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
             contact,
         ]
     });
+
     show_table(
         [
             "TOPIC",
@@ -212,6 +236,7 @@ fn show_partitions(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
             } else {
                 topic.state_name()
             };
+
             let [copied, source] = [it.mirrored_end, it.source_end].map(or_unknown);
             [
                 format!("{name}-{index}"),
@@ -224,6 +249,7 @@ fn show_partitions(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
             ]
         })
     });
+
     show_table(
         [
             "PARTITION",
@@ -242,6 +268,7 @@ fn lag_cells(lag: MirrorLag, follows_source: bool) -> [String; 3] {
     if !follows_source {
         return [NONE; 3].map(str::to_owned);
     }
+
     [
         or_unknown(lag.records),
         or_unknown(lag.time.map(rounded_time)),
@@ -258,6 +285,7 @@ fn show_problems(mirror: &MirrorDescription) -> io::Result<()> {
         ) {
             continue;
         }
+
         // The remarks of brokers have the same words for their severities. Scripts look for a lost source by "error".
         let is_error = finding.severity() == Severity::Critical
             || finding.code() == FindingCode::MirrorSourceUnusable;
@@ -270,14 +298,17 @@ fn show_problems(mirror: &MirrorDescription) -> io::Result<()> {
             "{severity}: {finding:#} [{}]",
             finding.code().name()
         ))?;
+
         if let Finding::Mirror(finding) = &finding {
             finding
                 .details()
                 .iter()
                 .try_for_each(|line| say(format!("  {line}")))?;
         }
+
         say(format!("  {}", finding.remedy()))?;
     }
+
     show_findings(&mirror.remarks)
 }
 
@@ -297,6 +328,7 @@ pub(super) fn show_table<const COLUMNS: usize>(
 ) -> io::Result<()> {
     let mut lines = vec![header.map(str::to_owned).to_vec()];
     lines.extend(rows.into_iter().map(|row| row.map(plain).to_vec()));
+
     if lines.len() > 1 {
         io::stdout().write_all(table(&lines).as_bytes())
     } else {

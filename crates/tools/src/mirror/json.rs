@@ -16,6 +16,7 @@ pub(super) fn mirrors(mirrors: &Mirrors) -> Value {
         .unanswered
         .iter()
         .map(|(id, error)| json!({ "broker": id, "error": error.message() }));
+
     json!({
         "mirrors": Value::from_iter(mirrors.by_name.values().map(mirror)),
         "former_topics": topics(&mirrors.former_topics),
@@ -83,6 +84,7 @@ fn mirror(mirror: &MirrorDescription) -> Value {
         "finding_codes": codes,
         "topics": topics(&mirror.topics),
     });
+
     with_lag(fields, mirror.lag())
 }
 
@@ -96,8 +98,10 @@ fn topics(topics: &BTreeMap<String, MirroredTopic>) -> Value {
             "uncopied_records": topic.uncopied_records,
             "partitions": Value::from_iter(topic.partitions.iter().map(partition)),
         });
+
         with_lag(fields, topic.lag())
     });
+
     topics.collect()
 }
 
@@ -110,6 +114,7 @@ fn partition((index, partition): (&i32, &MirroredPartition)) -> Value {
             "recovery_offset": it.recovery_offset,
         })
     });
+
     let fields = json!({
         "partition": index,
         "mirrored_end": partition.mirrored_end,
@@ -119,6 +124,7 @@ fn partition((index, partition): (&i32, &MirroredPartition)) -> Value {
         "problem": partition.problem,
         "failure": failure,
     });
+
     with_lag(fields, partition.lag())
 }
 

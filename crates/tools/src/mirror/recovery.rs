@@ -32,6 +32,7 @@ pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
             "Partition {index} of these topics has not failed."
         )));
     }
+
     let failures = mirror
         .failures()
         .filter(|it| options.partition.is_empty() || options.partition.contains(&it.1));
@@ -44,10 +45,13 @@ pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
             failure.remedy()
         ));
     }
+
     let mut status = ExitCode::SUCCESS;
+
     if !recoverable.is_empty() {
         // Partitions that fail meanwhile, or fail anew, were not shown, and so are not meant.
         let offsets = show_plan(admin, &recoverable).await?;
+
         if options.dry_run {
             say(DRY_RUN)?;
         } else if options.yes {
@@ -61,6 +65,7 @@ pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
     } else if others.is_empty() {
         say("No partition has failed.")?;
     }
+
     Ok(if others.is_empty() {
         status
     } else {
@@ -96,6 +101,7 @@ async fn show_plan(
         .await?;
     let ends = admin.list_log_ends(&partitions).await?;
     let mut rows = Vec::new();
+
     let mut offsets = Offsets::new();
     let mut cuts = Offsets::new();
     let mut may_skip_more = false;
@@ -110,6 +116,7 @@ async fn show_plan(
             _ => start,
         };
         may_skip_more |= first == start || failure.cause == Some(MirrorFailureCause::Overtaken);
+
         let cause = failure.cause_name().to_owned();
         rows.push([
             format!("{topic}-{index}"),
@@ -118,9 +125,11 @@ async fn show_plan(
             span(end, next),
             next.to_string(),
         ]);
+
         cuts.extend((next < end).then(|| (partition.clone(), next)));
         offsets.insert(partition, next);
     }
+
     show_table(
         [
             "PARTITION",
@@ -131,6 +140,7 @@ async fn show_plan(
         ],
         rows,
     )?;
+
     for (topic, index, failure) in failures {
         let aborts = failure.keeps_records && failure.cause == Some(MirrorFailureCause::Overtaken);
         let consequence = if aborts {
@@ -140,12 +150,15 @@ async fn show_plan(
         };
         say(format!("{topic}-{index}: {}{consequence}", failure.message))?;
     }
+
     if may_skip_more {
         say(FURTHER_GAPS)?;
     }
+
     if failures.iter().any(|(.., failure)| failure.keeps_records) {
         say(PARTIAL_TRANSACTIONS)?;
     }
+
     show_moved_groups(admin, &cuts).await?;
     Ok(offsets)
 }
@@ -163,6 +176,7 @@ pub(super) async fn show_moved_groups(admin: &Admin, cuts: &Offsets) -> Result<(
     if cuts.is_empty() {
         return Ok(());
     }
+
     let listed = match admin.list_groups(&[], &[]).await {
         Ok(listed) => listed,
         Err(error) => {
@@ -172,11 +186,13 @@ pub(super) async fn show_moved_groups(admin: &Admin, cuts: &Offsets) -> Result<(
             ))?);
         }
     };
+
     let (shares, others): (Vec<_>, Vec<_>) = listed
         .into_iter()
         .partition(|group| group.group_type.eq_ignore_ascii_case("share"));
     let [shares, others] =
         [shares, others].map(|groups| Vec::from_iter(groups.into_iter().map(|it| it.group_id)));
+
     let mut positions = Vec::new();
     for (id, offsets) in admin.list_consumer_group_offsets(&others).await {
         positions.push((
@@ -185,6 +201,7 @@ pub(super) async fn show_moved_groups(admin: &Admin, cuts: &Offsets) -> Result<(
                 .map(|all| Offsets::from_iter(all.into_iter().map(|(key, it)| (key, it.offset)))),
         ));
     }
+
     for (id, offsets) in admin.list_share_group_offsets(&shares).await {
         let starts = offsets.map(|all| {
             all.into_iter()
@@ -192,6 +209,7 @@ pub(super) async fn show_moved_groups(admin: &Admin, cuts: &Offsets) -> Result<(
         });
         positions.push((id, starts.map(Offsets::from_iter)));
     }
+
     let mut rows = Vec::new();
     for (id, offsets) in positions {
         let Ok(offsets) = offsets else {
@@ -201,8 +219,10 @@ pub(super) async fn show_moved_groups(admin: &Admin, cuts: &Offsets) -> Result<(
                 "unknown".to_owned(),
                 "unknown".to_owned(),
             ]);
+
             continue;
         };
+
         for (partition @ (topic, index), offset) in &offsets {
             let cut = cuts.get(partition).filter(|cut| *cut < offset);
             rows.extend(cut.map(|cut| {
@@ -215,6 +235,7 @@ pub(super) async fn show_moved_groups(admin: &Admin, cuts: &Offsets) -> Result<(
             }));
         }
     }
+
     Ok(show_table(
         ["GROUP", "PARTITION", "OFFSET", "MOVES-BACK-TO"],
         rows,

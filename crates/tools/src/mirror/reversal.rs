@@ -84,11 +84,13 @@ impl PartitionPlan {
         } else {
             Change::NewCopy
         };
+
         let new_start = if keeps_start {
             offsets.start
         } else {
             start.min(offsets.end)
         };
+
         Self {
             offsets,
             new_start,
@@ -110,6 +112,7 @@ impl PartitionPlan {
             }
             _ => false,
         };
+
         is_covered && end <= self.offsets.end
     }
 
@@ -137,6 +140,7 @@ impl PartitionPlan {
                     )),
                     _ => None,
                 };
+
                 let anew =
                     "it is copied anew, and groups begin again, if it is compacted beyond the cut"
                         .to_owned();
@@ -144,6 +148,7 @@ impl PartitionPlan {
                     .into_iter()
                     .chain(self.is_compacted.then_some(anew))
                     .collect();
+
                 (
                     span(cut, end),
                     if effects.is_empty() {
@@ -177,6 +182,7 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
         follow_retention,
         keep_grants,
     } = options;
+
     let name = &definition.mirror;
     let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
     let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Reversal).await?;
@@ -186,10 +192,12 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
             "The other cluster has no stopped copy of a selected topic that is writable here.",
         ));
     }
+
     let plan = make_plan(admin, topics, *follow_retention).await?;
     let is_unplanned = topics.iter().any(|topic| topic.partitions.is_empty())
         || has_earlier_brokers(admin).await?;
     let has_loss = show_plan(admin, &plan, topics).await? || *follow_retention || is_unplanned;
+
     if is_unplanned {
         say(
             "Some brokers run an earlier release, and keep to no plan. They delete all that the other cluster lacks.",
@@ -201,6 +209,7 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
     } else if !has_loss {
         say("No record is given up.")?;
     }
+
     let impossible = plan
         .iter()
         .filter(|(_, it)| it.change == Change::Impossible)
@@ -213,6 +222,7 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
             named(impossible)
         )));
     }
+
     // Until the mirror has compared the settings, the present policy could remove records that the other cluster keeps.
     let differing = Vec::from_iter(
         topics
@@ -220,6 +230,7 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
             .filter(|it| !it.new_cleanup_policy.is_empty())
             .map(|it| &it.name),
     );
+
     if !differing.is_empty() && !follow_retention {
         return Err(Failure::text(format!(
             "Nothing was changed. Save the older records of {} that you need, and set the other cluster's cleanup.policy \
@@ -227,6 +238,7 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
             named(differing)
         )));
     }
+
     let config = settings::validate(&settings)?;
     // After a rollback, release 0.2.0 would copy the limits of the other cluster, and delete the older records.
     let prevents_rollback = !is_unplanned
@@ -235,18 +247,22 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
         && RETENTION_LIMITS
             .iter()
             .any(|name| config.copies_topic_config(name));
+
     let level = if prevents_rollback {
         BUCKET_GUARDS_FROM
     } else {
         MIRRORS_FROM
     };
+
     if *dry_run || (has_loss && !yes) {
         raise_version(admin, level, Execution::ValidateOnly).await?;
     }
+
     if *dry_run {
         say(DRY_RUN)?;
         return Ok(ExitCode::SUCCESS);
     }
+
     if check.own_grant_count > 0 && !keep_grants {
         return Err(Failure::text(format!(
             "Nothing was changed, because {} here may have been revoked in the other cluster. Remove what was revoked \
@@ -254,10 +270,13 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
             counted(check.own_grant_count, "ACL")
         )));
     }
+
     if has_loss && !yes {
         return Err(Failure::text(UNCONFIRMED));
     }
+
     raise_version(admin, level, Execution::Apply).await?;
+
     let reversal = ReversalOptions {
         may_truncate: *yes && is_unplanned,
         follows_retention: *follow_retention,
@@ -269,12 +288,14 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
         &results,
         &format!("These topics now belong to the mirror {name}, and are read-only"),
     )?;
+
     if *yes && !is_unplanned {
         let reversed = plan
             .into_iter()
             .filter(|((topic, _), _)| results.get(topic).is_some_and(Result::is_ok));
         carry_out(admin, name, reversed.collect()).await?;
     }
+
     Ok(status)
 }
 
@@ -285,6 +306,7 @@ async fn make_plan(
 ) -> Result<Plan, Failure> {
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
     let partitions = admin.list_replicas(&names).await?.into_keys().collect();
+
     let starts = admin
         .list_all_offsets(&partitions, OffsetSpec::Earliest)
         .await?;
@@ -299,13 +321,16 @@ async fn make_plan(
             let keeps_start = !follows_retention && !topic.is_repartition_topic;
             let mut planned =
                 PartitionPlan::new(*start..*end, other, topic.is_compacted, keeps_start);
+
             if topic.is_repartition_topic {
                 // Their application has processed and deleted these records, which is no loss.
                 planned.new_start = *start;
             }
+
             plan.insert(partition, planned);
         }
     }
+
     Ok(plan)
 }
 
@@ -320,6 +345,7 @@ async fn has_earlier_brokers(admin: &Admin) -> Result<bool, Failure> {
             return Ok(true);
         }
     }
+
     Ok(false)
 }
 
@@ -346,13 +372,16 @@ async fn show_plan(
             "the other cluster has deleted these".to_owned(),
         ]);
     }
+
     rows.sort();
     let has_loss = !rows.is_empty();
     show_table(["PARTITION", "DELETED-OFFSETS", "FURTHER-EFFECTS"], rows)?;
+
     if plan.values().any(|it| matches!(it.change, Change::Gap(_))) {
         say(FURTHER_GAPS)?;
         say(PARTIAL_TRANSACTIONS)?;
     }
+
     show_moved_groups(
         admin,
         &plan
@@ -361,18 +390,22 @@ async fn show_plan(
             .collect(),
     )
     .await?;
+
     say("Groups get the offsets that they have in the other cluster.")?;
+
     let repartition_topics: Vec<_> = topics
         .iter()
         .filter(|it| it.is_repartition_topic)
         .map(|it| &it.name)
         .collect();
+
     if !repartition_topics.is_empty() {
         say(format!(
             "As repartition topics, these delete what the other cluster deletes: {}",
             named(repartition_topics)
         ))?;
     }
+
     let has_forgotten = |it: &ReversiblePartition| {
         it.log_start_offset > 0 && it.mirrored_end == it.log_start_offset
     };
@@ -387,6 +420,7 @@ async fn show_plan(
             named(forgotten)
         ))?;
     }
+
     for topic in topics
         .iter()
         .filter(|topic| !topic.new_cleanup_policy.is_empty())
@@ -401,6 +435,7 @@ async fn show_plan(
              records."
         ))?;
     }
+
     Ok(has_loss)
 }
 
@@ -428,7 +463,9 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
                 partition => partition.is_none_or(|it| it.contact_age.is_none()),
             }
         });
+
         let mut offsets = Offsets::new();
+
         if !failed.is_empty() {
             // Producers may have written between the plan and the reversal.
             for (key, end) in admin
@@ -445,6 +482,7 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
                 }
             }
         }
+
         if !offsets.is_empty() {
             for (topic, error) in admin
                 .recover_mirror(name, &offsets)
@@ -456,6 +494,7 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
                 exceeding.push(topic);
             }
         }
+
         let awaited = named(open.keys().map(|(topic, index)| format!("{topic}-{index}")));
         if open.is_empty()
             || !wait
@@ -466,9 +505,11 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
             break;
         }
     }
+
     if exceeding.is_empty() {
         return Ok(());
     }
+
     Err(Failure::text(format!(
         "These have given up nothing, because that would exceed the plan or they have not answered: {}. \
          `dohle mirror recover --dry-run` shows what they need.",
@@ -516,6 +557,7 @@ mod tests {
             keeps_records: false,
             message: String::new(),
         };
+
         let plan = plan(0..10, 0, 8);
         assert!(plan.covers(&diverged(8), 10));
         assert!(!plan.covers(&diverged(7), 10) && !plan.covers(&diverged(8), 11));

@@ -31,6 +31,7 @@ pub(super) fn given(definition: &Definition) -> Result<MirrorSettings, Failure> 
         config,
         ..
     } = definition;
+
     // The text is not repeated, since it may be a password.
     let pairs: Option<Vec<_>> = config.iter().map(|pair| pair.split_once('=')).collect();
     let mut pairs = pairs.ok_or_else(|| {
@@ -46,9 +47,11 @@ pub(super) fn given(definition: &Definition) -> Result<MirrorSettings, Failure> 
             .into_iter()
             .filter_map(|(name, value)| Some((name, value.as_deref()?))),
     );
+
     if let Some(name) = repeated(pairs.iter().map(|(name, _)| name.trim())).first() {
         return Err(Failure::text(format!("The options set {name} twice.")));
     }
+
     let file = mirror_config
         .as_deref()
         .map(read_properties)
@@ -56,12 +59,14 @@ pub(super) fn given(definition: &Definition) -> Result<MirrorSettings, Failure> 
         .unwrap_or_default();
     file.slips()
         .for_each(|slip| tell(format!("warning: {slip}")));
+
     let mut settings = MirrorSettings::new();
     settings.extend(
         file.iter()
             .chain(pairs)
             .map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned())),
     );
+
     Ok(settings)
 }
 
@@ -89,13 +94,16 @@ pub(super) fn effective(
             "The name of a mirror has 1 to 249 ASCII letters, digits, '.', '_' and '-'.",
         ));
     }
+
     let mut settings = mirror.map(stored).transpose()?.unwrap_or_default();
     settings.extend(given(definition)?);
+
     if !settings.contains_key(SERVERS) {
         return Err(Failure::text(
             "Name the source with --source, or with bootstrap.servers in --mirror-config.",
         ));
     }
+
     validate(&settings)?;
     Ok(settings)
 }
@@ -111,6 +119,7 @@ pub(super) async fn alter(admin: &Admin, options: &AlterOptions) -> Ended {
         yes,
         dry_run,
     } = options;
+
     let name = &definition.mirror;
     let given = given(definition)?;
     if given.is_empty() && delete_config.is_empty() {
@@ -118,6 +127,7 @@ pub(super) async fn alter(admin: &Admin, options: &AlterOptions) -> Ended {
             "Name a setting to change, as with --config NAME=VALUE or --delete-config NAME.",
         ));
     }
+
     let mirror = require(admin, name).await?;
     let mut settings = stored(&mirror)?;
     for deleted in delete_config {
@@ -126,12 +136,16 @@ pub(super) async fn alter(admin: &Admin, options: &AlterOptions) -> Ended {
                 "{deleted} cannot be both set and deleted."
             )));
         }
+
         settings
             .remove(deleted)
             .ok_or_else(|| Failure::text(format!("The mirror has no setting {deleted}.")))?;
     }
+
     settings.extend(given.clone());
+
     let has_loss = show_loss(&mirror, &validate(&settings)?)?;
+
     if *dry_run {
         advise(admin, name, &settings).await;
         return preview(format!(
@@ -139,9 +153,11 @@ pub(super) async fn alter(admin: &Admin, options: &AlterOptions) -> Ended {
             named(given.keys().chain(delete_config))
         ));
     }
+
     if has_loss && !yes {
         return Err(Failure::text(UNCONFIRMED));
     }
+
     let deletions = delete_config.iter().map(|name| (name.clone(), None));
     let changes = given
         .into_iter()
@@ -151,11 +167,13 @@ pub(super) async fn alter(admin: &Admin, options: &AlterOptions) -> Ended {
     admin
         .alter_mirror_settings(name, &changes, has_loss)
         .await?;
+
     say(format!(
         "Changed in the mirror {name}: {}",
         named(changes.keys())
     ))?;
     advise(admin, name, &settings).await;
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -164,9 +182,11 @@ fn show_loss(mirror: &MirrorDescription, altered: &MirrorConfig) -> io::Result<b
     let Ok(present) = MirrorConfig::parse(&mirror.settings) else {
         return Ok(false);
     };
+
     let is_new =
         |name: &&str| altered.copies_topic_config(name) && !present.copies_topic_config(name);
     let limits = named(RETENTION_LIMITS.into_iter().filter(is_new));
+
     let topics = named(
         mirror
             .topics
@@ -174,14 +194,17 @@ fn show_loss(mirror: &MirrorDescription, altered: &MirrorConfig) -> io::Result<b
             .filter(|(_, topic)| topic.follows_source())
             .map(|(name, _)| name),
     );
+
     if limits.is_empty() || topics.is_empty() {
         return Ok(false);
     }
+
     say(format!(
         "The mirror no longer excludes {limits}, so these topics take that from the source: {topics}"
     ))?;
     say(
         "Unless they are reversed, they can lose all the older records that the source no longer has.",
     )?;
+
     Ok(true)
 }

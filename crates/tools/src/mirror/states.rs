@@ -29,16 +29,20 @@ pub(super) async fn change(
     let selection = &options.selection;
     let mirror = options.selection.describe(admin).await?;
     let topics = selection.requested(&mirror.topics);
+
     if options.dry_run {
         return preview_change(&mirror, operation, topics.is_some());
     }
+
     let mut results = admin
         .change_mirror(&selection.mirror, operation, topics.as_ref())
         .await?;
+
     if topics.is_none() {
         say(format!("{done} the mirror {}.", selection.mirror))?;
         results.retain(|_, result| result.is_err());
     }
+
     report(&results, done)
 }
 
@@ -50,6 +54,7 @@ fn preview_change(
 ) -> Ended {
     let name = &mirror.name;
     let is_pause = operation == MirrorOperation::Pause;
+
     let topics = |is_meant: &dyn Fn(&MirroredTopic) -> bool| {
         named(
             mirror
@@ -59,6 +64,7 @@ fn preview_change(
                 .map(|(name, _)| name),
         )
     };
+
     let stopped = topics(&|topic| !topic.follows_source());
     let refusal = match mirror.state {
         Some(MirrorState::Stopped) => {
@@ -82,11 +88,13 @@ fn preview_change(
             return preview(format!("Topics that would be {done}: {changed}"));
         }
     };
+
     Err(Failure::text(refusal))
 }
 
 pub(super) async fn delete(admin: &Admin, name: &str, is_dry_run: bool) -> Ended {
     let mirror = require(admin, name).await?;
+
     if is_dry_run {
         let running = mirror
             .topics
@@ -101,12 +109,14 @@ pub(super) async fn delete(admin: &Admin, name: &str, is_dry_run: bool) -> Ended
             ))),
         };
     }
+
     admin
         .change_mirror(name, MirrorOperation::Delete, None)
         .await?;
     say(format!(
         "Deleted the mirror {name}. What it has copied stays."
     ))?;
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -122,6 +132,7 @@ pub(super) async fn make_read_only(
     let mut topics = admin.list_topics().await?;
     topics.retain(|name, topic| !topic.is_internal && patterns.matches(name));
     require_matches(patterns, topics.keys(), "topic")?;
+
     if *dry_run {
         let mut mirrored = mirrors.by_name.values().flat_map(|mirror| &mirror.topics);
         if let Some((name, _)) = mirrored
@@ -131,12 +142,14 @@ pub(super) async fn make_read_only(
                 "The topic {name} belongs to a mirror, and is read-only already."
             )));
         }
+
         raise_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
         return preview(format!(
             "Topics that would be read-only: {}",
             named(topics.keys())
         ));
     }
+
     raise_version(admin, MIRRORS_FROM, Execution::Apply).await?;
     change_access(admin, MirrorOperation::MakeReadOnly, &whole(topics.keys())).await
 }
@@ -151,9 +164,11 @@ pub(super) async fn make_writable(
     let mut topics = admin.describe_mirrors(None).await?.read_only_topics;
     topics.retain(|name| patterns.matches(name));
     require_matches(patterns, topics.iter(), "topic that was made read-only")?;
+
     if *dry_run {
         return preview(format!("Topics that would be writable: {}", named(&topics)));
     }
+
     change_access(admin, MirrorOperation::MakeWritable, &whole(&topics)).await
 }
 
@@ -170,6 +185,7 @@ async fn change_access(
             .iter()
             .any(|(name, result)| result.is_ok() && known.contains(name) != is_read_only)
     };
+
     let mut wait = Wait::new(PROPAGATION_MAX);
     loop {
         let behind = admin
@@ -190,6 +206,7 @@ async fn change_access(
             Ok(Some((broker, _))) => format!("Broker {broker} does not know of the change yet."),
             Err(error) => plain(error.message()),
         };
+
         if !wait.goes_on(std::slice::from_ref(&reason)).await {
             return Err(Failure::text(format!(
                 "The change is stored, but not all brokers have confirmed it. {reason}"

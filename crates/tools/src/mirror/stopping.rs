@@ -32,12 +32,14 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
     let mut before = selection.describe(admin).await?;
     let mut awaited: BTreeSet<String> = before.topics.keys().cloned().collect();
     let mut status = ExitCode::SUCCESS;
+
     if !keep_running_topics(selection, &mut before) {
         say("The stop had begun before this command.")?;
     } else if options.dry_run {
         return dry_run(admin, options, before).await;
     } else if options.force {
         show_resets(admin, &before).await;
+
         let topics = selection.requested(&before.topics);
         let mut refused = admin
             .change_mirror(&before.name, MirrorOperation::ForceStop, topics.as_ref())
@@ -46,12 +48,14 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
         refused.retain(|_, result| result.is_err());
         status = report(&refused, "Stopping")?;
         awaited.retain(|name| !refused.contains_key(name));
+
         // Leaders forget this when they change, so it must not wait for the end of the stop.
         show_possible_loss(&before)?;
     } else {
         show_leftovers(admin, &before).await;
         show_resets(admin, &before).await;
         awaited.extend(cut_over(admin, options, options.timeout, UNCHANGED).await?);
+
         if selection.topics.is_some() {
             // The attempt has copied the metadata, and may so have found further topics that match.
             let known_count = awaited.len();
@@ -60,11 +64,13 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
                 named(&awaited)
             );
             awaited.extend(selection.describe(admin).await?.topics.into_keys());
+
             if awaited.len() > known_count {
                 awaited.extend(cut_over(admin, options, options.timeout, &partly).await?);
             }
         }
     }
+
     let after = wait_until_stopped(admin, &before.name, &awaited, Wait::new(timeout)).await?;
     let hidden: Vec<_> = awaited
         .iter()
@@ -77,18 +83,22 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
         ));
         status = ExitCode::FAILURE;
     }
+
     if options.force && !before.topics.is_empty() {
         show_aborted(&before, &after)?;
     }
+
     if selection.topics.is_none() && status == ExitCode::SUCCESS {
         say(format!("Stopped the mirror {}.", after.name))?;
     }
+
     if !after.topics.is_empty() {
         say(format!(
             "These topics now admit producers: {}",
             named(after.topics.keys())
         ))?;
     }
+
     Ok(status)
 }
 
@@ -102,6 +112,7 @@ fn keep_running_topics(selection: &Selection, mirror: &mut MirrorDescription) ->
 /// Fails where the stop would be refused now, and after an error of the check.
 async fn dry_run(admin: &Admin, options: &StopOptions, mut mirror: MirrorDescription) -> Ended {
     show_resets(admin, &mirror).await;
+
     if options.force {
         show_possible_loss(&mirror)?;
     } else {
@@ -109,18 +120,22 @@ async fn dry_run(admin: &Admin, options: &StopOptions, mut mirror: MirrorDescrip
         let seconds = options.timeout.min(DRY_RUN_SECONDS_MAX);
         let known_count = mirror.topics.len();
         cut_over(admin, options, seconds, UNCHANGED).await?;
+
         // As in a real stop, the attempt may have found further topics.
         mirror = options.selection.describe(admin).await?;
         keep_running_topics(&options.selection, &mut mirror);
+
         if mirror.topics.len() > known_count {
             cut_over(admin, options, seconds, UNCHANGED).await?;
         }
+
         if has_error {
             return Err(Failure::text(
                 "The check has found errors. Nothing was changed.",
             ));
         }
     }
+
     let topics = if mirror.topics.is_empty() {
         "none".to_owned()
     } else {
@@ -137,6 +152,7 @@ async fn show_leftovers(admin: &Admin, mirror: &MirrorDescription) -> bool {
         );
         return false;
     }
+
     advise(admin, &mirror.name, &mirror.settings).await
 }
 
@@ -151,6 +167,7 @@ async fn show_resets(admin: &Admin, mirror: &MirrorDescription) {
     let described = tokio::time::timeout(PRODUCERS_TIME_MAX, admin.describe_producers(&led, None))
         .await
         .unwrap_or_default();
+
     let has_none = |topic: &str, index| {
         described
             .get(&(topic.to_owned(), index))
@@ -183,6 +200,7 @@ async fn cut_over(
     let mut time = shortest;
     loop {
         let started_at = Instant::now();
+
         let obstacles = match attempt(admin, options, time).await {
             Ok(None) => {
                 say(
@@ -224,10 +242,12 @@ async fn cut_over(
             }
             Err(failure) => return Err(failure),
         };
+
         // Each attempt begins anew, so one that has used up its time needs a longer successor.
         time = (started_at.elapsed() * 2)
             .min(wait.deadline.saturating_duration_since(Instant::now()))
             .max(shortest);
+
         if !wait.goes_on(&obstacles).await {
             obstacles
                 .iter()
@@ -249,6 +269,7 @@ async fn attempt(
     if !keep_running_topics(&options.selection, &mut mirror) {
         return Ok(None);
     }
+
     let topics = options
         .selection
         .requested(&mirror.topics)
@@ -261,6 +282,7 @@ async fn attempt(
         copied_groups: options.copy_offsets.as_deref().unwrap_or_default(),
         is_dry_run: options.dry_run,
     };
+
     Ok(Some(admin.cut_over_mirror(&mirror, cut_over).await?))
 }
 
@@ -283,6 +305,7 @@ async fn wait_until_stopped(
             Err(Failure::Client(error)) if error.is_temporary() => vec![error.message()],
             Err(failure) => return Err(failure),
         };
+
         if !wait.goes_on(&reasons).await {
             reasons
                 .iter()
@@ -310,6 +333,7 @@ fn unfinished(mirror: &MirrorDescription) -> Vec<String> {
             None => format!("{name} is still stopping."),
         }
     });
+
     reasons.collect()
 }
 
@@ -317,6 +341,7 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
     say(
         "Stopping without the source. The records in the lag are missing, and so are all after the last contact.",
     )?;
+
     let rows = mirror.topics.iter().map(|(name, topic)| {
         let lag = topic.partitions.values().try_fold(0_i64, |sum, it| {
             Some(sum.saturating_add(it.last_known_lag()?))
@@ -327,13 +352,16 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
             ago(topic.lag().contact_age),
         ]
     });
+
     show_table(["TOPIC", "LAST-KNOWN-LAG", "LAST-CONTACT"], rows)?;
+
     for (topic, index, failure) in mirror.failures() {
         say(format!(
             "warning: {topic}-{index} had failed before. {}",
             failure.message
         ))?;
     }
+
     say(format!(
         "Offsets last copied: {}. Groups repeat what they have read since.",
         ago(mirror.offsets_age)
@@ -341,6 +369,7 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
     say(
         "Groups that have read further in this cluster keep that progress, even if it was a trial.",
     )?;
+
     for remark in mirror
         .remarks
         .iter()
@@ -348,6 +377,7 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
     {
         say(format!("warning: {}", remark.message))?;
     }
+
     let is_left_out = |topic: &MirroredTopic| {
         topic.state == Some(MirrorState::Paused)
             || topic.partitions.values().any(|it| it.failure.is_some())
@@ -357,6 +387,7 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
             "Offsets have not waited for paused or failed partitions, so their missing records may not be made again.",
         )?;
     }
+
     say(format!(
         "Topics last copied: {}. Newer topics and partitions are missing.",
         ago(mirror.metadata_age)
@@ -371,6 +402,7 @@ fn show_aborted(before: &MirrorDescription, after: &MirrorDescription) -> io::Re
             .topics
             .get(topic)
             .and_then(|it| it.partitions.get(&index));
+
         // Only the leader that has aborted them knows their number.
         if partition.aborted_transactions > 0 {
             aborted.push(format!(
@@ -381,7 +413,9 @@ fn show_aborted(before: &MirrorDescription, after: &MirrorDescription) -> io::Re
             unknown.push(format!("unknown in {topic}-{index}"));
         }
     }
+
     aborted.append(&mut unknown);
+
     say(format!(
         "Aborted transactions: {}",
         if aborted.is_empty() {
@@ -390,6 +424,7 @@ fn show_aborted(before: &MirrorDescription, after: &MirrorDescription) -> io::Re
             named(aborted)
         }
     ))?;
+
     // That is also so if none was open, because a partition may lack the whole of its part.
     say(
         "A last transaction may be committed in only some partitions. Kafka Streams must rebuild its local state.",

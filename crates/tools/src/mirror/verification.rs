@@ -36,6 +36,7 @@ pub(super) async fn verify(
         .connect_with(&source_properties(options, mirror, config)?, CLIENT_ID)
         .await?;
     advise(admin, &mirror.name, &mirror.settings).await;
+
     let includes_topic = &|topic: &str| options.selection.includes(topic);
     let scope = VerificationScope {
         mirror,
@@ -43,6 +44,7 @@ pub(super) async fn verify(
         includes_topic,
         timeout: Duration::from_secs(options.timeout.into()),
     };
+
     let verification = Verification::new(&source, admin, scope);
     let mut running = pin!(verification.run());
     let result = loop {
@@ -51,17 +53,21 @@ pub(super) async fn verify(
             Err(_) => tell(activity(&verification.progress())),
         }
     };
+
     let observations = verification.observations();
     let progress = verification.progress();
+
     if !options.json {
         observations.iter().try_for_each(show_observation)?;
     }
+
     result.map_err(|error| {
         Failure::text(plain(format!(
             "The comparison has not finished. {}",
             error.message()
         )))
     })?;
+
     let (verdict, status) = match observations.iter().map(|it| it.kind).max() {
         Some(ObservationKind::Difference) => ("The mirror differs from its source.", 1),
         Some(ObservationKind::Omission) => (
@@ -72,6 +78,7 @@ pub(super) async fn verify(
         Some(ObservationKind::Note) => ("Apart from the notes, the mirror equals its source.", 0),
         None => ("The mirror equals its source.", 0),
     };
+
     if options.json {
         let result = match status {
             0 => "equal",
@@ -86,6 +93,7 @@ pub(super) async fn verify(
         show_amounts(&progress)?;
         say(verdict)?;
     }
+
     Ok(ExitCode::from(status))
 }
 
@@ -101,11 +109,14 @@ fn source_properties(
             "The source needs TLS or a login. Name the file of a client with --source-config.",
         ));
     }
+
     let mut properties = optional_properties(options.source_config.as_deref())?;
+
     match &options.source {
         Some(servers) => properties.set(SERVERS, servers),
         None => properties.set_default(SERVERS, mirror.source_address().unwrap_or_default()),
     }
+
     Ok(properties)
 }
 
@@ -116,6 +127,7 @@ fn activity(progress: &VerificationProgress) -> String {
         equal_bytes,
         ..
     } = progress;
+
     match progress.step {
         VerificationStep::Surveying => {
             "Reading the groups and partitions of the source.".to_owned()
@@ -163,11 +175,13 @@ fn show_amounts(progress: &VerificationProgress) -> io::Result<()> {
         counted(progress.groups, "group"),
         size(progress.equal_bytes)
     ))?;
+
     if progress.compacted_batches > 0 {
         say(format!(
             "Batches that compaction has changed, compared by record and key: {}",
             progress.compacted_batches
         ))?;
     }
+
     Ok(())
 }

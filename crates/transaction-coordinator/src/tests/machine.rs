@@ -111,6 +111,7 @@ impl Machine {
             leader_epoch: -1,
             next_producer_id: 100,
         };
+
         if let Some(transaction) = known {
             let record = TransactionRecord {
                 transactional_id: ID.into(),
@@ -120,6 +121,7 @@ impl Machine {
             machine.append(&record);
             machine.committed = machine.log.len();
         }
+
         machine.change_leader();
         machine
     }
@@ -131,6 +133,7 @@ impl Machine {
         self.shard = shard(&self.outbox, self.leader_epoch, self.feature_level);
         self.turn = Turn::default();
         self.log.truncate(self.committed);
+
         for (offset, (key, value)) in (0..).zip(&self.log) {
             let position = RecordPosition {
                 offset,
@@ -138,6 +141,7 @@ impl Machine {
             };
             self.shard.replay(position, key, value.as_ref()).unwrap();
         }
+
         self.timers.clear();
         self.input(Input::Loaded);
     }
@@ -155,12 +159,14 @@ impl Machine {
             ..Effects::default()
         };
         self.shard.decide(input, self.now, &mut effects);
+
         for change in effects.timers {
             match change {
                 TimerChange::Set(timer, at) => self.timers.insert(timer, at),
                 TimerChange::Cancel(timer) => self.timers.remove(&timer),
             };
         }
+
         effects.immediate_replies.send(Ok(()));
         self.turn.records.extend(effects.records);
         self.turn.replies.extend(effects.replies);
@@ -175,9 +181,11 @@ impl Machine {
                 replies,
                 completions,
             } = std::mem::take(&mut self.turn);
+
             if records.is_empty() && replies.is_empty() && completions.is_empty() {
                 return;
             }
+
             let is_written = records.is_empty() || self.writes != Writes::Fail;
             if is_written {
                 for record in records {
@@ -191,11 +199,13 @@ impl Machine {
                     );
                 }
             }
+
             let is_committed = is_written && self.writes != Writes::TimeOut;
             if is_committed {
                 self.committed = self.log.len();
                 replies.into_iter().for_each(|reply| reply.send(Ok(())));
             }
+
             for completion in completions {
                 let result = if is_committed {
                     Ok(())
@@ -227,6 +237,7 @@ impl Machine {
             && at <= until
         {
             self.timers.remove(&timer);
+
             let passed = at.saturating_duration_since(start.instant);
             self.now = Now {
                 instant: at,
@@ -234,6 +245,7 @@ impl Machine {
             };
             self.input(Input::Timer(timer));
         }
+
         self.now = Now {
             instant: until,
             wall_ms: start.wall_ms + i64::try_from(by.as_millis()).unwrap(),
@@ -257,6 +269,7 @@ impl Machine {
             .client
             .clone()
             .filter(|_| !matches!(operation, Operation::AddPartitions { .. }));
+
         self.request(|responder| {
             TransactionRequest::Operate(
                 ID.into(),
@@ -365,6 +378,7 @@ fn shard(outbox: &Arc<Outbox>, leader_epoch: i32, feature_level: i16) -> Transac
         leader_epoch,
     };
     let outbox = Arc::clone(outbox) as Arc<dyn MarkerOutbox>;
+
     TransactionShard::new(
         Arc::new(TransactionCoordinatorConfig::default()),
         led,

@@ -85,15 +85,18 @@ impl Partition {
             coordinator_epoch: -1,
             open: None,
         });
+
         if epoch < writer.epoch {
             return;
         }
+
         writer.epoch = epoch;
         assert_eq!(
             *writer.open.get_or_insert(number),
             number,
             "two transactions became one"
         );
+
         let outcome = self.outcomes.entry(number).or_default();
         assert_eq!(*outcome, None, "transaction {number} goes on after its end");
     }
@@ -105,11 +108,13 @@ impl Partition {
             transaction_version,
             ..
         } = markers;
+
         let new = Writer {
             epoch: *epoch,
             coordinator_epoch: marker.coordinator_epoch,
             open: None,
         };
+
         if let Some(known) = self.writers.get(id) {
             let is_strict = i16::from(*transaction_version) >= EPOCH_PER_TRANSACTION;
             let is_repeated =
@@ -120,10 +125,12 @@ impl Partition {
             {
                 return;
             }
+
             if let Some(number) = known.open {
                 self.outcomes.insert(number, Some(marker.is_commit));
             }
         }
+
         self.writers.insert(*id, new);
     }
 }
@@ -170,6 +177,7 @@ impl World {
             producer: ProducerIdAndEpoch { id: 50, epoch },
             ..TransactionMetadata::new(50, 60_000, 0)
         };
+
         let client = |version: i16| Client {
             version: if feature_level < EPOCH_PER_TRANSACTION {
                 0
@@ -184,6 +192,7 @@ impl World {
             may_be_fenced: true,
             may_be_late: false,
         };
+
         Self {
             machine: Machine::at(feature_level, Some(known)),
             clients: versions.map(client),
@@ -209,6 +218,7 @@ impl World {
             Step::TimeOutWrite => self.machine.writes = Writes::TimeOut,
             Step::Wait(seconds) => self.wait(*seconds),
         }
+
         if !matches!(step, Step::Gather(_) | Step::FailWrite | Step::TimeOutWrite) {
             self.gathered_steps = self.gathered_steps.saturating_sub(1);
             if self.gathered_steps == 0 {
@@ -216,6 +226,7 @@ impl World {
                 self.machine.writes = Writes::Succeed;
             }
         }
+
         self.machine.is_gathering = self.gathered_steps > 0;
         self.collect_markers();
     }
@@ -230,7 +241,9 @@ impl World {
 
     fn next_transaction(&mut self, client: usize, producer: ProducerIdAndEpoch) {
         assert!(producer.epoch < i16::MAX, "this epoch is reserved");
+
         self.last_transaction += 1;
+
         let client = &mut self.clients[client];
         client.producer = Some(producer);
         client.transaction = self.last_transaction;
@@ -245,6 +258,7 @@ impl World {
         self.clients
             .iter_mut()
             .for_each(|client| client.may_be_fenced = true);
+
         if let Some(Ok(producer)) = self.machine.begin(expected) {
             self.next_transaction(client, producer);
             self.clients[client].may_be_fenced = false;
@@ -254,27 +268,33 @@ impl World {
     /// Checks that an error is not fatal without a reason.
     fn check(&mut self, client: usize, error: ErrorCode, request: &str) {
         let known = &mut self.clients[client];
+
         if error == ErrorCode::ConcurrentTransactions {
             return;
         }
+
         assert!(
             known.may_be_fenced || known.may_be_late,
             "{request} fails with {error:?}"
         );
+
         if known.version >= EPOCH_PER_TRANSACTION && !known.may_be_fenced {
             // It can still abort its transaction.
             assert_ne!(known.ending, Some(false), "abort fails with {error:?}");
+
             if known.ending.is_none() {
                 known.ending = Some(false);
                 return;
             }
         }
+
         known.producer = None;
     }
 
     /// Writes a record, and before that adds the partition to the transaction if that is necessary.
     fn write(&mut self, client: usize, partition: i32) {
         let index = usize::try_from(partition).unwrap();
+
         let Client {
             version,
             producer,
@@ -282,9 +302,11 @@ impl World {
             ending,
             ..
         } = self.clients[client];
+
         let Some(producer) = producer.filter(|_| ending.is_none()) else {
             return;
         };
+
         if version < EPOCH_PER_TRANSACTION && !self.clients[client].added.contains(&partition) {
             match self.machine.add(producer, partition, version) {
                 Some(Ok(_)) => self.clients[client].added.insert(partition),
@@ -292,6 +314,7 @@ impl World {
                 None => return,
             };
         }
+
         if !self.partitions[index].has_open_transaction(producer) {
             let belongs = if version < EPOCH_PER_TRANSACTION {
                 let transactional_id = ID.into();
@@ -304,6 +327,7 @@ impl World {
                         partitions,
                         responder,
                     });
+
                 matches!(received(&mut reply), Some(Ok(missing)) if missing.is_empty())
             } else {
                 match self.machine.add(producer, partition, version) {
@@ -311,10 +335,12 @@ impl World {
                     added => added.is_some(),
                 }
             };
+
             if !belongs {
                 return;
             }
         }
+
         self.clients[client].has_written = true;
         self.partitions[index].write(producer, transaction);
     }
@@ -328,14 +354,17 @@ impl World {
             has_written,
             ..
         } = self.clients[client];
+
         let Some(producer) = producer else { return };
         if ending.is_none() && !has_written {
             // There is nothing to end.
             return;
         }
+
         let is_commit = ending.unwrap_or(is_commit);
         self.clients[client].ending = Some(is_commit);
         self.asked.entry(transaction).or_insert((is_commit, false));
+
         match self
             .machine
             .end(producer, is_commit, version)
@@ -360,17 +389,22 @@ impl World {
                     .map(move |partition| (index, *partition))
             })
             .collect();
+
         if on_their_way.is_empty() {
             return;
         }
+
         let (index, partition) = on_their_way[marker % on_their_way.len()];
         let sending = &mut self.sendings[index];
         self.partitions[usize::try_from(partition).unwrap()].mark(&sending.markers);
+
         // Without an answer, the marker is sent again if its coordinator still needs it.
         if !is_answered && sending.markers.lease.is_valid() {
             return;
         }
+
         sending.left.remove(&partition);
+
         if sending.left.is_empty() {
             let Sending { markers, .. } = self.sendings.remove(index);
             self.machine.markers_written(&markers);
@@ -393,6 +427,7 @@ impl World {
                 self.collect_markers();
             }
         }
+
         assert!(
             !self
                 .machine
@@ -411,8 +446,10 @@ impl World {
                 found.entry(*number).or_default().insert(outcome);
             }
         }
+
         for (number, outcomes) in found {
             assert_eq!(outcomes.len(), 1, "transaction {number} has two outcomes");
+
             let (asked, is_promised) = self.asked.get(&number).copied().unwrap_or((false, true));
             let is_right = outcomes.contains(&asked) || (!is_promised && outcomes.contains(&false));
             assert!(

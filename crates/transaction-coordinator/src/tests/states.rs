@@ -55,6 +55,7 @@ fn begin(expected: Option<ProducerIdAndEpoch>) -> Operation {
 fn outcome(decision: Decision) -> String {
     let state =
         |next: &TransactionMetadata| format!("{} {}", next.state.name(), next.producer.epoch);
+
     match decision {
         Decision::Reply(OperationResult::Producer(_), Some(next)) => state(&next),
         Decision::Reply(OperationResult::Producer(producer), None) => {
@@ -76,8 +77,10 @@ fn every_state_answers_every_request_as_kafka_does() {
     use TransactionState::{
         CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit,
     };
+
     const STAGES: [TransactionState; 5] =
         [Empty, Ongoing, CompleteCommit, CompleteAbort, PrepareCommit];
+
     // Nobody can tell a late request from an early one while a transaction ends.
     let answers: [(&str, Operation, [&str; 5]); 24] = [
         // Each transaction has an epoch of its own.
@@ -258,6 +261,7 @@ fn every_state_answers_every_request_as_kafka_does() {
             ["fenced", "fenced", "fenced", "fenced", "busy"],
         ),
     ];
+
     for (request, operation, expected) in answers {
         let decide = |state| outcome(operation.decide(Some(&known(state, CURRENT)), 2, 0));
         assert_eq!(STAGES.map(decide), expected, "{request} in {STAGES:?}");
@@ -276,6 +280,7 @@ fn request_for_the_next_epoch_can_be_repeated_at_a_coordinator_that_has_loaded_i
         version: 1,
     }
     .encode(&mut key, &mut value);
+
     let loaded = TransactionRecord::decode(&key.into_bytes(), Some(&value.into_bytes()))
         .unwrap()
         .transaction;
@@ -297,9 +302,12 @@ fn unknown_ids_begin_with_a_new_producer_id() {
             "bad id"
         );
     }
+
     assert_eq!(outcome(add(CURRENT).decide(None, 2, 0)), "bad id");
+
     for expected in [None, Some(CURRENT)] {
         assert_eq!(outcome(begin(expected).decide(None, 2, 0)), "new id");
+
         let begin = Operation::InitProducerId {
             timeout_ms: 1000,
             expected,
@@ -315,6 +323,7 @@ fn rotate(
     request: impl Fn(Option<i64>) -> Operation,
 ) -> TransactionMetadata {
     assert_eq!(outcome(request(None).decide(Some(known), 2, 0)), "new id");
+
     match request(Some(SPARE_ID)).decide(Some(known), 2, 0) {
         Decision::Reply(
             OperationResult::Producer(ProducerIdAndEpoch {
@@ -342,11 +351,13 @@ fn new_id_follows_the_last_epoch() {
             new_producer_id,
         }
     };
+
     let continued = |new_producer_id| Operation::InitProducerId {
         timeout_ms: 1000,
         expected: Some(last),
         new_producer_id,
     };
+
     let open = known(TransactionState::Ongoing, last);
     for is_commit in [true, false] {
         let decided = rotate(&open, end_last(is_commit));
@@ -358,6 +369,7 @@ fn new_id_follows_the_last_epoch() {
             },
             "for the markers"
         );
+
         let complete = decided.completed(0);
         assert_eq!(
             complete.producer,
@@ -370,6 +382,7 @@ fn new_id_follows_the_last_epoch() {
             outcome(end_last(is_commit)(None).decide(Some(&complete), 2, 0)),
             "epoch 0"
         );
+
         let contradiction = if is_commit { "bad state" } else { "fenced" };
         assert_eq!(
             outcome(end_last(!is_commit)(None).decide(Some(&complete), 2, 0)),
@@ -384,6 +397,7 @@ fn new_id_follows_the_last_epoch() {
     // After a timeout, the producer gets the new id when it returns.
     let complete = open.fenced(2, 0).completed(0);
     assert_eq!(complete.producer.epoch, i16::MAX);
+
     let aborted = rotate(&complete, end_last(false));
     assert_eq!(aborted.state, TransactionState::CompleteAbort);
     assert_eq!(
@@ -395,6 +409,7 @@ fn new_id_follows_the_last_epoch() {
         outcome(end_last(true)(None).decide(Some(&complete), 2, 0)),
         "fenced"
     );
+
     rotate(&complete, continued);
     rotate(&complete, |new_producer_id| Operation::InitProducerId {
         timeout_ms: 1000,

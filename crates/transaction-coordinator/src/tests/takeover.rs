@@ -39,6 +39,7 @@ fn coordinator(logs: &Arc<MemoryLogs>, outbox: Arc<dyn MarkerOutbox>) -> Transac
         partition_count: Box::new(|| Some(1)),
         version: Arc::new(|| 2),
     };
+
     TransactionCoordinator::new(TransactionCoordinatorConfig::default(), dependencies)
 }
 
@@ -50,6 +51,7 @@ async fn commit(coordinator: &TransactionCoordinator) {
         client_id: None,
         knows_quota_errors: true,
     };
+
     let request = InitProducerIdRequest {
         transaction_timeout_ms: 1000,
         producer_id: -1,
@@ -65,18 +67,22 @@ async fn commit(coordinator: &TransactionCoordinator) {
                 epoch: response.producer_epoch,
             };
         }
+
         sleep(Duration::from_millis(1)).await;
     };
+
     coordinator
         .add_partitions(ID, producer, &partitions(&[0]), true)
         .await
         .unwrap();
+
     let end = EndTxnRequest {
         transactional_id: ID.to_owned(),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         committed: true,
     };
+
     assert_eq!(
         coordinator
             .end_transaction(5, &end, client)
@@ -105,9 +111,11 @@ async fn state(coordinator: &TransactionCoordinator) -> String {
             .await
             .transaction_states
             .remove(0);
+
         if described.error_code == 0 {
             return described.transaction_state;
         }
+
         sleep(Duration::from_millis(1)).await;
     }
 }
@@ -140,6 +148,7 @@ async fn transaction_is_completed_although_its_coordinator_is_loading() {
     let second = coordinator(&logs, Arc::clone(&outbox) as _);
     outbox.0.set(second.clone()).unwrap();
     second.elected(0, 1);
+
     let completed = async {
         while state(&second).await != "CompleteCommit" {
             sleep(Duration::from_millis(1)).await;
@@ -157,19 +166,25 @@ async fn coordinator_that_returns_writes_the_markers_again() {
     let coordinator = coordinator(&logs, Arc::clone(&outbox) as _);
     coordinator.elected(0, 0);
     commit(&coordinator).await;
+
     let old = sent(&outbox).await;
     coordinator.resigned(0, Some(1));
+
     while old.lease.is_valid() {
         sleep(Duration::from_millis(1)).await;
     }
+
     coordinator.elected(0, 2);
+
     let new = sent(&outbox).await;
     assert_eq!(
         (old.marker.coordinator_epoch, new.marker.coordinator_epoch),
         (0, 2)
     );
+
     coordinator.markers_written(&old).await;
     assert_eq!(state(&coordinator).await, "PrepareCommit");
+
     coordinator.markers_written(&new).await;
     assert_eq!(state(&coordinator).await, "CompleteCommit");
     assert!(!new.lease.is_valid());
@@ -182,6 +197,7 @@ async fn timeout_in_the_last_epoch_leaves_a_new_producer_id() {
     let outbox = Arc::<Outbox>::default();
     let mut open = TransactionMetadata::new(3, 1000, 0).with_partitions(&partitions(&[0]), 2, 0);
     open.producer.epoch = i16::MAX - 1;
+
     let record = TransactionRecord {
         transactional_id: ID.into(),
         transaction: Some(open),
@@ -190,12 +206,14 @@ async fn timeout_in_the_last_epoch_leaves_a_new_producer_id() {
     let mut key = Writer::new();
     let mut value = Writer::new();
     assert!(record.encode(&mut key, &mut value));
+
     let mut batch = BatchBuilder::default();
     batch.record(0, Some(&key.into_bytes()), Some(&value.into_bytes()), &[]);
     logs.append_now(0, &batch.build());
 
     let coordinator = coordinator(&logs, Arc::clone(&outbox) as _);
     coordinator.elected(0, 0);
+
     let markers = sent(&outbox).await;
     assert_eq!(
         markers.producer,
@@ -204,7 +222,9 @@ async fn timeout_in_the_last_epoch_leaves_a_new_producer_id() {
             epoch: i16::MAX
         }
     );
+
     coordinator.markers_written(&markers).await;
+
     let asked = DescribeTransactionsRequest {
         transactional_ids: vec![ID.to_owned()],
     };
@@ -215,6 +235,7 @@ async fn timeout_in_the_last_epoch_leaves_a_new_producer_id() {
         .remove(0);
     assert_eq!(described.transaction_state, "CompleteAbort");
     assert_eq!((described.producer_id, described.producer_epoch), (7, 0));
+
     let late = ProducerIdAndEpoch {
         id: 3,
         epoch: i16::MAX - 1,

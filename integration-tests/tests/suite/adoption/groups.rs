@@ -22,7 +22,9 @@ const CLASSIC_VALUE: &str = "\0\0\0\x08consumer\0\0\0\x01\0\0\0\0\0\0\0\0";
 /// Sends a complete ConsumerGroupHeartbeat for the topic `orders`, and checks the epoch in the response.
 fn heartbeat(address: &str, group: &str, member: &str, sent: u8, expected: u8) -> Result<()> {
     const COORDINATOR_ERRORS: [u8; 3] = [14, 15, 16];
+
     let text = |text: &str| [&[text.len() as u8 + 1], text.as_bytes()].concat();
+
     // No instance id or rack, a long rebalance timeout, one topic. Then no expression, assignor or partitions.
     let middle = vec![0, 0, 0, sent, 0, 0, 1, 0, 0, 0, 2];
     let end = vec![0, 0, 1, 0];
@@ -36,18 +38,21 @@ fn heartbeat(address: &str, group: &str, member: &str, sent: u8, expected: u8) -
         end,
     ]
     .concat();
+
     let answer = wait_for("the coordinator", PATIENCE, || {
         let answer = RawConnection::to(address)
             .and_then(|mut connection| connection.call(&request))
             .ok()?;
         (!COORDINATOR_ERRORS.contains(answer.get(6)?)).then_some(answer)
     })?;
+
     let start = [vec![0; 8], text(member), vec![0, 0, 0, expected]].concat();
     ensure!(
         answer.starts_with(&start),
         "{member} of {group} is not at epoch {expected}: {}",
         answer.escape_ascii()
     );
+
     Ok(())
 }
 
@@ -55,6 +60,7 @@ fn wait_until_classic_record_is_compacted(observer: &Observer) -> Result<()> {
     wait_for("the compaction", PATIENCE, || {
         // Only a later record seals a segment.
         observer.commit("others", "orders", &[(0, 0, "")]).ok()?;
+
         let found = observer
             .read(OFFSETS, |record| {
                 Ok(record.key() == Some(CLASSIC_KEY.as_bytes()))
@@ -72,18 +78,22 @@ pub(super) fn there_and_back() -> Result<()> {
         ensure!(finished.status.success(), "{finished:?}");
         Ok(finished.text())
     };
+
     node.with_kafka(|observer| {
         observer.create_topic("orders", 2, &[])?;
         observer.commit("others", "orders", &[(0, 0, "")])?;
         heartbeat(&address, "living", "first", 0, 2)?;
         heartbeat(&address, "stale", "old", 0, 2)?;
+
         // Earlier releases wrote this over the consumer group, without tombstones.
         let record = (Some(CLASSIC_KEY.to_owned()), CLASSIC_VALUE.to_owned());
         observer
             .send(OFFSETS, 0, [record], &[("client.id", "__admin_client")])
             .map(drop)
     })?;
+
     storage(&node, "adopt")?;
+
     let released = storage(&node, "release")?;
     node.with_kafka(|observer| {
         heartbeat(&address, "stale", "new", 0, 2)?;
@@ -97,15 +107,18 @@ pub(super) fn there_and_back() -> Result<()> {
         heartbeat(&address, "living", "first", 2, 3)?;
         heartbeat(&address, "living", "second", 3, 3)
     })?;
+
     storage(&node, "release")?;
     node.with_kafka(|_| {
         heartbeat(&address, "stale", "new", 2, 2)
             .context("Apache Kafka cannot load the compacted log")?;
         heartbeat(&address, "living", "second", 3, 3)
     })?;
+
     ensure!(
         released.contains("Removed the records of an earlier group stale"),
         "{released}"
     );
+
     Ok(())
 }

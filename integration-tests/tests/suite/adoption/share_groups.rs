@@ -25,7 +25,9 @@ pub(super) fn run(address: &str, line: &str) -> Result<Vec<String>> {
             .chain(["--bootstrap-server", address])
             .collect::<Vec<_>>(),
     )?;
+
     ensure!(finished.status.success(), "{line}: {finished:?}");
+
     Ok(finished.output)
 }
 
@@ -68,13 +70,16 @@ pub(super) fn there_and_back() -> Result<()> {
     let mut node = Node::formatted_by(&kafka_4_3()?, PROPERTIES)?;
     let address = node.address();
     node.run(kafka_4_3()?, |observer| begin(&address, observer))?;
+
     let adopted = storage(&node, &["adopt"])?;
     ensure!(!adopted.contains("share.version"), "{adopted}");
+
     node.with_dohle(|observer| {
         work(&address, observer, "by-dohle")?;
         run(&address, "kafka-features upgrade --feature share.version=2")?;
         configure(&address, "errors.deadletterqueue.topic.name=dlq.jobs")
     })?;
+
     let released = storage(&node, &["release"])?;
     for line in [
         "share.version changes from 2 to 1",
@@ -82,6 +87,7 @@ pub(super) fn there_and_back() -> Result<()> {
     ] {
         ensure!(released.contains(line), "{released}");
     }
+
     node.run(kafka_4_3()?, |observer| {
         work(&address, observer, "by-kafka-again")?;
         configure(&address, "share.delivery.count.limit=3")
@@ -92,6 +98,7 @@ pub(super) fn there_and_back() -> Result<()> {
 /// waiting.
 pub(super) fn founded_cluster_is_released() -> Result<()> {
     const ACCEPTS_LETTERS: &str = "errors.deadletterqueue.group.enable=true";
+
     let builder = Builder::new(
         folder_in_memory()?,
         &nodes::dohle()?,
@@ -108,6 +115,7 @@ pub(super) fn founded_cluster_is_released() -> Result<()> {
     };
     let address = node.nodes[1].address();
     node.nodes.start(1)?;
+
     let observer = Observer::new(&address)?;
     begin(&address, &observer)?;
     node.nodes.start(2)?;
@@ -117,6 +125,7 @@ pub(super) fn founded_cluster_is_released() -> Result<()> {
             "kafka-topics --create --topic dlq.lost --replica-assignment 2 --config {ACCEPTS_LETTERS}"
         ),
     )?;
+
     node.nodes[2].stop()?;
     run(&address, "kafka-cluster unregister --id 2")?;
     configure(&address, "errors.deadletterqueue.topic.name=dlq.lost")?;
@@ -131,11 +140,13 @@ pub(super) fn founded_cluster_is_released() -> Result<()> {
         &refused,
         &["dead letters that are not written yet", "workers"],
     )?;
+
     let released = storage(&node, &["release"])?;
     ensure!(
         !released.contains("share.version") && !released.contains("errors.deadletterqueue"),
         "{released}"
     );
+
     node.with_kafka(|observer| {
         run(
             &address,
@@ -143,22 +154,26 @@ pub(super) fn founded_cluster_is_released() -> Result<()> {
         )?;
         configure(&address, "errors.deadletterqueue.topic.name=dlq.jobs")?;
         work(&address, observer, "by-kafka-4.4")?;
+
         let is_written = || {
             observer
                 .watermarks("dlq.jobs", 0)
                 .ok()
                 .filter(|(_, end)| *end > 0)
         };
+
         wait_for("the letter that Dohle has left", PATIENCE, is_written).map(drop)
     })?;
 
     storage(&node, &["adopt"])?;
     node.with_dohle(|observer| work(&address, observer, "by-dohle"))?;
+
     let released = storage(&node, &["release", "--kafka-version", "4.3"])?;
     ensure!(
         released.contains("metadata.version changes from 33 to 30"),
         "{released}"
     );
+
     node.run(kafka_4_3()?, |observer| {
         work(&address, observer, "by-kafka-4.3")
     })

@@ -16,14 +16,17 @@ pub(super) fn there_and_back() -> Result<()> {
     let mut node = Node::new(&format!("{}\n{PROPERTIES}", QUICK_STREAMS.join("\n")))?;
     let _permit = JvmPermits::acquire(1);
     let address = node.address();
+
     let storage = |node: &Node, command| {
         let finished = node.storage(&[command])?;
         ensure!(
             finished.status.success() && !finished.text().contains("streams.version"),
             "{finished:?}"
         );
+
         Ok(())
     };
+
     let mut started = None;
     node.with_kafka(|_| {
         let mut application = WordCount::new(&address)?;
@@ -32,8 +35,10 @@ pub(super) fn there_and_back() -> Result<()> {
         application.advance()?;
         application.flush()?;
         started = Some((application.describe("--members --verbose")?, application));
+
         Ok(())
     })?;
+
     let (member, mut application) = started.context("the application has not started")?;
     // The line has the member id and all epochs, so it shows each rebalance.
     let go_on = |application: &mut WordCount| {
@@ -41,13 +46,16 @@ pub(super) fn there_and_back() -> Result<()> {
         application.reconnect()?;
         application.advance()?;
         application.flush()?;
+
         let found = application.describe("--members --verbose")?;
         ensure!(
             found == member,
             "the group has rebalanced from {member:?} to {found:?}"
         );
+
         Ok(())
     };
+
     storage(&node, "adopt")?;
     node.with_dohle(|_| go_on(&mut application))?;
     storage(&node, "release")?;

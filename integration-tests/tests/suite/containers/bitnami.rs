@@ -81,6 +81,7 @@ fn users_log_in_with_their_passwords(engine: &Engine<'_>) -> Result<()> {
         !log.contains("KAFKA_CLIENT_USERS"),
         "a variable that is used is named: {log}"
     );
+
     // As an editor on Windows saves it.
     let passwords = engine.file("\u{feff}new;newer\r\n")?;
     let changed = node
@@ -94,6 +95,7 @@ fn users_log_in_with_their_passwords(engine: &Engine<'_>) -> Result<()> {
         log.contains("only set the users for SCRAM at the first start"),
         "{log}"
     );
+
     Ok(())
 }
 
@@ -101,6 +103,7 @@ fn users_log_in_with_their_passwords(engine: &Engine<'_>) -> Result<()> {
 fn passwords_for_scram_are_on_no_command_line(engine: &Engine<'_>) -> Result<()> {
     let witness = engine.file("#!/bin/sh\necho \"called: $*\" >&2\nexec /usr/bin/dohle \"$@\"")?;
     fs::set_permissions(&witness, fs::Permissions::from_mode(0o755))?;
+
     let node = engine.container()?.mount("/usr/sbin/dohle", &witness).set_all(NODE).set_all(WITH_USERS).set(
         "STORAGE_FORMAT_ARGS",
         "--add-scram SCRAM-SHA-256=[name=cy,password=fourth] -r 4.2 -SSCRAM-SHA-512=[name=di,password=fifth]",
@@ -113,10 +116,12 @@ fn passwords_for_scram_are_on_no_command_line(engine: &Engine<'_>) -> Result<()>
         .lines()
         .find(|line| line.starts_with("called: storage format"))
         .context(log.clone())?;
+
     ensure!(
         format.contains(" -r 4.2") && !format.contains("password"),
         "{format}"
     );
+
     Ok(())
 }
 
@@ -128,6 +133,7 @@ fn no_password_has_a_default(engine: &Engine<'_>) -> Result<()> {
     node.clone()
         .set("KAFKA_CLIENT_PASSWORDS", "first")
         .refuses("has 2 names, but KAFKA_CLIENT_PASSWORDS has 1")?;
+
     node.set("KAFKA_CLIENT_PASSWORDS_FILE", "/missing")
         .refuses("cannot read /missing")
 }
@@ -143,6 +149,7 @@ fn certs(engine: &Engine<'_>, names: &[(&str, &str)]) -> Result<(PathBuf, PathBu
             fs::read(made.path(&format!("localhost/{own}")))?,
         )?;
     }
+
     let settings = made.node_settings()?;
     let password = settings
         .lines()
@@ -158,6 +165,7 @@ fn stores_in_certs_are_used_and_clients_need_certificates(engine: &Engine<'_>) -
             ("ca.p12", "kafka.truststore.jks"),
         ],
     )?;
+
     let node = engine
         .container()?
         .set_all(NODE)
@@ -166,6 +174,7 @@ fn stores_in_certs_are_used_and_clients_need_certificates(engine: &Engine<'_>) -
     let node = node
         .mount("/run/secrets/stores", &password)
         .set("KAFKA_CERTIFICATE_PASSWORD_FILE", "/run/secrets/stores");
+
     let without_certificate = r#"list security.protocol=SSL "$(grep truststore $own)""#;
     let demands_certificates =
         format!(r#"list security.protocol=SSL "$(<$own)" && refused {without_certificate}"#);
@@ -174,6 +183,7 @@ fn stores_in_certs_are_used_and_clients_need_certificates(engine: &Engine<'_>) -
         &node.clone().set("KAFKA_TLS_SSL_CLIENT_AUTH", "none"),
         without_certificate,
     )?;
+
     // The variable takes precedence over a file, and a script that only adds to the sample file turns nothing off.
     let with_file = node.clone().mount(
         "/etc/kafka/server.properties",
@@ -184,12 +194,14 @@ fn stores_in_certs_are_used_and_clients_need_certificates(engine: &Engine<'_>) -
         &with_file.set("KAFKA_TLS_CLIENT_AUTH", "required"),
         &demands_certificates,
     )?;
+
     let changed = node.clone().command(
         "sh -c 'echo num.partitions=2 >>/etc/kafka/kraft/server.properties; exec /run.sh'",
     );
     let changed = changed
         .set_all("KAFKA_LOG_DIRS=/data\nKAFKA_CFG_ADVERTISED_LISTENERS=SSL://localhost:9092");
     serves_client(&changed, &demands_certificates)?;
+
     node.set("KAFKA_TLS_TYPE", "PEM")
         .refuses("has no kafka.keystore.pem")
 }
@@ -211,6 +223,7 @@ fn pem_files_in_certs_are_used(engine: &Engine<'_>) -> Result<()> {
         let node = node.mount_read_only("/opt/bitnami/kafka/config/certs", &folder);
         serves_client(&node, r#"list security.protocol=SSL "$(<$own)""#).context(roles)?;
     }
+
     Ok(())
 }
 
@@ -222,6 +235,7 @@ fn mounted_files_are_found_in_both_folders(engine: &Engine<'_>) -> Result<()> {
          KAFKA_CFG_INTER_BROKER_LISTENER_NAME=SASL_PLAINTEXT
          KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN",
     );
+
     let file = engine.file(&format!("KafkaServer {{ {module} }};"))?;
     let with_file = node
         .clone()
@@ -235,11 +249,13 @@ fn mounted_files_are_found_in_both_folders(engine: &Engine<'_>) -> Result<()> {
         !log.contains("has no effect") && !log.contains("ignored: KAFKA_OPTS"),
         "{log}"
     );
+
     // The name of the listener has one underscore, as that image expects it.
     let inline = node.set(
         "KAFKA_CFG_LISTENER_NAME_SASL_PLAINTEXT_PLAIN_SASL_JAAS_CONFIG",
         module,
     );
+
     serves_client(
         &inline.set("KAFKA_CFG_SASL_ENABLED_MECHANISMS", "PLAIN"),
         "login PLAIN ada pw",
@@ -251,6 +267,7 @@ fn scripts_run_before_the_first_start(engine: &Engine<'_>) -> Result<()> {
     let folder = engine.volume()?;
     fs::write(folder.join("first.sh"), "#!/bin/bash\r\ntouch /tmp/ran\r\n")?;
     fs::write(folder.join("topics.txt"), "orders")?;
+
     let with_scripts = || {
         anyhow::Ok(
             engine
@@ -258,9 +275,11 @@ fn scripts_run_before_the_first_start(engine: &Engine<'_>) -> Result<()> {
                 .mount_read_only("/docker-entrypoint-initdb.d", &folder),
         )
     };
+
     let node = with_scripts()?.set_all(NODE);
     let log = node.serves("test -e /tmp/ran")?;
     ensure!(log.contains("topics.txt is not run"), "{log}");
+
     for (later, reason) in [
         (node, "first.sh is not run: the node has data"),
         (with_scripts()?, "first.sh is not run without"),
@@ -268,6 +287,7 @@ fn scripts_run_before_the_first_start(engine: &Engine<'_>) -> Result<()> {
         let log = later.serves("test ! -e /tmp/ran")?;
         ensure!(log.contains(reason), "{log}");
     }
+
     fs::write(folder.join("second.sh"), "exit 1")?;
     with_scripts()?
         .set_all(NODE)
@@ -282,6 +302,7 @@ fn other_variables_take_effect_or_are_named(engine: &Engine<'_>) -> Result<()> {
          KAFKA_MAX_MESSAGE_BYTES=5000
          KAFKA_TLS_TYPE=PEM",
     );
+
     let log = node.serves(&format!(
         "{CREATE} && kafka-configs --bootstrap-server localhost:9092 --describe --all --broker 7 | grep ' message.max.bytes=5000 '"
     ))?;
@@ -289,5 +310,6 @@ fn other_variables_take_effect_or_are_named(engine: &Engine<'_>) -> Result<()> {
         log.contains("KAFKA_TLS_TYPE has no effect: no listener has the protocol"),
         "{log}"
     );
+
     Ok(())
 }

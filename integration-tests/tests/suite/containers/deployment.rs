@@ -137,6 +137,7 @@ impl Deployment {
         used.and_then(|()| first.stop())
             .with_context(|| format!("{}\n{}", self.name, first.last_words()))?;
         drop(first);
+
         if self.keeps_records {
             let name = format!("{} with new containers", self.name);
             let second = Run::start(self, image, default).with_context(|| name.clone())?;
@@ -144,6 +145,7 @@ impl Deployment {
                 .use_brokers(Usage::Read)
                 .with_context(|| format!("{name}\n{}", second.last_words()))?;
         }
+
         Ok(())
     }
 }
@@ -184,6 +186,7 @@ impl Instance<'_> {
              mount -t proc none {root}/proc
              cp {names} {root}/etc/hosts\n"
         );
+
         // The image asks for this one.
         let data = Mount {
             target: "/data".to_owned(),
@@ -195,6 +198,7 @@ impl Instance<'_> {
             .chain(&self.container.mounts)
             .map(|mount| (&mount.target, mount))
             .collect();
+
         for (number, mount) in mounts.values().enumerate() {
             let target = format!("{root}{}", mount.target);
             let fill = |volume: &str| {
@@ -202,6 +206,7 @@ impl Instance<'_> {
                     "mkdir -p {target} $(dirname {volume})\n[ -e {volume} ] || cp --archive {target} {volume}\n"
                 )
             };
+
             let own = format!("{folder}/volumes/{number:064}/_data");
             let (preparation, source) = match &mount.source {
                 Source::Path(path) => (String::new(), path.display().to_string()),
@@ -219,6 +224,7 @@ impl Instance<'_> {
                     continue;
                 }
             };
+
             let mode = if mount.is_read_only { "ro" } else { "rw" };
             script += &format!(
                 "{preparation}mkdir -p $(dirname {target})
@@ -226,11 +232,14 @@ impl Instance<'_> {
                  mount --bind -o {mode} {source} {target}\n"
             );
         }
+
         if self.container.is_read_only {
             script += &format!("mount -o remount,bind,ro {root}\n");
         }
+
         let mut command = Command::new("sh");
         command.args(["-e", "-c", &script]);
+
         // So that its `/proc` shows only its own processes.
         run_to_end(self.host.confine(&command))
     }
@@ -243,6 +252,7 @@ impl Instance<'_> {
             variables,
             ..
         } = self.container;
+
         let with_address = |text: &String| text.replace(OWN_ADDRESS, &self.host.address());
         let groups = further_group
             .map(|group| group.to_string())
@@ -255,16 +265,19 @@ impl Instance<'_> {
             "hostname \"$HOSTNAME\" && exec chroot \"$@\"",
             "container",
         ]);
+
         command
             .args(["--userspec", user, "--groups", &groups])
             .arg(&self.root)
             .args(arguments.iter().map(with_address));
+
         let mut there = self.host.confine(&command);
         there.env_clear().envs(
             variables
                 .iter()
                 .map(|(name, value)| (name, with_address(value))),
         );
+
         there.env(
             "PATH",
             "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin",
@@ -272,6 +285,7 @@ impl Instance<'_> {
         there
             .env("HOSTNAME", hostname)
             .env("DOHLE_LOG_AS_KAFKA", "1");
+
         there
     }
 
@@ -282,6 +296,7 @@ impl Instance<'_> {
             command,
             ..
         } = self.container;
+
         let own = ["/usr/bin/entrypoint".to_owned()];
         let words = match (&entrypoint[..], &command[..]) {
             ([], []) => [&own, default].concat(),
@@ -289,6 +304,7 @@ impl Instance<'_> {
             (entrypoint, command) => [entrypoint, command].concat(),
         };
         self.process = Some(Running::start(name, self.command(&words))?);
+
         Ok(())
     }
 
@@ -309,12 +325,14 @@ impl Instance<'_> {
                     .as_mut()
                     .context("it has not started")?
                     .wait(PATIENCE)?;
+
                 status
                     .success()
                     .then_some(())
                     .with_context(|| status.to_string())
             }
         };
+
         waited.with_context(|| format!("{}\n{}", self.container.name, self.last_words()))
     }
 
@@ -344,6 +362,7 @@ impl<'a> Run<'a> {
             let host = network.host(number)?;
             let root = image.with_extension("box").join("root");
             names += &format!("{} {}\n", host.address(), container.addresses.join(" "));
+
             instances.insert(
                 container.name.as_str(),
                 Instance {
@@ -354,24 +373,30 @@ impl<'a> Run<'a> {
                 },
             );
         }
+
         let hosts = deployment.storage().join("hosts");
         fs::write(&hosts, names)?;
+
         for (name, instance) in &instances {
             instance
                 .create_root(image, &hosts)
                 .with_context(|| (*name).to_owned())?;
         }
+
         let user = network.host(USER)?;
         let mut resolve = Command::new("mount");
         resolve.arg("--bind").arg(&hosts).arg("/etc/hosts");
         run_to_end(user.run(&resolve))?;
+
         let mut run = Self {
             deployment,
             instances,
             user,
             _network: network,
         };
+
         run.start_in_order(default)?;
+
         for instance in run.instances.values_mut() {
             instance.wait_until(if instance.container.is_node {
                 Awaited::Health
@@ -379,6 +404,7 @@ impl<'a> Run<'a> {
                 Awaited::Success
             })?;
         }
+
         Ok(run)
     }
 
@@ -400,17 +426,20 @@ impl<'a> Run<'a> {
                     other.wait_until(*awaited)?;
                 }
             }
+
             instances
                 .get_mut(container.name.as_str())
                 .context("it was found")?
                 .start(default)?;
         }
+
         ensure!(
             instances
                 .values()
                 .all(|instance| instance.process.is_some()),
             "containers wait for each other"
         );
+
         Ok(())
     }
 
@@ -436,6 +465,7 @@ impl<'a> Run<'a> {
             .iter()
             .filter_map(|container| container.client_address.clone())
             .collect();
+
         let mut forwarded = Vec::new();
         for Instance {
             container, host, ..
@@ -445,6 +475,7 @@ impl<'a> Run<'a> {
                 forwarded.push((*published, format!("{}:{target}", host.address()).parse()?));
             }
         }
+
         let _publisher = Publisher::start(&self.user, forwarded)?;
         let all = servers.iter().cloned().collect::<Vec<_>>().join(",");
         let brokers = wait_for("all brokers", PATIENCE, || {
@@ -454,6 +485,7 @@ impl<'a> Run<'a> {
                     "",
                 )
                 .ok()?;
+
             let brokers = found
                 .output
                 .iter()
@@ -461,15 +493,18 @@ impl<'a> Run<'a> {
                 .count();
             (brokers >= servers.len()).then_some(brokers)
         })?;
+
         ensure!(
             brokers == servers.len(),
             "{brokers} brokers, but {} containers",
             servers.len()
         );
+
         let read = format!(
             "kafka-console-consumer --bootstrap-server {all} --topic check --max-messages {brokers} --timeout-ms 30000 \
              --from-beginning --group {usage:?}"
         );
+
         if usage == Usage::WriteAndRead {
             let create = format!(
                 "kafka-topics --bootstrap-server {all} --create --topic check --partitions 3"
@@ -478,14 +513,17 @@ impl<'a> Run<'a> {
                 &format!("{create} --replication-factor {}", brokers.min(3)),
                 "",
             )?;
+
             for server in &servers {
                 let produce =
                     format!("kafka-console-producer --bootstrap-server {server} --topic check");
                 self.tool(&produce, &format!("{server}\n"))?;
             }
         }
+
         let received: BTreeSet<String> = self.tool(&read, "")?.output.into_iter().collect();
         ensure!(received == servers, "received {received:?}");
+
         Ok(())
     }
 
@@ -507,6 +545,7 @@ impl<'a> Run<'a> {
                 .iter()
                 .try_for_each(|stop| run_to_end(instance.command(stop)))?;
         }
+
         let mut stopping = self
             .instances
             .values_mut()

@@ -49,6 +49,7 @@ impl<'a> Engine<'a> {
         let data = self.volume()?.join(format!("volumes/{:064}/_data", 0));
         fs::create_dir_all(&data)?;
         fs::set_permissions(&data, fs::Permissions::from_mode(0o777))?;
+
         let mounts = vec![("/data", data, "rw")];
         Ok(Container {
             engine: self,
@@ -127,6 +128,7 @@ impl Container<'_> {
             root_mode,
             ..
         } = self;
+
         let mut setup = format!(
             "ip link set lo up
              mount -t tmpfs none \"$PWD\" && cd \"$PWD\" && mkdir changes work root
@@ -135,6 +137,7 @@ impl Container<'_> {
              mount -t proc none root/proc\n",
             engine.image.display()
         );
+
         for (path, source, mode) in &self.mounts {
             let create = if source.is_dir() { "mkdir" } else { "touch" };
             setup += &format!(
@@ -142,9 +145,11 @@ impl Container<'_> {
                 source.display()
             );
         }
+
         setup += &format!(
             "mount -o remount,bind,{root_mode} root\nexec chroot --userspec {user} root bash -c \"$0\""
         );
+
         let inside = format!(
             "entrypoint {command} & node=$!
              until nc -z localhost 9092; do kill -0 $node || exit 1; sleep 0.05; done
@@ -170,6 +175,7 @@ impl Container<'_> {
             .envs(self.variables.iter().copied())
             .stdin(Stdio::null())
             .output()?;
+
         Ok((
             output.status.success(),
             String::from_utf8_lossy(&output.stderr).into_owned(),

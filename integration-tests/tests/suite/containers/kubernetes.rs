@@ -39,6 +39,7 @@ fn read(file: &Path) -> Result<Deployment> {
         if !["StatefulSet", "Deployment", "Job"].contains(&text(&owner["kind"]).as_str()) {
             continue;
         }
+
         for index in 0..owner["spec"]["replicas"].as_u64().unwrap_or(1) {
             let name = format!("{}-{index}", text(&owner["metadata"]["name"]));
             let pod = Pod {
@@ -48,9 +49,11 @@ fn read(file: &Path) -> Result<Deployment> {
                 index,
                 storage: deployment.storage().to_owned(),
             };
+
             deployment.containers.extend(pod.containers()?);
         }
     }
+
     deployment.keeps_records = deployment.storage().join("claims").exists();
     Ok(deployment)
 }
@@ -100,6 +103,7 @@ impl Manifest {
             .of_kind(kind)
             .find(|object| object["metadata"]["name"] == *name);
         let object = object.with_context(|| format!("there is no {kind} {}", text(name)))?;
+
         Ok(serde_yaml::from_value(
             object[if kind == "Secret" {
                 "stringData"
@@ -124,6 +128,7 @@ impl Manifest {
                 .to_uppercase()
                 .replace('-', "_");
             let port = text(&service["spec"]["ports"][0]["port"]);
+
             [
                 (format!("{name}_SERVICE_HOST"), "10.96.0.7".to_owned()),
                 (format!("{name}_PORT"), format!("tcp://10.96.0.7:{port}")),
@@ -134,6 +139,7 @@ impl Manifest {
                 (format!("{name}_SERVICE_PORT"), port),
             ]
         };
+
         self.of_kind("Service")
             .filter(|service| service["spec"]["clusterIP"] != "None")
             .flat_map(links)
@@ -164,6 +170,7 @@ impl Pod<'_> {
         let [main] = items(&self.spec()["containers"]) else {
             bail!("{} needs exactly one container", self.name)
         };
+
         let volumes = self.create_volumes()?;
         let mut containers: Vec<Container> = Vec::new();
         for spec in items(&self.spec()["initContainers"]).iter().chain([main]) {
@@ -177,6 +184,7 @@ impl Pod<'_> {
                 ..self.container(spec, &volumes)?
             });
         }
+
         if let Some(node) = containers
             .last_mut()
             .filter(|_| self.owner["kind"] != "Job")
@@ -186,15 +194,18 @@ impl Pod<'_> {
             node.client_address =
                 port(main, &"client".into()).map(|port| format!("{}:{port}", node.addresses[0]));
         }
+
         Ok(containers)
     }
 
     /// The names of the pod, and for the first one, those of the services that lead to it.
     fn addresses(&self) -> Vec<String> {
         let mut names = Vec::new();
+
         if let Some(service) = self.owner["spec"]["serviceName"].as_str() {
             names.push(format!("{}.{service}", self.name));
         }
+
         let labels = &self.owner["spec"]["template"]["metadata"]["labels"];
         let services = self
             .manifest
@@ -205,6 +216,7 @@ impl Pod<'_> {
                 .filter(|_| self.index == 0)
                 .map(|service| text(&service["metadata"]["name"])),
         );
+
         names
             .into_iter()
             .flat_map(|name| [format!("{name}.{DOMAIN}"), name])
@@ -221,6 +233,7 @@ impl Pod<'_> {
             is_ours(&text(&spec["image"])),
             "only Kafka's images can run"
         );
+
         let variables = self.variables(spec)?;
         let expanded = |list: &Value| {
             words(list)
@@ -228,6 +241,7 @@ impl Pod<'_> {
                 .map(|word| expand(word, &variables))
                 .collect()
         };
+
         let security = |name: &str| {
             id(&spec["securityContext"][name]).or(id(&self.spec()["securityContext"][name]))
         };
@@ -235,6 +249,7 @@ impl Pod<'_> {
         let mounts = items(&spec["volumeMounts"])
             .iter()
             .map(|mount| self.mount(mount, volumes));
+
         Ok(Container {
             name: format!("{}/{}", self.name, text(&spec["name"])),
             hostname: self.name.clone(),
@@ -271,6 +286,7 @@ impl Pod<'_> {
                     .entries("ConfigMap", &source["configMapRef"]["name"])?,
             });
         }
+
         for variable in items(&spec["env"]) {
             let source = &variable["valueFrom"];
             let value = match (
@@ -287,8 +303,10 @@ impl Pod<'_> {
                 _ if source.is_null() => expand(&text(&variable["value"]), &variables),
                 _ => bail!("unknown source of a variable: {source:?}"),
             };
+
             variables.push((text(&variable["name"]), value));
         }
+
         Ok(variables)
     }
 
@@ -302,6 +320,7 @@ impl Pod<'_> {
                 (self.create_claim(&format!("{name}-{}", self.name))?, false),
             );
         }
+
         for volume in items(&self.spec()["volumes"]) {
             let name = text(&volume["name"]);
             let folder = |plugin: &str| {
@@ -310,6 +329,7 @@ impl Pod<'_> {
                     self.name
                 ))
             };
+
             let created = if let Some(claim) = volume.get("persistentVolumeClaim") {
                 (self.create_claim(&text(&claim["claimName"]))?, false)
             } else if let Some(map) = volume.get("configMap") {
@@ -337,8 +357,10 @@ impl Pod<'_> {
                 );
                 (self.create_folder(folder("empty-dir"), 0o777)?, false)
             };
+
             volumes.insert(name, created);
         }
+
         Ok(volumes)
     }
 
@@ -346,12 +368,14 @@ impl Pod<'_> {
     fn create_folder(&self, folder: PathBuf, mode: u32) -> Result<PathBuf> {
         fs::create_dir_all(&folder)?;
         chown(&folder, None, self.group_of_volumes())?;
+
         let mode = if self.group_of_volumes().is_some() {
             mode | 0o2070
         } else {
             mode
         };
         fs::set_permissions(&folder, fs::Permissions::from_mode(mode))?;
+
         Ok(folder)
     }
 
@@ -372,6 +396,7 @@ impl Pod<'_> {
     ) -> Result<PathBuf> {
         fs::create_dir_all(folder.join(VERSION))?;
         symlink(VERSION, folder.join("..data"))?;
+
         for (name, content) in entries {
             let file = folder.join(VERSION).join(&name);
             fs::write(&file, content)?;
@@ -382,6 +407,7 @@ impl Pod<'_> {
             )?;
             symlink(format!("..data/{name}"), folder.join(name))?;
         }
+
         Ok(folder)
     }
 
@@ -390,6 +416,7 @@ impl Pod<'_> {
             .get(&text(&mount["name"]))
             .context("an unknown volume is mounted")?;
         let path = folder.join(text(&mount["subPath"]));
+
         // An init container may write a file that a later container mounts. Its name has an ending.
         if !path.exists() && path.extension().is_some() {
             fs::write(&path, "")?;
@@ -397,6 +424,7 @@ impl Pod<'_> {
         } else if !path.exists() {
             self.create_folder(path.clone(), fs::metadata(folder)?.permissions().mode())?;
         }
+
         let is_read_only = *is_read_only || mount["readOnly"] == true;
         Ok(Mount {
             target: text(&mount["mountPath"]),
@@ -420,16 +448,19 @@ fn command_of_probe(container: &Value, probe: &Value) -> Result<Vec<String>> {
     if let Some(exec) = probe.get("exec") {
         return Ok(words(&exec["command"]));
     }
+
     let action = probe
         .get("tcpSocket")
         .or(probe.get("httpGet"))
         .context("an unknown kind of probe")?;
     let port = port(container, &action["port"]).context("a probe names an unknown port")?;
     let mut script = format!("exec 3<>/dev/tcp/{OWN_ADDRESS}/{port}");
+
     if let Some(path) = action["path"].as_str() {
         script += &format!(
             r" && printf 'GET {path} HTTP/1.0\r\n\r\n' >&3 && head -n 1 <&3 | grep ' 200 '"
         );
     }
+
     Ok(vec!["bash".to_owned(), "-c".to_owned(), script])
 }

@@ -59,12 +59,14 @@ fn volumes_get_the_records(engine: &Engine<'_>) -> Result<()> {
             .mount(path, &volume)
             .serves(CREATE)
             .context(path)?;
+
         engine
             .container()?
             .mount(path, &volume)
             .serves(FIND)
             .context(path)?;
     }
+
     Ok(())
 }
 
@@ -72,6 +74,7 @@ fn volumes_get_the_records(engine: &Engine<'_>) -> Result<()> {
 fn new_mounts_hide_no_data(engine: &Engine<'_>) -> Result<()> {
     let earlier = engine.container()?;
     earlier.serves(CREATE)?;
+
     let log = earlier
         .clone()
         .mount("/tmp/kafka-logs", &engine.volume()?)
@@ -80,6 +83,7 @@ fn new_mounts_hide_no_data(engine: &Engine<'_>) -> Result<()> {
         log.contains("The volume at /tmp/kafka-logs is not used"),
         "{log}"
     );
+
     let file = engine.file(&format!("{NODE}log.dirs=/bitnami/kafka/data"))?;
     earlier
         .mount("/opt/kafka/config/server.properties", &file)
@@ -96,16 +100,19 @@ fn records_are_not_lost_beside_a_volume(engine: &Engine<'_>) -> Result<()> {
         .clone()
         .set("KAFKA_LOG_DIRS", "/tmp/kraft-combined-logs")
         .refuses(lost)?;
+
     with_volume
         .clone()
         .set("KAFKA_METADATA_LOG_DIR", "/tmp/metadata")
         .refuses(lost)?;
+
     let tiered = with_volume
         .clone()
         .set("KAFKA_REMOTE_LOG_STORAGE_SYSTEM_ENABLE", "true");
     tiered
         .set("KAFKA_RSM_CONFIG_DIR", "/tmp/bucket")
         .refuses("The tiered records in /tmp/bucket would be lost")?;
+
     with_volume
         .clone()
         .command("server --data /tmp/own")
@@ -114,10 +121,12 @@ fn records_are_not_lost_beside_a_volume(engine: &Engine<'_>) -> Result<()> {
         .clone()
         .command("dohle server --data /tmp/own")
         .refuses(lost)?;
+
     with_volume
         .clone()
         .command("kafka-run-class -name node kafka.Kafka --data /tmp/own")
         .refuses(lost)?;
+
     let yaml = engine
         .file("log:\n  retention.hours: 1\n  dirs:\n    - /tmp/own # Not on the volume.\n")?;
     with_volume
@@ -125,12 +134,14 @@ fn records_are_not_lost_beside_a_volume(engine: &Engine<'_>) -> Result<()> {
         .mount("/node.yaml", &yaml)
         .command("server --config /node.yaml")
         .refuses(lost)?;
+
     let outranked = with_volume
         .clone()
         .set("KAFKA_LOG_DIR", "/var/lib/kafka/data");
     outranked
         .set("KAFKA_CFG_LOG_DIRS", "/tmp/own")
         .refuses(lost)?;
+
     with_volume
         .command("/opt/kafka/bin/kafka-server-start.sh /opt/kafka/config/server.properties")
         .refuses(lost)?;
@@ -138,6 +149,7 @@ fn records_are_not_lost_beside_a_volume(engine: &Engine<'_>) -> Result<()> {
         .container()?
         .mount("/kafka", &engine.volume()?)
         .refuses("a volume is mounted at /kafka")?;
+
     let log = engine
         .container()?
         .mount("/samples/data", &engine.volume()?)
@@ -146,6 +158,7 @@ fn records_are_not_lost_beside_a_volume(engine: &Engine<'_>) -> Result<()> {
         log.contains("The volume at /samples/data is not used"),
         "{log}"
     );
+
     Ok(())
 }
 
@@ -161,6 +174,7 @@ fn several_volumes_are_used_or_named(engine: &Engine<'_>) -> Result<()> {
         log.contains("The volume at /mnt/kafka-2 is not used"),
         "{log}"
     );
+
     // The node has chosen a cluster id, which the added disk must get, too.
     both.clone()
         .set("KAFKA_LOG_DIRS", "/var/lib/kafka/data,/mnt/kafka-2")
@@ -169,16 +183,20 @@ fn several_volumes_are_used_or_named(engine: &Engine<'_>) -> Result<()> {
         second.join("meta.properties").exists(),
         "the second disk is not formatted"
     );
+
     both.set("KAFKA_LOG_DIRS", "/var/lib/kafka/data,/tmp/more")
         .refuses("The records in /tmp/more would be lost")?;
+
     let new = engine
         .container()?
         .mount("/disks/1", &engine.volume()?)
         .mount("/disks/2", &engine.volume()?);
     new.set("KAFKA_LOG_DIRS", "/disks/1,/disks/2")
         .serves(CREATE)?;
+
     let disk = engine.volume()?;
     fs::create_dir(disk.join("lost+found"))?;
+
     let beside = engine
         .container()?
         .mount("/data", &disk)
@@ -192,6 +210,7 @@ fn unwritable_volumes_are_refused_with_the_remedy(engine: &Engine<'_>) -> Result
         .container()?
         .mount_read_only("/var/lib/kafka/data", &volume)
         .refuses("is mounted read-only")?;
+
     fs::set_permissions(&volume, fs::Permissions::from_mode(0o755))?;
     engine
         .container()?
@@ -214,6 +233,7 @@ fn settings_files_take_effect(engine: &Engine<'_>) -> Result<()> {
             .context(path)?;
         ensure!(fs::read_to_string(&file)? == NODE, "{path} is overwritten");
     }
+
     engine
         .container()?
         .mount("/mnt/shared/config/server.properties", &engine.volume()?)
@@ -226,12 +246,14 @@ fn unused_files_are_named_or_refused(engine: &Engine<'_>) -> Result<()> {
         .container()?
         .mount("/config/broker.properties", &secured)
         .refuses("broker.properties demands SASL")?;
+
     let folder = engine.volume()?;
     fs::copy(&secured, folder.join("broker.properties"))?;
     engine
         .container()?
         .mount("/config-1", &folder)
         .refuses("/config-1/broker.properties demands SASL")?;
+
     let harmless = engine.container()?.mount(
         "/config/broker.properties",
         &engine.file("num.partitions=3")?,
@@ -243,6 +265,7 @@ fn unused_files_are_named_or_refused(engine: &Engine<'_>) -> Result<()> {
             &engine.file("security.protocol=SASL_SSL")?,
         )
         .serves(CREATE)?;
+
     ensure!(
         log.contains("/config/broker.properties has no effect")
             && !log.contains("client.properties"),
@@ -252,6 +275,7 @@ fn unused_files_are_named_or_refused(engine: &Engine<'_>) -> Result<()> {
         log.contains("/config/server.properties.orig has no effect"),
         "{log}"
     );
+
     Ok(())
 }
 
@@ -266,10 +290,12 @@ fn files_in_utf_16_count_like_others(engine: &Engine<'_>) -> Result<()> {
             .flat_map(u16::to_le_bytes)
             .collect::<Vec<_>>(),
     )?;
+
     engine
         .container()?
         .mount("/config/broker.properties", &file)
         .refuses("broker.properties demands SASL")?;
+
     let container = engine.container()?.mount("/var/lib/kafka/data", &volume);
     container
         .mount("/etc/kafka/server.properties", &file)
@@ -278,6 +304,7 @@ fn files_in_utf_16_count_like_others(engine: &Engine<'_>) -> Result<()> {
         volume.join("meta.properties").exists(),
         "the volume is not used"
     );
+
     Ok(())
 }
 
@@ -295,5 +322,6 @@ fn any_user_starts_a_node_on_a_read_only_root(engine: &Engine<'_>) -> Result<()>
         container.root_mode = "ro";
         container.serves(CREATE).context(user)?;
     }
+
     Ok(())
 }

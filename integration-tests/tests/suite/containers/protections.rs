@@ -55,6 +55,7 @@ fn variables_take_no_protection_from_a_file(engine: &Engine<'_>) -> Result<()> {
             .refuses("demands SASL, and")
             .context(path)?;
     }
+
     let more = "listeners=USERS://:9092,CONTROLLER://:9093,TLS://:9094,OPEN://:9095\nssl.client.auth=required\n\
                 listener.security.protocol.map=USERS:SASL_SSL,CONTROLLER:SSL,TLS:SSL,OPEN:PLAINTEXT\n\
                 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
@@ -95,6 +96,7 @@ fn variables_take_no_protection_from_a_file(engine: &Engine<'_>) -> Result<()> {
             .refuses(&format!("demands {lost}"))
             .context(variables)?;
     }
+
     Ok(())
 }
 
@@ -108,9 +110,11 @@ fn no_way_of_starting_loses_a_protection(engine: &Engine<'_>) -> Result<()> {
         .set_all(OPEN_MAP)
         .command("kafka-server-start /node.properties")
         .refuses(lost)?;
+
     with_file
         .command("server /node.properties --override listeners=PLAINTEXT://:9092")
         .refuses(lost)?;
+
     let open = engine
         .container()?
         .set("KAFKA_LISTENERS", "USERS://:9092")
@@ -120,8 +124,10 @@ fn no_way_of_starting_loses_a_protection(engine: &Engine<'_>) -> Result<()> {
          exec /etc/kafka/docker/launch'",
     );
     appended.refuses("kafka.properties demands TLS")?;
+
     let twice = open.set("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "USERS:SSL");
     twice.refuses("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP demands TLS")?;
+
     let tls = engine
         .container()?
         .set("KAFKA_LISTENERS", "SSL://:9092")
@@ -146,6 +152,7 @@ fn variables_may_move_and_drop_protected_listeners(engine: &Engine<'_>) -> Resul
             .serves("true")
             .context(variables)?;
     }
+
     // The file leaves this property to the variable.
     let authorizer = format!(
         "{NODE}authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
@@ -155,11 +162,13 @@ fn variables_may_move_and_drop_protected_listeners(engine: &Engine<'_>) -> Resul
         .set("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true")
         .command(ONLY_CHECK)
         .serves("true")?;
+
     let of_client = engine.file("security.protocol=SSL\nssl.client.auth=required")?;
     engine
         .container()?
         .mount("/config/client-ssl.properties", &of_client)
         .serves(CREATE)?;
+
     Ok(())
 }
 
@@ -192,10 +201,12 @@ fn unused_files_of_any_form_keep_their_protections(engine: &Engine<'_>) -> Resul
             .mount(path, &engine.file(text)?)
             .refuses(&format!("{path} demands {lost}"))?;
     }
+
     // A variable that names the file does not make the node read it.
     let folder = engine.volume()?;
     fs::create_dir(folder.join("broker-1"))?;
     fs::write(folder.join("broker-1/server.properties"), NODE)?;
+
     let named = engine
         .container()?
         .mount("/config", &folder)
@@ -220,6 +231,7 @@ fn yaml_of_any_form_is_checked(engine: &Engine<'_>) -> Result<()> {
             .refuses(lost)
             .context(text)?;
     }
+
     let volume = engine
         .container()?
         .mount("/var/lib/kafka/data", &engine.volume()?);
@@ -229,9 +241,11 @@ fn yaml_of_any_form_is_checked(engine: &Engine<'_>) -> Result<()> {
     beside
         .command("server /node.yaml")
         .refuses("The records in /tmp/own would be lost")?;
+
     volume
         .command("server <(echo log.dirs=/tmp/own)")
         .refuses("is a pipe")?;
+
     let broken = engine
         .container()?
         .mount("/node.yaml", &engine.file("listeners: [SSL://:9092")?);
@@ -250,9 +264,11 @@ fn yaml_of_any_form_is_checked(engine: &Engine<'_>) -> Result<()> {
         .container()?
         .mount("/node.yaml", &engine.file(node)?)
         .mount("/kafka-compose.yaml", &of_others);
+
     let start = "sh -c 'dohle storage format -t 4L6g3nShT-eMCtK--X86sw -c /node.yaml && exec kafka-server-start /node.yaml'";
     let log = good.command(start).serves(CREATE)?;
     ensure!(!log.contains("kafka-compose.yaml"), "{log}");
+
     Ok(())
 }
 
@@ -267,6 +283,7 @@ fn unreadable_settings_are_refused_and_other_files_named(engine: &Engine<'_>) ->
     let folder = closed(engine.volume()?)?;
     let links = engine.volume()?;
     symlink("/on/the/host", links.join("server.properties"))?;
+
     for (path, source, reason) in [
         (
             "/config/broker.properties",
@@ -291,6 +308,7 @@ fn unreadable_settings_are_refused_and_other_files_named(engine: &Engine<'_>) ->
             .refuses(reason)
             .context(path)?;
     }
+
     let others = engine
         .container()?
         .mount("/config/admin.properties", &file)
@@ -305,6 +323,7 @@ fn unreadable_settings_are_refused_and_other_files_named(engine: &Engine<'_>) ->
     ] {
         ensure!(log.contains(&format!("{path} has no effect")), "{log}");
     }
+
     Ok(())
 }
 
@@ -315,6 +334,7 @@ fn credentials_need_a_listener_unless_the_node_is_open_on_purpose(
     for container in [users.clone(), users.clone().command("server")] {
         container.refuses("open to everybody, and would not use KAFKA_CLIENT_USERS")?;
     }
+
     for (name, value) in [
         ("KAFKA_TLS_CLIENT_AUTH", "required"),
         ("KAFKA_SSL_KEYSTORE_FILENAME", "node.jks"),
@@ -325,6 +345,7 @@ fn credentials_need_a_listener_unless_the_node_is_open_on_purpose(
         node.set(name, value)
             .refuses(&format!("would not use {name}"))?;
     }
+
     for path in [
         "/bitnami/kafka/config/kafka_jaas.conf",
         "/bitnami/kafka/config/certs/kafka.keystore.jks",
@@ -334,16 +355,19 @@ fn credentials_need_a_listener_unless_the_node_is_open_on_purpose(
             .mount(path, &engine.file("KafkaServer {\n};")?)
             .refuses(&format!("would not use {path}"))?;
     }
+
     let login = engine.container()?.set(
         "KAFKA_LISTENER_NAME_CLIENT_PLAIN_SASL_JAAS_CONFIG",
         "Module required;",
     );
     login.refuses("would not use listener.name.client.plain.sasl.jaas.config")?;
+
     let secured_controller = users.clone().set_all(
         "KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER\nKAFKA_SSL_KEYSTORE_LOCATION=/node.jks\n\
          KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
     );
     secured_controller.refuses("would not use KAFKA_CLIENT_USERS")?;
+
     let declared = users
         .clone()
         .set("KAFKA_CFG_LISTENERS", "PLAINTEXT://:9092");
@@ -351,6 +375,7 @@ fn credentials_need_a_listener_unless_the_node_is_open_on_purpose(
         .clone()
         .set("ALLOW_PLAINTEXT_LISTENER", "no")
         .refuses("is no, but no listener has SASL or TLS")?;
+
     let allowed = |value| users.clone().set("ALLOW_PLAINTEXT_LISTENER", value);
     for container in [declared, allowed("yes"), allowed("\"yes\"")] {
         let log = container.serves("kafka-topics --bootstrap-server localhost:9092 --list")?;
@@ -359,5 +384,6 @@ fn credentials_need_a_listener_unless_the_node_is_open_on_purpose(
             "{log}"
         );
     }
+
     Ok(())
 }

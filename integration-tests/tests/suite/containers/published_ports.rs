@@ -27,6 +27,7 @@ impl Publisher {
                 std::os::fd::AsFd::as_fd(&network),
                 Some(LinkNameSpaceType::Network),
             )?;
+
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
@@ -35,16 +36,19 @@ impl Publisher {
                     let listener = TcpListener::bind(("127.0.0.1", published)).await?;
                     tokio::spawn(forward(listener, service));
                 }
+
                 ready.send(())?;
                 let _ = ended.await;
                 Ok(())
             })
         });
+
         let publisher = Self {
             end: Some(end),
             thread: Some(thread),
         };
         is_ready.recv().context("a port cannot be published")?;
+
         Ok(publisher)
     }
 }

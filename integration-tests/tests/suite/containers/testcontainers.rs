@@ -45,6 +45,7 @@ fn script_calls_the_command_of_the_image(engine: &Engine<'_>) -> Result<()> {
         .set_all(BROKER)
         .set_all(KRAFT)
         .set("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
+
     container
         .command("/etc/kafka/docker/run")
         .serves(TRANSACT)
@@ -76,6 +77,7 @@ fn script_starts_zookeeper_without_its_file(engine: &Engine<'_>) -> Result<()> {
         .set("KAFKA_ZOOKEEPER_CONNECT", "localhost:2181");
     let script =
         "bash -c 'zookeeper-server-start zookeeper.properties & exec /etc/confluent/docker/run'";
+
     container
         .command(script)
         .serves(&format!("{TRANSACT} && nc -z localhost 2181"))
@@ -93,5 +95,6 @@ fn awaited_lines_are_logged_at_every_level(engine: &Engine<'_>) -> Result<()> {
         log.contains("Transitioning from RECOVERY to RUNNING") && !log.contains("took_ms"),
         "{log}"
     );
+
     Ok(())
 }

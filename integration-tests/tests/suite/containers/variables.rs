@@ -45,8 +45,10 @@ fn variables_reach_the_node(engine: &Engine<'_>) -> Result<()> {
     ] {
         ensure!(log.contains(words), "{log}");
     }
+
     let missing = engine.container()?.set("KAFKA_SSL_KEY_CREDENTIALS", "key");
     missing.refuses("cannot read /etc/kafka/secrets/key")?;
+
     let few = engine
         .container()?
         .set("KAFKA_CFG_PROCESS_ROLES", "controller,broker")
@@ -59,6 +61,7 @@ fn variables_reach_the_node(engine: &Engine<'_>) -> Result<()> {
         "{CREATE} && kafka-topics --bootstrap-server localhost:9092 --describe | grep 'PartitionCount: 4' && \
          nc localhost 9500 -z && ! nc -z localhost 9404 && grep -q 'BEGIN CERTIFICATE' /etc/ssl/certs/ca-certificates.crt"
     ))?;
+
     Ok(())
 }
 
@@ -69,12 +72,14 @@ fn cluster_id_is_used_unless_the_data_has_another(engine: &Engine<'_>) -> Result
         .clone()
         .set("CLUSTER_ID", "first")
         .serves(has_id)?;
+
     let log = container
         .clone()
         .set_all(NODE)
         .set("KAFKA_KRAFT_CLUSTER_ID", "second")
         .serves(has_id)?;
     ensure!(log.contains("The cluster id second has no effect"), "{log}");
+
     container
         .set_all(NODE)
         .set("CLUSTER_ID", "second")
@@ -96,6 +101,7 @@ fn variables_for_older_images_start_a_node(engine: &Engine<'_>) -> Result<()> {
             .serves(CREATE)
             .context(variables)?;
     }
+
     Ok(())
 }
 
@@ -104,6 +110,7 @@ fn script_goes_on_beside_a_node_in_the_background(engine: &Engine<'_>) -> Result
         r#"sh -c 'trap "exit 0" TERM; kafka-server-start -daemon --data /data && touch /tmp/returned; tail -f /dev/null & wait'"#,
     );
     let list = "kafka-run-class kafka.admin.TopicCommand --bootstrap-server localhost:9092 --list | grep -x orders";
+
     container
         .serves(&format!("{CREATE} && {list} && test -e /tmp/returned"))
         .map(drop)
@@ -125,5 +132,6 @@ fn formatted_controller_needs_no_options_for_its_quorum(engine: &Engine<'_>) -> 
     );
     several.refuses("Set STORAGE_FORMAT_ARGS to --standalone on one controller")?;
     one.serves(CREATE)?;
+
     several.serves(FIND).map(drop)
 }

@@ -30,24 +30,29 @@ pub(super) fn check_trouble(nodes: &mut Nodes, port: u16, expressions: &[String]
             series(port, expression).ok().filter(|it| *it > 0)
         })
     };
+
     run("kafka-topics --create --topic jobs --replica-assignment 1:2")?;
     run(
         "kafka-topics --create --topic dlq.jobs --replica-assignment 3 --config errors.deadletterqueue.group.enable=true",
     )?;
     observer.send_numbered("jobs", 0, "poison", 1)?;
+
     for (group, topic) in [("careless", "dlq.missing"), ("workers", "dlq.jobs")] {
         run(&format!(
             "kafka-configs --alter --group {group} --add-config share.auto.offset.reset=earliest,\
              share.partition.max.record.locks=100,share.assignment.interval.ms=0,errors.deadletterqueue.topic.name={topic}"
         ))?;
     }
+
     finds(r#"dohle_sharegroup_dead_letter_topic_wrong{group="careless",cause="missing"} == 1"#)?;
+
     let status = run("status")?.text();
     ensure!(
         status
             .contains("the dead-letter topic of careless is wrong: the topic dlq.missing does not"),
         "{status}"
     );
+
     run("kafka-console-share-consumer --topic jobs --group careless --reject --max-messages 1")?;
     nodes[1].wait_for_log(&[
         "gave up writing dead letters",
@@ -58,6 +63,7 @@ pub(super) fn check_trouble(nodes: &mut Nodes, port: u16, expressions: &[String]
     nodes[3].stop()?;
     run("kafka-console-share-consumer --topic jobs --group workers --reject --max-messages 1")?;
     observer.send_numbered("jobs", 0, "early", 99)?;
+
     let worker = start(
         &address,
         "kafka-console-share-consumer --topic jobs --group workers",
@@ -68,9 +74,11 @@ pub(super) fn check_trouble(nodes: &mut Nodes, port: u16, expressions: &[String]
     finds(r#"dohle_sharegroup_backlog{group="workers"} == 11"#)?;
     finds(r#"dohle_sharegroup_backlog{group="careless"} == 109"#)?;
     finds(r#"dohle_sharegroup_oldest_record_age_seconds{group="workers"} > 0 < 120"#)?;
+
     for expression in expressions {
         finds(expression)?;
     }
+
     let status = start(&address, "status")?.finish(PATIENCE)?.text();
     ensure!(
         status.contains("workers: unwritten dead letters block jobs-0 at offset 0")
@@ -87,10 +95,12 @@ pub(super) fn check_trouble(nodes: &mut Nodes, port: u16, expressions: &[String]
     finds(
         r#"kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count{group="workers"} == 1"#,
     )?;
+
     finds("absent(dohle_sharegroup_blocking_offset)")?;
     ensure!(
         observer.watermarks("dlq.jobs", 0)? == (0, 1),
         "the letter was not written exactly once"
     );
+
     Ok(())
 }

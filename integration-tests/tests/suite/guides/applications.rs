@@ -61,6 +61,7 @@ pub(super) fn go_caches(module: &Path) -> Result<String> {
         module,
         &format!("{GO_OPTIONS} go build github.com/twmb/franz-go/pkg/kgo"),
     )?;
+
     let [modules, packages] = ["GOMODCACHE", "GOCACHE"].map(|name| said("go", &["env", name]));
     Ok(format!(
         "export {GO_OPTIONS} GOMODCACHE='{}' GOCACHE='{}'",
@@ -83,11 +84,13 @@ pub(super) fn download(
         "{page}:{}: nothing would check the output of a download",
         first.line
     );
+
     let name = format!(
         "{purpose}-in-{}",
         section.unwrap_or_default().to_lowercase().replace('.', "-")
     );
     let sources = [first.commands.as_str(), toolchain_version];
+
     Ok((
         made_once(&name, &sources, |folder| run_in(folder, &first.commands))?,
         steps,
@@ -108,6 +111,7 @@ fn follow_language(
     let mut steps = steps_of((PAGE, Some("Before you begin")))?;
     steps.extend(own_steps);
     steps.extend(steps_of((PAGE, Some("Look at the group")))?);
+
     in_terminal(|terminal| {
         terminal.run(&format!(
             "cp -a '{}'/. .\n{preparation}",

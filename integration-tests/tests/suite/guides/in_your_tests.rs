@@ -55,6 +55,7 @@ fn with_package(kind: &str, section: &'static str, toolchain_version: &str) -> R
     let mut pack = Command::new(package_folder().join("../scripts/package-for-tests"));
     pack.arg(kind).arg(binary()?).arg(packages.path());
     run_to_end(pack)?;
+
     let (downloaded, steps) = download((PAGE, Some(section)), "tests", toolchain_version)?;
     // The package must not depend on a binary elsewhere.
     follow_from(
@@ -79,17 +80,21 @@ fn with_junit() -> Result<Completion> {
     /// Maven reads this file in the project.
     const OWN_REPOSITORY: &str =
         "mkdir .mvn && echo -Dmaven.repo.local=.mvn/repository >.mvn/maven.config";
+
     if let Err(missing) = java::check_toolchain(NEEDED_BY) {
         return skip(&missing);
     }
+
     let _permit = JvmPermits::acquire(1);
     let steps = steps_of((PAGE, Some("JUnit")))?;
+
     // Maven downloads some of its parts only when it runs a test, so the whole section runs once with a network.
     let commands = steps
         .iter()
         .map(|step| step.commands.as_str())
         .collect::<Vec<_>>()
         .join("\n");
+
     let programs = binary()?
         .parent()
         .context("the binary has a folder")?

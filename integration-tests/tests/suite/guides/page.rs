@@ -33,14 +33,17 @@ pub(crate) fn steps(page: &str, section: Option<&str>) -> Result<Vec<Step>> {
         if let Some(section) = section.filter(|_| text.starts_with('#')) {
             is_wanted = text.trim_start_matches('#').trim() == section;
         }
+
         let Some(language) = text.trim_start().strip_prefix(FENCE) else {
             continue;
         };
+
         let block = lines
             .by_ref()
             .map(|(_, text)| text)
             .take_while(|text| text.trim() != FENCE);
         let block = block.collect::<Vec<_>>().join("\n");
+
         match language {
             _ if !is_wanted => {}
             "sh" => steps.push(Step {
@@ -67,7 +70,9 @@ pub(crate) fn steps(page: &str, section: Option<&str>) -> Result<Vec<Step>> {
             ),
         }
     }
+
     ensure!(!steps.is_empty(), "there are no commands");
+
     Ok(steps)
 }
 
@@ -86,6 +91,7 @@ pub(crate) fn is_shown_as(printed: &str, shown: &str) -> bool {
             .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
         lines.filter(|line| !line.is_empty()).collect::<Vec<_>>()
     };
+
     lines_match(&lines(printed), &lines(shown))
 }
 
@@ -108,6 +114,7 @@ fn line_matches(printed: &str, shown: &str) -> bool {
     let Some(printed) = printed.strip_prefix(start) else {
         return false;
     };
+
     (0..=printed.len())
         .filter_map(|from| printed.get(from..))
         .any(|end| line_matches(end, rest))
@@ -132,6 +139,7 @@ pub(super) fn check_notation() -> Result<Completion> {
             "{printed:?} shown as {shown:?} must be {is_true}"
         );
     }
+
     let page = "# A\n```sh\n# B\none\n```\nIt prints:\n```text\n1\n```\n## B\n```sh\ntwo\n```\n## C\n```yaml\n```\n";
     let step = |line, commands: &str, output: Option<&str>| Step {
         line,
@@ -141,6 +149,7 @@ pub(super) fn check_notation() -> Result<Completion> {
     ensure!(steps(page, Some("A"))? == [step(2, "# B\none", Some("1"))]);
     ensure!(steps(page, Some("B"))? == [step(11, "two", None)]);
     ensure!(steps(page, None).is_err() && steps(page, Some("D")).is_err());
+
     let saved = step(
         1,
         "cat >a.go <<'END_OF_PROGRAM'\n// a.go\npackage a\nEND_OF_PROGRAM",
@@ -148,5 +157,6 @@ pub(super) fn check_notation() -> Result<Completion> {
     );
     ensure!(steps("```go\n// a.go\npackage a\n```\n", None)? == [saved]);
     ensure!(steps("```go\npackage a\n```\n", None).is_err());
+
     Ok(Completion::Completed)
 }

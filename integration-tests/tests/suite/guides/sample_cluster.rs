@@ -23,6 +23,7 @@ pub(super) fn ends_as_a_whole(terminal: &mut Terminal) -> Result<()> {
         "cp --recursive '{0}/config' '{0}/scripts' .",
         checkout.display()
     ))?;
+
     for signal in ["HUP", "KILL"] {
         let printed = terminal.run(&format!("signal={signal}{SIGNAL_THE_SCRIPT}"))?;
         ensure!(
@@ -30,7 +31,9 @@ pub(super) fn ends_as_a_whole(terminal: &mut Terminal) -> Result<()> {
             "after SIG{signal}: {printed:?}"
         );
     }
+
     terminal.start_make_run()?;
+
     let printed = terminal.run(
         "scripts/cluster dohle >cluster.log 2>&1 || echo \"status $?\"; grep ^Node cluster.log",
     )?;
@@ -39,5 +42,6 @@ pub(super) fn ends_as_a_whole(terminal: &mut Terminal) -> Result<()> {
         "Node 1 has failed; its log says why. Stopping the others.",
     ];
     ensure!(printed == expected, "{printed:?}");
+
     terminal.stop_make_run()
 }

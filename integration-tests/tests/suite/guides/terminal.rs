@@ -39,6 +39,7 @@ impl Terminal {
         fs::create_dir(home.path().join("work"))?;
         fs::create_dir(home.path().join("bin"))?;
         symlink(binary()?, home.path().join("bin/dohle"))?;
+
         let network = Network::start()?;
         let host = network.host(1)?;
         let mut shell =
@@ -46,6 +47,7 @@ impl Terminal {
         shell.write(&format!(
             "exec 2>&1; set -e -o pipefail; trap 'printf \"\\n{FAILED} with status $?\\n\"' EXIT\n"
         ))?;
+
         Ok(Self {
             shell,
             lines_read: 0,
@@ -65,6 +67,7 @@ impl Terminal {
         self.shell.write(&format!(
             "source ~/commands </dev/null; echo; echo '{DONE}'\n"
         ))?;
+
         let mut lines = self
             .shell
             .wait_for("the end of the commands", PATIENCE, |lines| {
@@ -73,11 +76,14 @@ impl Terminal {
                     .position(|line| line == DONE || line.starts_with(FAILED))
                     .map(|last| new[..=last].to_vec())
             })?;
+
         self.lines_read += lines.len();
         lines.retain(|line| !line.is_empty());
+
         if lines.pop_if(|line| line == DONE).is_none() {
             bail!("{}", lines.join("\n"));
         }
+
         Ok(lines)
     }
 
@@ -93,6 +99,7 @@ impl Terminal {
         let node = Running::start("make run", self.host.run(&bash(self.home.path(), &script)?))?;
         node.wait_for_error(&[" ready "], PATIENCE)?;
         self.make_run = Some(node);
+
         Ok(())
     }
 
@@ -116,6 +123,7 @@ impl Terminal {
                 |error| format!("cannot read the logs: {error}"),
                 |finished| finished.text(),
             );
+
         files
             + &self
                 .make_run
@@ -130,6 +138,7 @@ impl Terminal {
 fn bash(home: &Path, script: &str) -> Result<Command> {
     let home = home.display();
     let mut command = Command::new("env");
+
     // The tests may run under `nohup`.
     command.arg("--default-signal=HUP");
     command.args([
@@ -137,6 +146,7 @@ fn bash(home: &Path, script: &str) -> Result<Command> {
         &format!("--chdir={home}/work"),
         &format!("HOME={home}"),
     ]);
+
     command
         .arg(format!("PATH={home}/bin:{}", std::env::var("PATH")?))
         .args(["bash", "-c", script]);

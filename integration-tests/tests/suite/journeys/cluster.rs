@@ -92,6 +92,7 @@ impl Cluster {
             .processes
             .insert((id, file.to_owned()), Process { running, is_kafka });
         ensure!(former.is_none(), "node {id} was running with {file}");
+
         Ok(())
     }
 
@@ -106,6 +107,7 @@ impl Cluster {
             };
             process.running.wait_until_listening(&address)?;
         }
+
         Ok(())
     }
 
@@ -117,20 +119,24 @@ impl Cluster {
             .processes
             .remove(&(id, file.to_owned()))
             .context("not running")?;
+
         match ending {
             Ending::Stop => running.terminate(),
             Ending::Kill => running.kill(),
         }
+
         let status = running.wait(PATIENCE);
         let last_words = running.last_words();
         running.kill();
         self.keep_log(id, file, is_kafka, running.finish(PATIENCE)?.errors);
+
         // A JVM reports a clean exit after SIGTERM as 143.
         let is_clean = matches!(status?.code(), Some(0 | 143));
         ensure!(
             is_clean || ending == Ending::Kill,
             "node {id} has not stopped cleanly\n{last_words}"
         );
+
         Ok(())
     }
 
@@ -164,10 +170,12 @@ impl Cluster {
                         step.line,
                         finished.text()
                     );
+
                     output += &finished.text();
                 }
             }
         }
+
         let is_true = step
             .output
             .as_ref()
@@ -177,6 +185,7 @@ impl Cluster {
             "docs/migration.md:{} shows something else than:\n{output}",
             step.line
         );
+
         self.wait_until_listening()
     }
 
@@ -194,6 +203,7 @@ impl Cluster {
         command
             .args(arguments.split_whitespace())
             .current_dir(&self.nodes[id].folder);
+
         Running::start(line, command)?.finish(PATIENCE)
     }
 
@@ -209,16 +219,19 @@ impl Cluster {
         running
             .into_iter()
             .for_each(|((id, file), is_kafka, lines)| self.keep_log(id, &file, is_kafka, lines));
+
         let faults = |log: &Log| {
             let lines = if log.is_kafka {
                 harm_to_kafka(&log.lines)
             } else {
                 errors_of_dohle(&log.lines)
             };
+
             lines
                 .first()
                 .map(|first| format!("{}: {} lines, the first: {first}", log.name, lines.len()))
         };
+
         self.logs.iter().filter_map(faults).collect()
     }
 
@@ -228,6 +241,7 @@ impl Cluster {
         self.logs
             .iter()
             .try_for_each(|log| fs::write(folder.join(&log.name), log.lines.join("\n") + "\n"))?;
+
         said(
             "cp",
             &[
@@ -236,6 +250,7 @@ impl Cluster {
                 &folder.join("nodes").display().to_string(),
             ],
         )?;
+
         Ok(folder)
     }
 

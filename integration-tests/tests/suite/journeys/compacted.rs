@@ -32,9 +32,11 @@ pub(super) fn live_records(mut log: &[u8]) -> Result<Vec<Record<'_>>> {
             .split_off(..size)
             .and_then(|it| it.get(HEADER_BYTES..))
             .context("a batch is incomplete")?;
+
         let attributes = header[22];
         let producer_id = i64::from_be_bytes(header[43..51].try_into()?);
         ensure!(attributes & CODEC == 0, "a batch is compressed");
+
         for record in records(i64::from_be_bytes(header[..8].try_into()?), body)
             .context("a record is malformed")?
         {
@@ -51,11 +53,13 @@ pub(super) fn live_records(mut log: &[u8]) -> Result<Vec<Record<'_>>> {
             }
         }
     }
+
     ensure!(
         open.is_empty(),
         "the transactions of the producers {:?} have no markers",
         open.keys()
     );
+
     committed.sort_by_key(|record| (record.key, -record.offset));
     committed.dedup_by_key(|record| record.key);
     committed.retain(|record| record.value.is_some());
@@ -74,6 +78,7 @@ fn records(base_offset: i64, mut body: &[u8]) -> Option<Vec<Record<'_>>> {
             value: sized(fields),
         });
     }
+
     Some(records)
 }
 

@@ -30,6 +30,7 @@ impl Companions {
             job_count: None,
             word_count: None,
         };
+
         if entrance.is_secured {
             let created =
                 entrance.call("kafka-delegation-tokens --create --max-life-time-period -1")?;
@@ -41,11 +42,13 @@ impl Companions {
             entrance.add_token(HOLDER, row[0], row[1])?;
             companions.hmac = Some(row[1].to_owned());
         }
+
         if plan.release >= "4.2" {
             entrance.call("kafka-topics --create --topic jobs --partitions 1")?;
             entrance.call("kafka-configs --alter --group workers --add-config share.auto.offset.reset=earliest")?;
             companions.job_count = Some(0);
         }
+
         if plan.has_streams {
             let application = companions
                 .word_count
@@ -53,6 +56,7 @@ impl Companions {
             application.start("only")?;
             application.settle()?;
         }
+
         Ok(companions)
     }
 
@@ -72,6 +76,7 @@ impl Companions {
                 "kafka-delegation-tokens --renew --renew-time-period -1 --hmac {hmac}"
             ))?;
         }
+
         self.word_count
             .as_mut()
             .map_or(Ok(()), WordCount::finish)
@@ -92,6 +97,7 @@ impl Companions {
                 "the token at {address}: {}",
                 listed.text()
             );
+
             let denied = broker.run_as(GUEST, "kafka-topics --create --topic forbidden")?;
             ensure!(
                 !denied.status.success() && denied.text().contains("Authorization failed"),
@@ -99,6 +105,7 @@ impl Companions {
                 denied.text()
             );
         }
+
         Ok(())
     }
 
@@ -108,6 +115,7 @@ impl Companions {
         let Some(count) = &mut self.job_count else {
             return Ok(());
         };
+
         *count += 1;
         let job = format!("job-{count}");
         let mut producer = start(&format!(
@@ -116,6 +124,7 @@ impl Companions {
         ))?;
         producer.write(&format!("{job}\n"))?;
         producer.succeed(PATIENCE)?;
+
         let worker = "kafka-console-share-consumer --topic jobs --group workers --max-messages 1";
         same("the next job", &[job], &self.entrance.call(worker)?)
     }

@@ -39,19 +39,23 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
         .set("group.id", &name)
         .set("enable.auto.commit", "false")
         .create_with_context(Quiet)?;
+
     // If the cached coordinator of the group leaves the cluster, librdkafka 2.12 looks for another only when a
     // connection changes its state. With fresh metadata and connections to all brokers, the return of the old one
     // causes that.
     settings
         .set("enable.sparse.connections", "false")
         .set("topic.metadata.refresh.interval.ms", "1000");
+
     // A broker may be back before the copier asks for it. Then only the end of an idle connection causes a change.
     settings.set("connections.max.idle.ms", "10000");
     settings
         .set("transactional.id", &name)
         .set("transaction.timeout.ms", "240000");
+
     // Otherwise a copier mostly waits to repeat the request that has met the markers of its last transaction.
     settings.set("retry.backoff.ms", "10");
+
     let mut copier = Copier {
         index,
         ledger: ledger.clone(),
@@ -59,6 +63,7 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
         consumer,
         committed: TopicPartitionList::new(),
     };
+
     for partition in (index..PARTITIONS).step_by(COPIERS) {
         copier.committed.add_partition_offset(
             "orders",
@@ -66,20 +71,25 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
             Offset::Offset(0),
         )?;
     }
+
     copier.consumer.assign(&copier.committed)?;
     retried(|| copier.producer.init_transactions(PATIENCE)).context("initialize")?;
+
     let mut transaction_count = 0;
     while !Ledger::of(ledger).is_over {
         let records = copier.collect()?;
         while !records.is_empty() || Ledger::of(ledger).is_hurried {
             transaction_count += 1;
+
             if copier.transact(&records, transaction_count % ABORT_PERIOD != 0)? {
                 break;
             }
+
             copier.check_offsets().context("after an abort")?;
             Ledger::of(ledger).abort_count += 1;
         }
     }
+
     copier.check_offsets().context("at the end")
 }
 
@@ -93,6 +103,7 @@ impl Copier {
     /// The next records, with their partitions.
     fn collect(&self) -> Result<Vec<(i32, Entry)>> {
         self.note("reads");
+
         let begun = Instant::now();
         let mut records = Vec::new();
         while begun.elapsed() < COLLECTING && !Ledger::of(&self.ledger).is_hurried {
@@ -100,6 +111,7 @@ impl Copier {
                 poll(&self.consumer)?.map(|message| (message.partition(), entry(&message))),
             );
         }
+
         Ok(records)
     }
 
@@ -109,15 +121,19 @@ impl Copier {
         for (partition, entry) in records {
             offsets.set_partition_offset("orders", *partition, Offset::Offset(entry.offset + 1))?;
         }
+
         let mut sent = offsets.clone();
+
         if Ledger::of(&self.ledger).commit_counts[self.index].is_multiple_of(EXTRA_OFFSET_PERIOD) {
             sent.add_partition_offset("copies", 0, Offset::Offset(0))?;
         }
+
         let group = self
             .consumer
             .group_metadata()
             .context("the consumer has no group")?;
         self.producer.begin_transaction().context("begin")?;
+
         let attempt = || {
             for (partition, entry) in records {
                 let record = BaseRecord::<(), str>::to("copies")
@@ -126,18 +142,21 @@ impl Copier {
                 // This fails only in a transaction that has failed, which the next call reports.
                 let _ = self.producer.send(record);
             }
+
             self.note("sends offsets");
             retried(|| {
                 self.producer
                     .send_offsets_to_transaction(&sent, &group, PATIENCE)
             })?;
             self.note(if is_wanted { "commits" } else { "flushes" });
+
             if is_wanted {
                 retried(|| self.producer.commit_transaction(PATIENCE))
             } else {
                 self.producer.flush(PATIENCE)
             }
         };
+
         match attempt() {
             Ok(()) if is_wanted => {
                 self.committed = offsets;
@@ -148,6 +167,7 @@ impl Copier {
             Err(KafkaError::Transaction(error)) if error.txn_requires_abort() => {}
             Err(error) => bail!("a transaction has failed for good: {error}"),
         }
+
         self.note("aborts");
         retried(|| self.producer.abort_transaction(PATIENCE)).context("abort")?;
         Ok(false)
@@ -156,11 +176,13 @@ impl Copier {
     /// The group must have the offsets of the last committed transaction, whichever broker coordinates it now.
     fn check_offsets(&self) -> Result<()> {
         self.note("fetches its offsets");
+
         let fetch = || {
             self.consumer
                 .committed_offsets(self.committed.clone(), PATIENCE)
                 .ok()
         };
+
         // A coordinator of Kafka that has just moved may answer without offsets for a moment.
         let is_complete = |list: &TopicPartitionList| {
             list.elements()
@@ -175,6 +197,7 @@ impl Copier {
             "the group has {found:?} instead of {:?}",
             self.committed
         );
+
         Ok(())
     }
 }

@@ -69,6 +69,7 @@ pub(super) fn harm_to_kafka(log: &[String]) -> Vec<String> {
                     .map_or("", String::as_str)
             )
         });
+
     entries
         // Kafka builds the indexes of the truncated records that Dohle has set aside.
         .filter(|entry| {
@@ -110,10 +111,12 @@ pub(super) fn cleanable_ends(log_directories: &[PathBuf]) -> Result<BTreeMap<Pat
             ends.insert(replica, end.context("no segment")?);
         }
     }
+
     ensure!(
         ends.values().any(|end| *end > 0),
         "there is nothing to clean"
     );
+
     Ok(ends)
 }
 
@@ -129,6 +132,7 @@ pub(super) fn check_cleaned(ends: &BTreeMap<PathBuf, i64>) -> Result<()> {
             "{replica:?} is cleaned up to {cleaned} instead of {end}"
         );
     }
+
     Ok(())
 }
 
@@ -149,6 +153,7 @@ fn compare_compacted(replicas: &[PathBuf]) -> Result<usize> {
             .map(|record| record.offset)
             .collect::<Vec<_>>()
     };
+
     for other in &replicas[1..] {
         let bytes = content(other)?;
         let found = live_records(&bytes).with_context(|| format!("{other:?}"))?;
@@ -159,6 +164,7 @@ fn compare_compacted(replicas: &[PathBuf]) -> Result<usize> {
             offsets(&expected)
         );
     }
+
     Ok(expected
         .iter()
         .filter_map(|record| record.value)
@@ -181,17 +187,21 @@ pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
                 .push(folder);
         }
     }
+
     partitions.retain(|name, _| name != "__cluster_metadata-0");
+
     let mut live_bytes = 0;
     for (name, replicas) in &partitions {
         ensure!(
             replicas.len() > 1,
             "{name:?} has only the replica {replicas:?}"
         );
+
         if is_compacted(&replicas[0]) {
             live_bytes += compare_compacted(replicas)?;
             continue;
         }
+
         let first = content(&replicas[0])?;
         for other in &replicas[1..] {
             let bytes = content(other)?;
@@ -200,6 +210,7 @@ pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
                 .zip(&bytes)
                 .position(|(one, other)| one != other);
             let sizes = (first.len(), bytes.len());
+
             // Kafka Streams deletes the records that it has repartitioned, and each replica removes their segments in
             // its own time.
             let is_purged = name.to_string_lossy().contains("-repartition-");
@@ -215,10 +226,12 @@ pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
             );
         }
     }
+
     ensure!(
         live_bytes >= LASTING_BYTES,
         "offsets of former groups are lost: {live_bytes} bytes are left"
     );
+
     Ok(partitions.len())
 }
 
@@ -241,6 +254,7 @@ fn sorted_entries(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = fs::read_dir(folder)?
         .map(|entry| Ok(entry?.path()))
         .collect::<Result<Vec<_>>>()?;
+
     // A replica that was killed may have had uncommitted records.
     paths.retain(|path| !is_truncation(&path.to_string_lossy()));
     paths.sort();

@@ -33,6 +33,7 @@ pub(super) fn commit_former_offsets(entrance: &Entrance) -> Result<()> {
             .client_settings()
             .set("group.id", format!("former-{index}"))
             .create_with_context(Quiet)?;
+
         // A partition that repeats in a request gets a record each time, which spares thousands of requests.
         for (count, metadata) in [
             (OUTDATED_OFFSETS, String::new()),
@@ -47,10 +48,12 @@ pub(super) fn commit_former_offsets(entrance: &Entrance) -> Result<()> {
                 entry.set_offset(Offset::Offset(0))?;
                 entry.set_metadata(&metadata);
             }
+
             ask("the offsets of a former group", || {
                 Ok(consumer.commit(&offsets, CommitMode::Sync)?)
             })?;
         }
+
         Ok(())
     })
 }
@@ -63,6 +66,7 @@ pub(super) fn start_cleaners(entrance: &Entrance) -> Result<()> {
             "kafka-configs --alter --topic {topic} --add-config {settings}"
         ))?;
     }
+
     Ok(())
 }
 
@@ -90,6 +94,7 @@ pub(super) fn move_leaders(
         leaders.push(replicas.first().context("no replica")?.to_string());
         partitions.push(json!({ "topic": topic, "partition": index, "replicas": replicas }));
     }
+
     let file = folder.join("leaders.json");
     fs::write(
         &file,
@@ -99,8 +104,10 @@ pub(super) fn move_leaders(
         "kafka-reassign-partitions --execute --reassignment-json-file {}",
         file.display()
     ))?;
+
     ask(&format!("new leaders of {topic}"), || {
         elect_preferred_leaders(entrance)?;
+
         let described = describe()?;
         ensure!(
             described
@@ -109,6 +116,7 @@ pub(super) fn move_leaders(
                 .eq(&leaders),
             "{described:#?}"
         );
+
         Ok(())
     })
 }

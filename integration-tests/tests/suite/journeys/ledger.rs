@@ -70,6 +70,7 @@ impl Ledger {
                 self.failures.len()
             );
         }
+
         Ok(())
     }
 
@@ -79,6 +80,7 @@ impl Ledger {
             [&self.acknowledged, &self.orders, &self.copies].map(counts);
         let sent = self.sent_count;
         let aborts = self.abort_count;
+
         format!(
             "{sent} sent, {acknowledged:?} acknowledged, {orders:?} read, {copies:?} copied, {aborts} aborts, copiers: {:?}",
             self.activities
@@ -92,12 +94,14 @@ impl Ledger {
             "{}",
             self.progress()
         );
+
         let values = |entries: &[Entry]| {
             entries
                 .iter()
                 .map(|entry| entry.value.clone())
                 .collect::<Vec<_>>()
         };
+
         for (partition, acknowledged) in self.acknowledged.iter().enumerate() {
             // If only the response for a later batch arrives, librdkafka acknowledges a record without an offset.
             let mut expected = acknowledged.clone();
@@ -106,17 +110,20 @@ impl Ledger {
                     entry.offset = read.offset;
                 }
             }
+
             same(
                 &format!("orders-{partition}"),
                 &expected,
                 &self.orders[partition],
             )?;
+
             same(
                 &format!("copies-{partition}"),
                 &values(acknowledged),
                 &values(&self.copies[partition]),
             )?;
         }
+
         Ok(())
     }
 }

@@ -51,21 +51,26 @@ impl Load {
                 "kafka-topics --create --topic {topic} --partitions {partitions}"
             ))?;
         }
+
         entrance.admit_load()?;
+
         // The consumer may leave out a topic that its broker does not know yet.
         for broker in entrance.single_brokers() {
             ask("the last topic on each broker", || {
                 broker.call("kafka-topics --describe --topic probe")
             })?;
         }
+
         // This keeps the brokers too busy to answer a new consumer in time, so it comes first.
         super::history::commit_former_offsets(entrance)?;
+
         let mut load = Self {
             ledger: Shared::default(),
             entrance: entrance.clone(),
             threads: Vec::new(),
         };
         load.spawn("producer", produce);
+
         load.spawn("consumer", move |settings, ledger| {
             consume(settings.set("group.protocol", protocol), ledger)
         });
@@ -75,6 +80,7 @@ impl Load {
                 copier::run(index, settings, ledger)
             })
         });
+
         Ok(load)
     }
 
@@ -105,6 +111,7 @@ impl Load {
         self.wait_until("a change of the metadata", |ledger| {
             ledger.last_metadata_change > Some(begun)
         })?;
+
         self.wait_until("new records in all partitions", |ledger| {
             let has_grown = |entries| {
                 counts(entries)
@@ -112,6 +119,7 @@ impl Load {
                     .zip(before)
                     .all(|(now, before)| *now > before)
             };
+
             has_grown(&ledger.orders) && has_grown(&ledger.copies) && ledger.abort_count > aborts
         })
     }
@@ -119,6 +127,7 @@ impl Load {
     /// Causes a fault while all copiers commit without a pause.
     pub(super) fn during_commits(&self, fault: impl FnOnce() -> Result<()>) -> Result<()> {
         Ledger::of(&self.ledger).is_hurried = true;
+
         let before = Ledger::of(&self.ledger).commit_counts;
         self.wait_until("commits of all copiers", |ledger| {
             ledger
@@ -127,6 +136,7 @@ impl Load {
                 .zip(before)
                 .all(|(now, before)| *now > before + 1)
         })?;
+
         let result = fault();
         Ledger::of(&self.ledger).is_hurried = false;
         result
@@ -146,10 +156,12 @@ impl Load {
                 .into_iter()
                 .all(|entries| counts(entries).iter().sum::<usize>() >= ledger.sent_count)
         })?;
+
         self.end();
         let ledger = Ledger::of(&self.ledger);
         ledger.check_clients()?;
         ledger.check_exactly_once()?;
+
         let records = ledger.sent_count;
         let aborts = ledger.abort_count;
         let revocations = ledger.revocation_count;
@@ -166,6 +178,7 @@ impl Load {
                 .map(|()| holds(&ledger).then_some(()))
                 .transpose()
         });
+
         waited.with_context(|| Ledger::of(&self.ledger).progress())?
     }
 
@@ -174,6 +187,7 @@ impl Load {
         ledger.is_producer_stopped = true;
         ledger.is_over = true;
         drop(ledger);
+
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
                 Ledger::of(&self.ledger)
@@ -195,6 +209,7 @@ impl Drop for Load {
 
 fn produce(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
     settings.extend(PRODUCER_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())));
+
     let producer: ThreadedProducer<Reporter> =
         settings.create_with_context(Reporter(Arc::clone(ledger)))?;
     while !Ledger::of(ledger).is_over {
@@ -209,9 +224,11 @@ fn produce(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
                 .map_err(|(error, _)| error)?;
             state.sent_count += 1;
         }
+
         drop(state);
         thread::sleep(RECORD_INTERVAL);
     }
+
     Ok(())
 }
 
@@ -221,13 +238,16 @@ fn consume(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
         .set("auto.offset.reset", "earliest")
         .set("auto.commit.interval.ms", "1000");
     settings.set("topic.metadata.refresh.interval.ms", "5000");
+
     let consumer: BaseConsumer<Reporter> =
         settings.create_with_context(Reporter(Arc::clone(ledger)))?;
     consumer.subscribe(&["orders", "copies"])?;
+
     while !Ledger::of(ledger).is_over {
         let Some(message) = poll(&consumer)? else {
             continue;
         };
+
         let state = &mut *Ledger::of(ledger);
         let read = if message.topic() == "orders" {
             &mut state.orders
@@ -236,6 +256,7 @@ fn consume(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
         };
         read[usize::try_from(message.partition())?].push(entry(&message));
     }
+
     Ok(())
 }
 
@@ -246,6 +267,7 @@ pub(super) fn poll<C: ConsumerContext>(
     use RDKafkaErrorCode::{
         AllBrokersDown, BrokerTransportFailure, OperationTimedOut, SSL, TimedOutQueue,
     };
+
     // The library only informs about a lost or slow connection, and tries again by itself.
     let notices = [
         AllBrokersDown,
@@ -254,6 +276,7 @@ pub(super) fn poll<C: ConsumerContext>(
         SSL,
         TimedOutQueue,
     ];
+
     match consumer.poll(POLL).transpose() {
         Err(error)
             if error
@@ -277,6 +300,7 @@ pub(super) fn entry(message: &impl Message) -> Entry {
 fn probe(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
     const SETTING: &str = "retention.bytes";
     const TOPIC: ResourceSpecifier<'_> = ResourceSpecifier::Topic("probe");
+
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let admin: AdminClient<Quiet> = settings.create_with_context(Quiet)?;
     let options = AdminOptions::new().request_timeout(Some(PROBE_TIMEOUT));
@@ -288,6 +312,7 @@ fn probe(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
             admin.alter_configs([&AlterConfig::new(TOPIC).set(SETTING, &value)], &options),
         );
         thread::sleep(PROBE_INTERVAL);
+
         let described = runtime
             .block_on(admin.describe_configs([&TOPIC], &options))
             .unwrap_or_default();
@@ -297,6 +322,7 @@ fn probe(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
             .find_map(|it| it.get(SETTING)?.value.as_ref()?.parse().ok());
         if let Some(shown) = shown.filter(|shown| *shown > highest) {
             ensure!(shown <= next, "{SETTING} is {shown}, which nobody has set");
+
             highest = shown;
             let mut ledger = Ledger::of(ledger);
             let pause = ledger
@@ -306,6 +332,7 @@ fn probe(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
             ledger.pauses.metadata = ledger.pauses.metadata.max(pause.unwrap_or_default());
         }
     }
+
     Ok(())
 }
 

@@ -38,6 +38,7 @@ pub(super) fn secure(builder: Builder) -> Result<Builder> {
         builder.folder().join("trust.properties"),
         certificates.trust_settings()?,
     )?;
+
     let mut builder = builder
         .each(|node| node.listeners.iter_mut().filter(|it| it.name == "PLAINTEXT").for_each(|it| it.name = "CLIENTS"))
         .protocol("CLIENTS", "SASL_SSL")
@@ -50,11 +51,13 @@ pub(super) fn secure(builder: Builder) -> Result<Builder> {
              super.users=User:localhost;User:{ADMIN}",
             account(ADMIN)
         ));
+
     for user in [ADMIN, APPLICATION, GUEST] {
         write_login(builder.folder(), user, &account(user))?;
         let credentials = format!("{MECHANISM}=[name={user},password={user}-secret]");
         builder = builder.format_options(&["--add-scram", &credentials]);
     }
+
     Ok(builder)
 }
 
@@ -104,6 +107,7 @@ impl Entrance {
             " --command-config {}/{user}.properties",
             self.folder.display()
         );
+
         format!(
             "--bootstrap-server {}{}",
             self.bootstrap,
@@ -144,6 +148,7 @@ impl Entrance {
                 "kafka-acls --add --allow-principal User:{APPLICATION} {rights}"
             ))
         };
+
         RIGHTS
             .iter()
             .filter(|_| self.is_secured)
@@ -156,11 +161,13 @@ impl Entrance {
         settings
             .set("bootstrap.servers", &self.bootstrap)
             .set("reconnect.backoff.max.ms", "500");
+
         if let Ok(contexts) = std::env::var("DOHLE_LIBRDKAFKA_DEBUG") {
             settings
                 .set("debug", contexts)
                 .set_log_level(RDKafkaLogLevel::Debug);
         }
+
         if self.is_secured {
             settings
                 .set("security.protocol", "SASL_SSL")
@@ -168,6 +175,7 @@ impl Entrance {
             settings
                 .set("sasl.username", APPLICATION)
                 .set("sasl.password", format!("{APPLICATION}-secret"));
+
             settings.set(
                 "ssl.ca.location",
                 self.folder
@@ -176,6 +184,7 @@ impl Entrance {
                     .to_string(),
             );
         }
+
         settings
     }
 }

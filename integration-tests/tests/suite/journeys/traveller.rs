@@ -47,13 +47,16 @@ pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) ->
         .filter(|(id, _)| *id != NEW_BROKER)
         .try_for_each(|(id, _)| cluster.spawn(*id, WHOLE, true))?;
     cluster.wait_until_listening()?;
+
     // It comes before the topics, so that it gets replicas.
     if plan.nodes.iter().any(|(id, _)| *id == NEW_BROKER) {
         cluster
             .follow(NEW_BROKER, ADD_BROKER)
             .context("add a new broker")?;
     }
+
     wait_for_brokers(cluster)?;
+
     let load = Load::start(
         &cluster.entrance,
         if plan.release == "3.9" {
@@ -62,6 +65,7 @@ pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) ->
             "consumer"
         },
     )?;
+
     let companions = Companions::start(plan, &cluster.entrance)?;
     let mut traveller = Traveller {
         plan,
@@ -71,7 +75,9 @@ pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) ->
         step_count: 0,
         report,
     };
+
     traveller.step("start", |_| Ok(()))?;
+
     match plan.goal {
         Goal::RestartKafka => traveller.restart_all()?,
         Goal::Brokers => traveller
@@ -86,6 +92,7 @@ pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) ->
             .replace_all()
             .and_then(|()| traveller.finalize())?,
     }
+
     traveller.finish()
 }
 
@@ -103,6 +110,7 @@ impl Traveller<'_> {
                     })?;
                 }
             }
+
             // They would have left the new coordinators little to load.
             history::start_cleaners(entrance)
         })
@@ -114,6 +122,7 @@ impl Traveller<'_> {
         } else {
             WHOLE
         };
+
         self.step(&format!("kill broker {id} during commits"), |this| {
             this.load
                 .during_commits(|| this.cluster.restart(id, file, Ending::Kill))
@@ -122,11 +131,13 @@ impl Traveller<'_> {
 
     fn restart_all(&mut self) -> Result<()> {
         self.move_leaders()?;
+
         for id in self.ids(|_| true) {
             self.step(&format!("restart node {id}"), |this| {
                 this.cluster.restart(id, WHOLE, this.plan.ending)
             })?;
         }
+
         Ok(())
     }
 
@@ -134,6 +145,7 @@ impl Traveller<'_> {
         for id in self.ids(|node| node.id != NEW_BROKER) {
             self.cluster.follow(id, CHECK)?;
         }
+
         let mut of_dohle = NEW_BROKER;
         for left in (0..self
             .ids(|node| node.is_broker() && node.id != NEW_BROKER)
@@ -145,6 +157,7 @@ impl Traveller<'_> {
                 self.move_leaders()?;
                 self.crash_broker(of_dohle)?;
             }
+
             let (title, id) = self.proposed("next step", "by Dohle")?;
             let is_combined = self.cluster.nodes[id].is_controller();
             let (block, file) = if is_combined {
@@ -155,22 +168,26 @@ impl Traveller<'_> {
             self.step(&title, |this| this.change(id, &[WHOLE], block, Some(file)))?;
             of_dohle = id;
         }
+
         Ok(())
     }
 
     fn replace_all(&mut self) -> Result<()> {
         self.replace_brokers()?;
+
         for _ in self.ids(Node::is_controller) {
             let (title, id) = self.proposed("next step", "convert controller")?;
             let file = self.cluster.controller_file(id);
             self.step(&title, |this| this.change(id, &[file], CONVERT, Some(file)))?;
         }
+
         for _ in self.ids(is_combined) {
             let (title, id) = self.proposed("next step", "merge node")?;
             self.step(&title, |this| {
                 this.change(id, &[BROKER, CONTROLLER], MERGE, Some(WHOLE))
             })?;
         }
+
         Ok(())
     }
 
@@ -182,12 +199,14 @@ impl Traveller<'_> {
             "a level beyond the former Kafka is accepted: {}",
             refused.text()
         );
+
         for _ in self.ids(Node::is_controller) {
             let (title, id) = self.proposed("next step", "finalize controller")?;
             self.step(&title, |this| {
                 this.change(id, &[WHOLE], FINALIZE, Some(WHOLE))
             })?;
         }
+
         self.step("raise metadata.version", |this| {
             this.cluster.entrance.call(upgrade).map(drop)
         })
@@ -198,20 +217,25 @@ impl Traveller<'_> {
             let (title, id) = self.proposed("way back", "split node")?;
             self.step(&title, |this| this.change(id, &[WHOLE], SPLIT_AGAIN, None))?;
         }
+
         for left in (0..self.ids(Node::is_controller).len()).rev() {
             let (title, id) = self.proposed("way back", "return controller")?;
             self.step(&title, |this| this.return_controller(id, left == 0))?;
         }
+
         Ok(())
     }
 
     /// After `kill -9`, a release may be refused. This then applies the remedy that the page gives.
     fn return_controller(&mut self, id: i32, is_last: bool) -> Result<()> {
         const KAFKA_LEADS: &str = "Apache Kafka leads the metadata quorum";
+
         let file = self.cluster.controller_file(id);
+
         if is_last && self.ids(Node::is_controller).len() > 1 {
             self.wait_for_log(id, file, &[KAFKA_LEADS])?;
         }
+
         match self.change(id, &[file], RELEASE, None) {
             Err(error)
                 if self.plan.ending == Ending::Kill
@@ -224,6 +248,7 @@ impl Traveller<'_> {
                 self.cluster.spawn(id, file, false)?;
                 self.wait_for_log(id, file, &[" ready ", KAFKA_LEADS])?;
                 self.cluster.end(id, file, Ending::Stop)?;
+
                 self.cluster.follow(id, RELEASE)
             }
             result => result,
@@ -241,6 +266,7 @@ impl Traveller<'_> {
             };
             self.step(&title, |this| this.change(id, files, block, None))?;
         }
+
         Ok(())
     }
 
@@ -264,6 +290,7 @@ impl Traveller<'_> {
             end()
         }?;
         self.cluster.follow(id, block)?;
+
         let to_kill = of_dohle.filter(|_| self.plan.ending == Ending::Kill);
         to_kill.map_or(Ok(()), |file| self.cluster.restart(id, file, Ending::Kill))
     }
@@ -281,12 +308,14 @@ impl Traveller<'_> {
                 .next()
                 .and_then(|line| line.split_once(": "))
                 .map_or("", |(_, title)| title);
+
             let is_safe = lines.next().is_some_and(|line| line.trim() == "safe");
             ensure!(
                 title.contains(words) && is_safe && status.status.success(),
                 "{}",
                 status.text()
             );
+
             let id = title
                 .split([' ', ','])
                 .find_map(|word| word.parse().ok())
@@ -298,6 +327,7 @@ impl Traveller<'_> {
     /// Takes a step, and waits until everything works again with each broker leading its share.
     fn step(&mut self, title: &str, take: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let begun = Instant::now();
+
         take(self).and_then(|()| self.settle()).with_context(|| {
             let status = self
                 .cluster
@@ -305,8 +335,10 @@ impl Traveller<'_> {
                 .run_as(ADMIN, "status")
                 .map(|it| it.text())
                 .unwrap_or_default();
+
             format!("{status}\nin the step: {title}")
         })?;
+
         let pauses = self.load.take_pauses();
         let [whole, records, metadata] =
             [begun.elapsed(), pauses.records, pauses.metadata].map(|it| it.as_secs_f32());
@@ -318,13 +350,16 @@ impl Traveller<'_> {
 
     fn settle(&mut self) -> Result<()> {
         wait_for_brokers(self.cluster)?;
+
         let entrance = &self.cluster.entrance;
         self.step_count += 1;
+
         let create = format!(
             "kafka-topics --create --if-not-exists --topic step-{} --partitions 1",
             self.step_count
         );
         ask("a new topic", || entrance.call(&create))?;
+
         ask("full ISRs and preferred leaders", || {
             let described = entrance.call("kafka-topics --describe")?;
             let unsettled: Vec<_> = described.iter().filter(|line| !is_settled(line)).collect();
@@ -332,6 +367,7 @@ impl Traveller<'_> {
                 history::elect_preferred_leaders(entrance)?;
                 bail!("{unsettled:#?}");
             }
+
             let topics = described
                 .iter()
                 .filter(|line| line.starts_with("Topic: step-"))
@@ -341,14 +377,17 @@ impl Traveller<'_> {
                 "{topics} topics of {} steps",
                 self.step_count
             );
+
             Ok(())
         })?;
+
         self.load.advance()?;
         self.companions.advance()
     }
 
     fn finish(mut self) -> Result<()> {
         self.companions.finish()?;
+
         let directories: Vec<_> = self
             .cluster
             .nodes
@@ -356,12 +395,15 @@ impl Traveller<'_> {
             .filter(|node| node.is_broker())
             .map(Node::data)
             .collect();
+
         let ends = ask("closed segments", || cleanable_ends(&directories))?;
         ask("the cleaners", || check_cleaned(&ends))?;
+
         let summary = self.load.finish()?;
         ask("the end of all transactions", || {
             check_transactions(self.cluster)
         })?;
+
         let partitions = ask("equal replicas", || compare_replicas(&directories))?;
         Ok(writeln!(
             self.report,
@@ -405,6 +447,7 @@ fn is_settled(line: &str) -> bool {
     else {
         return line.starts_with("Topic: ");
     };
+
     replicas.split(',').next() == Some(leader)
         && replicas
             .split(',')
@@ -418,6 +461,7 @@ fn wait_for_brokers(cluster: &Cluster) -> Result<()> {
             listed.len() == 1 + cluster.nodes.iter().filter(|node| node.is_broker()).count(),
             "{listed:#?}"
         );
+
         Ok(())
     })
 }
@@ -430,9 +474,11 @@ fn check_transactions(cluster: &Cluster) -> Result<()> {
             .is_some_and(|line| line == "no transaction is open"),
         "{open:#?}"
     );
+
     let hanging = cluster
         .entrance
         .call("kafka-transactions find-hanging --topic copies --max-transaction-timeout 0")?;
     ensure!(hanging.len() == 1, "more than the headings: {hanging:#?}");
+
     Ok(())
 }

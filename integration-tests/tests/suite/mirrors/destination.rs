@@ -30,6 +30,7 @@ impl Destination {
             nodes.iter().filter(|node| node.is_broker()).count(),
             || observer.brokers(),
         )?;
+
         Ok(Self { observer, nodes })
     }
 
@@ -51,6 +52,7 @@ impl Destination {
             finished.status,
             finished.text()
         );
+
         Ok(finished)
     }
 

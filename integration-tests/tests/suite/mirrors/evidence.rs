@@ -21,6 +21,7 @@ pub(super) fn compare_files(source: &Source<'_>, destination: &Destination) -> R
         eventually("equal offsets", (start, end + 1), || {
             destination.observer.watermarks("orders", partition)
         })?;
+
         let stored = |node: &Node| -> Result<Vec<(Batch, Vec<u8>)>> {
             let all = raw_batches(&node.data().join(format!("orders-{partition}")))?;
             let mut all: Vec<_> = all
@@ -28,8 +29,10 @@ pub(super) fn compare_files(source: &Source<'_>, destination: &Destination) -> R
                 .map(|it| Ok((Batch::parse(&it)?, it)))
                 .collect::<Result<_>>()?;
             all.retain(|(batch, _)| batch.base_offset + i64::from(batch.records) > start);
+
             Ok(all)
         };
+
         let original = stored(&source.nodes[1])?;
         let codecs: BTreeSet<&str> = original.iter().map(|(batch, _)| batch.codec).collect();
         let epochs: BTreeSet<i32> = original
@@ -40,12 +43,14 @@ pub(super) fn compare_files(source: &Source<'_>, destination: &Destination) -> R
             codecs == BTreeSet::from(CODECS) && epochs.len() > 1,
             "the source has only {codecs:?} in {epochs:?}"
         );
+
         for node in destination.nodes.iter() {
             let what = format!("the batches of orders-{partition} on node {}", node.id);
             eventually(&what, original.len() + 1, || Ok(stored(node)?.len()))?;
             same(&what, &original, &stored(node)?[..original.len()])?;
         }
     }
+
     Ok(())
 }
 
@@ -56,6 +61,7 @@ pub(super) fn latest_prices(observer: &Observer) -> Result<Vec<Payload>> {
         .into_iter()
         .map(|it| (it.key.clone(), it))
         .collect();
+
     Ok(by_key
         .into_values()
         .filter(|record| record.value.is_some())
@@ -70,5 +76,6 @@ pub(super) fn committed_values(observer: &Observer) -> Result<Vec<String>> {
         .map(|record| record.value);
     let mut values: Vec<String> = values.filter(|value| !value.starts_with("early")).collect();
     values.sort();
+
     Ok(values)
 }

@@ -40,6 +40,7 @@ impl Load {
             let progress = Arc::clone(&progress);
             thread::spawn(move || produce(&bootstrap, label, index, &progress))
         };
+
         Self {
             threads: (0..CODECS.len()).map(spawn).collect(),
             progress,
@@ -54,6 +55,7 @@ impl Load {
                 .each_ref()
                 .map(|count| count.load(Ordering::Relaxed))
         };
+
         let before = counts();
         let has_failed = || self.threads.iter().any(JoinHandle::is_finished);
         wait_for("further transactions", 2 * PATIENCE, || {
@@ -63,6 +65,7 @@ impl Load {
                 .all(|(now, before)| *now >= before + ABORT_PERIOD);
             (has_advanced || has_failed()).then_some(())
         })?;
+
         if has_failed() {
             self.finish().map(drop)
         } else {
@@ -73,6 +76,7 @@ impl Load {
     /// Ends the producers, and returns the values that they have committed to `orders`.
     pub(super) fn finish(&mut self) -> Result<Vec<String>> {
         self.progress.is_over.store(true, Ordering::Relaxed);
+
         let values = self.threads.drain(..).map(|thread| {
             thread
                 .join()
@@ -96,11 +100,14 @@ fn produce(bootstrap: &str, label: &str, index: usize, progress: &Progress) -> R
         .set("bootstrap.servers", bootstrap)
         .set("reconnect.backoff.max.ms", "500")
         .set("compression.type", codec);
+
     settings
         .set("transactional.id", codec)
         .set("transaction.timeout.ms", "240000");
+
     let producer: ThreadedProducer<DefaultProducerContext> = settings.create()?;
     retried(|| producer.init_transactions(PATIENCE)).context("initialize")?;
+
     let mut committed = Vec::new();
     while !progress.is_over.load(Ordering::Relaxed) {
         let number = count.load(Ordering::Relaxed);
@@ -109,6 +116,7 @@ fn produce(bootstrap: &str, label: &str, index: usize, progress: &Progress) -> R
             .map(|part| format!("{label}-{codec}-{number}-{part:060}"))
             .collect();
         producer.begin_transaction().context("begin")?;
+
         for (partition, value) in (0..3).cycle().zip(&values) {
             // This fails only in a transaction that has failed, which its commit reports.
             let _ = producer.send(
@@ -117,6 +125,7 @@ fn produce(bootstrap: &str, label: &str, index: usize, progress: &Progress) -> R
                     .payload(value),
             );
         }
+
         // Compaction leaves a part of this batch, and the tombstone removes a key of an earlier one.
         for (key, value) in [
             (0, Some(label)),
@@ -129,13 +138,16 @@ fn produce(bootstrap: &str, label: &str, index: usize, progress: &Progress) -> R
                 ..BaseRecord::<str, str>::to("prices").key(&key)
             });
         }
+
         thread::sleep(OPEN_TIME);
+
         let is_wanted = number % ABORT_PERIOD != 1;
         let result = if is_wanted {
             retried(|| producer.commit_transaction(PATIENCE))
         } else {
             producer.flush(PATIENCE)
         };
+
         match result {
             Ok(()) if is_wanted => committed.extend(values),
             Err(KafkaError::Transaction(error)) if !error.txn_requires_abort() => {
@@ -143,7 +155,9 @@ fn produce(bootstrap: &str, label: &str, index: usize, progress: &Progress) -> R
             }
             _ => retried(|| producer.abort_transaction(PATIENCE)).context("abort")?,
         }
+
         count.fetch_add(1, Ordering::Relaxed);
     }
+
     Ok(committed)
 }

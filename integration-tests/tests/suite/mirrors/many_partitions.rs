@@ -22,9 +22,11 @@ pub(super) fn run() -> Result<()> {
     let producer: BaseProducer = ClientConfig::new()
         .set("bootstrap.servers", source.bootstrap())
         .create()?;
+
     let value = "x".repeat(VALUE_BYTES);
     for topic in topics() {
         observer.create_topic(&topic, PARTITIONS, &[])?;
+
         for partition in 0..PARTITIONS {
             let key = format!("{topic}-{partition}");
             let record = BaseRecord::to(&topic)
@@ -33,8 +35,10 @@ pub(super) fn run() -> Result<()> {
                 .payload(&value);
             producer.send(record).map_err(|(error, _)| error)?;
         }
+
         producer.flush(PATIENCE)?;
     }
+
     let destination =
         Destination::start(single()?.settings(&format!("memory.limit.bytes={LIMIT_BYTES}")))?;
     destination.explain(copy(&source, &destination))
@@ -51,6 +55,7 @@ fn copy(source: &Nodes, destination: &Destination) -> Result<()> {
         source.bootstrap()
     ))?;
     destination.mirror("verify --timeout 240")?;
+
     for name in topics()
         .flat_map(|topic| (0..PARTITIONS).map(move |partition| format!("{topic}-{partition}")))
     {
@@ -61,9 +66,12 @@ fn copy(source: &Nodes, destination: &Destination) -> Result<()> {
             "{name} was not copied"
         );
     }
+
     destination.mirror("stop --quiet-time 1 --timeout 240")?;
+
     let peak = Memory::of(destination.nodes[1].process()?.id())?.peak;
     eprintln!("The resident memory has reached {} MiB.", peak >> 20);
     ensure!(peak < LIMIT_BYTES, "the node has exceeded its limit");
+
     Ok(())
 }

@@ -45,6 +45,7 @@ pub(super) fn run(
     broker_count: i32,
 ) -> Result<()> {
     java.prepare()??;
+
     let source = Source::start(tools, version, broker_count)?;
     let secrets = format!(
         "mirror.secrets.allowlist={}",
@@ -68,16 +69,19 @@ impl Move<'_> {
         self.create_mirror()?;
         self.verify().context("after the creation")?;
         self.follow_changes()?;
+
         let read_at_source = self.read_in_group(&self.source.nodes.bootstrap(), 300)?;
 
         self.source.restart(self.source.broker_count)?;
         load.advance()?;
         self.verify().context("after the restart of the source")?;
         self.create_topic_again()?;
+
         if self.source.has_old_formats() {
             self.skip_old_format("format0", "0.9.0")?;
             self.skip_old_format("format1", "0.10.2")?;
         }
+
         self.cut_over(load, read_at_source)?;
 
         let logs = self
@@ -90,6 +94,7 @@ impl Move<'_> {
             !texts.any(|text| text.contains(PASSWORD)),
             "the password was shown"
         );
+
         Ok(())
     }
 
@@ -98,12 +103,15 @@ impl Move<'_> {
         source.create_orders()?;
         source.delete_records("orders", 40)?;
         source.create_topic("prices", 1, &COMPACTED)?;
+
         let mut load = Load::start(&source.nodes.bootstrap(), "kafka");
         load.advance()?;
+
         for id in 1..source.broker_count {
             source.restart(id)?;
             load.advance()?;
         }
+
         let observer = Observer::of_uncommitted(&source.nodes.bootstrap())?;
         eventually("a compaction", true, || {
             Ok(observer
@@ -111,6 +119,7 @@ impl Move<'_> {
                 .first()
                 .is_some_and(|it| it.offset > 0))
         })?;
+
         Ok(load)
     }
 
@@ -128,12 +137,14 @@ impl Move<'_> {
                 file("ca.pem")
             )
         };
+
         fs::write(file("secrets"), format!("password={PASSWORD}\n"))?;
         fs::write(
             file("mirror"),
             login(&format!("${{file:{}:password}}", file("secrets"))) + MIRROR_SETTINGS,
         )?;
         fs::write(file("login"), login(PASSWORD))?;
+
         let address = source.nodes[1].listener("SASL_SSL")?.address();
         let options = format!("--source {address} --mirror-config {}", file("mirror"));
 
@@ -143,6 +154,7 @@ impl Move<'_> {
             ))
         };
         allow("--topic * --group * --cluster --operation Describe --operation DescribeConfigs")?;
+
         eventually("the check to miss a right", (), || {
             let check = destination.try_mirror(&format!("check {options}"))?;
             ensure!(
@@ -150,8 +162,10 @@ impl Move<'_> {
                 "{}",
                 check.text()
             );
+
             Ok(())
         })?;
+
         allow("--topic * --operation Read")?;
         eventually("the check to pass", (), || {
             destination.mirror(&format!("check {options}")).map(drop)
@@ -160,6 +174,7 @@ impl Move<'_> {
             destination.observer.topics()?.is_empty(),
             "the check has created topics"
         );
+
         destination.mirror(&format!("create {options}"))?;
 
         let refusal = destination
@@ -168,6 +183,7 @@ impl Move<'_> {
             .err()
             .context("it is writable")?;
         ensure!(refusal.to_string().contains("PolicyViolation"), "{refusal}");
+
         Ok(())
     }
 
@@ -182,6 +198,7 @@ impl Move<'_> {
     fn follow_changes(&self) -> Result<()> {
         let source = &self.source;
         let here = &self.destination.observer;
+
         let shows = |line: &str, words: &str, is_expected: bool| {
             let line = format!(
                 "{line} --bootstrap-server {}",
@@ -189,6 +206,7 @@ impl Move<'_> {
             );
             until(&line, |lines| lines.concat().contains(words) == is_expected)
         };
+
         let denial = "--deny-principal User:guest --topic orders --operation Read";
         source.call(&format!("kafka-acls --add {denial}"))?;
         source
@@ -198,6 +216,7 @@ impl Move<'_> {
             .observer
             .commit("idle", "orders", &[(2, 5_000_000_007, "a note")])?;
         source.delete_records("orders", 70)?;
+
         // The API for quotas came with Kafka 2.6.
         if source.version != "2.3.1" {
             source
@@ -208,17 +227,20 @@ impl Move<'_> {
                 true,
             )?;
         }
+
         shows(
             "kafka-acls --list --topic orders",
             "User:guest, host=*, operation=READ, permissionType=DENY",
             true,
         )?;
+
         eventually("a topic's setting", "3000000", || {
             here.topic_config("orders", "max.message.bytes")
         })?;
         eventually("the default of Kafka's brokers", "31536000000", || {
             here.topic_config("late", "retention.ms")
         })?;
+
         let offset = Some((5_000_000_007, "a note".to_owned()));
         eventually("a group's offset", offset, || {
             Ok(here.committed("idle", "orders")?.remove(&2))
@@ -230,10 +252,12 @@ impl Move<'_> {
         source.call(&format!("kafka-acls --remove --force {denial}"))?;
         source.call("kafka-topics --alter --topic late --partitions 2")?;
         eventually("a new partition", 2, || Ok(here.leaders("late")?.len()))?;
+
         let sent = source.observer.send_numbered("late", 1, "late", 10)?;
         eventually("the records of a new partition", sent, || {
             here.records("late")
         })?;
+
         shows("kafka-acls --list --topic orders", "User:guest", false)
     }
 
@@ -244,9 +268,11 @@ impl Move<'_> {
             destination,
             ..
         } = self;
+
         // librdkafka is slow to notice that a topic has been replaced.
         let copied = || Observer::new(&destination.nodes.bootstrap())?.records("again");
         source.create_topic("again", 1, &[])?;
+
         let former = source.observer.send_numbered("again", 0, "former", 10)?;
         eventually("the former topic", &former[..], copied)?;
         destination.mirror("pause --topics again")?;
@@ -254,17 +280,21 @@ impl Move<'_> {
         eventually("the end of the deletion", (), || {
             source.create_topic("again", 1, &[])
         })?;
+
         let mut present = source.observer.send_numbered("again", 0, "latter", 10)?;
         present.extend(source.observer.send_numbered("again", 0, "beyond", 10)?);
         destination.mirror("resume --topics again")?;
+
         eventually("the failure of the topic", (), || {
             let cause = destination.failure("again")?;
             ensure!(
                 cause == "replaced" || cause == "topic-deleted",
                 "the cause is {cause}"
             );
+
             Ok(())
         })?;
+
         same("the records of the failed topic", &former, &copied()?)?;
         destination.observer.delete_topic("again")?;
         eventually("a new copy", present, copied)
@@ -277,6 +307,7 @@ impl Move<'_> {
             ..
         } = self;
         let start = source.create_upgraded_topic(topic, release)?;
+
         eventually(&format!("the failure of {topic}"), "old-format", || {
             destination.failure(topic)
         })?;
@@ -286,6 +317,7 @@ impl Move<'_> {
             &destination.observer.records(topic)?,
         )?;
         destination.mirror(&format!("recover --topics {topic} --truncate"))?;
+
         // librdkafka may get nothing from such a topic of Kafka 2.8, so the verification compares the content.
         let expected = Vec::from_iter(start..source.observer.watermarks(topic, 0)?.1);
         eventually("the records behind the old messages", expected, || {
@@ -297,6 +329,7 @@ impl Move<'_> {
                     .map(|record| record.offset),
             ))
         })?;
+
         let difference = self
             .verify()
             .err()
@@ -306,6 +339,7 @@ impl Move<'_> {
             difference.contains(&format!("{topic}-0: The offsets 0 to {} ", start - 1)),
             "{difference}"
         );
+
         source.delete_records(topic, start)
     }
 
@@ -321,14 +355,17 @@ impl Move<'_> {
             !early.status.success() && state == "mirroring",
             "a stop under load has led to {state}: {early:?}"
         );
+
         self.verify().context("before the cut-over")?;
         load.advance()?;
         load.finish()?;
         destination.mirror("stop --quiet-time 1 --timeout 60")?;
+
         // The producers cannot tell what is committed. Kafka may skip the markers of a transaction that ends while it
         // shuts down, and that transaction then has the outcome of the next one.
         let mut committed = committed_values(&source.observer)?;
         ensure!(!committed.is_empty(), "the source has no committed record");
+
         compare_files(source, destination)?;
         same(
             "the compacted topic",
@@ -341,6 +378,7 @@ impl Move<'_> {
         load.advance()?;
         committed.extend(load.finish()?);
         committed.sort();
+
         // The last markers may still be on their way.
         eventually("the committed records of both clusters", (), || {
             same(
@@ -360,6 +398,7 @@ impl Move<'_> {
     /// Has the only member of the group read at least this many records, commit, and leave.
     fn read_in_group(&self, bootstrap: &str, count: usize) -> Result<Vec<Record>> {
         let _permit = self.java.permits(1);
+
         let play = Play {
             scenario: "group-member",
             bootstrap,
@@ -367,6 +406,7 @@ impl Move<'_> {
             group: GROUP,
             parameters: &[],
         };
+
         readers::finish(self.java.start(&play)?, count)
     }
 }

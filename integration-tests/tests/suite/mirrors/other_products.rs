@@ -34,8 +34,10 @@ pub(super) fn settings_are_translated_or_named() -> Result<()> {
         ("redpanda.remote.write", "true"),
         ("confluent.value.schema.validation", "true"),
     ];
+
     let source = source()?;
     let copy = Broker::start(BrokerOptions::default())?;
+
     let create = create_line(
         &source,
         Product {
@@ -43,17 +45,20 @@ pub(super) fn settings_are_translated_or_named() -> Result<()> {
             ..Product::default()
         },
     )?;
+
     let printed = run(&copy, &create, 0, "It copies 1 topic.")?;
     ensure!(
         printed.contains("redpanda.remote.write") && printed.contains("confluent.value"),
         "{printed}"
     );
+
     run(
         &copy,
         "mirror verify --mirror main",
         0,
         "Compared 3 offsets",
     )?;
+
     run(
         &copy,
         "kafka-configs --describe --topic orders",
@@ -66,6 +71,7 @@ pub(super) fn settings_are_translated_or_named() -> Result<()> {
 pub(super) fn missing_apis_are_named() -> Result<()> {
     let source = source()?;
     let copy = Broker::start(BrokerOptions::default())?;
+
     let without = |missing_apis| {
         create_line(
             &source,
@@ -75,18 +81,21 @@ pub(super) fn missing_apis_are_named() -> Result<()> {
             },
         )
     };
+
     run(
         &copy,
         &without(&[ApiKey::OffsetForLeaderEpoch])?,
         1,
         "lacks the API OffsetForLeaderEpoch",
     )?;
+
     run(
         &copy,
         &without(&[ApiKey::DescribeConfigs])?,
         1,
         "lacks the API DescribeConfigs",
     )?;
+
     let old_fetch = Product {
         fetch_version_max: Some(6),
         ..Product::default()
@@ -105,18 +114,22 @@ pub(super) fn missing_apis_are_named() -> Result<()> {
         ApiKey::DescribeProducers,
         ApiKey::DescribeShareGroupOffsets,
     ];
+
     let printed = run(&copy, &without(optional)?, 0, "ACLs are not copied")?;
     ensure!(
         printed.to_lowercase().contains("quotas are not copied"),
         "{printed}"
     );
+
     run(
         &copy,
         "mirror stop --mirror main --quiet-time 0",
         0,
         "now admit producers: orders",
     )?;
+
     ensure!(Observer::new(&copy.bootstrap())?.records("orders")?.len() == 3);
+
     Ok(())
 }
 
@@ -135,6 +148,7 @@ fn create_line(source: &Broker, product: Product) -> Result<String> {
         "mirror create --mirror main --source {}",
         listener.local_addr()?
     );
+
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let behind = behind.clone();
@@ -145,6 +159,7 @@ fn create_line(source: &Broker, product: Product) -> Result<String> {
             });
         }
     });
+
     Ok(line)
 }
 
@@ -173,10 +188,12 @@ fn rewrite<M: Message>(
         request.api_version,
         request.correlation_id,
     );
+
     let body = frame.slice(writer.as_slice().len()..);
     let mut response = M::decode(&mut Reader::new(&body), request.api_version)?;
     change(&mut response);
     response.encode(&mut writer, request.api_version);
+
     Ok(writer.into_bytes())
 }
 
@@ -190,7 +207,9 @@ impl Product {
             let header = RequestHeader::decode(&mut Reader::new(&request))?;
             let key = ApiKey::from_code(header.api_key).context("an unknown API")?;
             ensure!(!self.missing_apis.contains(&key));
+
             write_frame(&broker, &request)?;
+
             let frame = read_frame(&broker)?;
             let frame = match key {
                 ApiKey::ApiVersions => {
@@ -209,6 +228,7 @@ impl Product {
                 }
                 _ => frame,
             };
+
             write_frame(client, &frame)?;
         }
     }
@@ -218,6 +238,7 @@ impl Product {
         response
             .api_keys
             .retain(|api| ApiKey::from_code(api.api_key).is_some_and(is_offered));
+
         for api in response
             .api_keys
             .iter_mut()
@@ -225,6 +246,7 @@ impl Product {
         {
             api.max_version = self.fetch_version_max.unwrap_or(api.max_version);
         }
+
         response.supported_features.clear();
         response.finalized_features.clear();
     }

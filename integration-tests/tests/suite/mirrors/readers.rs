@@ -27,17 +27,20 @@ pub(super) fn run(family: &Family) -> Result<Completion> {
     if let Err(missing) = family.prepare()? {
         return skip(&missing);
     }
+
     let _permit = family.permits(1);
     let source = single()?.start()?;
     let builder = with_roles([(1, Roles::Combined), (2, Roles::Broker)])?;
     let destination = Destination::start(builder.settings("offsets.topic.replication.factor=1"))?;
     destination.explain(read(family, &source.bootstrap(), &destination))?;
+
     Ok(Completion::Completed)
 }
 
 fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> {
     let writer = Observer::new(source)?;
     writer.create_topic(TOPIC, 1, &[])?;
+
     let mut sent = writer.send_numbered(TOPIC, 0, "first", 10)?;
     let settings = "--config mirror.replication.factor=2 --config mirror.topic.properties.exclude=retention.ms";
     destination.mirror(&format!(
@@ -54,7 +57,9 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
             parameters,
         })
     };
+
     let in_group = Protocol::Classic.parameters(30_000, 300);
+
     // Two consumers read so many records each, and the first one passes the reset.
     let alone = [("start", "0".to_owned()), ("count", "30".to_owned())];
     let lacks_groups = scenarios()?
@@ -81,10 +86,13 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
             key: Some(key.to_owned()),
             value: "\0".repeat(6),
         };
+
         (family.name() == "kafka-go").then_some(record)
     };
+
     skip_offsets(source, &writer, destination)?;
     sent.extend(control_record(24, "\0\0\0\x01"));
+
     // One at a time, because a new leader epoch makes some clients fetch once without their last epoch.
     for index in 0..5 {
         sent.extend(writer.send_numbered(TOPIC, 0, &format!("later-{index}"), 1)?);
@@ -100,11 +108,13 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
             .observer
             .send_numbered(TOPIC, 0, "stopped", 60 - sent.len())?,
     );
+
     same(
         "the records of the live reader",
         &sent,
         &finish(reader, sent.len())?,
     )?;
+
     // This one gets the reset in the middle of a response.
     same(
         "the records of a later reader",
@@ -128,12 +138,14 @@ fn skip_offsets(source: &str, writer: &Observer, destination: &Destination) -> R
     })?;
     destination.mirror("pause")?;
     writer.send_numbered(TOPIC, 0, "skipped", 5)?;
+
     let file = destination.nodes.folder().join("offsets.json");
     let partition = json!({"topic": TOPIC, "partition": 0, "offset": 25});
     fs::write(
         &file,
         json!({"version": 1, "partitions": [partition]}).to_string(),
     )?;
+
     call(&format!(
         "kafka-delete-records --bootstrap-server {source} --offset-json-file {}",
         file.display()
@@ -141,6 +153,7 @@ fn skip_offsets(source: &str, writer: &Observer, destination: &Destination) -> R
     destination.mirror("resume")?;
     eventually("the failure", "overtaken", || destination.failure(TOPIC))?;
     destination.mirror("recover --truncate")?;
+
     eventually("the gap", (0, 25), || {
         destination.observer.watermarks(TOPIC, 0)
     })
@@ -159,11 +172,13 @@ fn elect_other_broker(destination: &Destination) -> Result<()> {
         &file,
         json!({"version": 1, "partitions": [partition]}).to_string(),
     )?;
+
     let address = format!("--bootstrap-server {}", destination.nodes.bootstrap());
     call(&format!(
         "kafka-reassign-partitions {address} --execute --reassignment-json-file {}",
         file.display()
     ))?;
+
     call(&format!(
         "kafka-leader-election {address} --election-type preferred --topic {TOPIC} --partition 0"
     ))?;

@@ -26,6 +26,7 @@ pub(super) fn run() -> Result<()> {
     let builder = builder
         .listener("SASL_SSL", "SASL_SSL", Purpose::Clients)
         .settings(&certificates.node_settings()?);
+
     let user = format!("SCRAM-SHA-256=[name=copier,password={PASSWORD}]");
     let mut source = builder
         .settings(SOURCE_SETTINGS)
@@ -43,10 +44,12 @@ fn mirror(source: &mut Nodes, destination: &Destination, allowed: &str) -> Resul
     let observer = Observer::new(&bootstrap)?;
     observer.create_topic("orders", 1, &[])?;
     observer.send_numbered("orders", 0, "early", 3)?;
+
     let outside = source.folder().display().to_string();
     let file = format!("{allowed}/password");
     fs::write(format!("{outside}/own"), PASSWORD)?;
     symlink(format!("{outside}/own"), format!("{allowed}/link"))?;
+
     let shown = RefCell::new(String::new());
     let expect = |verb: &str, password: &str, succeeds: bool, words: &str| {
         let settings = format!(
@@ -54,6 +57,7 @@ fn mirror(source: &mut Nodes, destination: &Destination, allowed: &str) -> Resul
              sasl.jaas.config=ScramLoginModule required username=copier password=\"{password}\";"
         );
         fs::write(format!("{outside}/mirror.properties"), settings)?;
+
         let ended = destination.try_mirror(&format!(
             "{verb} --source {secured} --mirror-config {outside}/mirror.properties"
         ))?;
@@ -63,9 +67,12 @@ fn mirror(source: &mut Nodes, destination: &Destination, allowed: &str) -> Resul
             "no {words}: {}",
             ended.text()
         );
+
         Ok(())
     };
+
     expect("create", PASSWORD, false, "must be a reference")?;
+
     for place in [
         format!("{outside}:own"),
         format!("{allowed}/../..:own"),
@@ -78,22 +85,26 @@ fn mirror(source: &mut Nodes, destination: &Destination, allowed: &str) -> Resul
             "not within mirror.secrets.allowlist",
         )?;
     }
+
     let reference = format!("${{directory:{allowed}:password}}");
     fs::write(&file, format!("{PASSWORD}-wrong"))?;
     expect("create", &reference, false, "cannot log in")?;
 
     fs::write(&file, format!("{PASSWORD}\n"))?;
+
     let grant = |right| {
         call(&format!(
             "kafka-acls --bootstrap-server {bootstrap} --add --allow-principal User:copier {right}"
         ))
     };
     grant("--topic orders --operation Describe --operation DescribeConfigs")?;
+
     eventually("a missing right", (), || {
         expect("check", &reference, false, "Read on these topics: orders")
     })?;
     grant("--cluster --operation Describe --operation DescribeConfigs")?;
     grant("--topic orders --operation Read")?;
+
     eventually("a check that passes", (), || {
         expect("check", &reference, true, "no login here: copier")
     })?;
@@ -108,6 +119,7 @@ fn mirror(source: &mut Nodes, destination: &Destination, allowed: &str) -> Resul
         "kafka-configs --bootstrap-server {bootstrap} {rotation}"
     ))?;
     fs::write(&file, format!("{PASSWORD}-new"))?;
+
     // This ends the sessions that began with the old password.
     source.restart(1)?;
     Observer::new(&bootstrap)?.send_numbered("orders", 0, "late", 3)?;
@@ -122,6 +134,7 @@ fn mirror(source: &mut Nodes, destination: &Destination, allowed: &str) -> Resul
         node.whole_log().join("\n"),
     ]
     .concat();
+
     ensure!(!texts.contains(PASSWORD), "the password is shown: {texts}");
     ensure!(
         has_text(&node.data(), &reference)?,
@@ -131,6 +144,7 @@ fn mirror(source: &mut Nodes, destination: &Destination, allowed: &str) -> Resul
         !has_text(&node.data(), PASSWORD)?,
         "a file has the password"
     );
+
     Ok(())
 }
 
@@ -140,6 +154,7 @@ fn has_text(path: &Path, text: &str) -> Result<bool> {
             Ok(found || has_text(&entry?.path(), text)?)
         });
     }
+
     // Temporary files come and go.
     Ok(String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).contains(text))
 }

@@ -61,11 +61,13 @@ impl<'a> Source<'a> {
             earlier_kafka(version)
         }?
         .with_times_in_log();
+
         let authorizer = match version {
             "2.3.1" => "kafka.security.auth.SimpleAclAuthorizer",
             _ if has_zookeeper => "kafka.security.authorizer.AclAuthorizer",
             _ => "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         };
+
         let roles = |id| {
             if id == 1 && !has_zookeeper {
                 Roles::Combined
@@ -73,6 +75,7 @@ impl<'a> Source<'a> {
                 Roles::Broker
             }
         };
+
         let builder = with_roles((1..=broker_count).map(|id| (id, roles(id))))?;
         let certificates = Certificates::make(builder.folder(), &[], "unused")?;
         let mut builder = builder
@@ -87,7 +90,9 @@ impl<'a> Source<'a> {
                  offsets.topic.replication.factor={broker_count}\n\
                  transaction.state.log.replication.factor={broker_count}"
             ));
+
         let mut zookeeper = None;
+
         if has_zookeeper {
             let port = free_port();
             zookeeper = Some(start_zookeeper(
@@ -97,11 +102,13 @@ impl<'a> Source<'a> {
             )?);
             builder = builder.quorum(Quorum::ZooKeeper(port));
         }
+
         let nodes = builder.start()?;
         let observer = Observer::new(&nodes.bootstrap())?;
         eventually("all brokers of Kafka", nodes.iter().count(), || {
             observer.brokers()
         })?;
+
         Ok(Self {
             version,
             observer,
@@ -145,7 +152,9 @@ impl<'a> Source<'a> {
                 fs::write(folder.join(format!("{offset:020}.log")), "")?;
             }
         }
+
         self.create_topic("orders", 3, &[("max.message.bytes", "2000000")])?;
+
         for (partition, offset) in (0..).zip(FIRST_OFFSETS) {
             self.observer
                 .send_numbered("orders", partition, "early", 100)?;
@@ -153,6 +162,7 @@ impl<'a> Source<'a> {
                 self.observer.watermarks("orders", partition)
             })?;
         }
+
         Ok(())
     }
 
@@ -164,6 +174,7 @@ impl<'a> Source<'a> {
             &file,
             json!({"version": 1, "partitions": [partition]}).to_string(),
         )?;
+
         self.call(&format!(
             "kafka-delete-records --offset-json-file {}",
             file.display()
@@ -174,6 +185,7 @@ impl<'a> Source<'a> {
     /// Creates a topic that begins in the format of an early release. Returns the first offset in today's format.
     pub(super) fn create_upgraded_topic(&self, topic: &str, release: &str) -> Result<i64> {
         self.create_topic(topic, 1, &[("message.format.version", release)])?;
+
         let send = |codec| {
             let records = (0..20).map(|number| (None, format!("value-{number}")));
             self.observer.send(
@@ -183,11 +195,13 @@ impl<'a> Source<'a> {
                 &[("enable.idempotence", "false"), ("compression.type", codec)],
             )
         };
+
         send("none")?;
         send("gzip")?;
         self.call(&format!(
             "kafka-configs --alter --topic {topic} --add-config message.format.version=2.3"
         ))?;
+
         let first_batch = || {
             let stored = raw_batches(&self.nodes[1].data().join(format!("{topic}-0")))?;
             stored
@@ -195,6 +209,7 @@ impl<'a> Source<'a> {
                 .find(|bytes| bytes[MAGIC_POSITION] == 2)
                 .context("there are only old messages")
         };
+
         eventually("the new format", (), || {
             send("none").and_then(|_| first_batch()).map(drop)
         })?;

@@ -18,6 +18,7 @@ pub(super) fn run() -> Result<()> {
     let standby = Destination::start(single()?)?;
     let writer = Observer::new(&address)?;
     eventually("both brokers", 2, || writer.brokers())?;
+
     let topic = "--topic orders --replica-assignment 1:2 --config min.insync.replicas=2";
     call(&format!(
         "kafka-topics --bootstrap-server {address} --create {topic}"
@@ -34,6 +35,7 @@ pub(super) fn run() -> Result<()> {
         [(None, "stranded".to_owned())],
         &[("acks", "1"), ("enable.idempotence", "false")],
     )?;
+
     let source = standby.nodes.bootstrap();
     let reversal = start(&format!(
         "mirror reverse --bootstrap-server {address} --mirror back --source {source}"
@@ -44,5 +46,6 @@ pub(super) fn run() -> Result<()> {
         "{}",
         finished.text()
     );
+
     Ok(())
 }

@@ -35,6 +35,7 @@ pub(super) fn trials() -> Vec<Trial> {
             body().map(|()| Completion::Completed)
         })
     });
+
     let properties = trial_with_brokers(
         "own_tools::bad_days::client_lists_every_property_of_the_java_clients",
         || with_tools(|_| every_property_is_listed()),
@@ -76,6 +77,7 @@ fn pipe(cluster: &ToolCluster) -> Result<PathBuf> {
         "cannot make {}",
         pipe.display()
     );
+
     Ok(pipe)
 }
 
@@ -83,6 +85,7 @@ fn pipe(cluster: &ToolCluster) -> Result<PathBuf> {
 /// signal.
 fn blocked_statistics(cluster: &ToolCluster, tool: &str, topic: &str) -> Result<()> {
     produce(topic, "a\nb\n")?;
+
     // With such a date, the first line of figures is more than a pipe holds.
     let line = format!(
         r#"exec "$0" {tool} {topic} --group workers --num-records 3 --show-detailed-stats --reporting-interval 1 --date-format "$1" \
@@ -94,11 +97,14 @@ fn blocked_statistics(cluster: &ToolCluster, tool: &str, topic: &str) -> Result<
         .arg(binary()?)
         .arg("0".repeat(100_000))
         .arg(pipe(cluster)?);
+
     let test = Running::start(tool, shell)?;
     test.wait_for_error(&["poll timeout has expired"], PATIENCE)?;
     test.terminate();
+
     let ended = test.finish(PATIENCE)?;
     ensure!(ended.status.code() == Some(143), "{ended:?}");
+
     Ok(())
 }
 
@@ -108,6 +114,7 @@ fn folder_of_orders(cluster: &ToolCluster) -> Result<PathBuf> {
         .log_directories
         .iter()
         .map(|directory| directory.join("orders-0"));
+
     folders
         .find(|folder| folder.exists())
         .context("the first node has no folder orders-0")
@@ -123,11 +130,13 @@ fn every_property_is_listed() -> Result<()> {
     )?;
     let mut command = java(&[compiled, jars.join("*")]);
     command.arg("ClientProperties");
+
     let of_java: BTreeSet<String> = Running::start("ClientProperties", command)?
         .succeed(PATIENCE)?
         .output
         .into_iter()
         .collect();
+
     let mut rows = include_str!("../../../../crates/client/properties.tsv")
         .lines()
         .map(|row| row.split('\t').collect::<Vec<_>>());
@@ -141,10 +150,12 @@ fn every_property_is_listed() -> Result<()> {
             .filter(|(_, cell)| **cell != "-");
         listed.extend(cells.map(|(kind, _)| format!("{kind} {}", row[0])));
     }
+
     let different: Vec<_> = of_java.symmetric_difference(&listed).collect();
     ensure!(
         different.is_empty(),
         "crates/client/properties.tsv and the Java clients differ in {different:?}"
     );
+
     Ok(())
 }

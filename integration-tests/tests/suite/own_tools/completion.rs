@@ -64,15 +64,18 @@ fn completes(shell: &str, script: &str) -> Result<()> {
             .args(["-c", script])
             .env_clear()
             .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+
         command
             .env("HOME", home.path())
             .env("TERM", "vt100")
             .env("DOHLE", binary()?)
             .env("TYPED", typed);
+
         let offered = Running::start(format!("{shell}: {typed}"), command)?
             .succeed(PATIENCE)?
             .output;
         ensure!(offered == [expected], "{typed}: {offered:?}");
     }
+
     Ok(())
 }

@@ -24,6 +24,7 @@ pub(super) fn trials() -> Vec<Trial> {
             body().map(|()| Completion::Completed)
         })
     };
+
     vec![
         plain(
             "producer_writes_once_and_in_order_when_its_leader_dies",
@@ -45,12 +46,15 @@ pub(super) fn trials() -> Vec<Trial> {
 
 fn leader_dies() -> Result<()> {
     const COUNT: usize = 20_000;
+
     let mut cluster = ToolCluster::start(Server::Dohle, 2, &[])?;
     let topic = format!("--bootstrap-server {} --topic numbers", cluster.address());
+
     // Full batches are too large for the topic, so the producer splits them, too.
     call(&format!(
         "kafka-topics {topic} --create --replica-assignment 2:1 --config max.message.bytes=4000"
     ))?;
+
     let load = format!(
         "--num-records {COUNT} --throughput 10000 --payload-monotonic --reporting-interval 100"
     );
@@ -60,11 +64,13 @@ fn leader_dies() -> Result<()> {
     producer.wait_for_lines("", 1, PATIENCE)?;
     cluster.nodes[2].kill();
     producer.succeed(PATIENCE)?;
+
     let values: Vec<String> = Observer::new(&cluster.address())?
         .records("numbers")?
         .into_iter()
         .map(|it| it.value)
         .collect();
+
     same(
         "the records",
         &(0..COUNT)
@@ -76,24 +82,28 @@ fn leader_dies() -> Result<()> {
 
 fn replica_differs(tools: &KafkaTools) -> Result<()> {
     const CHECKSUM_POSITION: u64 = 17;
+
     let _permit = JvmPermits::acquire(1);
     let cluster = ToolCluster::start(Server::Dohle, 2, &[])?;
     let topic = format!("--bootstrap-server {} --topic orders", cluster.address());
     call(&format!(
         "kafka-topics {topic} --create --replica-assignment 1:2"
     ))?;
+
     call(&format!(
         "kafka-producer-perf-test {topic} --num-records 50 --throughput -1 --record-size 1000"
     ))?;
     until(&format!("kafka-get-offsets {topic}"), |lines| {
         lines == ["orders:0:50"]
     })?;
+
     let copies = ["2a", "2b"].map(|disk| {
         cluster
             .nodes
             .folder()
             .join(format!("{disk}/orders-0/{:020}.log", 0))
     });
+
     let copy = copies
         .iter()
         .find(|path| path.exists())
@@ -102,15 +112,18 @@ fn replica_differs(tools: &KafkaTools) -> Result<()> {
         .write(true)
         .open(copy)?
         .write_all_at(&[0; 4], CHECKSUM_POSITION)?;
+
     let options = format!(
         "--broker-list {} --topics-include ord.* --time -2 --fetch-size 20000 --max-wait-ms 50 --report-interval-ms 1",
         cluster.address()
     );
+
     let findings = |running: Running| {
         let end = "max lag is 0 for partition orders-0 at offset 50 among 1 partitions";
         running.wait_for(end, PATIENCE, |lines| {
             lines.iter().any(|line| line.ends_with(end)).then_some(())
         })?;
+
         let mut texts: Vec<String> = running
             .output()
             .iter()
@@ -118,10 +131,13 @@ fn replica_differs(tools: &KafkaTools) -> Result<()> {
             .collect();
         texts.retain(|text| !text.starts_with("max lag"));
         texts.sort();
+
         anyhow::Ok(texts)
     };
+
     let ours = findings(start(&format!("kafka-replica-verification {options}"))?)?;
     ensure!(ours[0].ends_with("replica 2's checksum 0"), "{ours:?}");
+
     same(
         "the findings",
         &findings(tools.start(
@@ -145,6 +161,7 @@ fn install_original(name: &str, path: &Path) -> Result<()> {
             kafka_jars()?.display()
         ),
     )?;
+
     Ok(fs::set_permissions(
         path,
         fs::Permissions::from_mode(0o755),
@@ -166,15 +183,18 @@ fn runbook(install: fn(&str, &Path) -> Result<()>) -> Result<()> {
             install(name, &tool)?;
         }
     }
+
     let mut bash = Command::new("bash");
     bash.arg(path)
         .arg(cluster.address())
         .current_dir(cluster.nodes.folder());
+
     let expected: Vec<String> = script
         .lines()
         .filter_map(|line| line.strip_prefix("#> "))
         .map(str::to_owned)
         .collect();
+
     same(
         "the output",
         &expected,

@@ -23,6 +23,7 @@ impl Outcome {
                 .collect::<Vec<_>>()
                 .join(" ")
         };
+
         (self.status, self.output.iter().map(plain).collect())
     }
 }
@@ -31,11 +32,13 @@ impl Outcome {
 pub(super) fn option_of(line: &str) -> Option<String> {
     // Continued descriptions may begin with an option, too, far more to the right.
     const INDENT_MAX: usize = 6;
+
     // A star marks a required one.
     let text = line.trim_start_matches([' ', '*']);
     if !text.starts_with('-') || line.len() - text.len() > INDENT_MAX {
         return None;
     }
+
     let name = text
         .split([' ', ',', '='])
         .find(|word| word.starts_with("--"))?;
@@ -57,14 +60,17 @@ pub(super) fn is_logger_of_module(line: &str) -> bool {
 /// Sorts the names in `[b], [a]`, whose order is another in each JVM.
 pub(super) fn with_sorted_list(line: &str) -> String {
     const BETWEEN: &str = "], [";
+
     let sorted = || {
         let start = line[..line.find(BETWEEN)?].rfind('[')? + 1;
         let last = line.rfind(BETWEEN)? + BETWEEN.len();
         let end = last + line[last..].find(']')?;
         let mut names: Vec<&str> = line[start..end].split(BETWEEN).collect();
         names.sort_unstable();
+
         Some([&line[..start], &names.join(BETWEEN), &line[end..]].concat())
     };
+
     sorted().unwrap_or_else(|| line.to_owned())
 }
 
@@ -79,6 +85,7 @@ pub(super) fn without_numbers(line: &str, ports: &[u16]) -> String {
             word.split_at(word.find(|letter| !is_part(letter)).unwrap_or(word.len()));
         let is_number = word.bytes().all(|letter| letter.is_ascii_digit());
         plain += before;
+
         plain += match word.len() {
             _ if word.parse().is_ok_and(|port| ports.contains(&port)) => "PORT",
             13 if is_number => "TIME",
@@ -102,7 +109,9 @@ pub(super) fn without_numbers(line: &str, ports: &[u16]) -> String {
             }
             _ => word,
         };
+
         rest = after;
     }
+
     plain + rest
 }

@@ -93,6 +93,7 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
         &[&format!("monitoring.listener=127.0.0.1:{port}")],
     )?;
     let folder = cluster.nodes.folder();
+
     let [topics, groups] =
         ["topic", "group"].map(|kind| Vec::from_iter((0..size).map(|at| format!("{kind}-{at}"))));
     let expand = |line: &str| {
@@ -102,11 +103,13 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
             .replace("NAMES", &topics.join(","))
             .replace("FOLDER", &folder.display().to_string())
     };
+
     let mut producers = Vec::new();
     for topic in &topics {
         call(&expand(&format!(
             "kafka-topics @ --create --topic {topic} --partitions {size}"
         )))?;
+
         // Its second record is due in a quarter of an hour.
         let pace = "--num-records 2 --throughput 0.001 --reporting-interval 1 --transaction-duration-ms 900000";
         let line = format!(
@@ -116,6 +119,7 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
         producer.wait_for(&line, PATIENCE, |lines| (!lines.is_empty()).then_some(()))?;
         producers.push(producer);
     }
+
     // The transactions stay open until their timeout.
     drop(producers);
     call(&expand(
@@ -124,10 +128,12 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
     until(&expand("kafka-groups @ --list"), |lines| {
         lines.len() == size + 1
     })?;
+
     for group in &groups {
         call(&expand(&format!(
             "kafka-share-groups @ --reset-offsets --group share-{group} TOPICS --to-earliest --execute"
         )))?;
+
         for action in ["join", "leave"] {
             members::act(
                 &cluster.address(),
@@ -135,6 +141,7 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
             )?;
         }
     }
+
     let partitions = || {
         topics
             .iter()
@@ -142,6 +149,7 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
     };
     let offsets =
         partitions().map(|(topic, index)| json!({"topic": topic, "partition": index, "offset": 0}));
+
     let plan = partitions()
         .map(|(topic, index)| json!({"topic": topic, "partition": index, "replicas": [1]}));
     let elected = partitions().map(|(topic, index)| json!({"topic": topic, "partition": index}));
@@ -162,6 +170,7 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
     ] {
         fs::write(folder.join(file), content.to_string())?;
     }
+
     let requests_of = |line: &str| {
         let before = requests(port)?;
         let output = call(&expand(line))?;
@@ -169,13 +178,16 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
             !output.iter().any(|line| line.contains("Error")),
             "{line}: {output:?}"
         );
+
         let mut counts = requests(port)?;
         counts
             .iter_mut()
             .for_each(|(api, count)| *count -= before.get(api).unwrap_or(&0));
         counts.retain(|api, count| *count > 0 && !UNCOUNTED.contains(&api.as_str()));
+
         Ok(counts)
     };
+
     CALLS.into_iter().map(requests_of).collect()
 }
 
@@ -188,6 +200,7 @@ fn requests(port: u16) -> Result<BTreeMap<String, usize>> {
         else {
             continue;
         };
+
         let (api, count) = rest
             .split('"')
             .next()
@@ -195,5 +208,6 @@ fn requests(port: u16) -> Result<BTreeMap<String, usize>> {
             .context(line.to_owned())?;
         *counts.entry(api.to_owned()).or_default() += count.parse::<usize>()?;
     }
+
     Ok(counts)
 }

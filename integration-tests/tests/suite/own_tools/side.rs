@@ -35,6 +35,7 @@ impl Side {
             server,
             Server::EarlierKafka(_) | Server::KafkaWithZooKeeper(_)
         );
+
         let cluster = ToolCluster::start(server, words[0].parse()?, &words[1..])?;
         Ok(Self {
             topic_id: String::new(),
@@ -79,6 +80,7 @@ impl Side {
                         .join(" ")
                         .contains(words)
                 };
+
                 until(&self.arguments(line).join(" "), has_words)?;
             }
             Step::Kill(id) => self.cluster.nodes[id.parse()?].kill(),
@@ -88,6 +90,7 @@ impl Side {
             }
             Step::Call { .. } => {}
         }
+
         Ok(())
     }
 
@@ -106,6 +109,7 @@ impl Side {
 
     fn with_values(&self, text: &str) -> String {
         let mut text = text.replace("TOPIC-ID", &self.topic_id);
+
         if let Ok(marks) =
             fs::read_to_string(self.cluster.nodes.folder().join("2a/meta.properties"))
         {
@@ -117,6 +121,7 @@ impl Side {
                     .unwrap_or_default(),
             );
         }
+
         self.names()
             .iter()
             .fold(text, |text, (value, name)| text.replace(name, value))
@@ -135,6 +140,7 @@ impl Side {
             "''" => vec![""],
             other => vec![other],
         });
+
         words.map(|word| self.with_values(word)).collect()
     }
 
@@ -154,6 +160,7 @@ impl Side {
             output,
             errors,
         } = running.finish(PATIENCE)?;
+
         Ok(self.outcome(
             status.code().context("the tool was killed")?,
             &output,
@@ -169,10 +176,12 @@ impl Side {
         if let Some(id) = shown {
             id.clone_into(&mut self.topic_id);
         }
+
         // One tool writes its stack traces to standard output, after the line with the error.
         let trace = output.iter().position(|line| line.starts_with("\tat "));
         let output = &output[..trace.map_or(output.len(), |at| at.saturating_sub(1))];
         self.last_output = output.to_vec();
+
         let listeners = self.cluster.nodes.iter().flat_map(|node| &node.listeners);
         let ports: Vec<u16> = listeners.map(|listener| listener.port).collect();
         let plain = |line: &String| {
@@ -182,13 +191,16 @@ impl Side {
                 .fold(line.clone(), |line, (value, name)| {
                     line.replace(value, name)
                 });
+
             with_sorted_list(&without_numbers(&line, &ports))
         };
+
         // Records in the notation of Kafka's Java classes, which `kafka-storage format` shows first.
         let output = output
             .iter()
             .filter(|line| !line.starts_with("Bootstrap metadata: "));
         let output = output.filter(|line| !is_logger_of_module(line));
+
         // In a list, Kafka begins the line of the first one with a blank, whichever it is.
         let output = output.map(|line| {
             plain(
@@ -199,9 +211,12 @@ impl Side {
                     .to_owned(),
             )
         });
+
         let mut output: Vec<String> = output.collect();
         output.sort();
+
         let is_reported = output.iter().any(|line| line.starts_with("Error: "));
+
         // Each entry of a log begins with its time, and may end with the name of a class and a stack trace.
         let of_logs = [
             "[",
@@ -213,6 +228,7 @@ impl Side {
             " at [Source: ",
             "The consumer rebalance protocol (KIP-848)",
         ];
+
         let is_log = |line: &&String| {
             line.is_empty()
                 || of_logs.iter().any(|start| line.starts_with(start))
@@ -227,6 +243,7 @@ impl Side {
             }
             _ => line,
         });
+
         let options = errors.iter().filter_map(|line| option_of(line)).collect();
         Outcome {
             status,

@@ -30,10 +30,12 @@ fn rows() -> [Row; 5] {
         ("POST /subjects/orders-value/versions", long.clone()),
         ("POST /subjects/:.test:orders-key/versions", long.clone()),
     ];
+
     let deletions = vec![
         ("DELETE /subjects/orders-value/versions/1", Value::Null),
         ("DELETE /subjects/orders-key", Value::Null),
     ];
+
     let of_the_cluster = vec![
         ("PUT /config", level.clone()),
         ("PUT /mode/invoices-value", json!({"mode": "READONLY"})),
@@ -44,6 +46,7 @@ fn rows() -> [Row; 5] {
         ("POST /dohle/take-over", Value::Null),
         ("PUT /dohle/next-id", json!({"id": 1000})),
     ];
+
     [
         ("--operation Write --topic orders", registrations),
         ("--operation Delete --topic orders", deletions),
@@ -68,6 +71,7 @@ pub(super) fn logins_and_rights() -> Result<()> {
     for subject in ["orders-key", "orders-value", "payments-value"] {
         node.check_allowed(ADMIN, &format!("POST /subjects/{subject}/versions"), &int)?;
     }
+
     node.check_allowed(
         ADMIN,
         "PUT /mode/:.old:orders-value",
@@ -83,6 +87,7 @@ pub(super) fn logins_and_rights() -> Result<()> {
             ensure!(answer.status == 401, "{request} as {account:?}: {answer:?}");
         }
     }
+
     let subjects = node.ask(Some(ALICE), "GET /subjects", &Value::Null)?;
     ensure!(
         subjects.body == json!(["orders-key", "orders-value", "payments-value"]),
@@ -95,16 +100,19 @@ pub(super) fn logins_and_rights() -> Result<()> {
             node.check_denied(request, body)
                 .with_context(|| format!("before {right}"))?;
         }
+
         node.allow("alice", right)?;
         requests
             .iter()
             .try_for_each(|(request, body)| node.check_allowed(ALICE, request, body))?;
     }
+
     node.check_denied(
         "POST /subjects/payments-value/versions",
         &json!({"schema": "\"long\""}),
     )?;
     node.check_denied("DELETE /subjects/payments-value", &Value::Null)?;
+
     node.check_denied(
         "PUT /config/orders-value",
         &json!({"compatibility": "FULL"}),
@@ -113,6 +121,7 @@ pub(super) fn logins_and_rights() -> Result<()> {
 
     let log = node.nodes[1].whole_log().join("\n");
     ensure!(!log.contains("-secret"), "the log has a password:\n{log}");
+
     node.nodes[1].stop()
 }
 
@@ -127,6 +136,7 @@ fn check_old_password(node: &SecuredNode) -> Result<()> {
         "--user",
         "alice",
     ]);
+
     command.args(["--add-config", "SCRAM-SHA-512=[password=new-secret]"]);
     run_to_end(command)?;
     wait_for("the refusal of the old password", PATIENCE, || {
@@ -134,11 +144,13 @@ fn check_old_password(node: &SecuredNode) -> Result<()> {
             .ok()
             .filter(|it| it.status == 401)
     })?;
+
     let answer = node.ask(Some(ALICE), "GET /subjects", &Value::Null)?;
     ensure!(
         answer.status == 401,
         "the old password still reads: {answer:?}"
     );
+
     Ok(())
 }
 
@@ -160,6 +172,7 @@ impl SecuredNode {
             let account = format!("SCRAM-SHA-512=[name={user},password={user}-secret]");
             builder = builder.format_options(&["--add-scram", &account]);
         }
+
         let certificates = Certificates::make(builder.folder(), &[], "unused")?;
         let client_file = builder.folder().join("registry.properties");
         let login = format!(
@@ -167,6 +180,7 @@ impl SecuredNode {
              sasl.jaas.config={SCRAM} username=\"registry\" password=\"registry-secret\";\n"
         );
         fs::write(&client_file, login + &certificates.trust_settings()?)?;
+
         let tls = certificates.node_settings()?;
         let key_store = tls
             .lines()
@@ -185,6 +199,7 @@ impl SecuredNode {
              {https}{tls}",
             client_file.display()
         );
+
         let nodes = builder.settings(&settings).start()?;
         let url = url_in(&nodes[1].wait_for_log(&["the schema registry is at"])?)?;
         ensure!(url.starts_with("https://"), "the registry is at {url}");
@@ -194,16 +209,19 @@ impl SecuredNode {
             url,
             authority: certificates.path("trust/ca.pem"),
         };
+
         let operations =
             "--operation Read --operation Write --operation Create --operation DescribeConfigs";
         node.allow(
             "registry",
             &format!("--topic _schemas --topic _schemas-guard {operations}"),
         )?;
+
         node.allow(
             "registry",
             "--transactional-id dohle-registry-_schemas --operation Write",
         )?;
+
         Ok(node)
     }
 
@@ -215,6 +233,7 @@ impl SecuredNode {
             &self.nodes.bootstrap(),
             "--add",
         ]);
+
         command
             .args(["--allow-principal", &format!("User:{user}")])
             .args(right.split(' '));
@@ -229,6 +248,7 @@ impl SecuredNode {
         let url = format!("{}{path}", self.url);
         let text = body.to_string();
         let seconds = PATIENCE.as_secs().to_string();
+
         let mut arguments = vec![
             "--disable",
             "--silent",
@@ -237,6 +257,7 @@ impl SecuredNode {
             "--noproxy",
             "*",
         ];
+
         arguments.extend([
             "--max-time",
             &seconds,
@@ -246,10 +267,13 @@ impl SecuredNode {
             method,
             &url,
         ]);
+
         arguments.extend(account.into_iter().flat_map(|account| ["--user", account]));
+
         if !body.is_null() {
             arguments.extend(["--header", CONTENT_TYPE, "--data", &text]);
         }
+
         Answer::parse(&said("curl", &arguments)?)
     }
 
@@ -282,6 +306,7 @@ impl SecuredNode {
                 .is_ok_and(|answer| answer.status == 200)
                 .then_some(())
         });
+
         allowed.with_context(|| format!("the last answer is {last:?}"))
     }
 }

@@ -16,6 +16,7 @@ pub(super) fn with_java() -> Result<()> {
     let _permit = JvmPermits::acquire(1);
     let mut command = java(&[jars.join("*"), classes]);
     command.arg("RegistryAdministration");
+
     administer("Java's client", command)
 }
 
@@ -24,6 +25,7 @@ pub(super) fn with_franz_go() -> Result<()> {
     go.arg("build")
         .current_dir(clients("go"))
         .env("CGO_ENABLED", "0");
+
     let folders = [clients("go"), clients("go/schema-registry")];
     let program = go_program("go-schema-registry", &folders, go, "./schema-registry")?;
     administer("franz-go", Command::new(program))
@@ -33,10 +35,12 @@ fn administer(name: &str, mut command: Command) -> Result<()> {
     let dev = Dev::start()?;
     command.arg(&dev.api.url);
     run(name, command)?;
+
     let subjects = dev.api.get("/subjects?deleted=true")?;
     ensure!(
         subjects == json!(["imported-value", "later-value"]),
         "{name} has left the subjects {subjects}"
     );
+
     Ok(())
 }

@@ -29,6 +29,7 @@ impl Answer {
             .split(' ')
             .nth(1)
             .with_context(|| format!("no status in {head:?}"))?;
+
         let body =
             serde_json::from_str(body).with_context(|| format!("no JSON in {response:?}"))?;
         Ok(Self {
@@ -61,9 +62,11 @@ impl Api {
         let text = format!(
             "{request} HTTP/1.0\r\nHost: {address}\r\n{CONTENT_TYPE}\r\nContent-Length: {length}\r\n\r\n{body}"
         );
+
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.write_all(text.as_bytes())?;
+
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
         Answer::parse(&response)
@@ -89,6 +92,7 @@ impl Api {
             "{request} with {body} at {}: {answer:?}",
             self.url
         );
+
         Ok(answer.body)
     }
 
@@ -113,6 +117,7 @@ impl Api {
             answer.has_code(NOT_PERMITTED) && has_reason,
             "{request}: {answer:?}"
         );
+
         Ok(())
     }
 
@@ -124,6 +129,7 @@ impl Api {
             "the id {id} of {name} is {found} at {}",
             self.url
         );
+
         Ok(())
     }
 }

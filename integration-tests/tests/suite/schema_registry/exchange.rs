@@ -45,6 +45,7 @@ pub(super) fn in_both_directions() -> Result<()> {
         } else {
             Path::new("node")
         });
+
         if language == "python" {
             command
                 .arg("-B")
@@ -52,17 +53,22 @@ pub(super) fn in_both_directions() -> Result<()> {
         } else {
             command.arg(&node_program);
         }
+
         command
             .args([action, &dev.bootstrap, &dev.api.url, writer])
             .arg(&cases_file)
             .arg(&descriptors);
+
         run(&format!("{language}: {action}"), command)
     };
+
     for (writer, reader) in [("python", "javascript"), ("javascript", "python")] {
         for case in &cases {
             observer.create_topic(&format!("{writer}-{}", case.name), 1, &[])?;
         }
+
         play(writer, "produce", writer)?;
+
         let lines = play(reader, "consume", writer)?.output;
         let values: Value = serde_json::from_str(&lines.concat())
             .with_context(|| format!("{reader}: {lines:?}"))?;
@@ -73,9 +79,11 @@ pub(super) fn in_both_directions() -> Result<()> {
                 "{reader} reads {} from {topic}",
                 values[&case.name]
             );
+
             check_stored(&dev, &observer, &topic, case).with_context(|| format!("in {topic}"))?;
         }
     }
+
     Ok(())
 }
 
@@ -83,6 +91,7 @@ pub(super) fn in_both_directions() -> Result<()> {
 fn compile_protobuf(python: &Path, descriptors: &Path) -> Result<()> {
     let mut protoc = Command::new(python);
     protoc.current_dir(clients("schemas"));
+
     protoc.args([
         "-m",
         "grpc_tools.protoc",
@@ -90,6 +99,7 @@ fn compile_protobuf(python: &Path, descriptors: &Path) -> Result<()> {
         "--include_imports",
         "order.proto",
     ]);
+
     protoc.arg(format!("--descriptor_set_out={}", descriptors.display()));
     run_to_end(protoc)
 }
@@ -115,13 +125,16 @@ fn check_stored(dev: &Dev, observer: &Observer, topic: &str, case: &Case) -> Res
         let header = header.and_then(|header| header.value).map(<[u8]>::to_vec);
         Ok((header, message.payload().unwrap_or_default().to_vec()))
     })?;
+
     let (header, value) = records.first().context("there is no record")?;
+
     if case.has_id_in_header {
         let digits: String = header
             .iter()
             .flatten()
             .map(|byte| format!("{byte:02x}"))
             .collect();
+
         let guid = stored["guid"]
             .as_str()
             .context("the schema has no GUID")?
@@ -138,5 +151,6 @@ fn check_stored(dev: &Dev, observer: &Observer, topic: &str, case: &Case) -> Res
             "{value:?} does not begin with the id {id}"
         );
     }
+
     Ok(())
 }

@@ -56,6 +56,7 @@ impl Writer {
                     .store(confirmed.len(), Ordering::SeqCst);
             }
         }
+
         Ok(confirmed)
     }
 }
@@ -69,6 +70,7 @@ pub(super) fn kills() -> Result<()> {
             observer.brokers().ok().filter(|count| *count == 3)
         })?;
     }
+
     let bootstrap = nodes.bootstrap();
     let mut instances = [
         Instance::start(&bootstrap)?,
@@ -79,16 +81,19 @@ pub(super) fn kills() -> Result<()> {
 
     // The new one knows only what the topic has.
     instances[0] = Instance::start(&bootstrap)?;
+
     for instance in &instances {
         check_ids(&instance.api, &confirmed)?;
     }
 
     nodes.iter_mut().for_each(Node::kill);
+
     for instance in &instances {
         confirmed
             .iter()
             .try_for_each(|(id, name)| instance.api.check_id(*id, name))?;
     }
+
     let unknown = instances[0]
         .api
         .send("GET /schemas/ids/1000000", &Value::Null)?;
@@ -96,6 +101,7 @@ pub(super) fn kills() -> Result<()> {
         unknown.has_code(TIMED_OUT),
         "without brokers, nobody knows whether an id exists: {unknown:?}"
     );
+
     Ok(())
 }
 
@@ -108,6 +114,7 @@ fn write_during_kills(
         Writer::new("b", &instances[1]),
         Writer::new("c", &instances[2]),
     ];
+
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         let threads = writers
@@ -115,6 +122,7 @@ fn write_during_kills(
             .map(|writer| scope.spawn(|| writer.write_until(&is_over)));
         let outcome = kill_instance_and_leader(nodes, &mut instances[0], &writers);
         is_over.store(true, Ordering::SeqCst);
+
         let mut confirmed = Vec::new();
         for thread in threads {
             confirmed.extend(
@@ -123,6 +131,7 @@ fn write_during_kills(
                     .map_err(|_| anyhow!("a writer has panicked"))??,
             );
         }
+
         outcome.with_context(|| instances[1].process.last_words())?;
         Ok(confirmed)
     })
@@ -135,6 +144,7 @@ fn kill_instance_and_leader(
     writers: &[Writer; 3],
 ) -> Result<()> {
     wait_for_progress(writers).context("before the kills")?;
+
     let observer = Observer::new(&nodes.bootstrap())?;
     let leader = wait_for("a leader", PATIENCE, || {
         observer
@@ -144,6 +154,7 @@ fn kill_instance_and_leader(
             .copied()
             .filter(|leader| *leader > 0)
     })?;
+
     writers[0].is_doomed.store(true, Ordering::SeqCst);
     victim.process.kill();
     nodes[leader].kill();
@@ -160,6 +171,7 @@ fn wait_for_progress(writers: &[Writer]) -> Result<()> {
         let what = format!("{goal} registrations of the writer {}", writer.name);
         wait_for(&what, PATIENCE, || (count(writer) >= goal).then_some(()))?;
     }
+
     Ok(())
 }
 
@@ -171,13 +183,16 @@ fn check_ids(api: &Api, confirmed: &[Confirmation]) -> Result<()> {
         let earlier = schemas.insert(id_in(version)?, &version["schema"]);
         ensure!(earlier.is_none(), "{version} has the id of {earlier:?}");
     }
+
     for (id, name) in confirmed {
         let found = schemas.get(id);
         ensure!(
             found.is_some_and(|text| **text == schema(name)),
             "{name} has got the id {id}, which is {found:?}"
         );
+
         api.check_id(*id, name)?;
     }
+
     Ok(())
 }

@@ -35,14 +35,17 @@ pub(super) fn cut_off_broker() -> Result<()> {
     ));
     nodes.iter().try_for_each(|node| nodes.format(node.id))?;
     nodes.start_all()?;
+
     let observer = Observer::new(&nodes[HEALTHY].address())?;
     wait_for("both brokers", PATIENCE, || {
         observer.brokers().ok().filter(|count| *count == 2)
     })?;
+
     let topic = format!(
         "--topic _schemas --replica-assignment {CUT_OFF}:{HEALTHY} --config cleanup.policy=compact"
     );
     tool(&nodes[HEALTHY], &format!("kafka-topics --create {topic}"))?;
+
     let instance = instance_at(&nodes, CUT_OFF)?;
     wait_for_status(200, || register(&instance, "alice", "first"))?;
 
@@ -55,6 +58,7 @@ pub(super) fn cut_off_broker() -> Result<()> {
         &nodes[HEALTHY],
         "kafka-configs --alter --user alice --delete-config SCRAM-SHA-512",
     )?;
+
     let other = instance_at(&nodes, HEALTHY)?;
     wait_for_status(200, || register(&other, "registry", "second"))?;
     wait_for_status(401, || {
@@ -64,6 +68,7 @@ pub(super) fn cut_off_broker() -> Result<()> {
     wait_for_status(200, || {
         send(&instance, "registry", "/subjects/second/versions/1", &[])
     })?;
+
     let answer = settled(|| register(&instance, "alice", "third"))?;
     ensure!(
         answer.status == 401,
@@ -82,6 +87,7 @@ pub(super) fn load_balancer() -> Result<()> {
     let balancer = Relay::start(nodes[1].listener("USERS")?.address(), Duration::ZERO);
     let instance = instance_with(&nodes, "balanced", balancer.address())?;
     let mut number = 0;
+
     wait_for(
         "a change whose rights are not checked through the load balancer",
         PATIENCE,
@@ -111,6 +117,7 @@ fn secured(mut builder: Builder) -> Builder {
             &format!("SCRAM-SHA-{bits}=[name={user},password=secret]"),
         ]);
     }
+
     let settings = format!(
         "transaction.state.log.num.partitions=1\n\
          transaction.state.log.min.isr=1\n\
@@ -119,6 +126,7 @@ fn secured(mut builder: Builder) -> Builder {
          listener.name.users.scram-sha-256.sasl.jaas.config={SCRAM};\n\
          listener.name.users.scram-sha-512.sasl.jaas.config={SCRAM};"
     );
+
     builder
         .listener("USERS", "SASL_PLAINTEXT", Purpose::Clients)
         .settings(&settings)
@@ -139,6 +147,7 @@ fn instance_with(nodes: &Nodes, name: &str, bootstrap_server: &str) -> Result<In
         &file,
         format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n{login}\n"),
     )?;
+
     Instance::with_options(
         bootstrap_server,
         &["--command-config", &file.to_string_lossy()],
@@ -157,6 +166,7 @@ fn send(instance: &Instance, user: &str, path: &str, options: &[&str]) -> Result
     let account = format!("{user}:secret");
     let url = format!("{}{path}", instance.api.url);
     let seconds = PATIENCE.as_secs().to_string();
+
     let mut arguments = vec![
         "--disable",
         "--silent",
@@ -165,6 +175,7 @@ fn send(instance: &Instance, user: &str, path: &str, options: &[&str]) -> Result
         "--noproxy",
         "*",
     ];
+
     arguments.extend(["--max-time", &seconds, "--user", &account, &url]);
     arguments.extend(options);
     Answer::parse(&said("curl", &arguments)?)
@@ -195,5 +206,6 @@ fn wait_for_status(status: u16, request: impl Fn() -> Result<Answer>) -> Result<
             .is_ok_and(|answer| answer.status == status)
             .then_some(())
     });
+
     waited.map_err(|error| error.context(format!("the last answer is {last:?}")))
 }

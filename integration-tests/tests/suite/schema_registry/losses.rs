@@ -18,6 +18,7 @@ pub(super) fn deleted_topic() -> Result<()> {
             .topics()
             .map(|topics| topics.contains_key("_schemas"))
     };
+
     observer.delete_topic("_schemas")?;
     wait_for("the deletion", PATIENCE, || {
         has_topic().ok().filter(|exists| !exists)
@@ -33,6 +34,7 @@ pub(super) fn deleted_topic() -> Result<()> {
 
     fresh.api.call("PUT /dohle/next-id", &json!({"id": 100}))?;
     ensure!(fresh.api.register("second")? == 100 && survivor.api.register("third")? == 101);
+
     survivor.api.check_id(id, "first")?;
 
     // Only the survivor can know that this import is wrong.
@@ -43,11 +45,13 @@ pub(super) fn deleted_topic() -> Result<()> {
         "POST /subjects/other/versions",
         &json!({"id": id, "schema": schema("other")}),
     )?;
+
     let status = survivor.api.get("/dohle/status")?;
     ensure!(
         status["ambiguous_ids"] == json!([{"context": ".", "id": id}]),
         "{status}"
     );
+
     Ok(())
 }
 
@@ -60,6 +64,7 @@ pub(super) fn second_deletion() -> Result<()> {
     for (name, next_id) in [("first", 100), ("second", 200)] {
         ids.push((survivor.api.register(name)?, name));
         observer.delete_topic("_schemas")?;
+
         wait_for("no subjects", PATIENCE, || {
             survivor
                 .api
@@ -67,10 +72,12 @@ pub(super) fn second_deletion() -> Result<()> {
                 .ok()
                 .filter(|it| *it == json!([]))
         })?;
+
         survivor
             .api
             .call("PUT /dohle/next-id", &json!({"id": next_id}))?;
     }
+
     ids.iter()
         .try_for_each(|(id, name)| survivor.api.check_id(*id, name))
 }

@@ -19,6 +19,7 @@ pub(super) fn foreign_record() -> Result<()> {
 
     for (name, id) in [("foreign", 40), ("later", 80)] {
         register_as_confluent(&observer, name, id)?;
+
         let started_later = Instance::start(&broker.bootstrap())?;
         let new_name = format!("after_{name}");
         for api in [api, &started_later.api] {
@@ -28,13 +29,16 @@ pub(super) fn foreign_record() -> Result<()> {
             // Applications whose schemas are registered work as before.
             ensure!(api.register("own")? == own_id && api.register(name)? == id);
         }
+
         started_later
             .api
             .call("POST /dohle/take-over", &Value::Null)?;
+
         let new_id = api.register(&new_name)?;
         ensure!(new_id > id, "the id {new_id} follows {id}");
         ensure!(api.get("/dohle/status")?["needs_take_over"] == false);
     }
+
     Ok(())
 }
 
@@ -52,6 +56,7 @@ pub(super) fn mirrored_topic() -> Result<()> {
     let copy = broker()?;
     let of_source = Instance::start(&source.bootstrap())?;
     let first_id = of_source.api.register("first")?;
+
     run(
         &copy,
         &format!(
@@ -61,6 +66,7 @@ pub(super) fn mirrored_topic() -> Result<()> {
         0,
         "It copies 2 topics.",
     )?;
+
     let of_copy = Instance::start(&copy.bootstrap())?;
     wait_for_id(&of_copy.api, first_id, "first")?;
     of_copy.api.check_refused("own", "mirror")?;
@@ -71,6 +77,7 @@ pub(super) fn mirrored_topic() -> Result<()> {
 
     drop(of_source);
     run(&copy, "mirror stop --mirror main --quiet-time 0", 0, "")?;
+
     let (request, body) = registration("own");
     wait_for("the end of the mirror", PATIENCE, || {
         of_copy
@@ -79,8 +86,10 @@ pub(super) fn mirrored_topic() -> Result<()> {
             .ok()
             .filter(|answer| answer.status == 200)
     })?;
+
     let own_id = of_copy.api.register("own")?;
     ensure!(own_id > second_id, "the id {own_id} follows {second_id}");
+
     Ok(())
 }
 

@@ -42,6 +42,7 @@ impl Instance {
                 "127.0.0.1:0",
             ])
             .args(options);
+
         let process = Running::start("dohle registry", command)?;
         let line = process.wait_for("the address", PATIENCE, |lines| lines.first().cloned())?;
         Ok(Self {
@@ -86,12 +87,14 @@ impl Dev {
         command
             .args(["dev", "--port", "0", "--json"])
             .env("TMPDIR", folder.path());
+
         let process = Running::start("dohle dev", command)?;
         let line = process.wait_for("the addresses", PATIENCE, |lines| lines.first().cloned())?;
         let addresses: Addresses = serde_json::from_str(&line)?;
         let api = Api {
             url: addresses.schema_registry_url,
         };
+
         Ok(Self {
             _process: process,
             folder,

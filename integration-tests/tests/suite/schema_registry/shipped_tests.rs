@@ -48,6 +48,7 @@ pub(super) fn of_javascript() -> Result<()> {
     let modules = node_programs()?.join("../node_modules").canonicalize()?;
     let dev = Dev::start()?;
     let report_file = dev.folder.path().join("report.json");
+
     let settings = json!({
         "rootDir": modules.join("@confluentinc/schemaregistry/dist/e2e"),
         "testRegex": r"\.spec\.js$",
@@ -61,9 +62,11 @@ pub(super) fn of_javascript() -> Result<()> {
         "setupFilesAfterEnv": [clients("node/schema-registry/addresses.cjs")],
         "testTimeout": 120_000,
     });
+
     let mut jest = Command::new("node");
     jest.arg(modules.join("jest/bin/jest.js"))
         .args(["--config", &settings.to_string()]);
+
     jest.args([
         "--runInBand",
         "--no-watchman",
@@ -72,8 +75,10 @@ pub(super) fn of_javascript() -> Result<()> {
         "--outputFile",
     ])
     .arg(&report_file);
+
     jest.env("SCHEMA_REGISTRY_URL", &dev.api.url)
         .env("KAFKA_BOOTSTRAP_SERVERS", &dev.bootstrap);
+
     let output = Running::start("jest", jest)?.finish(RUN_TIME_MAX)?.text();
 
     let report = fs::read_to_string(&report_file)
@@ -89,6 +94,7 @@ pub(super) fn of_javascript() -> Result<()> {
         "{} tests have run:\n{output}",
         outcomes.len()
     );
+
     for Outcome { title, status } in outcomes {
         match JAVASCRIPT_FAILURES
             .iter()
@@ -101,6 +107,7 @@ pub(super) fn of_javascript() -> Result<()> {
             None => ensure!(status == "passed", "{title:?} is {status}:\n{output}"),
         }
     }
+
     Ok(())
 }
 
@@ -110,6 +117,7 @@ pub(super) fn of_go() -> Result<()> {
     go.args(["test", "-c", "-vet=off"])
         .current_dir(&module)
         .env("CGO_ENABLED", "1");
+
     let package = format!("{GO_MODULE}/schemaregistry");
     let program = go_program(
         "go-confluent-tests",
@@ -117,6 +125,7 @@ pub(super) fn of_go() -> Result<()> {
         go,
         &package,
     )?;
+
     let download = said(
         "go",
         &[
@@ -128,6 +137,7 @@ pub(super) fn of_go() -> Result<()> {
             GO_MODULE,
         ],
     )?;
+
     let download: serde_json::Value = serde_json::from_str(&download)?;
     let installed = Path::new(
         download["Dir"]
@@ -141,6 +151,7 @@ pub(super) fn of_go() -> Result<()> {
     let settings_folder = dev.folder.path().join("kafka");
     fs::create_dir(&working_folder)?;
     fs::create_dir(&settings_folder)?;
+
     symlink(
         installed.join("schemaregistry/test"),
         working_folder.join("test"),
@@ -158,5 +169,6 @@ pub(super) fn of_go() -> Result<()> {
         dev.api.get("/dohle/status")?["next_id"] != 1,
         "{GO_TEST} has not used the registry"
     );
+
     Ok(())
 }

@@ -69,5 +69,6 @@ pub(super) fn go_program(
             .arg(package);
         run_to_end(go)
     })?;
+
     Ok(made.join(name))
 }

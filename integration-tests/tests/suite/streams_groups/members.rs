@@ -27,6 +27,7 @@ pub(crate) fn act(address: &str, line: &str) -> Result<()> {
     let [group, action, members @ ..] = words.as_slice() else {
         bail!("no group and action: {line}")
     };
+
     let describe = format!(
         "kafka-streams-groups --bootstrap-server {address} --describe --group {group} --state"
     );
@@ -35,14 +36,17 @@ pub(crate) fn act(address: &str, line: &str) -> Result<()> {
         "leave" => vec![LEAVE_EPOCH; members.len()],
         other => bail!("{other} is not join, run or leave"),
     };
+
     // Looking for the coordinator creates the topic of the groups.
     drop(call(&describe));
+
     let mut round = || -> Result<Option<()>> {
         for (member, epoch) in members.iter().zip(&mut epochs) {
             *epoch = heartbeat(address, group, member, *epoch)?;
         }
         Ok((*action != "run" || call(&describe)?.concat().contains(" Stable ")).then_some(()))
     };
+
     wait_for(line, PATIENCE, || round().transpose())?
 }
 
@@ -56,6 +60,7 @@ fn heartbeat(address: &str, group: &str, member: &str, epoch: i32) -> Result<i32
         ),
         _ => (-1, NULL_STRUCTURE.to_vec(), NULL.to_vec()),
     };
+
     let identity = [
         text(group),
         text(member),
@@ -63,6 +68,7 @@ fn heartbeat(address: &str, group: &str, member: &str, epoch: i32) -> Result<i32
         vec![0; 4],
     ]
     .concat();
+
     // The member has no instance id or rack, and later no endpoint, client tags, task offsets or wish to shut down.
     let middle = [
         NULL,
@@ -75,10 +81,13 @@ fn heartbeat(address: &str, group: &str, member: &str, epoch: i32) -> Result<i32
         &process,
     ]
     .concat();
+
     let end = [NULL_STRUCTURE, NULL, NULL, NULL, &[0], NO_TAGS].concat();
+
     // The header ends with the length of its client id, which is replaced.
     let mut request = header(STREAMS_GROUP_HEARTBEAT, 0);
     request.truncate(request.len() - 2);
+
     request.extend(
         [
             &u16::try_from(member.len())?.to_be_bytes(),
@@ -87,13 +96,16 @@ fn heartbeat(address: &str, group: &str, member: &str, epoch: i32) -> Result<i32
         ]
         .concat(),
     );
+
     request.extend([identity, middle, end].concat());
+
     let answer = wait_for("the coordinator", PATIENCE, || {
         let answer = RawConnection::to(address)
             .and_then(|mut connection| connection.call(&request))
             .ok()?;
         (!COORDINATOR_ERRORS.contains(answer.get(6)?)).then_some(answer)
     })?;
+
     // No tags, throttle time, error code or message.
     let start = [vec![0; 8], text(member)].concat();
     ensure!(
@@ -101,6 +113,7 @@ fn heartbeat(address: &str, group: &str, member: &str, epoch: i32) -> Result<i32
         "{member} of {group} is refused: {}",
         answer.escape_ascii()
     );
+
     Ok(i32::from_be_bytes(
         *answer[start.len()..]
             .first_chunk()
@@ -125,6 +138,7 @@ fn topology(group: &str) -> Vec<u8> {
         NO_TAGS,
     ]
     .concat();
+
     let changelogs = array(&[
         internal(&format!("{group}-counts-changelog")),
         internal(&format!("totals-of-{group}")),
@@ -141,6 +155,7 @@ fn topology(group: &str) -> Vec<u8> {
         NO_TAGS,
     ]
     .concat();
+
     // It is present, and has the epoch 0.
     [&[1, 0, 0, 0, 0][..], &array(&[reading, counting]), NO_TAGS].concat()
 }

@@ -58,10 +58,12 @@ impl WordCount {
             &[package_folder().join("clients/java/streams")],
             &jars,
         )?;
+
         let observer = Observer::new(bootstrap)?;
         [INPUT, OUTPUT]
             .into_iter()
             .try_for_each(|topic| observer.create_topic(topic, PARTITIONS, &[]))?;
+
         let (producer, consumer) = connect(bootstrap)?;
         Ok(Self {
             bootstrap: bootstrap.to_owned(),
@@ -97,6 +99,7 @@ impl WordCount {
             .args(["WordCount", &self.bootstrap, GROUP, INPUT, OUTPUT, name])
             .arg(self.state.path().join(name));
         self.instances.insert(name, Running::start(name, command)?);
+
         Ok(())
     }
 
@@ -111,6 +114,7 @@ impl WordCount {
             "kafka-streams-groups --bootstrap-server {} --describe --group {GROUP}",
             self.bootstrap
         );
+
         Ok(call(&format!("{line} {options}"))?
             .into_iter()
             .skip(1)
@@ -126,6 +130,7 @@ impl WordCount {
         self.run_until("a stable group", |application| {
             // The counts must not stand still while the tools run.
             application.send_sentence()?;
+
             let is_stable = application
                 .describe("--state")
                 .is_ok_and(|lines| lines.concat().contains(" Stable "));
@@ -139,6 +144,7 @@ impl WordCount {
     /// the application.
     pub(crate) fn advance(&mut self) -> Result<()> {
         (0..WORDS).try_for_each(|_| self.send_sentence())?;
+
         let goal = self.sent.clone();
         self.run_until("further counts", |application| {
             application.send_sentence()?;
@@ -158,9 +164,11 @@ impl WordCount {
         std::mem::take(&mut self.instances)
             .into_values()
             .try_for_each(|it| it.succeed(PATIENCE).map(drop))?;
+
         let committed = u64::try_from(Observer::new(&self.bootstrap)?.records(OUTPUT)?.len())?;
         let sent: u64 = self.sent.values().sum();
         ensure!(committed == sent, "{committed} counts for {sent} words");
+
         Ok(())
     }
 
@@ -174,10 +182,12 @@ impl WordCount {
             .payload(&sentence);
         self.producer.send(message).map_err(|(error, _)| error)?;
         self.producer.poll(Duration::ZERO);
+
         words
             .into_iter()
             .for_each(|word| *self.sent.entry(word).or_default() += 1);
         self.sentence_count += 1;
+
         Ok(())
     }
 
@@ -192,11 +202,13 @@ impl WordCount {
                 .entry(found.key.clone().context("a count without a word")?)
                 .or_default();
             *count += 1;
+
             ensure!(
                 found.value == count.to_string(),
                 "expected the count {count}: {found:?}"
             );
         }
+
         Ok(())
     }
 
@@ -212,6 +224,7 @@ impl WordCount {
             }
             is_done(self)
         };
+
         let waited = wait_for(what, PATIENCE, || {
             step().map(|is_done| is_done.then_some(())).transpose()
         });
@@ -221,6 +234,7 @@ impl WordCount {
                 .iter()
                 .map(|(name, it)| format!("{name}: {}", it.last_words()))
                 .collect();
+
             let sent = self.sent.values().sum::<u64>();
             let counted = self.counted.values().sum::<u64>();
             let members = self.describe("--members --verbose");
@@ -238,16 +252,19 @@ fn connect(bootstrap: &str) -> Result<(BaseProducer, BaseConsumer)> {
     settings
         .set("bootstrap.servers", bootstrap)
         .set("reconnect.backoff.max.ms", "200");
+
     let consumer: BaseConsumer = settings
         .clone()
         .set("isolation.level", "read_committed")
         .set("group.id", "checker")
         .set("enable.auto.commit", "false")
         .create()?;
+
     let mut partitions = TopicPartitionList::new();
     (0..PARTITIONS)
         .try_for_each(|index| partitions.add_partition_offset(OUTPUT, index, Offset::Offset(0)))?;
     consumer.assign(&partitions)?;
+
     Ok((
         settings.set("enable.idempotence", "true").create()?,
         consumer,

@@ -27,8 +27,10 @@ const SEARCH_TIME: Duration = Duration::from_secs(3);
 pub(super) fn read_through_outage(site: &mut Site<'_>, committed: &[Record]) -> Result<()> {
     let _permits = JvmPermits::acquire(2);
     site.store.kill()?;
+
     let observer = Observer::new(&site.bootstrap)?;
     observer.create_topic(LOCAL, 1, &[])?;
+
     let local = observer.send_numbered(LOCAL, 0, LOCAL, 1)?;
     let java = start_java(site, &observer)?;
     let worker = start_worker(site)?;
@@ -42,6 +44,7 @@ pub(super) fn read_through_outage(site: &mut Site<'_>, committed: &[Record]) -> 
         &local,
         &receive(&librdkafka, 1)?,
     )?;
+
     java.wait_for_line(&printed(&local[0]), PATIENCE)?;
     wait_for("the assignment of the share consumer", PATIENCE, || {
         site.run("kafka-share-groups --describe --group workers --members")
@@ -49,6 +52,7 @@ pub(super) fn read_through_outage(site: &mut Site<'_>, committed: &[Record]) -> 
             .concat()
             .find(TOPIC)
     })?;
+
     let found = consumer(site)?.offsets_for_times(all_partitions_at(1)?, SEARCH_TIME);
     let has_answer = found
         .as_ref()
@@ -61,6 +65,7 @@ pub(super) fn read_through_outage(site: &mut Site<'_>, committed: &[Record]) -> 
         (records_of(&java).len(), records_of(&worker).len()) == (1, 0),
         "records came without the store"
     );
+
     site.store.start()?;
 
     same(
@@ -68,11 +73,14 @@ pub(super) fn read_through_outage(site: &mut Site<'_>, committed: &[Record]) -> 
         committed,
         &receive(&librdkafka, committed.len())?,
     )?;
+
     let expected: Vec<String> = committed.iter().map(printed).collect();
     java.wait_for_lines("Partition:", 1 + expected.len(), PATIENCE)?;
+
     let mut received = records_of(&java).split_off(1);
     received.sort_by(|one, other| one.split('\t').next().cmp(&other.split('\t').next()));
     same("the Java consumer", &expected, &received)?;
+
     // A share group promises no order, and delivers a record again if its lock expires.
     let expected = BTreeSet::from_iter(expected);
     worker.wait_for("all records", PATIENCE, |lines| {
@@ -80,6 +88,7 @@ pub(super) fn read_through_outage(site: &mut Site<'_>, committed: &[Record]) -> 
             && BTreeSet::from_iter(lines.iter().cloned()).is_superset(&expected))
         .then_some(())
     })?;
+
     let extra = records_of(&worker)
         .into_iter()
         .find(|line| !expected.contains(line));
@@ -87,6 +96,7 @@ pub(super) fn read_through_outage(site: &mut Site<'_>, committed: &[Record]) -> 
         extra.is_none(),
         "the share consumer got a record that was not committed: {extra:?}"
     );
+
     Ok(())
 }
 
@@ -98,10 +108,12 @@ fn start_java(site: &Site<'_>, observer: &Observer) -> Result<Running> {
         &Vec::from_iter((0..PARTITIONS).map(|partition| (partition, 0, ""))),
     )?;
     observer.commit("readers", LOCAL, &[(0, 0, "")])?;
+
     let line = format!(
         "--include {TOPIC}|{LOCAL} --group readers --isolation-level read_committed \
          --command-property auto.offset.reset=none {FORMAT}"
     );
+
     site.tools
         .start("kafka-console-consumer", &site.arguments(&line))
 }
@@ -111,6 +123,7 @@ fn start_worker(site: &Site<'_>) -> Result<Running> {
     site.run(&format!(
         "kafka-configs --alter --group workers --add-config {settings}"
     ))?;
+
     let line = format!("--topic {TOPIC} --group workers {FORMAT}");
     site.tools
         .start("kafka-console-share-consumer", &site.arguments(&line))
@@ -136,6 +149,7 @@ fn consumer(site: &Site<'_>) -> Result<BaseConsumer> {
         .set("group.id", "unused")
         .set("enable.auto.commit", "false")
         .set("auto.offset.reset", "error");
+
     Ok(settings
         .set("isolation.level", "read_committed")
         .set("check.crcs", "true")
@@ -162,8 +176,10 @@ fn receive(consumer: &BaseConsumer, count: usize) -> Result<Vec<Record>> {
                 Err(error) => return Some(Err(error)),
             }
         }
+
         Some(Ok(()))
     })??;
+
     records.sort_by_key(|record| record.partition);
     Ok(records)
 }

@@ -68,11 +68,13 @@ pub(super) fn write_through_kills(site: &mut Site<'_>) -> Result<Written> {
     let mut producers = Producers::start(site)?;
     producers.transact(Ending::Abort, || Ok(()))?;
     await_uploads(site)?;
+
     for (id, ending) in [(1, Ending::Commit), (2, Ending::Abort), (3, Ending::Commit)] {
         producers.transact(ending, || {
             site.nodes[id].kill();
             if id == 2 { site.store.kill() } else { Ok(()) }
         })?;
+
         if id == 2 {
             // A broker starts and catches up without the store.
             producers.transact(Ending::Commit, || rejoin(site, id))?;
@@ -83,6 +85,7 @@ pub(super) fn write_through_kills(site: &mut Site<'_>) -> Result<Written> {
             producers.transact(Ending::Abort, || rejoin(site, id))?;
         }
     }
+
     producers.finish()
 }
 
@@ -120,7 +123,9 @@ impl Producers {
             .join("producer.properties")
             .display()
             .to_string();
+
         std::fs::write(&file, JAVA_SETTINGS)?;
+
         let line = format!("--topic {TOPIC} --acks -1 --throughput 50 --repeating-keys 10");
         let arguments = [site.arguments(&line), vec!["--command-config", &file]].concat();
         let java = site.tools.start("kafka-verifiable-producer", &arguments)?;
@@ -130,6 +135,7 @@ impl Producers {
             .set("transactional.id", "writer")
             .set("transaction.timeout.ms", "300000")
             .set("batch.size", "8000");
+
         let librdkafka: BaseProducer<Reports> = settings.create_with_context(Reports(sender))?;
         librdkafka.init_transactions(PATIENCE)?;
         Ok(Self {
@@ -143,8 +149,10 @@ impl Producers {
     /// Runs a transaction with `fault` in its middle. Both producers have to carry on after that.
     fn transact(&mut self, ending: Ending, fault: impl FnOnce() -> Result<()>) -> Result<()> {
         self.librdkafka.begin_transaction()?;
+
         let mut records = self.send()?;
         fault()?;
+
         let before = self.java.count_lines("");
         self.java
             .wait_for("further acknowledgements", PATIENCE, |lines| {
@@ -154,13 +162,16 @@ impl Producers {
                     .nth(20)
                     .map(drop)
             })?;
+
         self.written.times_ms.push(
             SystemTime::now()
                 .duration_since(UNIX_EPOCH)?
                 .as_millis()
                 .try_into()?,
         );
+
         records.extend(self.send()?);
+
         let (result, kind) = match ending {
             Ending::Commit => (
                 self.librdkafka.commit_transaction(PATIENCE),
@@ -171,6 +182,7 @@ impl Producers {
                 &mut self.written.aborted,
             ),
         };
+
         kind.extend(records);
         result.context("end a transaction")
     }
@@ -187,6 +199,7 @@ impl Producers {
                 .payload(&value);
             self.librdkafka.send(record).map_err(|(error, _)| error)?;
         }
+
         self.librdkafka
             .flush(PATIENCE)
             .context("wait for acknowledgements")?;
@@ -204,7 +217,9 @@ impl Producers {
             failure.is_none(),
             "the Java producer has failed: {failure:?}"
         );
+
         self.java.terminate();
+
         for line in self
             .java
             .finish(PATIENCE)?
@@ -222,6 +237,7 @@ impl Producers {
                 value,
             });
         }
+
         self.written.committed.sort();
         Ok(self.written)
     }

@@ -31,11 +31,14 @@ impl Case for Backlog {
             ),
             lower(DRAINED, "time until the old records are consumed", "s"),
         ];
+
         metrics.extend(latency_metrics("", "until the producer's acknowledgement"));
+
         let more = format!(
             "the group resumes with a backlog of {OLD_RECORDS} records in the page cache, while {NEW_RECORDS} more are \
              sent"
         );
+
         Spec {
             seconds: 13.0,
             ..LOAD.spec(44, "cluster-backlog", &more, metrics)
@@ -47,14 +50,17 @@ impl Case for Backlog {
         let new_records = context.count(NEW_RECORDS, 1000);
         LOAD.run(context, old_records + new_records, |traffic, _| {
             traffic.pause_consumers()?;
+
             let old = traffic.send(old_records, Rate::FullSpeed)?;
             traffic.resume_consumers()?;
+
             let (new, costs) = LOAD.send(context, traffic, new_records)?;
             let old = traffic.times(old)?;
             let new = traffic.times(new)?;
             let mut sample = draining(&old, &new).context("no records")?;
             sample.merge(&latency_sample("", &new.planned, &new.acknowledged));
             sample.merge(&costs.sample());
+
             Ok(sample)
         })
     }
@@ -72,6 +78,7 @@ fn draining(old: &Times, new: &Times) -> Option<Sample> {
             .filter(|time| began < **time && **time <= end)
             .count() as f64
     };
+
     let shrunk = count(&old.consumed) + count(&new.consumed) - count(&new.planned);
     Some(
         Sample::default()
@@ -92,6 +99,7 @@ mod tests {
         let planned = (0..=100)
             .map(|record| Duration::from_millis(record * 100))
             .collect();
+
         let old = Times {
             consumed: consumed[..100].to_vec(),
             ..Times::default()
@@ -102,6 +110,7 @@ mod tests {
             ..Times::default()
         };
         let metrics = draining(&old, &new).unwrap().metrics;
+
         (
             metrics[SHRINKING].round() as i64,
             metrics[DRAINED].round() as i64,

@@ -32,6 +32,7 @@ impl Case for Retention {
             "after {OLD_RECORDS} records at full speed, {RECORDS} are measured, and as many again while a lower \
              retention.bytes deletes the older segments of 4 MiB"
         );
+
         Spec {
             seconds: 13.0,
             ..LOAD.spec(43, "cluster-retention", &more, metrics.concat())
@@ -45,18 +46,22 @@ impl Case for Retention {
             admin.alter_config(owner, "segment.bytes", &SEGMENT_BYTES.to_string())?;
             traffic.send(OLD_RECORDS, Rate::FullSpeed)?;
             traffic.await_consumers()?;
+
             let (before, _) = LOAD.send(context, traffic, RECORDS)?;
             admin.alter_config(owner, "retention.bytes", &RETENTION_BYTES.to_string())?;
+
             let (during, costs) = LOAD.send(context, traffic, RECORDS)?;
             ensure!(
                 admin.local_start_offset(topic)? > 0,
                 "retention has deleted nothing during the measurement"
             );
+
             let mut sample = costs.sample();
             for (prefix, phase) in [(BEFORE, before), ("", during)] {
                 let times = traffic.times(phase)?;
                 sample.merge(&latency_sample(prefix, &times.planned, &times.consumed));
             }
+
             Ok(sample)
         })
     }

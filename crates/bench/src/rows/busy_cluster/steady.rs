@@ -43,6 +43,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         seconds: 9.0,
         warming_seconds: 20.0,
     };
+
     // The first load of a real client reaches much code that Kafka has not compiled yet.
     let first = Steady {
         row: 38,
@@ -51,12 +52,14 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         warming_seconds: 45.0,
         ..keyed
     };
+
     let full = Steady {
         row: 39,
         name: "cluster-keyed-full",
         seconds: 7.5,
         ..keyed
     };
+
     let cases = [
         Steady {
             load: Load::unkeyed(Rate::PerSecond(10_000)),
@@ -89,6 +92,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             ..keyed
         },
     ];
+
     cases
         .into_iter()
         .map(|case| Box::new(case) as Box<dyn Case>)
@@ -104,6 +108,7 @@ impl Steady {
                 &records.to_string(),
             )?;
         }
+
         Ok(())
     }
 }
@@ -120,7 +125,9 @@ impl Case for Steady {
             ]
             .concat(),
         };
+
         metrics.push(memory());
+
         let flush = if self.flushes {
             format!("; the brokers have {FLUSH_INTERVAL}=1")
         } else {
@@ -132,6 +139,7 @@ impl Case for Steady {
             &format!("{} records in a round{flush}", self.records),
             metrics,
         );
+
         let headline = HEADLINES.iter().any(|line| line.case == self.name);
         let rounds = if headline { ENOUGH_ROUNDS } else { spec.rounds };
         Spec {
@@ -158,6 +166,7 @@ impl Case for Steady {
                 .first()
                 .zip(times.consumed.iter().max())
                 .context("no records")?;
+
             let mut sample = match self.load.rate {
                 // At full speed, a latency would only measure the producers' buffers.
                 Rate::FullSpeed => Sample::default().with(
@@ -166,6 +175,7 @@ impl Case for Steady {
                 ),
                 Rate::PerSecond(_) => latency_sample("", &times.planned, &times.consumed),
             };
+
             sample.merge(&costs.sample());
             Ok(sample
                 .with(

@@ -51,11 +51,13 @@ impl Case for RealClients {
             machine_idle(),
             memory(),
         ];
+
         let about = format!(
             "three nodes, TLS, 6000 partitions with 3 replicas, of which a changing hundred are busy: five Java and five \
              librdkafka producers send {PER_SECOND} records of 1 KiB a second in all, with acks=all and linger.ms=0, \
              and five groups of each client follow 600 partitions each"
         );
+
         Spec {
             goals: vec![Goal {
                 metric: CPU_CORES.into(),
@@ -81,10 +83,12 @@ impl Case for RealClients {
             .running
             .admin()?
             .await_coordinators(&(0..APPLICATIONS).map(group).collect::<Vec<_>>())?;
+
         // The client must be warm even for a broker that is not warmed.
         if !context.launcher.wants_warming() {
             self.measure(context)?;
         }
+
         Ok(Sample::default())
     }
 
@@ -97,6 +101,7 @@ impl Case for RealClients {
                 context.clients.librdkafka()?.applications()?,
             ],
         };
+
         let topics = Topics::of(context);
         let tls = context.cluster()?.tls()?;
         for (application, topics) in topics.0.iter().enumerate() {
@@ -107,8 +112,10 @@ impl Case for RealClients {
                 topics,
             )?;
         }
+
         (0..APPLICATIONS)
             .try_for_each(|application| processes[application % PROCESSES].await_ready())?;
+
         let sample = send_and_receive(context, &topics, &mut processes)?;
         processes.iter_mut().try_for_each(Applications::close)?;
         self.processes.replace(Some(processes));
@@ -135,6 +142,7 @@ fn send_and_receive(
     let destination = |key| topics.destination(context.round * count + key);
     let began = Instant::now();
     let began_since_1970 = UNIX_EPOCH.elapsed()?;
+
     let due = |key: usize| Schedule::new(began, PER_SECOND).due(key as u64);
     let mut cpu_before = Duration::ZERO;
     let mut ticks_before = Ticks::now()?;
@@ -142,6 +150,7 @@ fn send_and_receive(
         if key == UNMEASURED {
             (cpu_before, ticks_before) = (context.cpu_of_all()?, Ticks::now()?);
         }
+
         let (application, topic, partition) = destination(key);
         processes[application % PROCESSES].send(
             &group(application),
@@ -150,8 +159,10 @@ fn send_and_receive(
             key,
             VALUE_BYTES,
         )?;
+
         pause(due(key + 1).saturating_duration_since(Instant::now()))?;
     }
+
     let cores = context
         .cpu_of_all()?
         .saturating_sub(cpu_before)
@@ -169,21 +180,27 @@ fn send_and_receive(
             has_arrived.get(key) == Some(&false),
             "record {key} has arrived twice, or was never sent"
         );
+
         has_arrived[key] = true;
+
         let arrived = began + since_1970.saturating_sub(began_since_1970);
         in_window += f64::from(window.contains(&arrived));
+
         if key >= UNMEASURED {
             latencies.record(arrived - due(key));
         }
     }
+
     let per_second = in_window / (window.end - window.start).as_secs_f64();
     let sample = Sample::default()
         .with(RECORDS_PER_SECOND, per_second)
         .with(MACHINE_IDLE, idle * 100.0)
         .with(&memory().name, context.resident_bytes_of_all()? / 1e6);
+
     if per_second < SUSTAINED_SHARE * PER_SECOND {
         return Ok(sample);
     }
+
     Ok(sample
         .with(CPU_CORES, cores)
         .with(P50_MS, latencies.micros_at(50.0) / 1e3))

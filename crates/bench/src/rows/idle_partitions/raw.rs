@@ -44,6 +44,7 @@ impl Case for RawRequests {
             ),
             lower(IDLE_CPU, "CPU of a node without requests", "% of a core"),
         ];
+
         let goal = |metric: &'static str, wanted| Goal {
             metric: metric.into(),
             wanted,
@@ -51,6 +52,7 @@ impl Case for RawRequests {
         let about = "the cluster of idle-partitions, one request at a time: fetches without a session that wait for \
                      1 ms; then no requests; then records for the busy partitions with acks=all, which fetch sessions \
                      over all partitions read";
+
         Spec {
             goals: vec![
                 goal(SESSIONLESS_CPU, Wanted::TimesKafka(5.0)),
@@ -99,10 +101,12 @@ impl Case for RawRequests {
                             ))
                             .map(drop)
                     })?;
+
                     Ok(Sample::default().with(RECORD_CPU, cpu))
                 },
             );
         };
+
         let mut leaders = (0..NODES)
             .map(|node| Leader::connect(cluster, topics.all(), node))
             .collect::<Result<Vec<_>>>()?;
@@ -117,6 +121,7 @@ impl Case for RawRequests {
         let before = all()?;
         let length = context.seconds(2.0);
         pause(length)?;
+
         let idle = all()?.saturating_sub(before).div_duration_f64(length) * 100.0 / NODES as f64;
 
         let per_record = cpu_micros_per_call(context.seconds(1.5), all, |record| {
@@ -127,6 +132,7 @@ impl Case for RawRequests {
                 &batch.bytes,
             )
         })?;
+
         leaders.into_iter().try_for_each(Leader::close)?;
         Ok(Sample::default()
             .with(RECORD_CPU, per_record)
@@ -139,9 +145,11 @@ impl Case for RawRequests {
 /// replicas. At the rate of the cases, that would take a quarter of an hour.
 pub(super) fn warm(context: &Context<'_>, replicas: &[[u16; 3]]) -> Result<()> {
     const TOPIC: &str = "warming-consumers";
+
     let cluster = context.cluster()?;
     let batch = Shape::plain(1, VALUE_BYTES).build();
     cluster.create_topic(TOPIC, replicas)?;
+
     let mut leaders = (0..NODES)
         .map(|node| Leader::connect(cluster, [TOPIC], node))
         .collect::<Result<Vec<_>>>()?;
@@ -155,6 +163,7 @@ pub(super) fn warm(context: &Context<'_>, replicas: &[[u16; 3]]) -> Result<()> {
         leader.write_and_fetch(TOPIC, i32::try_from(partition)?, &batch.bytes)?;
         leader.fetch_without_session()?;
     }
+
     leaders.into_iter().try_for_each(Leader::close)?;
     context.running.admin()?.delete_topic(TOPIC)
 }
@@ -167,12 +176,14 @@ fn cpu_micros_per_call(
 ) -> Result<f64> {
     let end = Instant::now() + length;
     let before = cpu()?;
+
     let mut calls = 0;
     while calls == 0 || Instant::now() < end {
         interrupt::check()?;
         call(calls)?;
         calls += 1;
     }
+
     Ok(cpu()?.saturating_sub(before).as_secs_f64() * 1e6 / calls as f64)
 }
 
@@ -198,6 +209,7 @@ impl Leader {
             max_bytes: 1 << 20,
             ..Default::default()
         };
+
         let mut full = FetchRequest {
             session_epoch: 0,
             ..empty.clone()
@@ -208,16 +220,20 @@ impl Leader {
             full.topics
                 .push(requests::fetch_topic(topic, led.iter().copied().zip(ends)));
         }
+
         let FetchResponse { session_id, .. } = connection.fetch(&full)?;
         ensure!(session_id != 0, "the broker did not create a fetch session");
+
         // Like librdkafka's, it reads only committed records, and its partitions are not in order.
         full.topics.reverse();
+
         let request = FetchRequest {
             session_epoch: NO_SESSION_EPOCH,
             isolation_level: 1,
             max_bytes: 4096,
             ..full
         };
+
         let sessionless = requests::frame(ApiKey::Fetch, versions::FETCH, &request);
         Ok(Self {
             connection,
@@ -249,10 +265,12 @@ impl Leader {
         let records = found
             .find(|it| it.partition_index == partition)
             .and_then(|it| it.records.as_ref());
+
         ensure!(
             records.is_some_and(|it| it.starts_with(&offset.to_be_bytes())),
             "{topic}-{partition} lacks {offset}"
         );
+
         self.next.session_epoch += 1;
         self.next.topics = vec![requests::fetch_topic(topic, [(partition, offset + 1)])];
         Ok(())

@@ -58,9 +58,11 @@ impl Clusters {
             context.own_address,
             &settings,
         )?;
+
         for copier in [Copier::Mirror, Copier::MirrorMaker] {
             source.await_ready()?.create_topic(copier.topic(), 1, &[])?;
         }
+
         let mut destination = context.launcher.start(&path("destination"), near)?;
         destination.await_ready()?;
 
@@ -73,6 +75,7 @@ impl Clusters {
             "--bootstrap-server",
             &near.to_string(),
         ]);
+
         create.args(["--source", far, "--topics", Copier::Mirror.topic()]);
         run_to_end(create)?;
 
@@ -83,6 +86,7 @@ impl Clusters {
              topics={topic}\ndestination.producer.compression.type={codec}\n"
         );
         std::fs::write(&file, properties)?;
+
         let command = context.clients.java()?.mirror_maker(&file);
         let mirror_maker = Running::start("MirrorMaker", command, folder.path(), near)?;
         Ok(Self {

@@ -45,6 +45,7 @@ impl Case for LeaderChange {
         let about = "the time from the request for an election until the new leader has acknowledged a record with \
                      acks=all, for a partition whose manifest lists 100 000 segments and for an ordinary one; three \
                      nodes, the median of 9 elections each";
+
         let metrics = vec![
             lower(RATIO, "time relative to an ordinary partition", ""),
             lower(CHANGE, "tiered partition", "ms"),
@@ -55,11 +56,13 @@ impl Case for LeaderChange {
                 "ms",
             ),
         ];
+
         // The two should be equal, within the spread that a stable figure may have.
         let goals = vec![Goal {
             metric: RATIO.into(),
             wanted: Wanted::AtMost(1.2),
         }];
+
         Spec {
             goals,
             seconds: 4.0,
@@ -77,6 +80,7 @@ impl Case for LeaderChange {
             false,
             &store.settings(),
         )?;
+
         let sample = compare(
             &cluster,
             &store,
@@ -88,9 +92,12 @@ impl Case for LeaderChange {
 
 fn compare(cluster: &Cluster, store: &Store, elections: usize) -> Result<Sample> {
     create_topics(cluster)?;
+
     let manifest = long_manifest()?;
     store.insert(&await_manifest(store)?.0, &manifest)?;
+
     let mut times = Vec::new();
+
     // An election takes longer if the followers already fetch from the new leader. So each partition goes around the
     // nodes while the other one stays on the first. The first lap opens the connections.
     let laps = || Cluster::SPREAD.into_iter().cycle().skip(1);
@@ -107,12 +114,14 @@ fn compare(cluster: &Cluster, store: &Store, elections: usize) -> Result<Sample>
             Ok(Some(await_manifest(store)?.1).filter(|it| it.version != former))
         })?;
         times.push([ordinary, tiered, began.elapsed()]);
+
         // Segments that a leader drops make it shorter, and those that it sets aside make it longer.
         ensure!(
             written.size_bytes.abs_diff(manifest.len()) < 10,
             "the new leader has changed the list of segments"
         );
     }
+
     let median = |index: usize| {
         Summary::of(times.iter().map(|it| it[index].as_secs_f64() * 1e3))
             .map(|it| it.median)
@@ -120,6 +129,7 @@ fn compare(cluster: &Cluster, store: &Store, elections: usize) -> Result<Sample>
     };
     let ordinary = median(0)?;
     let tiered = median(1)?;
+
     Ok(Sample::default()
         .with(RATIO, tiered / ordinary)
         .with(CHANGE, tiered)
@@ -137,6 +147,7 @@ fn create_topics(cluster: &Cluster) -> Result<()> {
             leader.produce(&requests::produce(topic, [0], &batch.bytes, ACKS_ALL))?;
         }
     }
+
     leader.alter_config(ConfigOwner::Topic(TOPIC), ENABLE, "true")?;
     leader.alter_config(ConfigOwner::Topic(TOPIC), "local.retention.ms", "1")?;
     await_remote(&mut leader, SEGMENTS)?;
@@ -159,6 +170,7 @@ fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> 
         topics,
         ..Default::default()
     };
+
     let response: AlterPartitionReassignmentsResponse = admin.call(
         ApiKey::AlterPartitionReassignments,
         versions::ALTER_PARTITION_REASSIGNMENTS,
@@ -172,6 +184,7 @@ fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> 
         "reorder the replicas",
         result.map_or(response.error_code, |result| result.error_code),
     )?;
+
     pause(SETTLING)?;
     ensure!(
         successor.end_offset(topic, 0)?.is_none(),
@@ -188,6 +201,7 @@ fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> 
         topic_partitions,
         ..Default::default()
     };
+
     let began = Instant::now();
     let response: ElectLeadersResponse =
         admin.call(ApiKey::ElectLeaders, versions::ELECT_LEADERS, &request)?;
@@ -199,10 +213,12 @@ fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> 
         "elect a leader",
         result.map_or(response.error_code, |result| result.error_code),
     )?;
+
     wait_for("the new leader", LIMIT, ASK_EVERY, || {
         successor.end_offset(topic, 0)
     })?;
     successor.produce(&record)?;
+
     Ok(began)
 }
 
@@ -210,6 +226,7 @@ fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> 
 /// `crates/tiering/src/manifest/codec.rs`. Uploading these segments would take hours, and no election reads them.
 fn long_manifest() -> Result<Vec<u8>> {
     const APART_MS: i64 = 1000;
+
     let first_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?
         - SEGMENTS * APART_MS;
     let writer = [0, 0, 0];
@@ -217,12 +234,14 @@ fn long_manifest() -> Result<Vec<u8>> {
     let cleared = [0];
     let epochs = [1, 0, 0];
     let set_aside = [0];
+
     let segment = |index| {
         let later_ms = if index == 0 { first_ms } else { APART_MS };
         let attempt = 1 << 31;
         let size_bytes = 1 << 30;
         [0, 0, 1, 0, later_ms, 0, attempt, size_bytes]
     };
+
     let segments: Vec<i64> = (0..SEGMENTS).flat_map(segment).collect();
     let mut bytes = b"DPM0".to_vec();
     for number in [
@@ -242,8 +261,10 @@ fn long_manifest() -> Result<Vec<u8>> {
             bytes.push(rest as u8 | 0x80);
             rest >>= 7;
         }
+
         bytes.push(rest as u8);
     }
+
     bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
     Ok(bytes)
 }

@@ -38,6 +38,7 @@ impl Case for Reading {
         let about = "a consumer reads 500 MB of one partition from the bucket, in fetches of 1 MiB from a broker that \
                      has just started; its rate after the first object is compared with a plain download of the same \
                      objects on 8 connections, while the broker reads up to 12 objects ahead";
+
         let metrics = vec![
             higher(SHARE, "consumer relative to the download", "%"),
             lower(FIRST, "time to the first record", "ms"),
@@ -45,6 +46,7 @@ impl Case for Reading {
             higher(DOWNLOAD, "plain download", "MB/s"),
             cpu_per_gb(),
         ];
+
         let goals = vec![
             Goal {
                 metric: SHARE.into(),
@@ -55,6 +57,7 @@ impl Case for Reading {
                 wanted: Wanted::AtMost(300.0),
             },
         ];
+
         Spec {
             goals,
             seconds: 6.0,
@@ -71,14 +74,17 @@ impl Case for Reading {
         })?;
         let chunks = store.objects(CHUNK_SUFFIX);
         let keys: Vec<&str> = chunks.iter().skip(1).map(|(key, _)| key.as_str()).collect();
+
         // The broker writes what it downloads into files.
         context.prime()?;
+
         let (sample, seconds) = with_broker(context, &store, |broker| {
             consume(broker, &store, &batch, end)
         })?;
         let began = Instant::now();
         let megabytes = store.download(&keys, CONNECTIONS)? as f64 / 1e6;
         let plain_seconds = began.elapsed().as_secs_f64();
+
         std::fs::remove_dir_all(folder)?;
         Ok(sample
             .with(SHARE, 100.0 * plain_seconds / seconds)
@@ -95,6 +101,7 @@ fn run(broker: &Running, closed: Closed<'_>, bytes_max: u64) -> Result<Outcome> 
         cool: Duration::ZERO,
         bytes_max,
     };
+
     Plan {
         target: broker.address().into(),
         cpu: vec![broker.cpu()],
@@ -114,6 +121,7 @@ fn fill(context: &Context<'_>, broker: &Running, store: &Store, batch: &Batch) -
         1,
         &[(ENABLE, "true"), ("segment.bytes", &segment_bytes)],
     )?;
+
     let exchange: &mut dyn Exchange = &mut Produce::new(
         vec![requests::produce(TOPIC, [0], &batch.bytes, 1)],
         batch,
@@ -128,14 +136,17 @@ fn fill(context: &Context<'_>, broker: &Running, store: &Store, batch: &Batch) -
         .closed
         .moved_in_all;
     admin.alter_config(ConfigOwner::Topic(TOPIC), "local.retention.ms", "1")?;
+
     let end = i64::try_from(produced.records)?;
     await_remote(&mut admin, end)?;
+
     let uploaded = store.chunk_bytes() as u64;
     ensure!(
         uploaded == produced.bytes,
         "the bucket has {uploaded} instead of {} bytes",
         produced.bytes
     );
+
     Ok(end)
 }
 
@@ -147,9 +158,11 @@ fn consume(broker: &Running, store: &Store, batch: &Batch, end: i64) -> Result<(
         store.served_chunk_bytes() == 0,
         "the broker has downloaded records before the consumer began"
     );
+
     let mut consumer = Consume::new(TOPIC, 0, FETCHES, batch, 0, AtEnd::Wait).keeping_times();
     let size_bytes = store.chunk_bytes();
     let began = Instant::now();
+
     let outcome = run(
         broker,
         Closed {
@@ -159,6 +172,7 @@ fn consume(broker: &Running, store: &Store, batch: &Batch, end: i64) -> Result<(
         },
         size_bytes as u64,
     )?;
+
     let (first, last) = consumer
         .seen()
         .first()
@@ -169,11 +183,13 @@ fn consume(broker: &Running, store: &Store, batch: &Batch, end: i64) -> Result<(
         "{} of {end} records have arrived",
         last.next_offset
     );
+
     let served = store.served_chunk_bytes();
     ensure!(
         served >= size_bytes,
         "only {served} of {size_bytes} bytes came from the store"
     );
+
     let sample = Sample::default()
         .with(FIRST, (first.at - began).as_secs_f64() * 1e3)
         .with(CPU_PER_GB, outcome.cpu_seconds * 1e9 / size_bytes as f64);

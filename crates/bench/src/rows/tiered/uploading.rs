@@ -36,6 +36,7 @@ impl Case for Uploading {
     fn spec(&self) -> Spec {
         let about = "100 MB/s at a fixed rate, in batches of 16 kB with acks=1, fill 7 segments of 32 MiB, once in a \
                      tiered topic and once in an ordinary one; CPU counts until the last segment is uploaded";
+
         let metrics = vec![
             lower(CPU_RATIO, "broker CPU relative to no uploads", ""),
             lower(P99_RATIO, "p99 relative to no uploads", ""),
@@ -44,6 +45,7 @@ impl Case for Uploading {
             lower(P99, "p99 with uploads", "us"),
             lower(PLAIN_P99, "p99 without", "us"),
         ];
+
         let goals = vec![
             Goal {
                 metric: CPU_RATIO.into(),
@@ -54,6 +56,7 @@ impl Case for Uploading {
                 wanted: Wanted::AtMost(1.5),
             },
         ];
+
         Spec {
             goals,
             seconds: 7.0,
@@ -69,8 +72,10 @@ impl Case for Uploading {
                 produce(context, broker, &store, is_tiered)
             })?;
             std::fs::remove_dir_all(folder)?;
+
             Ok(cost)
         };
+
         let is_tiered_first = context.round.is_multiple_of(2);
         let first = cost(is_tiered_first)?;
         let second = cost(!is_tiered_first)?;
@@ -79,6 +84,7 @@ impl Case for Uploading {
         } else {
             (second, first)
         };
+
         Ok(Sample::default()
             .with(CPU_RATIO, tiered.cpu_s_per_gb / plain.cpu_s_per_gb)
             .with(P99_RATIO, tiered.p99_us / plain.p99_us)
@@ -100,6 +106,7 @@ fn produce(
     let segment_bytes = context.count(SEGMENT_BYTES, 2 << 20) / batch_bytes * batch_bytes;
     let mut admin = broker.admin()?;
     let sealed_bytes = SEGMENTS * segment_bytes;
+
     admin.create_topic(
         TOPIC,
         1,
@@ -108,6 +115,7 @@ fn produce(
             ("segment.bytes", &segment_bytes.to_string()),
         ],
     )?;
+
     // Its manifest shows that the broker has finished checking the bucket.
     admin.create_topic("idle", 1, &[(ENABLE, "true")])?;
     await_manifest(store)?;
@@ -118,11 +126,13 @@ fn produce(
         &batch,
         1,
     );
+
     let per_second = context.count(BYTES_PER_SECOND, 6_000_000) as f64 / batch_bytes as f64;
     let scheduled = Some(Scheduled {
         per_second,
         exchanges: vec![&mut producer],
     });
+
     // Latencies count from the first sealed segment on, and one more batch seals the last.
     let warm = Duration::from_secs_f64((segment_bytes / batch_bytes) as f64 / per_second);
     let window = Window {
@@ -131,7 +141,9 @@ fn produce(
         cool: Duration::ZERO,
         bytes_max: sealed_bytes + batch_bytes,
     };
+
     let before = broker.cpu().now()?;
+
     let plan = Plan {
         target: broker.address().into(),
         cpu: Vec::new(),
@@ -139,6 +151,7 @@ fn produce(
         closed: Vec::new(),
         scheduled,
     };
+
     let tally = plan.run()?.scheduled;
     let produced = tally.moved_in_all.bytes;
     let uploaded = store.chunk_bytes() as u64;
@@ -146,11 +159,13 @@ fn produce(
         produced < sealed_bytes + segment_bytes / 2,
         "the broker has not kept up with the producer"
     );
+
     if is_tiered {
         ensure!(
             uploaded >= sealed_bytes / 2,
             "only {uploaded} of {produced} bytes were uploaded beside the producer"
         );
+
         wait_for("the uploads", LIMIT, ASK_EVERY, || {
             Ok((store.chunk_bytes() as u64 >= sealed_bytes).then_some(()))
         })?;
@@ -160,6 +175,7 @@ fn produce(
             "{uploaded} bytes of an ordinary topic were uploaded"
         );
     }
+
     let cpu_seconds = (broker.cpu().now()? - before).as_secs_f64();
     Ok(Cost {
         cpu_s_per_gb: cpu_seconds * 1e9 / produced as f64,

@@ -51,6 +51,7 @@ impl LagPoint {
         } else {
             0
         };
+
         Self {
             second,
             lag_seconds: self.lag_seconds.saturating_add(waited),
@@ -96,18 +97,21 @@ impl LagHistory {
         self.samples.insert(second, second);
         self.samples
             .retain(|_, until| second - *until <= whole_seconds(KEPT));
+
         let oldest = self
             .samples
             .first_key_value()
             .map_or(second, |(oldest, _)| *oldest);
 
         lags.sort_by_key(|lag| Reverse((lag.time.filter(|time| !time.is_zero()), lag.records)));
+
         let furthest = lags
             .iter()
             .take(FURTHEST_MAX)
             .take_while(|lag| lag.records > 0)
             .count();
         lags[furthest..].sort_by_cached_key(|lag| !self.groups.contains_key(&lag.group_id));
+
         let mut tracked = BTreeMap::new();
         for TotalLag {
             group_id,
@@ -120,6 +124,7 @@ impl LagHistory {
             group
                 .topics
                 .extend(topics.into_iter().map(|topic| (topic, second)));
+
             // Only a group without lag has an age of zero.
             let lag_seconds = time.map_or(LagPoint::UNKNOWN, |time| {
                 whole_seconds(time).max(u32::from(records > 0))
@@ -131,6 +136,7 @@ impl LagHistory {
             });
             tracked.insert(group_id, group);
         }
+
         let room = TRACKED_MAX - tracked.len();
         tracked.extend(std::mem::take(&mut self.groups).into_iter().take(room));
         tracked.retain(|_, group| {
@@ -179,6 +185,7 @@ impl LagHistory {
                 .chain([until]);
             seconds.map(|second| point.unchanged_until(second))
         });
+
         points
             .map(move |point| {
                 (
@@ -206,6 +213,7 @@ mod tests {
             records: behind.into(),
             time: Some(Duration::from_secs(behind.into())),
         };
+
         behind.into_iter().enumerate().map(lag).collect()
     }
 
@@ -247,6 +255,7 @@ mod tests {
         history.confirm(at(600));
         history.add(at(4170), lags([2]));
         assert_eq!(points(&history, "g1", at(4170)), [(3570, 1, 601)]);
+
         history.add(at(4201), lags([3]));
         assert_eq!(points(&history, "g0", at(4201)), [(31, 2, 2), (0, 3, 3)]);
         assert_eq!(history.groups().count(), 1);
@@ -260,6 +269,7 @@ mod tests {
             sample[0].topics.insert(TopicName::from(topic));
             history.add(at(second), sample);
         }
+
         let topics: Vec<_> = history
             .groups()
             .flat_map(|(_, topics)| topics)

@@ -41,11 +41,13 @@ pub(super) async fn describe(
         let Some(request) = lag.request(bound) else {
             break;
         };
+
         let response = peers
             .list_offsets_for_lag(leader, &request, deadline)
             .await?;
         lag.note(bound, &response);
     }
+
     Ok(lag.into_response())
 }
 
@@ -66,6 +68,7 @@ impl DeniedTopics {
         let mut denied = self.0.lock();
         let now = Instant::now();
         denied.retain(|_, end| now < *end);
+
         if denied.is_empty() {
             tracing::warn!(
                 topic = %name,
@@ -73,6 +76,7 @@ impl DeniedTopics {
                  all topics. The next attempt is in an hour"
             );
         }
+
         denied.insert(topic, now + DENIAL_PAUSE);
     }
 }
@@ -108,6 +112,7 @@ impl<'a> LagByOffsets<'a> {
             ages_ms: vec![-1; asked.offsets.len()],
             ..LagPartitionResult::default()
         };
+
         let topic = |asked: &LagTopic| {
             let name = image
                 .topic_by_id(TopicId(asked.topic_id))
@@ -119,11 +124,13 @@ impl<'a> LagByOffsets<'a> {
                 }
                 Some(_) => ErrorCode::None,
             };
+
             let partitions = asked
                 .partitions
                 .iter()
                 .map(|asked| partition(asked, error))
                 .collect();
+
             (
                 name,
                 LagTopicResult {
@@ -132,6 +139,7 @@ impl<'a> LagByOffsets<'a> {
                 },
             )
         };
+
         Self {
             denied,
             topics: request.topics.iter().map(topic).collect(),
@@ -155,11 +163,13 @@ impl<'a> LagByOffsets<'a> {
                 .partitions
                 .iter()
                 .filter(|result| result.error_code == ErrorCode::None.code());
+
             Some(ListOffsetsTopic {
                 name: name.as_ref()?.as_str().to_owned(),
                 partitions: open.map(partition).collect(),
             })
         });
+
         let topics: Vec<_> = topics
             .filter(|topic| !topic.partitions.is_empty())
             .collect();
@@ -182,6 +192,7 @@ impl<'a> LagByOffsets<'a> {
                     .map(|it| ((topic.name.as_str(), it.partition_index), it)),
             );
         }
+
         for (name, topic) in &mut self.topics {
             for result in topic
                 .partitions
@@ -195,13 +206,16 @@ impl<'a> LagByOffsets<'a> {
                     result.error_code = ErrorCode::UnknownTopicOrPartition.code();
                     continue;
                 };
+
                 result.error_code = answer.error_code;
+
                 if let Some(name) = name.as_ref()
                     && answer.error_code == ErrorCode::TopicAuthorizationFailed.code()
                     && !self.denied.contains(TopicId(topic.topic_id))
                 {
                     self.denied.insert(TopicId(topic.topic_id), name);
                 }
+
                 match bound {
                     Bound::LogStartOffset => result.log_start_offset = answer.offset,
                     Bound::LastStableOffset => result.last_stable_offset = answer.offset,
@@ -236,6 +250,7 @@ mod tests {
             name: "orders".to_owned(),
             topic_id: orders,
         });
+
         let topic = |topic_id| LagTopic {
             topic_id,
             partitions: (0..2)
@@ -246,6 +261,7 @@ mod tests {
                 })
                 .collect(),
         };
+
         (
             DescribeLagRequest {
                 topics: vec![topic(orders), topic(deleted)],
@@ -267,6 +283,7 @@ mod tests {
             name: "orders".to_owned(),
             partitions,
         }];
+
         let next = || LagByOffsets::new(&request, &image, &denied);
         let mut lag = next();
         lag.note(
@@ -276,12 +293,14 @@ mod tests {
                 ..Default::default()
             },
         );
+
         assert_eq!(lag.request(Bound::LastStableOffset), None);
         assert_eq!(next().request(Bound::LogStartOffset), None);
         assert_eq!(
             next().into_response().topics[0].partitions[1].error_code,
             error_code
         );
+
         tokio::time::advance(DENIAL_PAUSE).await;
         assert!(next().request(Bound::LogStartOffset).is_some());
     }
@@ -294,12 +313,14 @@ mod tests {
         let not_leader = ErrorCode::NotLeaderOrFollower.code();
         for (bound, offset) in LagByOffsets::BOUNDS.into_iter().zip([3, 7, 9]) {
             assert_eq!(lag.request(bound).unwrap().topics.len(), 1);
+
             let answer = |partition_index, error_code| ListOffsetsPartitionResponse {
                 partition_index,
                 error_code,
                 offset,
                 ..Default::default()
             };
+
             let second = if bound == Bound::LastStableOffset {
                 not_leader
             } else {
@@ -318,17 +339,20 @@ mod tests {
                 },
             );
         }
+
         let results: Vec<_> = lag
             .into_response()
             .topics
             .into_iter()
             .flat_map(|topic| topic.partitions)
             .collect();
+
         let unknown = ErrorCode::UnknownTopicOrPartition.code();
         assert_eq!(
             results.iter().map(|it| it.error_code).collect::<Vec<_>>(),
             [0, not_leader, unknown, unknown]
         );
+
         let LagPartitionResult {
             log_start_offset,
             last_stable_offset,
@@ -336,6 +360,7 @@ mod tests {
             ages_ms,
             ..
         } = &results[0];
+
         assert_eq!(
             (
                 *log_start_offset,

@@ -53,6 +53,7 @@ impl Position {
                 false => {}
             }
         }
+
         if offset < 0 {
             Self::Uncommitted
         } else {
@@ -101,6 +102,7 @@ impl PartitionProgress {
             .partition(PartitionIndex(partition))
             .map(|it| it.leader_epoch);
         let search = Search::at(position.first_offset().unwrap_or(0));
+
         Self {
             topic: topic.name.clone(),
             topic_id: topic.id,
@@ -118,6 +120,7 @@ impl PartitionProgress {
             .lag
             .map(|lag| lag.log_start_offset)
             .filter(|start| *start > self.search.empty_until);
+
         start
             .zip(self.offset())
             .map_or(0, |(start, offset)| start - offset)
@@ -200,6 +203,7 @@ impl LagSum {
                 }
             }
         }
+
         Self {
             age: sum.age.filter(|age| sum.undated == 0 || !age.is_zero()),
             ..sum
@@ -231,6 +235,7 @@ impl LogOffsets {
             end_offset,
             ..
         } = answer;
+
         let next_record = |(index, offset): (usize, i64)| {
             // Apache Kafka and earlier releases do not look for the next record.
             let next = answer
@@ -238,11 +243,13 @@ impl LogOffsets {
                 .get(index)
                 .copied()
                 .unwrap_or(offset.max(log_start_offset));
+
             (
                 offset,
                 (next, answer.ages_ms.get(index).copied().unwrap_or(-1)),
             )
         };
+
         let next_records = asked.into_iter().enumerate().map(next_record).collect();
         Self {
             log_start_offset,
@@ -261,23 +268,28 @@ impl LogOffsets {
             end_offset: end,
             ..
         } = *self;
+
         let first = position.first_offset()?;
         let (next, age_ms) = *self.next_records.get(&search.reached)?;
         let age = u64::try_from(age_ms)
             .ok()
             .map(|age_ms| Duration::from_millis(age_ms.max(1)));
         search.reached = next.max(first);
+
         if log_start_offset <= search.empty_until {
             let is_found = self.has_searched && next < end && age_ms != CUT_SHORT;
             search.empty_until = search.reached;
             search.has_record = is_found || age.is_some();
         }
+
         if position == Position::Uncommitted {
             search.first_end.get_or_insert(end);
         }
+
         if age_ms == CUT_SHORT {
             return None;
         }
+
         let records = match position {
             // It is not known which of the finished records lie before the next one, but no more can be left to do
             // than the log has from there on.
@@ -287,6 +299,7 @@ impl LogOffsets {
             Position::Uncommitted if next == end => Some(0),
             _ => None,
         };
+
         let age = records.and_then(|records| {
             if records == 0 {
                 Some(Duration::ZERO)
@@ -294,6 +307,7 @@ impl LogOffsets {
                 age
             }
         });
+
         Some(PartitionLag {
             log_start_offset,
             last_stable_offset,
@@ -319,6 +333,7 @@ mod tests {
             next_offsets,
             ..Default::default()
         };
+
         let first = position.first_offset().unwrap();
         LogOffsets::new(vec![first], answer)
             .lag_at(position, &mut Search::at(first))
@@ -340,6 +355,7 @@ mod tests {
                 )
                 .unwrap()
             };
+
             assert_eq!([-1, 0, 60, 100].map(lag), expected);
         }
     }
@@ -383,6 +399,7 @@ mod tests {
                 age: seconds.map(Duration::from_secs),
             }),
         };
+
         let beside_undated = |known| LagSum::of(&[known, (1, None)].map(progress)).age;
         assert_eq!(
             [(2, Some(60)), (0, Some(0))].map(beside_undated),
@@ -399,6 +416,7 @@ mod tests {
                 delivery_state,
                 delivery_count: 1,
             };
+
             let state_batches = batches.iter().map(batch).collect();
             Position::of_share_state(&ShareState {
                 state_epoch: 1,
@@ -407,6 +425,7 @@ mod tests {
                 offsets_epoch: None,
             })
         };
+
         assert_eq!(
             position(&[(5, 6, 2), (7, 7, 4), (9, 11, 2)]),
             Position::At {

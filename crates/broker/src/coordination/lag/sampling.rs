@@ -44,20 +44,24 @@ pub(crate) async fn run(monitor: Weak<LagMonitor>) {
     loop {
         let due = Instant::now() + INTERVAL;
         sleep_until(due).await;
+
         if due.elapsed() > DELAY_MAX {
             // The groups may have moved and read on in the meantime, and this broker has yet to learn of it.
             last = None;
             continue;
         }
+
         let Some(monitor) = monitor.upgrade() else {
             return;
         };
+
         let metadata_offset = monitor.image.load().metadata_offset();
         let now = Instant::now();
         let position = Position {
             appended_bytes: monitor.replicas.appended_bytes(),
             metadata_offset,
         };
+
         match &mut last {
             // Retention changes the oldest unread record without an append, so no sample holds for ever.
             Some(last) if last.is_settled && last.position == position && now < last.at + KEPT => {
@@ -79,6 +83,7 @@ async fn sample(
     let groups = monitor.groups.list_summaries(None).await.ok()?;
     let measured = measure(monitor, &Vec::from_iter(&groups), OFFSETS_MAX).await;
     monitor.searches.lock().forget_before(at);
+
     // A high watermark moves a moment after its append, so the first sample at a position may have come too early.
     let mut is_settled = previous == Some(position);
     let mut lags = Vec::new();
@@ -87,12 +92,15 @@ async fn sample(
         let Some(partitions) = partitions else {
             continue;
         };
+
         is_settled = is_settled && changes_are_visible(monitor, &group, &partitions);
         offset_count += partitions.len();
         lags.extend(total(group.group_id, &partitions));
         consume_budget().await;
     }
+
     monitor.history.lock().add(at, lags);
+
     let intervals = u32::try_from(offset_count.div_ceil(OFFSETS_PER_INTERVAL)).unwrap_or(u32::MAX);
     Some(Sampled {
         at,
@@ -115,6 +123,7 @@ fn changes_are_visible(
             .and_then(|it| it.partition(PartitionIndex(progress.partition)));
         partition.is_some_and(|partition| partition.isr.contains(&monitor.peers.node_id))
     };
+
     // The state of a share group may be on another broker.
     (group.share_partitions.is_empty() || group.members == 0)
         && partitions
@@ -130,6 +139,7 @@ fn total(group_id: String, partitions: &[PartitionProgress]) -> Option<TotalLag>
         .chunk_by(|a, b| a.topic == b.topic)
         .map(|chunk| chunk[0].topic.clone())
         .collect();
+
     Some(TotalLag {
         group_id,
         topics,

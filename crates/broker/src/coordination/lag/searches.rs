@@ -60,6 +60,7 @@ impl Searches {
             let Some(kept) = kept.filter(|kept| kept.offset == progress.offset()) else {
                 continue;
             };
+
             // After an unclean election, the same offsets may have other records.
             let is_same_log = kept.leader_epoch == progress.leader_epoch;
             let reached = if is_same_log {
@@ -91,6 +92,7 @@ impl Searches {
                     at: now,
                 }),
             };
+
             if let Some(kept) = kept.filter(|_| self.0.len() < SEARCHES_MAX) {
                 self.0.insert(key, kept);
             }

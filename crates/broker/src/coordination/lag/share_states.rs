@@ -34,6 +34,7 @@ pub(super) async fn positions(
         let state = timeout_at(deadline, read).await.ok().and_then(Result::ok);
         (key, state)
     };
+
     let mut reads = Vec::new();
     for group in groups {
         let key = |&(topic, index): &_| {
@@ -43,6 +44,7 @@ pub(super) async fn positions(
             group.share_partitions.iter().map(key).map(read),
         )));
     }
+
     let states = join_all(reads).await;
     let epochs = Vec::from_iter(
         states
@@ -50,6 +52,7 @@ pub(super) async fn positions(
             .flatten()
             .filter_map(|(key, it)| Some((key, it.as_ref()?.offsets_epoch?))),
     );
+
     let ends = EpochEnds::read(monitor, image, epochs, Instant::now() + REQUEST_TIMEOUT).await;
     let progress = |(key, state): (SharePartitionKey, Option<ShareState>)| {
         let position = state.map_or(Position::Unknown, |mut state| {
@@ -59,12 +62,14 @@ pub(super) async fn positions(
             }
             Position::of_share_state(&state)
         });
+
         Some(PartitionProgress::new(
             image.topic_by_id(key.topic_id())?,
             key.partition().0,
             position,
         ))
     };
+
     states
         .into_iter()
         .map(|states| states.into_iter().filter_map(progress).collect())
@@ -92,6 +97,7 @@ pub(crate) async fn summaries(
         Instant::now() + timeout,
     )
     .await;
+
     let mut corrections = Vec::new();
     for (key, summary) in keys.iter().zip(stored) {
         corrections.push(async move {
@@ -99,6 +105,7 @@ pub(crate) async fn summaries(
             let Some(end) = ends.of(key, started_in(&summary))? else {
                 return Ok(summary);
             };
+
             let mut state = match state_of(monitor, key, summary).await {
                 // The leader has just loaded the state, and has corrected it.
                 Err(error) if error.code == ErrorCode::FencedLeaderEpoch => {
@@ -106,6 +113,7 @@ pub(crate) async fn summaries(
                 }
                 read => read?,
             };
+
             let corrected = state
                 .truncate(end)
                 .map(|delivery_complete_count| StateSummary {
@@ -113,9 +121,11 @@ pub(crate) async fn summaries(
                     delivery_complete_count,
                     ..summary
                 });
+
             Ok(corrected.unwrap_or(summary))
         });
     }
+
     join_all(corrections).await
 }
 
@@ -137,6 +147,7 @@ async fn state_of(
         delivery_complete_count,
         offsets_epoch,
     } = summary;
+
     if start_offset < 0 || delivery_complete_count <= 0 {
         return Ok(ShareState {
             state_epoch,
@@ -145,6 +156,7 @@ async fn state_of(
             offsets_epoch,
         });
     }
+
     // As in Kafka, the stored start offset stays before the records that the latest write has finished. Only the
     // batches tell which these are. A read with the stored leader epoch changes nothing, and fences nobody.
     Box::pin(monitor.share_state.read(key, leader_epoch)).await
@@ -176,6 +188,7 @@ impl EpochEnds {
                 }
             }
         }
+
         for (topic, asked, answer) in ask_all(monitor, wanted, deadline).await {
             for (place, epoch) in asked.epochs.into_iter().enumerate() {
                 let end = match ErrorCode::from_code(answer.error_code)
@@ -188,6 +201,7 @@ impl EpochEnds {
                         .filter(|end| *end >= 0)),
                     error => Err(error),
                 };
+
                 ends.insert(
                     (
                         topic,
@@ -198,6 +212,7 @@ impl EpochEnds {
                 );
             }
         }
+
         Self(ends)
     }
 

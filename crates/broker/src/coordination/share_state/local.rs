@@ -71,6 +71,7 @@ impl LocalCalls {
         if !operation.needs_committed_metadata() {
             return Either::Left(operation.start(&self.0.coordinator, key));
         }
+
         let shared = Arc::clone(&self.0);
         let call = self.0.calls.fetch_add(1, Ordering::SeqCst) + 1;
         Either::Right(Box::pin(async move {
@@ -79,6 +80,7 @@ impl LocalCalls {
                 .ok()
                 .flatten()
                 .ok_or(STALE_METADATA)?;
+
             operation.start(&shared.coordinator, key).await
         }))
     }
@@ -99,6 +101,7 @@ impl Shared {
                 .ok()?;
             *confirmed_calls = calls;
         }
+
         Some(())
     }
 }

@@ -121,6 +121,7 @@ impl StateOperation for InitialState {
             state_epoch,
             start_offset,
         } = self;
+
         initialize_share_group_state_request::PartitionData {
             state_epoch,
             start_offset,
@@ -146,6 +147,7 @@ impl StateOperation for StateRead {
         key: SharePartitionKey,
     ) -> StateFuture<ShareState> {
         let read = coordinator.read(key, self.leader_epoch);
+
         if self.wants_offsets_epoch {
             read
         } else {
@@ -168,6 +170,7 @@ impl StateOperation for StateRead {
             leader_epoch: LeaderEpoch(leader_epoch),
             wants_offsets_epoch,
         } = self;
+
         read_share_group_state_request::PartitionData {
             leader_epoch,
             wants_offsets_epoch,
@@ -267,6 +270,7 @@ impl StateOperation for SummaryRead {
         key: SharePartitionKey,
     ) -> StateFuture<StateSummary> {
         let read = coordinator.read_summary(key);
+
         if self.wants_offsets_epoch {
             read
         } else {

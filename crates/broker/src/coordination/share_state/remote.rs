@@ -47,6 +47,7 @@ impl<O: StateOperation> RemoteCalls<O> {
                 async move { peers.share_state(coordinator, &request, deadline).await }
             }))
         };
+
         Self {
             queues: GatheredCalls::new(runtime.clone(), send),
             timeout,
@@ -91,6 +92,7 @@ fn requests<O: StateOperation>(calls: Vec<(SharePartitionKey, O)>) -> Vec<(O::Re
             .or_default()
             .insert(key.partition(), (position, operation));
     }
+
     let mut requests = Vec::with_capacity(by_request.len());
     for ((_, group_id), operations) in by_request {
         let mut positions = Positions::new();
@@ -101,11 +103,14 @@ fn requests<O: StateOperation>(calls: Vec<(SharePartitionKey, O)>) -> Vec<(O::Re
                     positions.insert((topic_id, index), position);
                     (index, operation.into_data())
                 });
+
             (topic_id, partitions.collect())
         });
+
         let request = O::Request::from_parts(group_id.to_string(), topics.collect());
         requests.push((request, positions));
     }
+
     requests
 }
 
@@ -128,6 +133,7 @@ where
             let sending = send(request);
             under_way.push(async move { (sending.await, positions) });
         }
+
         match under_way.next().await {
             None => return results,
             Some((Ok(response), positions)) => {
@@ -182,6 +188,7 @@ mod tests {
             delivery_state: 2,
             delivery_count: 1,
         };
+
         let offsets_epoch = Some(LeaderEpoch(2));
         let state = ShareState {
             state_epoch: leader_epoch,
@@ -189,6 +196,7 @@ mod tests {
             state_batches: vec![batch],
             offsets_epoch,
         };
+
         if leader_epoch == 0 {
             Err(FENCED)
         } else {
@@ -205,6 +213,7 @@ mod tests {
             read("b", 2, 0, 4),
             read("b", 1, 0, 5),
         ];
+
         let sent = Mutex::new(Vec::new());
         let results = send_all(calls, |mut request: ReadShareGroupStateRequest| {
             let (group_id, topics) = request.take_parts();
@@ -215,6 +224,7 @@ mod tests {
                     .map(|(_, partitions)| partitions.len())
                     .sum::<usize>(),
             ));
+
             // A response may have another order than its request.
             let results = topics.into_iter().rev().map(|(topic_id, partitions)| {
                 let results = partitions.into_iter().rev();
@@ -224,11 +234,14 @@ mod tests {
                         state_for(data.leader_epoch).map(StateRead::output_to_result),
                     )
                 });
+
                 (topic_id, results.collect())
             });
+
             std::future::ready(Ok(ReadShareGroupStateRequest::response(results.collect())))
         })
         .await;
+
         assert_eq!(results, [1, 2, 0, 4, 5].map(state_for));
         assert_eq!(
             sent.into_inner(),

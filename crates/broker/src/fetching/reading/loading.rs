@@ -22,6 +22,7 @@ impl FetchOperation {
         } else {
             Fetcher::Consumer
         };
+
         let mut read = Vec::new();
         while let Some(directory) = self.next_disk(&read) {
             let cold_read = ColdRead::new(
@@ -30,6 +31,7 @@ impl FetchOperation {
                 self.partitions.iter().flatten(),
                 self.context.has_idle(),
             );
+
             let copy = self.clone();
             let at = Arc::clone(&directory);
             if let Some(loaded) = cold_read
@@ -66,6 +68,7 @@ impl FetchOperation {
         if self.has_unread() {
             self.read(Some(directory));
         }
+
         for index in 0..self.results.len() {
             let partition = self.partitions[index]
                 .as_ref()
@@ -73,11 +76,14 @@ impl FetchOperation {
             let (Some(partition), Some(slice)) = (partition, &self.results[index].records) else {
                 continue;
             };
+
             let _reading = directory.reading();
+
             // Recent records are only likely to be in memory, and the check of a region leaves out its start.
             if !slice.is_recent && slice.file.is_in_memory(slice.position, slice.size_bytes) {
                 continue;
             }
+
             let target = &self.context.targets[index];
             if let Err(error) = partition
                 .reader()
@@ -88,6 +94,7 @@ impl FetchOperation {
                 self.is_urgent = true;
             }
         }
+
         self
     }
 }

@@ -33,6 +33,7 @@ impl CachedPartition {
             found.high_watermark
         };
         self.log_start_offset = found.log_start_offset;
+
         // A follower confirms this high watermark in its next request, which is then no reason to visit the partition.
         let position = &mut self.target.position;
         position.high_watermark = position.high_watermark.max(self.high_watermark);
@@ -74,12 +75,14 @@ impl FetchSession {
             idle: IdlePartitions::default(),
             terms: FetchTerms::default(),
         };
+
         for (target, found) in targets.iter().zip(found) {
             let place = session.put(target.clone());
             if let Some(cached) = session.partitions.get_mut(&place) {
                 cached.remember(found);
             }
         }
+
         session
     }
 
@@ -117,14 +120,18 @@ impl FetchSession {
                 .for_each(|cached| cached.idle_as = None);
             self.active.extend(self.partitions.keys());
         }
+
         // Also if they are equal, because only clones of the same ACLs are quick to compare.
         self.terms = terms;
+
         for target in targets {
             self.put(target);
         }
+
         for key in forgotten {
             if let Some(place) = self.places.remove(key) {
                 self.active.remove(&place);
+
                 if let Some(key) = self
                     .partitions
                     .remove(&place)
@@ -134,6 +141,7 @@ impl FetchSession {
                 }
             }
         }
+
         while self.take_marked().is_some() {}
         self.idle.note_fetch();
     }
@@ -151,8 +159,10 @@ impl FetchSession {
                     self.active.insert(place);
                 }
             }
+
             return place;
         }
+
         self.push(CachedPartition {
             target,
             high_watermark: -1,
@@ -170,6 +180,7 @@ impl FetchSession {
         );
         self.partitions.insert(place, cached);
         self.active.insert(place);
+
         place
     }
 
@@ -182,6 +193,7 @@ impl FetchSession {
             .expect("an idle partition keeps its place");
         cached.idle_as = None;
         self.active.insert(place);
+
         Some((place, &cached.target, partition))
     }
 
@@ -190,14 +202,17 @@ impl FetchSession {
         let Some(cached) = self.partitions.get_mut(&place) else {
             return false;
         };
+
         let has_news = cached.has_news(found);
         cached.remember(found);
+
         if found.has_records
             && let Some(cached) = self.partitions.remove(&place)
         {
             self.active.remove(&place);
             self.push(cached);
         }
+
         has_news
     }
 
@@ -212,6 +227,7 @@ impl FetchSession {
         };
         self.idle
             .check(|partition, place| is_idle(partition, &self.partitions[place]));
+
         for (place, partition) in candidates {
             if let Some(cached) = self.partitions.get_mut(&place)
                 && self

@@ -17,6 +17,7 @@ pub(crate) async fn register(context: ControllerContext<'_>) -> Result<Outcome, 
         Ok(authorized) => authorized,
         Err(denial) => return Ok(denial),
     };
+
     // If a listener has no host, the others reach the broker at the address from which it has reached this controller.
     for listener in request
         .listeners
@@ -25,6 +26,7 @@ pub(crate) async fn register(context: ControllerContext<'_>) -> Result<Outcome, 
     {
         listener.host = context.connection.peer_address().ip().to_string();
     }
+
     context.state.lost_brokers.on_registration(&request).await;
     decide_request(context, request, complete).await
 }
@@ -36,11 +38,13 @@ pub(crate) async fn heartbeat(context: ControllerContext<'_>) -> Result<Outcome,
     };
     let broker = BrokerId(request.broker_id);
     let epoch = BrokerEpoch(request.broker_epoch);
+
     let answer = context
         .state
         .controller
         .ask_here(request, context.requester.clone())
         .await;
+
     if answer
         .as_ref()
         .is_ok_and(|answer| answer.error_code == ErrorCode::None.code() && !answer.is_fenced)
@@ -50,6 +54,7 @@ pub(crate) async fn heartbeat(context: ControllerContext<'_>) -> Result<Outcome,
             .lost_brokers
             .on_heartbeat(context.connection, broker, epoch);
     }
+
     let responder = context
         .state
         .redirection(context.connection.listener_name(), answer.as_ref().err())

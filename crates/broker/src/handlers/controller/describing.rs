@@ -43,6 +43,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
             Some(format!("Unsupported endpoint type {other}")),
         ),
     };
+
     if error != ErrorCode::None {
         let response = DescribeClusterResponse {
             error_code: error.code(),
@@ -51,6 +52,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         };
         return Ok(context.answer_now(response));
     }
+
     let node_id = context.state.config.node_id.0;
     let listener = context.connection.listener_name();
     let endpoint = context
@@ -58,6 +60,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         .endpoints
         .iter()
         .find(|endpoint| endpoint.name == listener);
+
     let described = |broker_id, host, port: u16| DescribeClusterBroker {
         broker_id,
         host,
@@ -65,6 +68,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         rack: None,
         is_fenced: false,
     };
+
     let own = endpoint.map(|endpoint| {
         let host = match endpoint.host.as_str() {
             "" => context.connection.local_address().ip().to_string(),
@@ -72,6 +76,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         };
         described(node_id, host, endpoint.port)
     });
+
     let mut ids: BTreeSet<i32> = context
         .state
         .controller
@@ -79,6 +84,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         .into_iter()
         .map(|(id, _)| id)
         .collect();
+
     ids.extend(
         context
             .state
@@ -87,6 +93,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
             .controllers()
             .map(|controller| controller.id),
     );
+
     let others = ids
         .into_iter()
         .filter(|id| *id != node_id)
@@ -94,6 +101,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
             let (host, port) = context.state.address_of(id, listener)?;
             Some(described(id, host, port))
         });
+
     let mut response = DescribeClusterResponse {
         endpoint_type: request.endpoint_type,
         cluster_id: context.state.cluster_id.clone(),
@@ -106,6 +114,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         },
         ..DescribeClusterResponse::default()
     };
+
     complete(&mut response);
     Ok(context.answer_now(response))
 }
@@ -140,6 +149,7 @@ pub(crate) async fn quorum(context: ControllerContext<'_>) -> Result<Outcome, De
     let state = context.state.controller.quorum_state();
     let mut response = describe_quorum::respond(&request, state, &context.state.config, now_ms);
     complete(&mut response);
+
     Ok(context.answer_as_controller(response))
 }
 
@@ -153,11 +163,13 @@ pub(crate) async fn configs(context: ControllerContext<'_>) -> Result<Outcome, D
     let image = &*state.controller.image();
     let loggers = &*state.loggers;
     let mut dynamic = DynamicConfig::new(Arc::clone(&state.config));
+
     // Settings that contradict each other have no effect. The active controller refuses them where it can.
     let _ = dynamic.update(
         image.broker_overrides(None),
         image.broker_overrides(Some(node_id)),
     );
+
     let mut response = describe_configs::respond(
         &ConfigSources {
             node_id,
@@ -167,6 +179,7 @@ pub(crate) async fn configs(context: ControllerContext<'_>) -> Result<Outcome, D
         },
         request,
     );
+
     complete(&mut response);
     Ok(context.answer_now(response))
 }
@@ -180,5 +193,6 @@ pub(crate) async fn reassignments(context: ControllerContext<'_>) -> Result<Outc
     let mut response =
         list_partition_reassignments::respond(&context.state.controller.image(), request);
     complete(&mut response);
+
     Ok(context.answer_now(response))
 }

@@ -47,6 +47,7 @@ pub(crate) const APIS: [(ApiKey, VersionRange); 5] = [
 /// authorized.
 pub(crate) fn refuse(context: ControllerContext<'_>) -> Outcome {
     let error_code = ErrorCode::BrokerNotAvailable.code();
+
     match context.key {
         ApiKey::Fetch => later(
             &context,

@@ -32,9 +32,11 @@ pub(crate) async fn follow_metadata(
             ..Default::default()
         }));
     }
+
     if request.controller_id < 0 && !context.state.controller.is_active() {
         return Ok(context.answer_as_controller(FollowMetadataResponse::default()));
     }
+
     // Metadata that has arrived since may have ACLs that deny this request. The feed only tells another cluster of its
     // mistake.
     if context.precedes_metadata && request.cluster_id == context.state.cluster_id {
@@ -49,6 +51,7 @@ pub(crate) async fn follow_metadata(
             responder,
         ))));
     }
+
     let state = Arc::clone(context.state);
     let encode = context.encoder();
     Ok(now_or_later(Box::pin(async move {
@@ -61,6 +64,7 @@ pub(crate) async fn follow_metadata(
         if size_bytes <= FREE_BYTES || !is_broker {
             return encode((response, NO_REDIRECTION));
         }
+
         let Some(reservation) = state.snapshot_budget.reserve(size_bytes).await else {
             let error_code = ErrorCode::RequestTimedOut.code();
             let error_message =
@@ -74,6 +78,7 @@ pub(crate) async fn follow_metadata(
                 NO_REDIRECTION,
             ));
         };
+
         // This copies the snapshot.
         state
             .environment
@@ -93,6 +98,7 @@ pub(crate) async fn exchange(context: ControllerContext<'_>) -> Result<Outcome, 
     if ReplicaService::is_for_leader(&request) && !context.state.controller.is_active() {
         return Ok(context.answer_as_controller(ConsensusResponse::default()));
     }
+
     let replica = context.state.replica.clone();
     let peer = context.connection.peer_address().ip();
     Ok(context
@@ -115,6 +121,7 @@ pub(crate) async fn change_voters<Q: VoterRequest + Api>(
             context.answer_as_controller(Q::response(ErrorCode::NotLeaderOrFollower.code(), None))
         );
     }
+
     let client = match context.requester.clone() {
         Requester::Client { client, .. } => Some(client),
         Requester::Node | Requester::ThisProcess => None,
@@ -125,5 +132,6 @@ pub(crate) async fn change_voters<Q: VoterRequest + Api>(
             NO_REDIRECTION,
         )
     };
+
     Ok(context.answer(Box::pin(response)).await)
 }

@@ -65,16 +65,19 @@ pub(super) fn build(
         last_offset: -1,
         uncopied: 0,
     };
+
     let Originals {
         mut batches,
         log_start_offset,
         unpacked_bytes_max,
         are_copied,
     } = originals.unwrap_or_default();
+
     let unpack = |batch: &Bytes| {
         unpacked_bytes_max.map_or_else(|| records(batch), |max| records_within(batch, max))
     };
     let mut omitted = 0;
+
     // Only one of the originals is decompressed at a time, and only if a letter needs it.
     'batches: while let Ok(Some(header)) = BatchHeader::decode_complete(&batches) {
         let batch = batches.split_to(header.size_bytes());
@@ -104,12 +107,14 @@ pub(super) fn build(
             }
         }
     }
+
     if letters.batch.count() == 0 && omitted == 0 {
         while offsets
             .next()
             .is_some_and(|(offset, range)| letters.add(offset, range, None))
         {}
     }
+
     LetterBatch {
         bytes: if letters.batch.count() == 0 {
             Bytes::new()
@@ -136,6 +141,7 @@ pub(super) fn size_without_record(topic: TopicName, group_id: &str) -> usize {
         delivery_count: i16::MAX,
         cause,
     };
+
     build(&source, group_id, &[range], None, usize::MAX, 0)
         .bytes
         .len()
@@ -160,6 +166,7 @@ impl Letters<'_> {
                 "Offset delivery count exceeded the threshold."
             }
         };
+
         [
             ("__dlq.errors.topic", self.source.topic.to_string()),
             ("__dlq.errors.partition", self.source.partition.to_string()),
@@ -187,12 +194,14 @@ impl Letters<'_> {
                 .flat_map(|record| record.key.iter().chain(&record.value));
             LETTER_OVERHEAD_BYTES_MAX + header_bytes + content.map(Bytes::len).sum::<usize>()
         };
+
         let original = original
             .filter(|_| BatchHeader::SIZE_BYTES + size_bytes(original) <= self.size_bytes_max);
         let limit = self.size_bytes_max.min(BATCH_BYTES_MAX);
         if self.batch.count() > 0 && self.batch.size_bytes() + size_bytes(original) > limit {
             return false;
         }
+
         let (key, value) = original.map_or((None, None), |record| {
             (record.key.as_deref(), record.value.as_deref())
         });
@@ -202,6 +211,7 @@ impl Letters<'_> {
         self.batch.record(self.now_ms, key, value, &headers);
         self.uncopied += usize::from(original.is_none());
         self.last_offset = offset;
+
         true
     }
 }
@@ -231,6 +241,7 @@ mod tests {
             delivery_count: 3,
             cause: DeadLetterCause::Rejected,
         };
+
         let ranges: Vec<_> = offsets.iter().map(range).collect();
         let originals = batches.map(|batches| Originals {
             batches,
@@ -238,6 +249,7 @@ mod tests {
             unpacked_bytes_max: Some(10_000),
             are_copied: true,
         });
+
         build(
             &source,
             "workers",
@@ -254,6 +266,7 @@ mod tests {
         for value in values {
             batch.record(1, Some(b"key"), Some(value.as_bytes()), &[("own", None)]);
         }
+
         [&base_offset.to_be_bytes(), &batch.build()[8..]]
             .concat()
             .into()
@@ -278,6 +291,7 @@ mod tests {
             ("delivery.count", "3"),
             ("message", "Offset rejected by client."),
         ];
+
         let headers = headers
             .map(|(name, value)| (format!("__dlq.errors.{name}"), Some(Bytes::from(value))))
             .to_vec();
@@ -288,10 +302,12 @@ mod tests {
             value: None,
             headers,
         };
+
         assert_eq!(
             records(&letters(&[(11, 11)], None, 1000).bytes).unwrap(),
             std::slice::from_ref(&plain)
         );
+
         let copied = letters(&[(11, 11)], Some(originals(10, &["a", "b", "c"])), 1000);
         assert_eq!(
             records(&copied.bytes).unwrap(),
@@ -314,9 +330,11 @@ mod tests {
                     batch.bytes.len() <= size_bytes_max && batch.uncopied == 0,
                     "{batch:?}"
                 );
+
                 next = batch.last_offset.0 + 1;
                 count = count + values(&batch).len();
             }
+
             assert_eq!((next, count), (100, 100));
         }
     }
@@ -329,6 +347,7 @@ mod tests {
             &originals(15, &["f"])[..70],
         ]
         .concat();
+
         let batch = letters(&[(10, 10), (12, 12), (14, 15)], Some(read.into()), 5000);
         assert_eq!(
             (values(&batch).as_str(), batch.last_offset),
@@ -349,17 +368,20 @@ mod tests {
                 delivery_count: 5,
                 cause,
             };
+
             let originals = Originals {
                 batches: originals(12, &["a"]),
                 ..Originals::default()
             };
             build(&source, "workers", &[range], Some(originals), 5000, NOW_MS)
         };
+
         let batch = letters(12, DeadLetterCause::DeliveryCountExceeded);
         assert_eq!(
             (values(&batch).as_str(), batch.omitted, batch.last_offset),
             ("-", 2, Offset(12))
         );
+
         let batch = letters(11, DeadLetterCause::DeliveryCountExceeded);
         assert_eq!(
             (batch.bytes.len(), batch.omitted, batch.last_offset),
@@ -380,12 +402,14 @@ mod tests {
             2000,
         );
         assert_eq!((values(&batch).as_str(), batch.uncopied), ("---b", 3));
+
         let expanding = letters(
             &[(10, 11)],
             Some(originals(10, &["a", &"x".repeat(10_000)])),
             50_000,
         );
         assert_eq!((values(&expanding).as_str(), expanding.uncopied), ("--", 2));
+
         let unreadable = letters(&[(10, 11)], Some(Bytes::new()), 2000);
         assert_eq!(
             (values(&unreadable).as_str(), unreadable.uncopied),

@@ -48,16 +48,20 @@ pub(super) fn find(
             "the group no longer has a dead-letter queue".to_owned(),
         ));
     };
+
     check(image, server, &name).map_err(|problem| WriteError::Permanent(problem.reason))?;
+
     let Some(topic) = image.topic(&name) else {
         return Ok(Destination::Missing(name));
     };
+
     let partition = PartitionIndex(
         source.0
             % i32::try_from(topic.partition_count())
                 .unwrap_or(i32::MAX)
                 .max(1),
     );
+
     let Some(leader) = topic
         .partition(partition)
         .and_then(|partition| partition.leader)
@@ -66,6 +70,7 @@ pub(super) fn find(
             "the partition {name}-{partition} has no leader"
         )));
     };
+
     let config = TopicConfig::resolve(&server.topic_defaults, &image.topic_overrides(&name));
     Ok(Destination::Existing(Target {
         topic: name,
@@ -81,6 +86,7 @@ pub(super) fn find(
 pub(super) fn check(image: &Image, server: &ServerConfig, name: &TopicName) -> Result<(), Problem> {
     let prefix = &server.errors_deadletterqueue_topic_name_prefix;
     let is_enabled = |value: &str| value.trim().eq_ignore_ascii_case("true");
+
     if !name.starts_with(prefix.as_str()) {
         let reason = format!(
             "the name {name} does not start with {prefix} (errors.deadletterqueue.topic.name.prefix)"
@@ -124,6 +130,7 @@ pub(super) fn creatable(name: &TopicName) -> CreatableTopic {
         name: name.to_owned(),
         value: Some(value.to_owned()),
     };
+
     CreatableTopic {
         name: name.to_string(),
         num_partitions: -1,
@@ -195,11 +202,13 @@ mod tests {
             }
             .into()
         };
+
         let topic = TopicRecord {
             name: "dlq.jobs".to_owned(),
             topic_id: TOPIC_ID,
         }
         .into();
+
         let enabled = config(TOPIC, "dlq.jobs", GROUP_ENABLE, "true");
         let records = [
             level(2),
@@ -209,11 +218,13 @@ mod tests {
             enabled,
             named("dlq.jobs"),
         ];
+
         let image = Image::from_records(0, &[&records, changes].concat()).unwrap();
         let mut settings = Settings::built_in();
         setting
             .into_iter()
             .for_each(|setting| settings.set_override(setting).unwrap());
+
         find(
             &image,
             &ServerConfig::resolve(&settings).unwrap().0,
@@ -232,11 +243,13 @@ mod tests {
             batch_bytes_max: 5000,
             copies_records: false,
         };
+
         let limit = config(TOPIC, "dlq.jobs", "max.message.bytes", "5000");
         assert_eq!(
             find_after(&[limit], None, 4),
             Ok(Destination::Existing(target))
         );
+
         let waiting = WriteError::Transient("the partition dlq.jobs-1 has no leader".to_owned());
         assert_eq!(find_after(&[], None, 5), Err(waiting));
     }

@@ -29,12 +29,14 @@ pub(crate) fn find(
         let ConfigResource::Group(group_id) = resource else {
             return None;
         };
+
         let sources = Vec::from_iter(reads.get(group_id.as_str()).into_iter().flatten().copied());
         Some((
             group_id.clone(),
             check(image, server, group_id, &sources).err()?,
         ))
     };
+
     image.configured().filter_map(of_group).collect()
 }
 
@@ -48,14 +50,18 @@ fn check(
     let Some(name) = group.dead_letter_topic else {
         return Ok(());
     };
+
     let problem = |cause, reason| Err(Problem { cause, reason });
+
     if !features::has_dead_letter_queues(image) {
         return problem(
             "feature_level",
             format!("the topic {name} gets no letters until share.version is 2"),
         );
     }
+
     destination::check(image, server, &name)?;
+
     let config_of =
         |topic| TopicConfig::resolve(&server.topic_defaults, &image.topic_overrides(topic));
     let config = config_of(&name);
@@ -65,21 +71,25 @@ fn check(
             format!("the topic {name} is compacted, and refuses letters without a key"),
         );
     }
+
     let longest = sources
         .iter()
         .max_by_key(|topic| topic.len())
         .map_or_else(|| "".into(), |topic| (*topic).clone());
     let limit = batch_bytes_max(&config);
     let needed = size_without_record(longest, group_id);
+
     let too_small = |what| {
         problem(
             "too_small",
             format!("the topic {name} takes {limit} bytes (max.message.bytes), but {what}"),
         )
     };
+
     if limit < needed {
         return too_small(format!("a letter needs up to {needed}"));
     }
+
     let copied = sources
         .iter()
         .filter(|_| group.dead_letter_copy_record_enable);

@@ -34,6 +34,7 @@ pub(super) fn decode(stored: &ShareState) -> Option<(Option<Offset>, Vec<StateBa
             delivery_count: batch.delivery_count,
         })
     };
+
     let start_offset =
         (stored.start_offset != UNINITIALIZED_START_OFFSET).then_some(Offset(stored.start_offset));
     Some((
@@ -73,10 +74,12 @@ impl SharePartition {
             if stored.offsets_epoch > Some(leader_epoch) {
                 return Err(Some(ErrorCode::NotLeaderOrFollower));
             }
+
             let (window, is_initialized) = self.restore(&stored, delivered_in).await?;
             if read_in == leader_epoch && !is_initialized {
                 break window;
             }
+
             if let Some(window) = window.as_ref().filter(|_| is_initialized) {
                 stored = ShareState {
                     start_offset: window.start_offset().0,
@@ -84,6 +87,7 @@ impl SharePartition {
                     ..stored
                 };
             }
+
             let fenced = persister.read(key, leader_epoch).await.map_err(failed)?;
             // Until now, the earlier leader could still write.
             if fenced
@@ -94,9 +98,11 @@ impl SharePartition {
             {
                 break window;
             }
+
             stored = fenced;
             read_in = leader_epoch;
         };
+
         let settings = self.state.lock().settings;
         let mut window = match window {
             Some(window) => window,
@@ -105,10 +111,12 @@ impl SharePartition {
                     .await?,
             ),
         };
+
         // Within one leadership, a window has lasted until its pauses were over.
         if delivered_in.is_some() {
             window.restart_pauses(self.now(), &settings.window);
         }
+
         Ok((stored.state_epoch, window))
     }
 
@@ -136,12 +144,15 @@ impl SharePartition {
                     read => return Ok((epoch, read?)),
                 }
             }
+
             let mut reads = unrecorded_reads.lock();
             if reads.len() >= UNRECORDED_READS_MAX {
                 reads.pop_first();
             }
+
             reads.insert(self.key.clone(), self.leading_since);
         }
+
         Ok((leader_epoch, persister.read(&self.key, leader_epoch).await?))
     }
 
@@ -161,6 +172,7 @@ impl SharePartition {
         let Some(start_offset) = start_offset else {
             return Ok((None, false));
         };
+
         let mut window = Window::restore(start_offset, &batches, &settings);
         let reached = StateBatch::end_of(start_offset, &batches);
         let by_deliveries =
@@ -174,11 +186,13 @@ impl SharePartition {
         let Some(first_new) = by_deliveries.into_iter().chain(by_offsets_epoch).min() else {
             return Ok((Some(window), false));
         };
+
         tracing::warn!(
             group = %key.group_id(), partition = %self.log.topic_partition(), %reached, %first_new,
             "a share group had gone beyond the end of a log that has lost records; it continues at the first new one"
         );
         window.truncate(first_new);
+
         let initial = InitialState {
             state_epoch: stored.state_epoch,
             start_offset: window.start_offset().0,
@@ -188,6 +202,7 @@ impl SharePartition {
             .initialize(key, initial)
             .await
             .map_err(|error| self.load_error(error))?;
+
         Ok((Some(window), true))
     }
 
@@ -198,6 +213,7 @@ impl SharePartition {
         } else {
             tracing::warn!(share_partition = %self.key, %error, "cannot read the state of a share partition");
         }
+
         // Java's consumer would throw this transient error at its application.
         Some(refusal(error).code).filter(|code| *code != ErrorCode::CoordinatorNotAvailable)
     }
@@ -212,6 +228,7 @@ impl SharePartition {
         delivered_in: Option<LeaderEpoch>,
     ) -> Option<Offset> {
         let reader = self.log.reader();
+
         if let Some(start) = self.log.mirror_epoch_start() {
             let known_end = if delivered_in.is_some() {
                 start
@@ -220,9 +237,11 @@ impl SharePartition {
             };
             return (reached > known_end).then_some(start);
         }
+
         let end_of = |epoch| self.log.end_offset_for_epoch(epoch).map(|(_, end)| end);
         let inherited_end =
             (self.leading_since.0 > 0).then(|| end_of(LeaderEpoch(self.leading_since.0 - 1)))??;
+
         match delivered_in {
             // The end of that epoch alone proves nothing: a leader may keep the epoch of its read while it leads.
             Some(epoch) => end_of(epoch).filter(|_| reached > inherited_end),
@@ -244,6 +263,7 @@ impl SharePartition {
             .now_ms()
             .saturating_sub(age)
             .max(0);
+
         let deadline = Instant::now() + SEARCH_TIME_MAX;
         let found = match offset_for_timestamp(
             &self.log,
@@ -258,6 +278,7 @@ impl SharePartition {
             Err(ErrorCode::UnknownTopicOrPartition) => return Err(ErrorCode::UnknownTopicId),
             found => found?,
         };
+
         // As in Kafka, the group only starts once there is such a record. Clients ask again.
         found
             .map(|(offset, ..)| offset)
@@ -269,6 +290,7 @@ impl SharePartition {
         if state.phase != Phase::Loading {
             return;
         }
+
         state.phase = Phase::Active;
         state.state_epoch = Some(state_epoch);
         state.window = window;

@@ -28,10 +28,12 @@ impl SharePartition {
         state.waiters.add_session(marks);
         self.watcher.is_awaited.store(true, Ordering::SeqCst);
         drop(state);
+
         let has_news = self.has_news();
         if has_news {
             self.end_idleness(marks, last_fetch);
         }
+
         !has_news
     }
 

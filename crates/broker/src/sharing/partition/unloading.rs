@@ -20,6 +20,7 @@ impl SharePartition {
             state.window.store_start_offset();
             self.write_if_due(state);
         }
+
         self.is_dispensable(state).then_some((
             state.phase == Phase::Active,
             !state.waiters.is_empty(),
@@ -35,6 +36,7 @@ impl SharePartition {
         if !is_stored || !self.is_dispensable(&state) {
             return false;
         }
+
         // Under the same lock, so that no fetch acquires records in between.
         state.phase = Phase::Closed;
         drop(state);

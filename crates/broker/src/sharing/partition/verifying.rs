@@ -79,6 +79,7 @@ impl SharePartition {
             .await?;
         let state = &mut *self.state.lock();
         state.leader_epoch = leader_epoch;
+
         if state.state_epoch == Some(stored.state_epoch)
             && decode(&stored)
                 .is_some_and(|(start, batches)| state.window.is_stored_as(start, &batches))
@@ -86,21 +87,25 @@ impl SharePartition {
             state.lease.allow_writes(sent);
             return Ok(());
         }
+
         tracing::info!(share_partition = %self.key, "the offsets of a share partition were altered or deleted");
         self.warn_of_dropped_letters(state);
         self.reply(
             std::mem::take(&mut state.unwritten),
             &Err(ErrorCode::NotLeaderOrFollower.into()),
         );
+
         state.abort_tasks();
         state.state_epoch = None;
         state.window = Window::new(Offset(0));
         state.wants_verification = false;
+
         if state.phase == Phase::Active {
             state.phase = Phase::Loading;
             self.mark(state);
             self.start_loading();
         }
+
         Ok(())
     }
 
@@ -113,14 +118,17 @@ impl SharePartition {
             let Some(state_epoch) = state.state_epoch.filter(|_| is_needed) else {
                 return Ok(());
             };
+
             StateUpdate::empty(
                 state_epoch,
                 state.leader_epoch,
                 state.window.delivery_complete_count(),
             )
         };
+
         let sent = self.now();
         self.services.persister.write(&self.key, update).await?;
+
         let state = &mut *self.state.lock();
         self.renew_lease(state, sent);
         self.wake_next(state);

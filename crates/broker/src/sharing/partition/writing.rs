@@ -25,6 +25,7 @@ pub(super) fn refusal(error: ShareStateError) -> Refusal {
         ErrorCode::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
         _ => ErrorCode::UnknownServerError,
     };
+
     Refusal::new(code, error.message)
 }
 
@@ -65,9 +66,12 @@ impl SharePartition {
                 {
                     self.note_failure(&error);
                 }
+
                 continue;
             };
+
             let sent = self.now();
+
             let result = match verified {
                 Ok(()) => self
                     .services
@@ -77,6 +81,7 @@ impl SharePartition {
                     .inspect_err(|it| self.note_failure(it)),
                 failed => failed,
             };
+
             self.end_write(result.is_ok(), sent);
             self.reply(acknowledgements, &result.map_err(refusal));
         }
@@ -87,11 +92,14 @@ impl SharePartition {
             tracing::warn!(share_partition = %self.key, %error, "cannot read or write the state of a share partition");
             return;
         }
+
         tracing::info!(share_partition = %self.key, %error, "a share partition is fenced");
+
         // Another leader writes the letters.
         if error.code != ErrorCode::FencedLeaderEpoch {
             self.warn_of_dropped_letters(&self.state.lock());
         }
+
         self.close();
     }
 
@@ -105,9 +113,12 @@ impl SharePartition {
                 state.lease.allows_writes(self.now()) && current_epoch <= Some(state.leader_epoch);
             return Some(is_verified || !self.services.persister.stores_state());
         }
+
         state.is_writing = false;
+
         let acknowledgements = std::mem::take(&mut state.unwritten);
         drop(state);
+
         // If there are any, the start of the log has passed their records.
         self.reply(acknowledgements, &Ok(()));
         self.settled.notify_waiters();
@@ -128,6 +139,7 @@ impl SharePartition {
             delivery_state: batch.state as i8,
             delivery_count: batch.delivery_count,
         });
+
         let update = StateUpdate {
             state_epoch: state.state_epoch.expect("only a loaded window changes"),
             leader_epoch: state.leader_epoch,
@@ -136,6 +148,7 @@ impl SharePartition {
             delivery_complete_count,
             state_batches: state_batches.collect(),
         };
+
         Some((update, std::mem::take(&mut state.unwritten)))
     }
 
@@ -145,14 +158,17 @@ impl SharePartition {
         let settings = state.settings.window;
         state.window.end_write(is_written, now, &settings);
         self.count_ranges(state);
+
         if is_written {
             self.renew_lease(state, sent);
         } else {
             self.check_locks_at(state, now + WRITE_RETRY_PAUSE);
         }
+
         if !is_written || settings.backoff.is_on() {
             self.plan_expiry(state);
         }
+
         self.send_dead_letters(state);
         self.wake_next(state);
     }
@@ -176,10 +192,12 @@ impl SharePartition {
         if state.phase != Phase::Active || state.dead_letter_task.is_some() {
             return;
         }
+
         let ranges = state.window.begin_dead_letters();
         if ranges.is_empty() {
             return;
         }
+
         let share = Arc::clone(self);
         state.dead_letter_task = Some(self.services.spawn(async move {
             let group_id = Arc::clone(share.key.group_id());

@@ -17,15 +17,18 @@ const MISCHIEF: Duration = Duration::from_secs(20);
 /// Starts a copy of all disks while the original is down, and deletes its records. The bucket must not change.
 pub(super) async fn run_clone(stage: &Stage<'_>) {
     let site = stage.home();
+
     if !stage.guards_bucket() {
         return;
     }
+
     let copies: Vec<_> = site
         .machines()
         .into_iter()
         .map(|machine| site.world().disk(machine).snapshot())
         .collect();
     stage.work_during(site, sleep(WORK)).await;
+
     // The copy knows the token that the bucket has, and perhaps the next one.
     let bucket = &site.objects().bucket;
     let token = || {
@@ -35,37 +38,46 @@ pub(super) async fn run_clone(stage: &Stage<'_>) {
             .find(|key| key.ends_with("/token"))
             .and_then(|key| bucket.content(key))
     };
+
     for _ in 0..2 {
         let known = token();
         wait_for(async || token(), |token| *token != known).await;
     }
+
     site.nodes().for_each(|node| site.kill(node));
+
     let mut originals = Vec::new();
     for (machine, copy) in site.machines().into_iter().zip(copies) {
         originals.push(site.world().swap_disk(machine, copy));
         site.world().forbid_bucket_changes(machine);
     }
+
     site.start_all().await;
     site.count("clones", 1);
+
     let end = until(async || site.list_offset(PARTITIONS[0], LATEST).await).await;
     until(async || site.delete_records(PARTITIONS[0], end).await).await;
     site.write(PARTITIONS[1], &["of the clone"; 8]).await;
     sleep(MISCHIEF).await;
     site.delete_topic(ARCHIVE).await;
+
     let problem = async || {
         site.bucket_status(site.any_node(), None)
             .await
             .problem
             .unwrap_or_default()
     };
+
     wait_for(problem, |problem| problem.contains("claim-bucket")).await;
     sleep(MISCHIEF / 2).await;
 
     site.nodes().for_each(|node| site.kill(node));
+
     for (machine, original) in site.machines().into_iter().zip(originals) {
         site.world().swap_disk(machine, original);
         site.world().permit_bucket_changes(machine);
     }
+
     site.start_all().await;
     stage.work_during(site, sleep(WORK)).await;
 }
@@ -78,8 +90,10 @@ pub(super) async fn lose_objects(stage: &Stage<'_>) {
     if segments.is_empty() {
         return;
     }
+
     let objects = site.objects();
     objects.exempt.set(Some(site.topic_id(ARCHIVE).await));
+
     let lost = site.pick(&segments);
     let name = format!(
         "/{}/{}/{}",
@@ -87,6 +101,7 @@ pub(super) async fn lose_objects(stage: &Stage<'_>) {
         lost.id,
         site.pick(&["", "index", "0"])
     );
+
     let keys = objects
         .bucket
         .keys()
@@ -101,6 +116,7 @@ pub(super) async fn lose_objects(stage: &Stage<'_>) {
     let restarted = site.pick(&site.wait_until_in_sync(partition).await);
     site.kill(restarted);
     site.start(restarted).await;
+
     for segment in &segments {
         let is_read = read_remote(site, partition, segment.offsets.start.0).await;
         assert!(
@@ -108,12 +124,16 @@ pub(super) async fn lose_objects(stage: &Stage<'_>) {
             "{} is unreadable without {name}",
             segment.id
         );
+
         site.count("reads that meet a vanished object", !is_read);
     }
+
     for (bytes, key) in taken {
         objects.bucket.insert(&key, bytes);
     }
+
     objects.exempt.set(None);
+
     // A broker asks for a missing object again after this time.
     sleep(Duration::from_secs(5)).await;
     wait_for(
@@ -133,6 +153,7 @@ async fn read_remote(site: &Site<'_>, partition: Partition, offset: i64) -> bool
             .map_err(ErrorCode::code)?;
         let mut log = Log::starting_at(offset);
         log.append(data.records.unwrap_or_default());
+
         match log.entries.first_key_value() {
             Some((first, _)) => {
                 assert_eq!(*first, offset, "a reader of {partition:?} skips records")
@@ -141,6 +162,7 @@ async fn read_remote(site: &Site<'_>, partition: Partition, offset: i64) -> bool
             None if offset < site.model(partition, |model| model.start_max()) => {}
             None => return Err(data.error_code),
         }
+
         Ok(true)
     })
     .await

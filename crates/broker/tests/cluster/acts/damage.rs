@@ -59,18 +59,22 @@ impl Damage {
                 ));
             }
         }
+
         let struck = match self {
             Self::Clock => return wrong_clock(site).await,
             Self::OldDisk => return old_disk(stage).await,
             Self::Crashed => vec![site.any_node()],
             Self::Running | Self::Stopped => site.shuffled_nodes(),
         };
+
         stage.has_had_damage.set(true);
+
         match self {
             Self::Stopped => stop_all(site).await,
             Self::Crashed => site.kill(struck[0]),
             Self::Running | Self::Clock | Self::OldDisk => {}
         }
+
         for (partition, replicas, start) in &victims {
             let nodes: Vec<_> = struck
                 .iter()
@@ -79,29 +83,38 @@ impl Damage {
                 .collect();
             self.wound_replicas(site, *partition, &nodes, replicas.len(), *start);
         }
+
         for &node in struck.iter().filter(|_| self != Self::Running) {
             site.world().begin(site.machine(node));
             site.pause(2000).await;
         }
+
         site.wait_until_running().await;
+
         let topics: BTreeSet<_> = victims.iter().map(|((topic, _), ..)| *topic).collect();
+
         if self == Self::Stopped {
             interrupt_repairs(site, &topics).await;
         }
+
         for node in site.nodes() {
             for topic in &topics {
                 site.check_now(node, topic).await;
             }
         }
+
         site.wait_for_repairs().await;
+
         for node in site.nodes() {
             site.count(
                 "repaired segments",
                 site.damage_of(node).await.repaired_segments,
             );
         }
+
         for (partition, ..) in &victims {
             site.check_replicas(*partition).await;
+
             let is_whole = site.model(*partition, |model| {
                 model.policy == Policy::Unlimited && model.start_max() == 0
             });
@@ -112,6 +125,7 @@ impl Damage {
                 );
             }
         }
+
         stage.work_during(site, sleep(Duration::from_secs(1))).await;
     }
 
@@ -128,30 +142,36 @@ impl Damage {
             site.model(partition, |model| model.policy),
             Policy::Compact { .. }
         );
+
         // The offsets that all replicas so far have lost.
         let mut lost_by_all = 0..i64::MAX;
         let mut has_lost_end = false;
         for (earlier_count, &node) in nodes.iter().enumerate() {
             let mut batches = site.stored_batches(node, partition);
             batches.retain(|batch| batch.offsets.start >= start);
+
             if batches.is_empty() {
                 return;
             }
+
             let batch = site.pick(&batches);
             let wound = self.choose_wound(site, &batch, is_compacted);
             if is_plausible_epoch(&batches, &batch, wound) {
                 return;
             }
+
             let lost = lost_offsets(&batches, &batch, wound);
             let loses_end = lost.end >= batches[batches.len() - 1].offsets.end;
             let common = lost.start.max(lost_by_all.start)..lost.end.min(lost_by_all.end);
             let takes_last_copy =
                 earlier_count + 1 == replica_count && (is_compacted || !common.is_empty());
+
             // Each counts as an unclean shutdown, and two may be all the eligible replicas.
             let is_second_end = loses_end && has_lost_end && self == Self::Stopped;
             if takes_last_copy || is_second_end {
                 return;
             }
+
             site.count(
                 if loses_end {
                     "replicas damaged at their end"
@@ -160,6 +180,7 @@ impl Damage {
                 },
                 1,
             );
+
             site.wound(node, &batch, wound);
             lost_by_all = common;
             has_lost_end |= loses_end;
@@ -171,14 +192,17 @@ impl Damage {
             usize::try_from(bytes.start + site.below(bytes.end - bytes.start)).unwrap()
         };
         let size = batch.bytes.len() as u64;
+
         // A wrong offset in a gap cannot be told from a right one.
         let first = if is_compacted { CHECKED_FROM } else { 0 };
         let in_header = Wound::Flip(position_in(first..BatchHeader::SIZE_BYTES as u64));
         let flip = site.pick(&[in_header, Wound::Flip(position_in(first..size))]);
         let index = Wound::FlipIndex(site.pick(&["index", "timeindex", "txnindex"]));
+
         if self == Self::Running {
             return site.pick(&[flip, flip, flip, flip, index, Wound::LostAborted]);
         }
+
         let cut = Wound::Cut(site.pick(&[0, position_in(0..size)]));
         site.pick(&[
             flip,
@@ -215,6 +239,7 @@ fn lost_offsets(batches: &[StoredBatch], batch: &StoredBatch, wound: Wound) -> R
         .filter(|other| other.path == batch.path)
         .collect();
     let segment_end = segment[segment.len() - 1].offsets.end;
+
     match wound {
         Wound::Flip(_) => batch.offsets.clone(),
         Wound::Cut(_) => batch.offsets.start..segment_end,
@@ -239,10 +264,12 @@ async fn interrupt_repairs(site: &Site<'_>, topics: &BTreeSet<&str>) {
     for partition in site.history().partitions() {
         site.wait_until_in_sync(partition).await;
     }
+
     let node = site.any_node();
     for topic in topics {
         site.check_now(node, topic).await;
     }
+
     site.kill(node);
     site.world().disk(site.machine(node)).power_loss();
     site.start(node).await;
@@ -256,21 +283,28 @@ async fn old_disk(stage: &Stage<'_>) {
     if nodes.is_empty() {
         return;
     }
+
     let node = site.pick(&nodes);
     let machine = site.machine(node);
+
     let is_clean = site.below(2) == 0;
     if is_clean {
         site.stop(node).await;
     }
+
     let snapshot = site.world().disk(machine).snapshot();
+
     if is_clean {
         site.start(node).await;
     }
+
     stage.work_during(site, sleep(Duration::from_secs(3))).await;
+
     // Until then, its disk may have the only copy of a record.
     for partition in site.history().partitions() {
         site.wait_until_in_sync(partition).await;
     }
+
     site.count("old disks", 1);
     site.kill(node);
     site.world().swap_disk(machine, snapshot);

@@ -34,6 +34,7 @@ fn mirrored(stage: &Stage<'_>) -> Vec<Partition> {
         .any(|act| matches!(act.operation, Operation::ElectUncleanly(_)));
     let mut partitions = stage.main().history().partitions();
     partitions.retain(|(topic, _)| *topic != ARCHIVE || !has_election);
+
     partitions
 }
 
@@ -48,6 +49,7 @@ fn topics(stage: &Stage<'_>) -> Vec<&'static str> {
 
 pub(crate) async fn create(stage: &Stage<'_>, mirror: &Site<'_>) {
     mirror.pause(2500).await;
+
     let topics = topics(stage);
     let fetchers = mirror.pick(&["1", "2"]);
     let included = format!("{},{}", topics.join(","), source_damage::TOPIC);
@@ -56,6 +58,7 @@ pub(crate) async fn create(stage: &Stage<'_>, mirror: &Site<'_>) {
         ("mirror.num.replica.fetchers", fetchers),
     ];
     mirror.create_mirror(stage.home(), &settings).await;
+
     wait_for(
         async || mirror.describe().await,
         |it| it.topics.len() == topics.len(),
@@ -73,15 +76,18 @@ pub(crate) async fn watch_during(
     let was_source = stage.main().index == mirror.index || stage.position(mirror).get() > 0;
     let mut partitions = mirrored(stage);
     partitions.retain(|(topic, _)| *topic != ARCHIVE || !was_source);
+
     if stage.has_application(mirror) {
         partitions.extend([INPUT; 4]);
     }
+
     let watch = async {
         loop {
             mirror.pause(600).await;
             look_at(mirror, mirror.pick(&partitions), was_source).await;
         }
     };
+
     select! {
         biased;
         () = event.boxed_local() => {}
@@ -94,9 +100,11 @@ async fn look_at(mirror: &Site<'_>, partition: Partition, was_source: bool) {
     let Ok(start) = mirror.log_start(partition).await else {
         return;
     };
+
     if let Ok(log) = mirror.read_from(partition, from.max(start)).await {
         mirror.model(partition, |model| {
             model.note(&log);
+
             let served_end = log
                 .entries
                 .last_key_value()
@@ -104,6 +112,7 @@ async fn look_at(mirror: &Site<'_>, partition: Partition, was_source: bool) {
             model.mirrored_end = model.mirrored_end.max(served_end);
         });
     }
+
     let refusal = mirror
         .send(partition, None, &["intruder"])
         .await
@@ -112,11 +121,13 @@ async fn look_at(mirror: &Site<'_>, partition: Partition, was_source: bool) {
         "batches refused by a mirror",
         refusal == ErrorCode::PolicyViolation,
     );
+
     let offset = if partition == INPUT {
         mirror.offset(APPLICATION, INPUT).await
     } else {
         -1
     };
+
     let disks: Vec<Log> = mirror
         .nodes()
         .map(|node| mirror.stored(node, partition, from))
@@ -131,6 +142,7 @@ async fn look_at(mirror: &Site<'_>, partition: Partition, was_source: bool) {
             }
         });
     }
+
     let end = disks.iter().map(|log| log.end).max().unwrap();
     assert!(
         offset <= end,
@@ -142,12 +154,14 @@ async fn look_at(mirror: &Site<'_>, partition: Partition, was_source: bool) {
 pub(crate) async fn check(stage: &Stage<'_>, mirror: &Site<'_>) {
     let source = stage.home();
     mirror.wait_until_running().await;
+
     for partition in mirrored(stage) {
         let start = until(async || source.log_start(partition).await).await;
         let (end, kept_start) =
             source.model(partition, |model| (model.known_end(), model.kept_start));
         let copy = until(async || {
             recover_if_overtaken(mirror).await;
+
             let copy = mirror.read(partition).await;
             let has_caught_up = (copy.start >= start || kept_start.is_some()) && copy.end >= end;
             let report = || {
@@ -156,6 +170,7 @@ pub(crate) async fn check(stage: &Stage<'_>, mirror: &Site<'_>) {
                     copy.start, copy.end
                 )
             };
+
             if has_caught_up {
                 Ok(copy)
             } else {
@@ -163,23 +178,27 @@ pub(crate) async fn check(stage: &Stage<'_>, mirror: &Site<'_>) {
             }
         })
         .await;
+
         if let Some(kept_start) = kept_start {
             assert!(
                 copy.start <= kept_start,
                 "6: the reversed {partition:?} starts at {} of {kept_start}",
                 copy.start
             );
+
             mirror.count("older records kept by a reversal", copy.start < start);
         } else {
             mirror.count("log starts adopted by a mirror", start > 0);
         }
     }
+
     join_all(
         mirrored(stage)
             .into_iter()
             .map(|partition| mirror.check_replicas(partition)),
     )
     .await;
+
     if stage.has_application(mirror) {
         let offset = source.offset(APPLICATION, INPUT).await;
         wait_for(
@@ -189,6 +208,7 @@ pub(crate) async fn check(stage: &Stage<'_>, mirror: &Site<'_>) {
         .await;
         application::check(mirror).await;
     }
+
     mirror
         .wait_for_topics(|topic| topic.partitions.iter().all(|it| it.failure_cause == 0))
         .await;
@@ -203,7 +223,9 @@ async fn recover_if_overtaken(mirror: &Site<'_>) {
             .iter()
             .map(|it| (&topic.name, it.failure_cause))
     });
+
     let failures: Vec<_> = failures.filter(|(_, cause)| *cause != 0).collect();
+
     // A reversal does not wait until the archive has been compared.
     let causes = [
         MirrorFailureCause::Overtaken.code(),
@@ -217,11 +239,13 @@ async fn recover_if_overtaken(mirror: &Site<'_>) {
     } else {
         1
     }];
+
     let is_expected = |(topic, cause): &(&String, _)| *topic == ARCHIVE && causes.contains(cause);
     assert!(
         failures.iter().all(is_expected),
         "the mirror has failed: {topics:?}"
     );
+
     if !failures.is_empty() {
         mirror.count(
             "recoveries of an overtaken mirror",
@@ -246,7 +270,9 @@ pub(super) async fn stop(stage: &Stage<'_>, is_planned: bool) {
         stage.work_during(mirror, sleep(WORK)).await;
         is_over.set(true);
     };
+
     join!(join_all(application.map(Application::work)), operate);
+
     if application.is_some() {
         assert_eq!(
             mirror.offset(&bookmark(source), INPUT).await,
@@ -254,6 +280,7 @@ pub(super) async fn stop(stage: &Stage<'_>, is_planned: bool) {
             "5: an offset was copied after the stop"
         );
     }
+
     join_all(
         mirrored(stage)
             .into_iter()
@@ -272,19 +299,25 @@ async fn stop_and_check(
     application
         .iter()
         .for_each(|application| application.is_leaving.set(true));
+
     let position = stage.position(source).get();
+
     let stop = async {
         if is_planned {
             source.make_read_only(&topics(stage)).await;
             return mirror.cut_over().await;
         }
+
         if mirror.one_in(5) {
             mirror.pause_mirror().await;
         }
+
         mirror.fail_over().await;
     };
+
     let early = join_all(application.map(|application| move_in_early(source, mirror, application)));
     let ((), early) = join!(stop, early);
+
     mirror.count(
         if is_planned {
             "planned stops"
@@ -301,11 +334,14 @@ async fn stop_and_check(
             .map(|partition| check_stop(source, mirror, *partition, is_planned)),
     )
     .await;
+
     mirror.set_history(source.history().fork(&partitions));
+
     for (partition, stop) in partitions.iter().zip(stops) {
         let loss = mirror.model(*partition, |model| model.cut_off(stop));
         mirror.count(Reason::ForcedStop.case(), loss.record_count);
     }
+
     for (offset, values) in early {
         mirror.model(INPUT, |model| {
             values.iter().for_each(|value| model.note_sent(value));
@@ -315,6 +351,7 @@ async fn stop_and_check(
                 Origin::default(),
             );
         });
+
         let copied = application::check(mirror).await;
         assert!(
             copied <= offset,
@@ -324,6 +361,7 @@ async fn stop_and_check(
             copied >= position || !is_planned,
             "the cut-over has the offset {copied} instead of {position}"
         );
+
         stage.position(mirror).set(copied);
     }
 }
@@ -342,6 +380,7 @@ async fn move_in_early(
             .ok_or("the producer has no id")
     })
     .await;
+
     let values = [(); 2].map(|()| format!("early{}", mirror.serial()));
     let offset = until(async || {
         let answer = mirror
@@ -352,8 +391,10 @@ async fn move_in_early(
             Err(ErrorCode::OutOfOrderSequenceNumber),
             "4: the mirrored producer is still known"
         );
+
         answer
     });
+
     let offset = offset.await;
     until(async || mirror.commit(&bookmark(source), INPUT, 0).await).await;
     (offset, values)
@@ -375,6 +416,7 @@ async fn check_stop(
             .take_while(|(_, entry)| entry.content != Content::Reset);
         since_reset.any(|(_, entry)| entry.producer.0 >= 0)
     };
+
     // A log without producers gets no reset, and retention may have taken it.
     let has_reset = |log: &Log| {
         log.entries
@@ -390,6 +432,7 @@ async fn check_stop(
             .filter(|it| it.content == Content::Abort)
             .count(),
     );
+
     let first = own
         .values()
         .map(|entry| &entry.content)
@@ -400,24 +443,29 @@ async fn check_stop(
     );
 
     source.check_log(partition).await;
+
     source.model(partition, |model| {
         model.note(&copies);
+
         let epoch = model.last_epoch();
         assert!(
             own.values().all(|entry| entry.epoch > epoch),
             "2: {partition:?} has {own:?} after epoch {epoch}"
         );
+
         let served_end = model.mirrored_end;
         assert!(
             served_end <= stop,
             "6: {partition:?} has stopped at {stop}, after it had served {served_end}"
         );
+
         let lost = model.acknowledged_offsets().find(|offset| *offset >= stop);
         assert!(
             lost.is_none() || !is_planned,
             "7: {partition:?} has stopped at {stop}, and lost {lost:?}"
         );
     });
+
     stop
 }
 
@@ -434,6 +482,7 @@ async fn recover_by_plan(former: &Site<'_>, plan: &[ReversibleTopic]) -> Vec<Des
             .iter()
             .find(|it| it.partition_index == failed.partition_index)
             .unwrap();
+
         if failed.failure_cause == MirrorFailureCause::Diverged.code() {
             // Retention moves the start of the others meanwhile, which the command would refuse.
             let is_fixed = topic.name == INPUT.0
@@ -444,12 +493,14 @@ async fn recover_by_plan(former: &Site<'_>, plan: &[ReversibleTopic]) -> Vec<Des
                 offset == other.mirrored_end || (offset == 0 && !is_fixed),
                 "6: {failed:?} exceeds the plan {other:?}"
             );
+
             let recovery = former
                 .try_to_recover_at(&topic.name, failed.partition_index, offset)
                 .await;
             former.count("truncations by the plan of a reversal", recovery.is_ok());
         }
     }
+
     topics
 }
 
@@ -458,23 +509,30 @@ pub(super) async fn reverse(stage: &Stage<'_>) {
     let source = stage.home();
     let former = stage.opposite();
     assert!(stage.standby().is_none(), "the mirror has stopped");
+
     let is_reversed = Cell::new(false);
     let stragglers = Application::new(former, stage.position(former), &is_reversed);
     stragglers.is_leaving.set(true);
+
     let stragglers = stage.has_application(former).then_some(&stragglers);
+
     // The models of both clusters are one from here on, and cannot express the gaps of an archive that is overtaken.
     let keeps_history = !former.one_in(3);
     let follows_retention = |topic: &str| topic == ARCHIVE || !keeps_history;
     let reversal = async {
         former.pause(2500).await;
+
         let plan = former
             .reverse_with(source, topics(stage).len(), false, follows_retention)
             .await;
         is_reversed.set(true);
+
         plan
     };
+
     let events = async {
         let (_, plan) = join!(join_all(stragglers.map(Application::produce)), reversal);
+
         // The archive may be overtaken.
         let is_settled = |topic: &DescribedTopic| topic.has_caught_up || topic.name == ARCHIVE;
         // A node that has not heard of the reversal describes no topic.
@@ -484,6 +542,7 @@ pub(super) async fn reverse(stage: &Stage<'_>) {
         wait_for(async || recover_by_plan(former, &plan).await, are_settled).await;
         former.wait_for_offsets().await;
         former.count("reversals", 1);
+
         for partition in mirrored(stage) {
             let own = former.model(partition, |model| model.clone());
             source.model(partition, |model| {
@@ -491,9 +550,11 @@ pub(super) async fn reverse(stage: &Stage<'_>) {
                 model.kept_start = (!follows_retention(partition.0)).then(|| own.start_max());
             });
         }
+
         former.set_history(source.history());
         stage.move_to(source, Some(former));
         watch_during(stage, former, sleep(WORK)).await;
     };
+
     stage.work_during(source, events).await;
 }

@@ -16,6 +16,7 @@ const WORK: Duration = Duration::from_secs(2);
 pub(super) async fn recover(stage: &Stage<'_>, survivor: u8) {
     let site = stage.main();
     sleep(CALM).await;
+
     let nodes = site.machines();
     let controllers = &nodes[..site.layout.controllers.into()];
     let lost: Vec<u8> = controllers
@@ -23,19 +24,25 @@ pub(super) async fn recover(stage: &Stage<'_>, survivor: u8) {
         .copied()
         .filter(|node| *node != survivor)
         .collect();
+
     for &node in &nodes {
         site.kill(node);
         write_back(site.world().disk(node));
     }
+
     lost.iter()
         .for_each(|node| site.world().replace_disk(*node));
+
     let randomness = SeededRandomness::new(site.below(1 << 30));
     rebuild_quorum(&site.world(), &nodes, controllers, &lost, &randomness);
+
     for node in site.shuffled_nodes() {
         site.world().begin(node);
         site.pause(site.pick(&[1, 3000])).await;
     }
+
     site.wait_until_running().await;
+
     if stage.guards_bucket() {
         // The surviving metadata may lack the last token.
         site.count(
@@ -43,6 +50,7 @@ pub(super) async fn recover(stage: &Stage<'_>, survivor: u8) {
             usize::from(site.claim_bucket().await),
         );
     }
+
     stage.has_stale_limits.set(true);
     site.count("rebuilt quorums", 1);
     stage.work_during(site, sleep(WORK)).await;

@@ -45,6 +45,7 @@ impl Restore {
             None
         };
         back_up(stage, committed).await;
+
         let mut old_ends = BTreeMap::new();
         for partition in PARTITIONS.into_iter().filter(|_| has_age_limit) {
             old_ends.insert(
@@ -53,10 +54,12 @@ impl Restore {
             );
             former.wait_until_uploaded(partition).await;
         }
+
         stage.work_during(former, sleep(WORK)).await;
 
         let mut partitions = former.history().partitions();
         partitions.retain(|(topic, _)| *topic == ARCHIVE || stage.scenario.is_tiered(topic));
+
         let mut before = Vec::new();
         for &partition in &partitions {
             let topic_id = TopicId(former.topic_id(partition.0).await);
@@ -70,13 +73,16 @@ impl Restore {
                 listed_end.max(old_ends.get(&partition).copied().unwrap_or(0)),
             ));
         }
+
         new.set_history(former.history().fork(&partitions));
+
         let plan = self.replace(stage, former, new).await;
 
         let planned_end = |topic_id, index| plan.end_of(topic_id, PartitionIndex(index)).0;
         for (&partition, &(topic_id, epoch, uploaded)) in partitions.iter().zip(&before) {
             let planned = planned_end(topic_id, partition.1);
             let end = new.end_of_epoch(partition, epoch).await;
+
             // Nothing fences a tail whose upload is under way.
             let is_final = self.takes_over && state.is_none();
             let is_right = [uploaded, planned, end].is_sorted() && (!is_final || end == planned);
@@ -84,25 +90,30 @@ impl Restore {
                 "records restored from tails",
                 (end - new.manifest(partition).await.offsets.end.0).max(0),
             );
+
             assert!(
                 is_right,
                 "{partition:?}: {uploaded} uploaded, {planned} planned, {end} restored"
             );
+
             // A rehearsal follows the owner's retention, which this includes.
             let loss = new.model(partition, |model| model.cut_off(end));
             new.count(Reason::Restore.case(), loss.record_count);
             new.count("transactions aborted by a restore", loss.transactions.len());
         }
+
         let archive_end = planned_end(TopicId(new.topic_id(ARCHIVE).await), 0);
         assert_eq!(
             new.offset(MARK, PARTITIONS[0]).await,
             committed.min(archive_end),
             "the offset of the group"
         );
+
         if let Some(state) = state {
             assert_eq!(read_state(new).await, state, "the compacted topic");
             new.count("compacted topics restored", 1);
         }
+
         stage.has_stale_limits.set(true);
         stage.move_to(new, None);
         stage.work_during(new, sleep(WORK)).await;
@@ -118,10 +129,12 @@ impl Restore {
             },
             1,
         );
+
         former
             .nodes()
             .filter(|_| self.is_former_dead)
             .for_each(|node| former.kill(node));
+
         let changes = former.objects().bucket.counts().changes();
         let plan = self.prepare_disks(new).await;
         let is_alone = self.is_former_dead && !self.takes_over;
@@ -129,20 +142,24 @@ impl Restore {
             !is_alone || former.objects().bucket.counts().changes() == changes,
             "a rehearsal's command writes"
         );
+
         let (owner, guest) = if self.takes_over {
             (new, former)
         } else {
             (former, new)
         };
         stage.owner.set(owner.index);
+
         guest
             .machines()
             .into_iter()
             .for_each(|machine| guest.world().forbid_bucket_changes(machine));
+
         if self.takes_over && !self.is_former_dead {
             // The former cluster gets something to upload and to delete.
             stage.work_during(former, sleep(WORK)).await;
         }
+
         new.start_all().await;
         plan
     }
@@ -150,6 +167,7 @@ impl Restore {
     /// Runs the command for each node of the new cluster, and repeats it while the bucket fails.
     async fn prepare_disks(self, new: &Site<'_>) -> Plan {
         new.format();
+
         let seed = new.below(1 << 30);
         let cluster_id = new.cluster_id();
         let brokers = new.nodes().map(|id| (BrokerId(id.into()), None)).collect();
@@ -160,6 +178,7 @@ impl Restore {
             takes_over,
             accepts_damage: false,
         };
+
         let mut plan = None;
         for machine in new.machines() {
             let disk = SimulatedDisk::new(seed);
@@ -169,12 +188,14 @@ impl Restore {
                 seed + u64::from(machine),
                 Arc::clone(&disk),
             );
+
             let open_store = opener(&disk);
             let node = NewNode {
                 environment: &environment,
                 config: &config,
                 open_store: &open_store,
             };
+
             if plan.is_none() {
                 let command = async || {
                     let source = Source::find(Arc::clone(&new.objects().bucket) as _, None).await?;
@@ -184,8 +205,10 @@ impl Restore {
             } else {
                 join(&node, &cluster_id, None).unwrap();
             }
+
             new.world().swap_disk(machine, Arc::clone(&disk));
         }
+
         plan.unwrap()
     }
 }
@@ -205,6 +228,7 @@ async fn back_up(stage: &Stage<'_>, offset: i64) {
     site.configure(ARCHIVE, &[("max.message.bytes", MARK)])
         .await;
     until(async || site.commit(MARK, PARTITIONS[0], offset).await).await;
+
     let bucket = &site.objects().bucket;
     let is_marked =
         |key: &String| String::from_utf8_lossy(&bucket.content(key).unwrap()).contains(MARK);
@@ -216,8 +240,10 @@ async fn back_up(stage: &Stage<'_>, offset: i64) {
                 .filter(|key| key.contains(backup))
                 .any(is_marked)
         };
+
         wait_for(is_written, |is_written| *is_written).await;
     }
+
     // The commit may have created the topic, and a restore refuses a partition of it that has no backup yet.
     let topics = until(async || site.ask_any(async |client| client.metadata().await).await)
         .await
@@ -233,6 +259,7 @@ async fn back_up(stage: &Stage<'_>, offset: i64) {
         )
         .await;
     }
+
     for partition in PARTITIONS {
         let epochs = async || {
             let placement = until(async || site.placement(partition).await).await;
@@ -241,6 +268,7 @@ async fn back_up(stage: &Stage<'_>, offset: i64) {
                 placement.leader_epoch,
             )
         };
+
         wait_for(epochs, |(claimed, current)| claimed == current).await;
     }
 }

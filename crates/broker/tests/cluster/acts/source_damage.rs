@@ -26,16 +26,20 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
         ("min.compaction.lag.ms", "3600000"),
         ("min.insync.replicas", "1"),
     ];
+
     source.create_topic(TOPIC, 1, &settings).await;
+
     let node = source.any_node();
     source.place(PARTITION, &[node.into()]).await;
     source.write(PARTITION, &VALUES[..COPIED]).await;
     mirror.wait_for_copy(source, PARTITION).await;
     mirror.pause_mirror().await;
     source.write(PARTITION, &VALUES[COPIED..]).await;
+
     let written = source.read(PARTITION).await;
 
     stage.has_had_damage.set(true);
+
     let batches = source.stored_batches(node, PARTITION);
     // Nothing tells a wrong offset or epoch in the last batch from a right one.
     let batch = source.pick(&batches[COPIED..batches.len() - 1]);
@@ -45,6 +49,7 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
         &batch,
         Wound::Flip(usize::try_from(source.below(size as u64)).unwrap()),
     );
+
     // The source then leaves a gap without an error, as Kafka does at once. In a compacted topic, that proves nothing.
     if policy == "delete" && source.one_in(3) {
         source.count(
@@ -52,6 +57,7 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
             accept_losses(source, node).await,
         );
     }
+
     mirror.resume().await;
 
     let mut may_skip = false;
@@ -68,6 +74,7 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
                     MirrorFailureCause::Damaged.code(),
                     "{partition:?}"
                 );
+
                 // A request that has timed out may have taken effect.
                 may_skip = true;
                 let _ = mirror.try_to(MirrorOperation::Recover).await;
@@ -79,6 +86,7 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
                 may_skip |= accept_losses(source, node).await && policy == "compact";
             }
         }
+
         let copy = mirror.read(PARTITION).await;
         if copy.end >= written.end {
             Ok(copy)
@@ -86,6 +94,7 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
             Err((copy, topics))
         }
     });
+
     let copy = copy.await;
     for (offset, entry) in &copy.entries {
         let original = written.entries.get(offset).and_then(|entry| entry.value());
@@ -94,32 +103,39 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
             "1: {entry:?} is copied to {offset}"
         );
     }
+
     let is_copied = |offset: &i64| {
         copy.entries
             .get(offset)
             .is_some_and(|entry| entry.value().is_some())
     };
+
     for offset in written.entries.keys().filter(|offset| !is_copied(offset)) {
         assert!(may_skip, "1: the mirror has passed over {offset} by itself");
         assert!(
             batch.offsets.contains(offset),
             "1: a recovery from {batch:?} has skipped the intact {offset}"
         );
+
         mirror.count("damaged batches skipped by a mirror", 1);
     }
+
     accept_losses(source, node).await;
 }
 
 /// Lets a node give up what it finds damaged. Returns whether there was anything.
 async fn accept_losses(site: &Site<'_>, node: u8) -> bool {
     site.check_now(node, TOPIC).await;
+
     let report = wait_for(
         async || site.damage_of(node).await,
         |it| it.damage.iter().all(|entry| entry.is_lost),
     )
     .await;
+
     for lost in &report.damage {
         site.accept_loss(node, lost, false).await.unwrap();
     }
+
     !report.damage.is_empty()
 }

@@ -23,19 +23,23 @@ pub(super) async fn sweep(stage: &Stage<'_>) {
         ],
     )
     .await;
+
     site.write(DOOMED, &["a", "b", "c", "d"]).await;
     wait_for(
         async || site.manifest(DOOMED).await.segments.len(),
         |count| *count > 0,
     )
     .await;
+
     site.objects()
         .exempt
         .set(Some(site.topic_id(DOOMED.0).await));
     site.delete_topic(DOOMED.0).await;
     site.count("unlisted objects swept", site.objects().check().len());
+
     let started = Instant::now();
     sleep(LATENESS_MAX).await;
+
     while let unlisted @ [_, ..] = &site.objects().check()[..] {
         assert!(
             started.elapsed() < SWEEPING_MAX,

@@ -35,17 +35,21 @@ impl UncleanElection {
         let Self { stale, former, .. } = self;
         site.configure(ARCHIVE, &[("min.insync.replicas", "1")])
             .await;
+
         for partition in PARTITIONS {
             site.place(partition, &[former.into(), stale.into()]).await;
         }
+
         let stale_ends =
             PARTITIONS.map(|partition| site.model(partition, |model| model.known_end()));
         site.kill(stale);
+
         let epochs = work_and_die(stage, former).await;
         let former_models =
             PARTITIONS.map(|partition| site.model(partition, |model| model.clone()));
 
         self.disk.strike(site, stale);
+
         let mut kept_ends = Vec::new();
         for (partition, stale_end) in PARTITIONS.into_iter().zip(stale_ends) {
             kept_ends.push(match self.disk {
@@ -56,7 +60,9 @@ impl UncleanElection {
                 DiskFate::Wiped | DiskFate::PowerLoss => 0,
             });
         }
+
         elect(site, stale).await;
+
         for ((partition, kept_end), epoch) in PARTITIONS.into_iter().zip(kept_ends).zip(epochs) {
             let end = site.end_of_epoch(partition, epoch).await;
             tracing::info!(stale, ?partition, end, "elected");
@@ -64,8 +70,10 @@ impl UncleanElection {
                 end >= kept_end,
                 "{partition:?} continues at {end}, although it had {kept_end} offsets"
             );
+
             let loss = site.model(partition, |model| model.cut_off(end));
             site.count(Reason::UncleanElection.case(), loss.record_count);
+
             // An empty replica has to abort them itself.
             for transaction in loss
                 .transactions
@@ -75,9 +83,11 @@ impl UncleanElection {
                 abort(site, stale, partition, transaction).await;
             }
         }
+
         if self.returns {
             self.elect_former(stage, former_models).await;
         }
+
         // The other replica stays down meanwhile, because it serves the lost records until it has truncated its log.
         stage.work_during(site, sleep(WORK / 2)).await;
         site.start(if self.returns { stale } else { former }).await;
@@ -87,13 +97,16 @@ impl UncleanElection {
         let site = stage.home();
         let epochs = work_and_die(stage, self.stale).await;
         site.count("unclean elections back to a former leader", 1);
+
         for partition in PARTITIONS {
             site.count(
                 "segments set aside before such a return",
                 site.manifest(partition).await.set_aside.len(),
             );
         }
+
         elect(site, self.former).await;
+
         for ((partition, mut former), epoch) in
             PARTITIONS.into_iter().zip(former_models).zip(epochs)
         {
@@ -103,6 +116,7 @@ impl UncleanElection {
                 "former leaders that continue after the bucket",
                 continues_after_bucket,
             );
+
             if continues_after_bucket {
                 for transaction in site
                     .model(partition, |model| model.cut_off(end))
@@ -126,12 +140,14 @@ async fn work_and_die(stage: &Stage<'_>, leader: u8) -> [i32; 2] {
     let site = stage.home();
     stage.work_during(site, sleep(WORK)).await;
     site.pause(2500).await;
+
     let mut epochs = [0; 2];
     for (partition, epoch) in PARTITIONS.into_iter().zip(&mut epochs) {
         *epoch = until(async || site.placement(partition).await)
             .await
             .leader_epoch;
     }
+
     site.kill(leader);
     epochs
 }
@@ -160,6 +176,7 @@ async fn abort(
         coordinator_epoch: i32::MAX,
         ..Default::default()
     }];
+
     let request = WriteTxnMarkersRequest { markers };
     let response = until(async || site.call(leader, 1, &request).await).await;
     assert_eq!(response.markers[0].topics[0].partitions[0].error_code, 0);

@@ -52,6 +52,7 @@ impl Generator {
                 fault,
             })
             .collect();
+
         if added.iter().all(|next| fits(next, planned)) {
             planned.extend(added);
             planned.sort_by_key(|planned| planned.begins);
@@ -65,9 +66,11 @@ impl Generator {
     /// Adds the topic that loses its old records.
     pub(super) fn add_archive_topic(&self, scenario: &mut Scenario) {
         scenario.clients.insert(Clients::Archive);
+
         if self.below(3) == 0 {
             scenario.clients.insert(Clients::Purger);
         }
+
         set(
             scenario,
             ARCHIVE,
@@ -76,6 +79,7 @@ impl Generator {
                 self.one_of(&["200", "330", "450"]),
             ),
         );
+
         match self.below(4) {
             0 => set(
                 scenario,
@@ -94,6 +98,7 @@ impl Generator {
     /// Adds that topic, moves of it, and crashes in which replicas lose their new records.
     pub(super) fn add_archive(&self, scenario: &mut Scenario) {
         self.add_archive_topic(scenario);
+
         for _ in 0..self.below(4) {
             let node = self.replaceable_node();
             let may_be_wiped = node > self.controllers && self.below(2) == 0;
@@ -104,6 +109,7 @@ impl Generator {
             };
             self.add_intervention(&mut scenario.faults, Intervention::Crash(node, fate));
         }
+
         for _ in 0..self.below(3) {
             let partition = self.one_of(&[0, 1]);
             let moved = Fault::Move {
@@ -121,6 +127,7 @@ impl Generator {
         scenario
             .properties
             .extend(self.settings(BUCKET_PROPERTIES, 2));
+
         // Otherwise, nearly all records are in sealed segments before they are old enough for a tail.
         if scenario
             .properties
@@ -129,7 +136,9 @@ impl Generator {
         {
             set(scenario, ARCHIVE, ("internal.segment.bytes", "2500"));
         }
+
         set(scenario, ARCHIVE, self.one_of(&LOCAL_RETENTIONS));
+
         if self.below(5) == 0 {
             self.add_intervention(&mut scenario.faults, Intervention::BeginTiering);
         } else {
@@ -138,11 +147,13 @@ impl Generator {
                 self.add_end_of_tiering(&mut scenario.faults);
             }
         }
+
         if scenario.has_crowd() && self.below(3) > 0 {
             set(scenario, TOPIC, ("remote.storage.enable", "true"));
             set(scenario, TOPIC, ("internal.segment.bytes", "3000"));
             set(scenario, TOPIC, self.one_of(&LOCAL_RETENTIONS));
         }
+
         // The crowd expects a cluster to heal sooner than a stalled operation ends.
         let may_stall = !scenario.has_crowd();
         self.add_bucket_faults(&mut scenario.faults, may_stall);
@@ -152,6 +163,7 @@ impl Generator {
     fn add_end_of_tiering(&self, planned: &mut Vec<Planned>) {
         let fault = Fault::Intervention(Intervention::EndTiering);
         self.add(planned, vec![fault.clone()]);
+
         if planned.iter().all(|planned| planned.fault != fault) {
             let begins = planned
                 .iter()
@@ -159,6 +171,7 @@ impl Generator {
                 .max()
                 .unwrap_or_default()
                 + CALM;
+
             planned.push(Planned {
                 begins,
                 ends: begins + Duration::from_millis(1),
@@ -179,6 +192,7 @@ impl Generator {
                 Damage::Clock,
                 Damage::OldDisk,
             ]);
+
             scenario.acts.insert(
                 0,
                 Act {
@@ -197,6 +211,7 @@ impl Generator {
                 1..4 => Intervention::LateWrites,
                 _ => Intervention::BucketFailures,
             };
+
             self.add_intervention(planned, fault);
         }
     }
@@ -211,15 +226,20 @@ impl Generator {
                 ..THREE
             },
         };
+
         scenario.mirror = Some(layout);
+
         // A mirror takes the gaps of an aged log for damage, as `plans/failing/mirror_copies_old_gaps.plan` shows.
         scenario.aged_without = None;
         scenario.clients.insert(Clients::Application);
+
         // A mirror fails a partition whose tombstones may have expired before it has copied them.
         set(scenario, LEDGER, ("delete.retention.ms", "86400000"));
+
         for _ in 0..self.below(5) {
             self.add(&mut scenario.faults, self.faults_of_a_site(layout, true));
         }
+
         if self.below(3) == 0 {
             self.add_intervention(&mut scenario.faults, Intervention::PauseMirror);
         }
@@ -238,6 +258,7 @@ impl Generator {
         };
         let node = self.one_of(&own);
         let has_peers = own.len() > 1;
+
         match self.below(20) {
             0..3 => vec![Fault::Kill(node)],
             3 => vec![Fault::Stop(node)],
@@ -293,6 +314,7 @@ impl Generator {
                     self.faults_of_a_site(mirror, self.below(2) == 0),
                 );
             }
+
             scenario.acts.push(Act {
                 operation: if number % 2 == 0 {
                     stop
@@ -313,6 +335,7 @@ impl Generator {
                 self.faults_of_a_site(scenario.mirror.unwrap(), true),
             );
         }
+
         scenario.acts.push(Act {
             operation: Operation::DamageSource,
             faults,
@@ -322,8 +345,10 @@ impl Generator {
     /// Adds some of the operations that lose records or disks.
     pub(super) fn add_disasters(&self, scenario: &mut Scenario) {
         let mut operations = Vec::new();
+
         // The balancer would add replicas to a partition that has lost one.
         let is_balanced = scenario.properties.contains_key("auto.balance.enable");
+
         match self.below(5) {
             0 => operations.push(Operation::Recover(self.survivor())),
             1 | 2 if scenario.clients.contains(&Clients::Archive) && !is_balanced => {
@@ -331,6 +356,7 @@ impl Generator {
             }
             _ => {}
         }
+
         match self.below(12) {
             0..3 if scenario.has_bucket => {
                 let restore = Restore {
@@ -344,6 +370,7 @@ impl Generator {
             6 if scenario.has_bucket => operations.push(Operation::LoseObjects),
             _ => {}
         }
+
         for operation in operations {
             let mut faults = Vec::new();
             if scenario.has_bucket {
@@ -372,6 +399,7 @@ impl Generator {
             1 => DiskFate::PowerLoss,
             _ => DiskFate::Intact,
         };
+
         UncleanElection {
             stale,
             disk,

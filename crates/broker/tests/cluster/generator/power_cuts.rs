@@ -40,6 +40,7 @@ impl Generator {
             ends: ends(),
             fault,
         }));
+
         faults
             .iter()
             .map(|planned| planned.ends)
@@ -59,6 +60,7 @@ impl Generator {
                 self.one_of(&UPTIMES_MS)
             };
             let mut time = last_start + later(uptime_ms);
+
             if self.below(3) == 0 {
                 let killed = (1..=self.nodes)
                     .filter(|_| self.below(3) > 0)
@@ -66,8 +68,10 @@ impl Generator {
                 time =
                     self.strike(&mut faults, time, killed) + later(self.one_of(&[100, 1000, 3000]));
             }
+
             last_start = self.strike(&mut faults, time, (1..=self.nodes).map(Fault::PowerCut));
         }
+
         // The longer a sync takes, the more often a cut interrupts one.
         for node in (1..=self.nodes).filter(|_| self.below(2) == 0) {
             let fault = Fault::SlowDisk {
@@ -81,6 +85,7 @@ impl Generator {
                 fault,
             });
         }
+
         faults.sort_by_key(|planned| planned.begins);
         faults
     }
@@ -94,6 +99,7 @@ impl Generator {
         let mut properties = timeouts();
         properties.extend(self.settings(PROPERTIES, 3));
         properties.extend(self.settings(SHARE_PROPERTIES, 3));
+
         Scenario {
             nodes: self.nodes,
             controllers: self.controllers,
@@ -109,6 +115,7 @@ impl Generator {
 /// The brokers sync each write, so the crowd must not lose anything.
 pub(crate) fn synced_scenario(seed: u64, cuts: u64) -> Scenario {
     let generator = Generator::new(seed);
+
     let clients = [
         Clients::Orders,
         Clients::Copies,
@@ -116,12 +123,14 @@ pub(crate) fn synced_scenario(seed: u64, cuts: u64) -> Scenario {
         Clients::Readers,
         Clients::Queue,
     ];
+
     let mut scenario =
         generator.scenario_with_power_cuts(seed, &clients, generator.power_cuts(cuts, 3000));
     scenario.properties.insert(SYNCS.to_owned(), "1".to_owned());
     scenario
         .topics
         .insert(LEDGER.to_owned(), generator.settings(&COMPACTED, 1));
+
     scenario
 }
 
@@ -139,11 +148,13 @@ pub(crate) fn unsynced_scenario(seed: u64, cuts: u64) -> Scenario {
         }
         _ => return scenario,
     };
+
     for topic in [PAYMENTS, JOBS] {
         scenario.topics.insert(
             topic.to_owned(),
             [("flush.messages".to_owned(), messages.to_string())].into(),
         );
     }
+
     scenario
 }

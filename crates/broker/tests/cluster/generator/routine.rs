@@ -43,6 +43,7 @@ pub(super) fn routine_scenario(generator: &Generator, seed: u64) -> Scenario {
         "log.retention.check.interval.ms".to_owned(),
         interval.to_owned(),
     );
+
     // Status has a note about a topic that is synced while the internal ones are not.
     for settings in scenario.topics.values_mut() {
         settings.remove("flush.messages");
@@ -69,6 +70,7 @@ impl Generator {
             });
             earliest = ends + Duration::from_millis(1);
         }
+
         restarts
     }
 
@@ -88,11 +90,13 @@ impl Generator {
             };
             self.add(planned, vec![moved]);
         }
+
         self.add(planned, vec![Fault::Elect]);
     }
 
     fn add_changes(&self, scenario: &mut Scenario) {
         let mut changes = vec![self.one_of(&CHANGES)];
+
         // The model knows one limit for each topic.
         if !scenario.topics[ARCHIVE].contains_key("retention.bytes") {
             changes.push((ARCHIVE, "retention.ms", self.one_of(&RETENTIONS_MS)));

@@ -16,12 +16,14 @@ fn compacted_log_is_copied_to_all_replicas() {
             &["a=1", "a=2", "b=3", "a=4", "c=5", "c=", "a=6", "last"],
         )
         .await;
+
         wait_for(
             async || east.read(EVENTS).await,
             |log| log.values() == ["3", "6", "last"],
         )
         .await;
         catch_up(east, west).await;
+
         for (replicas, record) in [([2, 3, 1], "x"), ([3, 1, 2], "y")] {
             west.place(EVENTS, &replicas).await;
             east.write(EVENTS, &[record]).await;
@@ -34,6 +36,7 @@ fn compacted_log_is_copied_to_all_replicas() {
 fn short_pause_is_harmless_although_the_last_batch_of_the_mirror_is_compacted_away() {
     simulate(2, [ONE, ONE], async |east, west| {
         mirror(east, west, COMPACTED, &["a=1"]).await;
+
         let compact = async {
             east.write(EVENTS, &["a=2", "a=3", "last"]).await;
             wait_for(
@@ -42,6 +45,7 @@ fn short_pause_is_harmless_although_the_last_batch_of_the_mirror_is_compacted_aw
             )
             .await;
         };
+
         unnoticed(east, west, true, compact).await;
         wait_for(
             async || west.read(EVENTS).await,
@@ -56,6 +60,7 @@ fn archive_with_an_empty_policy_continues_although_its_last_batch_is_compacted_a
     simulate(2, [ONE, ONE], async |east, west| {
         east.create_topic(TOPIC, 1, COMPACTED).await;
         east.write(EVENTS, &["a=1"]).await;
+
         west.create_mirror(
             east,
             &[(
@@ -64,6 +69,7 @@ fn archive_with_an_empty_policy_continues_although_its_last_batch_is_compacted_a
             )],
         )
         .await;
+
         west.wait_for_topics(|topic| topic.has_caught_up).await;
         west.wait_for_copy(east, EVENTS).await;
         east.configure(TOPIC, &[("cleanup.policy", "delete")]).await;
@@ -73,6 +79,7 @@ fn archive_with_an_empty_policy_continues_although_its_last_batch_is_compacted_a
                 .any(|it| it.message.contains("does not take"))
         })
         .await;
+
         let compact = async {
             east.configure(TOPIC, COMPACTED).await;
             east.write(EVENTS, &["a=2", "a=3", "last"]).await;
@@ -82,6 +89,7 @@ fn archive_with_an_empty_policy_continues_although_its_last_batch_is_compacted_a
             )
             .await;
         };
+
         unnoticed(east, west, true, compact).await;
         wait_for(
             async || west.read(EVENTS).await,
@@ -110,9 +118,11 @@ fn partition_that_has_missed_a_tombstone_or_an_abort_is_copied_anew() {
                 &["first"],
             )
             .await;
+
             let mut producer = east
                 .transactional_producer("writer", Versions::LIBRDKAFKA)
                 .await;
+
             if missed == Content::Abort {
                 east.send_in_transaction(&mut producer, EVENTS, &["a=doomed"])
                     .await
@@ -120,13 +130,16 @@ fn partition_that_has_missed_a_tombstone_or_an_abort_is_copied_anew() {
             } else {
                 east.write(EVENTS, &["a=doomed"]).await;
             }
+
             let before = west.wait_for_copy(east, EVENTS).await;
+
             let forget = async {
                 if missed == Content::Abort {
                     east.end_transaction(&mut producer, false).await.unwrap();
                 } else {
                     east.write(EVENTS, &["a="]).await;
                 }
+
                 until(async || {
                     east.send_in_transaction(&mut producer, EVENTS, &["committed"])
                         .await
@@ -135,15 +148,19 @@ fn partition_that_has_missed_a_tombstone_or_an_abort_is_copied_anew() {
                 east.end_transaction(&mut producer, true).await.unwrap();
                 compact_away(east, &missed).await;
             };
+
             unnoticed(east, west, true, forget).await;
             west.wait_for_failure(MirrorFailureCause::Compacted).await;
             assert_eq!(west.read(EVENTS).await, before);
+
             west.try_to(MirrorOperation::Recover).await.unwrap();
+
             let end = east.read(EVENTS).await.end;
             assert_eq!(
                 west.read_committed(EVENTS, end).await[..2],
                 ["first", "committed"]
             );
+
             for node in west.nodes() {
                 let stored =
                     wait_for(async || west.stored(node, EVENTS, 0), |log| log.end == end).await;
@@ -173,6 +190,7 @@ fn replica_that_returns_during_a_new_copy_drops_the_deleted_key() {
                     &[COMPACTED, &[("delete.retention.ms", "4000")]].concat(),
                 )
                 .await;
+
                 east.write(EVENTS, &["a=doomed", "b", "c", "d", "e", "f"])
                     .await;
                 west.create_mirror(east, &[("mirror.replication.throttled.rate", "100")])
@@ -185,6 +203,7 @@ fn replica_that_returns_during_a_new_copy_drops_the_deleted_key() {
                 compact_away(east, &Content::Data("a".to_owned(), None)).await;
                 west.resume().await;
                 west.wait_for_failure(MirrorFailureCause::Compacted).await;
+
                 east.configure(TOPIC, &[("delete.retention.ms", "3600000")])
                     .await;
                 west.try_to(MirrorOperation::Recover).await.unwrap();
@@ -193,6 +212,7 @@ fn replica_that_returns_during_a_new_copy_drops_the_deleted_key() {
                     |log| log.values().first() == Some(&"b"),
                 )
                 .await;
+
                 west.pause_mirror().await;
                 west.start(2).await;
                 west.place(EVENTS, &replicas).await;
@@ -200,12 +220,15 @@ fn replica_that_returns_during_a_new_copy_drops_the_deleted_key() {
                     west.read(EVENTS).await.end <= 6,
                     "the copy has yet to reach the place of the tombstone"
                 );
+
                 west.resume().await;
+
                 if replicas[0] == 2 {
                     // As a leader, it has nobody but the source to copy from.
                     west.wait_for_failure(MirrorFailureCause::Compacted).await;
                     west.try_to(MirrorOperation::Recover).await.unwrap();
                 }
+
                 let is_right =
                     |values: Vec<&str>| values.starts_with(&["b", "c", "d", "e", "f", "filler"]);
                 wait_for(

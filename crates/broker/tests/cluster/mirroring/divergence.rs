@@ -41,6 +41,7 @@ fn unclean_election_fails_the_partition_until_it_is_recovered() {
             unnoticed(east, west, pauses, elect_uncleanly(east, records)).await;
             assert_eq!(west.wait_for_failure(Diverged).await.recovery_offset, 1);
             assert_eq!(west.read(EVENTS).await.values(), ["kept", "lost", "gone"]);
+
             west.kill(3);
             west.try_to(Recover).await.unwrap();
             west.start(3).await;
@@ -62,8 +63,10 @@ fn groups_move_back_to_the_cut_although_their_coordinator_was_down() {
             .await
             .ok()
         };
+
         let move_groups_to = async |offset| {
             until(async || west.commit("readers", EVENTS, offset).await).await;
+
             until(async || {
                 west.ask(JOBS, async |it| {
                     it.alter_share_offset("jobs", TOPIC, offset).await
@@ -72,6 +75,7 @@ fn groups_move_back_to_the_cut_although_their_coordinator_was_down() {
             })
             .await;
         };
+
         leave_replica_behind(east, west, &[]).await;
         move_groups_to(3).await;
         west.place(EVENTS, &[1, 2]).await;
@@ -104,6 +108,7 @@ fn mirror_follows_an_unclean_election_if_that_is_enabled() {
             &[("mirror.unclean.leader.election.enable", "true")],
         )
         .await;
+
         elect_uncleanly(east, &["x", "y"]).await;
         assert_eq!(
             west.wait_for_copy(east, EVENTS).await.values(),
@@ -124,24 +129,31 @@ fn source_that_returns_from_a_backup_fails_the_partition() {
     for (pauses, reuses_epoch) in [(false, false), (true, false), (false, true), (true, true)] {
         simulate(3, [ONE, ONE], async |east, west| {
             mirror(east, west, &[], &["kept"]).await;
+
             let backup = FolderCopy::new(east.world().disk(east.machine(1)), Path::new("/data"));
+
             if reuses_epoch {
                 restore(east, &backup, &[]).await;
             }
+
             east.write(EVENTS, &["lost"]).await;
+
             let before = west.wait_for_copy(east, EVENTS).await;
             unnoticed(east, west, pauses, restore(east, &backup, &["x", "y"])).await;
             assert_eq!(
                 east.read(EVENTS).await.entries[&1].epoch == before.entries[&1].epoch,
                 reuses_epoch
             );
+
             west.wait_for_failure(if reuses_epoch { Replaced } else { Diverged })
                 .await;
             assert_eq!(west.read(EVENTS).await, before);
             assert_eq!(west.try_to(Recover).await.is_err(), reuses_epoch);
+
             if reuses_epoch {
                 west.delete_topic(TOPIC).await;
             }
+
             assert_eq!(
                 west.wait_for_copy(east, EVENTS).await.values(),
                 ["kept", "x", "y"]
@@ -155,13 +167,16 @@ fn topic_that_is_created_again_is_copied_only_after_the_old_copy_is_deleted() {
     for pauses in [false, true] {
         simulate(4, [ONE, ONE], async |east, west| {
             mirror(east, west, &[], &["old"]).await;
+
             let replace = async {
                 east.delete_topic(TOPIC).await;
                 east.create_topic(TOPIC, 1, &[]).await;
                 east.write(EVENTS, &["x", "y", "z"]).await;
                 east.delete_records(EVENTS, 1).await.unwrap();
             };
+
             unnoticed(east, west, pauses, replace).await;
+
             let causes = [Replaced.code(), TopicDeleted.code()];
             west.wait_for_topics(|topic| {
                 topic
@@ -170,8 +185,10 @@ fn topic_that_is_created_again_is_copied_only_after_the_old_copy_is_deleted() {
                     .any(|it| causes.contains(&it.failure_cause))
             })
             .await;
+
             west.wait_for_offsets().await;
             assert_eq!(west.read(EVENTS).await.values(), ["old"]);
+
             west.delete_topic(TOPIC).await;
             assert_eq!(west.wait_for_copy(east, EVENTS).await.values(), ["y", "z"]);
         });

@@ -23,6 +23,7 @@ fn replica_that_misses_the_truncation_leads_afterwards() {
             east.kill(3);
             east.reverse(west, 1, true).await;
             east.wait_for_topics(|topic| topic.has_caught_up).await;
+
             if is_clean {
                 east.start(3).await;
                 east.place(EVENTS, &[3, 2]).await;
@@ -34,11 +35,13 @@ fn replica_that_misses_the_truncation_leads_afterwards() {
                 east.try_to(MirrorOperation::Recover).await.unwrap();
                 east.start(2).await;
             }
+
             east.wait_for_copy(west, EVENTS).await;
             west.make_read_only(&[TOPIC]).await;
             east.cut_over().await;
             east.write(EVENTS, &["home"]).await;
             assert_eq!(east.read(EVENTS).await.values(), ["shared", "new", "home"]);
+
             // The standby follows again, and has nothing to give up.
             west.reverse(east, 1, false).await;
             west.wait_for_copy(east, EVENTS).await;
@@ -69,6 +72,7 @@ fn former_source_that_starts_behind_the_failover_gets_all_new_records() {
             west.write(EVENTS, &["newer", "newest"]).await;
             until(async || east.delete_records(EVENTS, start).await).await;
             east.reverse(west, 1, true).await;
+
             for replicas in [[2, 3, 1], [3, 1, 2]] {
                 wait_for(
                     async || east.read(EVENTS).await,
@@ -106,10 +110,12 @@ fn former_source_keeps_its_older_records_and_its_retention() {
             &["history", "shared"],
         )
         .await;
+
         west.fail_over().await;
         west.configure(TOPIC, &[("retention.ms", "86400000")]).await;
         west.write(EVENTS, &["new"]).await;
         until(async || west.delete_records(EVENTS, 1).await).await;
+
         let findings = east.check_mirror(west, &[], true).await.findings;
         assert!(
             findings
@@ -117,14 +123,18 @@ fn former_source_keeps_its_older_records_and_its_retention() {
                 .any(|it| it.message.contains("shorter retention")),
             "{findings:?}"
         );
+
         east.reverse(west, 1, false).await;
+
         for _ in 0..4 {
             east.wait_for_offsets().await;
         }
+
         assert_eq!(
             east.read(EVENTS).await.values(),
             ["history", "shared", "new"]
         );
+
         east.configure(TOPIC, &[("retention.ms", "-1")]).await;
     });
 }
@@ -140,12 +150,14 @@ fn former_source_follows_a_longer_retention() {
             })
             .await
         };
+
         mirror(east, west, &[("retention.ms", "86400000")], &["shared"]).await;
         west.fail_over().await;
         west.configure(TOPIC, &[("retention.ms", "-1")]).await;
         east.reverse(west, 1, false).await;
         east.wait_for_mirror(|mirror| mirror.metadata_age_ms >= 0)
             .await;
+
         // The former source reports this only if it has taken the limit in between.
         west.configure(TOPIC, &[("retention.ms", "86400000")]).await;
         findings().await;
@@ -160,6 +172,7 @@ fn former_source_fetches_nothing_before_it_has_the_longer_retention() {
         west.fail_over().await;
         west.configure(TOPIC, &[("retention.ms", "-1")]).await;
         west.write(EVENTS, &["new"]).await;
+
         let findings = east.check_mirror(west, &[], true).await.findings;
         assert!(
             findings
@@ -167,14 +180,17 @@ fn former_source_fetches_nothing_before_it_has_the_longer_retention() {
                 .any(|it| it.message.contains("keep more records")),
             "{findings:?}"
         );
+
         // The broker that has been registered longest coordinates, and cannot read the settings.
         for node in [2, 3] {
             east.kill(node);
             east.start(node).await;
         }
+
         east.place(EVENTS, &[2, 3]).await;
         east.set_reachable(1, west, false);
         east.reverse(west, 1, false).await;
+
         let waits = |problem: &String| problem.contains("longer retention");
         east.wait_for_topics(|topic| {
             topic
@@ -183,6 +199,7 @@ fn former_source_fetches_nothing_before_it_has_the_longer_retention() {
                 .any(|it| it.problem.as_ref().is_some_and(waits))
         })
         .await;
+
         east.set_reachable(1, west, true);
         wait_for(
             async || east.read(EVENTS).await,
@@ -201,6 +218,7 @@ fn check_says_that_a_topic_which_was_deleted_during_the_failover_is_copied_anew(
         west.delete_topic("deleted").await;
         east.reverse(west, 1, false).await;
         east.fail_over().await;
+
         let findings = west.check_mirror(east, &[], true).await.findings;
         let notes: Vec<_> = findings
             .iter()
@@ -217,6 +235,7 @@ fn check_says_that_a_topic_which_was_deleted_during_the_failover_is_copied_anew(
 fn check_names_the_aborted_transaction_and_a_recovery_keeps_to_its_plan() {
     simulate(6, [ONE, ONE], async |east, west| {
         mirror(east, west, &[], &["earlier"]).await;
+
         let mut producer = east.transactional_producer("bank", Versions::NEWEST).await;
         east.send_in_transaction(&mut producer, EVENTS, &["paid"])
             .await
@@ -225,13 +244,16 @@ fn check_names_the_aborted_transaction_and_a_recovery_keeps_to_its_plan() {
         west.fail_over().await;
         east.end_transaction(&mut producer, true).await.unwrap();
         east.read_committed(EVENTS, 3).await;
+
         let plan = east
             .reverse(west, 1, false)
             .await
             .remove(0)
             .partitions
             .remove(0);
+
         assert_eq!((plan.mirrored_end, plan.aborted_from), (2, 1));
+
         let message = east
             .wait_for_failure(MirrorFailureCause::Diverged)
             .await
@@ -242,6 +264,7 @@ fn check_names_the_aborted_transaction_and_a_recovery_keeps_to_its_plan() {
             "{message}"
         );
         assert!(east.try_to_recover_at(TOPIC, 0, 3).await.is_err());
+
         east.try_to_recover_at(TOPIC, 0, 2).await.unwrap();
         east.wait_for_copy(west, EVENTS).await;
     });

@@ -16,6 +16,7 @@ fn first_copy_begins_within_a_batch_or_at_the_end_of_an_empty_log() {
             east.send(EVENTS, None, &["b", "c", "d"]).await.unwrap();
             east.delete_records(EVENTS, start).await.unwrap();
             catch_up(east, west).await;
+
             for replicas in [[2, 3, 1], [3, 1, 2]] {
                 west.place(EVENTS, &replicas).await;
                 east.write(EVENTS, &["next"]).await;
@@ -29,14 +30,18 @@ fn first_copy_begins_within_a_batch_or_at_the_end_of_an_empty_log() {
 fn log_start_of_an_idle_partition_follows_through_changes_of_leaders() {
     simulate(2, [THREE, THREE], async |east, west| {
         mirror(east, west, &[], &["a", "b", "c"]).await;
+
         for (start, replicas) in [(1, [2, 3, 1]), (2, [3, 1, 2]), (3, [1, 2, 3])] {
             until(async || east.delete_records(EVENTS, start).await).await;
+
             if start > 1 {
                 east.place(EVENTS, &replicas).await;
                 west.place(EVENTS, &replicas).await;
             }
+
             assert_eq!(west.wait_for_copy(east, EVENTS).await.start, start);
         }
+
         east.write(EVENTS, &["d"]).await;
         assert_eq!(west.wait_for_copy(east, EVENTS).await.values(), ["d"]);
     });
@@ -52,19 +57,23 @@ fn mirror_that_retention_has_overtaken_keeps_its_records_until_it_is_recovered()
             &["old"],
         )
         .await;
+
         let overtake = async {
             east.write(EVENTS, &["missed", "x", "y"]).await;
             wait_for(async || east.read(EVENTS).await, |log| log.start == 2).await;
         };
         unnoticed(east, west, true, overtake).await;
+
         assert_eq!(
             west.wait_for_failure(MirrorFailureCause::Overtaken)
                 .await
                 .recovery_offset,
             2
         );
+
         west.wait_for_offsets().await;
         assert_eq!(west.read(EVENTS).await.values(), ["old"]);
+
         west.try_to(MirrorOperation::Recover).await.unwrap();
         assert_eq!(west.wait_for_copy(east, EVENTS).await.values(), ["x", "y"]);
     });
@@ -75,12 +84,14 @@ fn copied_retention_applies_only_after_the_stop() {
     simulate(4, [ONE, ONE], async |east, west| {
         mirror(east, west, &[("retention.ms", "8000")], &["old"]).await;
         east.kill(1);
+
         // Once the record of this topic has expired, the older one would have, too.
         west.create_topic("own", 1, &[("retention.ms", "8000")])
             .await;
         west.write(("own", 0), &["younger"]).await;
         wait_for(async || west.read(("own", 0)).await, |log| log.start == 1).await;
         assert_eq!(west.read(EVENTS).await.values(), ["old"]);
+
         west.fail_over().await;
         wait_for(async || west.read(EVENTS).await, |log| log.start > 0).await;
     });
@@ -93,6 +104,7 @@ fn archive_continues_after_a_gap_with_its_records() {
         simulate(5, [ONE, THREE], async |east, west| {
             east.create_topic(TOPIC, 1, &[]).await;
             east.write(EVENTS, &["old"]).await;
+
             let mut producer = east
                 .transactional_producer("writer", Versions::NEWEST)
                 .await;
@@ -102,6 +114,7 @@ fn archive_continues_after_a_gap_with_its_records() {
             west.create_mirror(east, &[("mirror.topic.properties.exclude", "retention.ms")])
                 .await;
             west.wait_for_copy(east, EVENTS).await;
+
             let overtake = async {
                 east.end_transaction(&mut producer, false).await.unwrap();
                 east.read_committed(EVENTS, 3).await;
@@ -109,17 +122,20 @@ fn archive_continues_after_a_gap_with_its_records() {
                 east.send(EVENTS, None, &["x", "y"]).await.unwrap();
                 east.delete_records(EVENTS, start).await.unwrap();
             };
+
             unnoticed(east, west, true, overtake).await;
             assert!(
                 west.wait_for_failure(MirrorFailureCause::Overtaken)
                     .await
                     .keeps_records
             );
+
             west.try_to(MirrorOperation::Recover).await.unwrap();
             wait_for(async || west.read(EVENTS).await.end, |end| *end == 6).await;
             west.place(EVENTS, &[2, 3, 1]).await;
             east.write(EVENTS, &["next"]).await;
             assert_eq!(west.read_committed(EVENTS, 7).await, expected);
+
             let log = west.read(EVENTS).await;
             let (offset, first) = log
                 .entries
@@ -142,17 +158,20 @@ fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
             east.create_topic(TOPIC, 1, &[]).await;
             east.write(EVENTS, &["a"]).await;
             catch_up(east, west).await;
+
             let damage = async {
                 east.write(EVENTS, &["b", "c", "d"]).await;
                 east.wound_at(1, EVENTS, 2, Wound::Flip(position));
             };
             unnoticed(east, west, true, damage).await;
+
             assert_eq!(
                 west.wait_for_failure(MirrorFailureCause::Damaged)
                     .await
                     .recovery_offset,
                 3
             );
+
             west.wait_for_offsets().await;
             west.try_to(MirrorOperation::Recover).await.unwrap();
             wait_for(
@@ -179,18 +198,21 @@ fn last_batch_of_a_segment_is_not_copied_to_a_damaged_offset() {
                 &["a", "b"],
             )
             .await;
+
             let damage = async {
                 east.write(EVENTS, &["c", "d", "e"]).await;
                 // The offset 2 becomes 3.
                 east.wound_at(1, EVENTS, 2, Wound::Flip(7));
             };
             unnoticed(east, west, true, damage).await;
+
             assert_eq!(
                 west.wait_for_failure(MirrorFailureCause::Damaged)
                     .await
                     .recovery_offset,
                 3
             );
+
             west.try_to(MirrorOperation::Recover).await.unwrap();
             wait_for(
                 async || west.read(EVENTS).await,
@@ -212,6 +234,7 @@ fn gap_of_a_topic_that_is_no_longer_compacted_is_copied() {
             |log| log.values() == ["2", "4", "5"],
         )
         .await;
+
         east.configure(TOPIC, &[("cleanup.policy", "delete")]).await;
         catch_up(east, west).await;
         assert_eq!(west.read(EVENTS).await.values(), ["2", "4", "5"]);
@@ -223,6 +246,7 @@ fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
     for has_open_transaction in [false, true] {
         simulate(6, [ONE, ONE], async |east, west| {
             mirror(east, west, &[("delete.retention.ms", "1")], &["a"]).await;
+
             let hide = async {
                 if has_open_transaction {
                     let mut producer = east
@@ -234,7 +258,9 @@ fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
                 } else {
                     east.write(EVENTS, &["b"]).await;
                 }
+
                 east.write(EVENTS, &["c", "d"]).await;
+
                 // The source then passes over this batch without an error, as Kafka does at once.
                 east.wound_at(1, EVENTS, 2, Wound::Flip(65));
                 east.check_now(1, TOPIC).await;
@@ -242,12 +268,15 @@ fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
                     .await
                     .unwrap();
             };
+
             unnoticed(east, west, true, hide).await;
+
             let failed = west.wait_for_failure(MirrorFailureCause::Damaged).await;
             assert_eq!(
                 failed.recovery_offset,
                 if has_open_transaction { 2 } else { 3 }
             );
+
             if !has_open_transaction {
                 west.try_to(MirrorOperation::Recover).await.unwrap();
                 wait_for(
@@ -264,6 +293,7 @@ fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
 fn copying_continues_after_a_pause_behind_a_skipped_batch() {
     simulate(7, [ONE, ONE], async |east, west| {
         mirror(east, west, &[], &["a"]).await;
+
         let damage = async {
             east.write(EVENTS, &["b"]).await;
             east.wound_at(1, EVENTS, 1, Wound::Flip(65));
@@ -273,6 +303,7 @@ fn copying_continues_after_a_pause_behind_a_skipped_batch() {
         west.try_to(MirrorOperation::Recover).await.unwrap();
         wait_for(async || west.read(EVENTS).await, |log| log.end == 2).await;
         unnoticed(east, west, true, east.write(EVENTS, &["c"])).await;
+
         wait_for(
             async || west.read(EVENTS).await,
             |log| log.values() == ["a", "c"],

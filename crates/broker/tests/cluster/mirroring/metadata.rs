@@ -42,6 +42,7 @@ async fn setting(site: &Site<'_>, name: &str) -> String {
             },
         )
         .await;
+
     response.results[0].configs[0].value.clone().unwrap()
 }
 
@@ -64,11 +65,13 @@ fn new_topics_partitions_and_settings_follow() {
                 &["a"],
             )
             .await;
+
             assert_eq!(setting(west, "retention.ms").await, "31536000000");
             assert_eq!(
                 setting(west, "unclean.leader.election.enable").await,
                 "false"
             );
+
             west.create_topic("taken", 1, &[]).await;
             east.create_topic("taken", 1, &[]).await;
             east.write(("taken", 0), &["foreign"]).await;
@@ -76,15 +79,18 @@ fn new_topics_partitions_and_settings_follow() {
             east.add_partitions(TOPIC, 2).await.unwrap();
             east.configure(TOPIC, &[("max.message.bytes", "5000")])
                 .await;
+
             for partition in [("later", 0), (TOPIC, 1)] {
                 east.write(partition, &["b"]).await;
                 west.wait_for_copy(east, partition).await;
             }
+
             wait_for(
                 async || setting(west, "max.message.bytes").await,
                 |value| value == "5000",
             )
             .await;
+
             west.wait_for_mirror(|mirror| {
                 mirror
                     .findings
@@ -92,6 +98,7 @@ fn new_topics_partitions_and_settings_follow() {
                     .any(|it| it.topic.as_deref() == Some("taken"))
             })
             .await;
+
             west.write(("taken", 0), &["own"]).await;
             assert_eq!(west.read(("taken", 0)).await.values(), ["own"]);
         },
@@ -108,6 +115,7 @@ fn former_source_removes_nothing_while_the_two_clusters_have_opposite_cleanup_po
             west.configure(TOPIC, &[("cleanup.policy", other)]).await;
             east.reverse(west, 1, false).await;
             wait_for(policy, String::is_empty).await;
+
             let obstacles = east.try_to_cut_over().await.unwrap().obstacles;
             assert!(
                 obstacles
@@ -115,6 +123,7 @@ fn former_source_removes_nothing_while_the_two_clusters_have_opposite_cleanup_po
                     .any(|it| it.contains("does not take cleanup.policy")),
                 "{obstacles:?}"
             );
+
             east.configure(TOPIC, &[("cleanup.policy", other)]).await;
             east.cut_over().await;
             assert_eq!(policy().await, other);
@@ -136,17 +145,20 @@ fn quotas_follow_and_those_of_the_destination_stay() {
     simulate(2, [ONE, ONE], async |east, west| {
         set_quota(west, "own", Some(1.0)).await;
         west.create_mirror(east, &[]).await;
+
         let sum = async || {
             let entries = west
                 .call_any(1, &DescribeClientQuotasRequest::default())
                 .await
                 .entries
                 .unwrap();
+
             entries
                 .iter()
                 .map(|entry| entry.values[0].value)
                 .sum::<f64>()
         };
+
         for limit in [Some(1000.0), Some(2000.0), None] {
             set_quota(east, "copied", limit).await;
             wait_for(sum, |sum| *sum == 1.0 + limit.unwrap_or_default()).await;
@@ -165,6 +177,7 @@ async fn add_acl(site: &Site<'_>, host: &str, permission_type: i8) {
         operation: 2,
         permission_type,
     }];
+
     assert_eq!(
         site.call_any(3, &CreateAclsRequest { creations })
             .await
@@ -184,6 +197,7 @@ async fn remove_acl(site: &Site<'_>, host: &str) {
         operation: ANY,
         permission_type: ANY,
     }];
+
     assert_eq!(
         site.call_any(3, &DeleteAclsRequest { filters })
             .await
@@ -204,6 +218,7 @@ async fn hosts_with_acls(site: &Site<'_>) -> Vec<String> {
         operation: ANY,
         permission_type: ANY,
     };
+
     let resources = site.call_any(3, &request).await.resources;
     let mut hosts: Vec<_> = resources
         .into_iter()
@@ -211,6 +226,7 @@ async fn hosts_with_acls(site: &Site<'_>) -> Vec<String> {
         .map(|acl| acl.host)
         .collect();
     hosts.sort();
+
     hosts
 }
 
@@ -226,9 +242,11 @@ fn acls_follow_and_a_denied_client_stays_denied_at_every_step() {
             let denied = "10.0.0.201";
             let removed = "10.0.0.202";
             let own = "10.0.0.203";
+
             for (host, permission) in [("*", ALLOW), (denied, DENY), (removed, DENY)] {
                 add_acl(east, host, permission).await;
             }
+
             let network = Arc::clone(&west.world().network);
             let mut client = Client::new(
                 network
@@ -236,6 +254,7 @@ fn acls_follow_and_a_denied_client_stays_denied_at_every_step() {
                     .await
                     .unwrap(),
             );
+
             let read = async {
                 let mut answer = ErrorCode::UnknownTopicOrPartition;
                 while matches!(
@@ -244,18 +263,22 @@ fn acls_follow_and_a_denied_client_stays_denied_at_every_step() {
                 ) {
                     answer = error(client.fetch(TOPIC, 0, 0, -1).await.unwrap().error_code);
                 }
+
                 answer
             };
+
             let operate = async {
                 mirror(east, west, &[], &["secret"]).await;
                 add_acl(west, own, DENY).await;
                 assert_eq!(hosts_with_acls(west).await, ["*", denied, removed, own]);
+
                 remove_acl(east, removed).await;
                 wait_for(
                     async || hosts_with_acls(west).await,
                     |hosts| *hosts == ["*", denied, own],
                 )
                 .await;
+
                 east.kill(1);
                 west.wait_for_mirror(|mirror| mirror.metadata_age_ms > 5000)
                     .await;
@@ -264,6 +287,7 @@ fn acls_follow_and_a_denied_client_stays_denied_at_every_step() {
                 west.write(EVENTS, &["another"]).await;
                 assert_eq!(hosts_with_acls(west).await, ["*", denied, own]);
             };
+
             tokio::select! {
                 biased;
                 answer = read => panic!("the denied client gets {answer:?}"),

@@ -26,11 +26,13 @@ fn offset_and_log_start_wait_for_lagging_output() {
             east.write(OUTPUT, &["from a"]).await;
             until(async || east.commit(GROUP, EVENTS, 1).await).await;
             catch_up(east, west).await;
+
             wait_for(
                 async || west.offset(GROUP, EVENTS).await,
                 |offset| *offset == 1,
             )
             .await;
+
             west.place(OUTPUT, &[2, 3]).await;
             west.kill(3);
             east.write(OUTPUT, &["from b"]).await;
@@ -40,6 +42,7 @@ fn offset_and_log_start_wait_for_lagging_output() {
                 .await;
             east.kill(1);
             assert_eq!(west.read(OUTPUT).await.values(), ["from a"]);
+
             tokio::join!(west.fail_over(), west.start(3));
             assert_eq!(west.offset(GROUP, EVENTS).await, 1);
             assert_eq!(west.read(EVENTS).await.values(), ["a", "b"]);
@@ -51,6 +54,7 @@ fn offset_and_log_start_wait_for_lagging_output() {
 fn offset_follows_a_reset_and_a_deletion_but_not_beyond_the_records() {
     simulate(2, [ONE, ONE], async |east, west| {
         mirror(east, west, &[], &["a", "b", "c"]).await;
+
         for offset in [2, 1] {
             until(async || east.commit(GROUP, EVENTS, offset).await).await;
             wait_for(
@@ -59,10 +63,13 @@ fn offset_follows_a_reset_and_a_deletion_but_not_beyond_the_records() {
             )
             .await;
         }
+
         east.commit(GROUP, EVENTS, 100).await.unwrap();
         west.wait_for_offsets().await;
         assert!(west.offset(GROUP, EVENTS).await <= 3);
+
         west.commit("own", EVENTS, 1).await.unwrap();
+
         east.call_any(
             2,
             &DeleteGroupsRequest {
@@ -70,6 +77,7 @@ fn offset_follows_a_reset_and_a_deletion_but_not_beyond_the_records() {
             },
         )
         .await;
+
         wait_for(
             async || west.offset(GROUP, EVENTS).await,
             |copy| *copy == -1,
@@ -83,14 +91,17 @@ fn offset_follows_a_reset_and_a_deletion_but_not_beyond_the_records() {
 fn group_that_is_ahead_here_outlasts_its_deletion_at_the_source() {
     simulate(2, [ONE, ONE], async |east, west| {
         east.create_topic(TOPIC, 2, &[]).await;
+
         for partition in [EVENTS, OUTPUT] {
             east.write(partition, &["a", "b"]).await;
             until(async || east.commit(GROUP, partition, 1).await).await;
         }
+
         catch_up(east, west).await;
         west.wait_for_offsets().await;
         west.commit(GROUP, EVENTS, 2).await.unwrap();
         west.wait_for_offsets().await;
+
         east.call_any(
             2,
             &DeleteGroupsRequest {
@@ -98,7 +109,9 @@ fn group_that_is_ahead_here_outlasts_its_deletion_at_the_source() {
             },
         )
         .await;
+
         west.wait_for_offsets().await;
+
         assert_eq!(
             (
                 west.offset(GROUP, EVENTS).await,
@@ -113,6 +126,7 @@ fn group_that_is_ahead_here_outlasts_its_deletion_at_the_source() {
 fn start_offset_of_a_share_group_follows() {
     simulate(3, [ONE, ONE], async |east, west| {
         mirror(east, west, &[], &["a", "b", "c"]).await;
+
         let role = Role::GroupCoordinator(GROUP);
         for offset in [1, 2] {
             until(async || {
@@ -122,6 +136,7 @@ fn start_offset_of_a_share_group_follows() {
                 .await
             })
             .await;
+
             let lag = async || {
                 west.ask(role, async |client| client.share_lag(GROUP, TOPIC, 0).await)
                     .await
@@ -142,12 +157,14 @@ fn group_that_is_ahead_here_keeps_its_offset_until_the_operator_chooses() {
             west.commit(GROUP, EVENTS, 3).await.unwrap();
             west.kill(1);
             west.start(1).await;
+
             let refusal = wait_for(
                 async || west.try_to_cut_over().await,
                 |it| it.as_ref().is_ok_and(|it| it.needs_choice),
             );
             assert!(refusal.await.unwrap().obstacles[0].contains(GROUP));
             assert_eq!(west.offset(GROUP, EVENTS).await, 3);
+
             let choice = CutOverMirrorRequest {
                 kept_groups: kept.into(),
                 copied_groups: copied.into(),
@@ -190,12 +207,14 @@ fn offset_that_exists_only_here_needs_a_choice_and_is_named_without_the_source()
         east.kill(1);
         west.kill(1);
         west.start(1).await;
+
         west.wait_for_mirror(|it| {
             it.findings
                 .iter()
                 .any(|it| it.group.as_deref() == Some(GROUP))
         })
         .await;
+
         east.start(1).await;
         wait_for(
             async || west.try_to_cut_over().await,
@@ -203,6 +222,7 @@ fn offset_that_exists_only_here_needs_a_choice_and_is_named_without_the_source()
         )
         .await
         .unwrap();
+
         let choice = CutOverMirrorRequest {
             copied_groups: GROUP.into(),
             ..Default::default()
@@ -233,10 +253,12 @@ fn share_group_that_has_read_a_topic_only_here_needs_a_choice() {
                 .await
                 .ok()
         };
+
         for topic in [TOPIC, "tried"] {
             east.create_topic(topic, 1, &[]).await;
             east.write((topic, 0), &["a", "b"]).await;
         }
+
         until(async || {
             east.ask(role, async |it| {
                 it.alter_share_offset(GROUP, TOPIC, 1).await
@@ -244,8 +266,10 @@ fn share_group_that_has_read_a_topic_only_here_needs_a_choice() {
             .await
         })
         .await;
+
         catch_up(east, west).await;
         wait_for(async || lag(TOPIC).await, |lag| *lag == Some(1)).await;
+
         until(async || {
             west.ask(role, async |it| {
                 it.alter_share_offset(GROUP, "tried", 1).await
@@ -253,11 +277,13 @@ fn share_group_that_has_read_a_topic_only_here_needs_a_choice() {
             .await
         })
         .await;
+
         let refusal = wait_for(
             async || west.try_to_cut_over().await,
             |it| it.as_ref().is_ok_and(|it| it.needs_choice),
         );
         assert!(refusal.await.unwrap().obstacles[0].contains(GROUP));
+
         let choice = CutOverMirrorRequest {
             copied_groups: GROUP.into(),
             ..Default::default()
@@ -289,7 +315,9 @@ fn check_names_what_stays_behind() {
             for topic in [TOPIC, "__own"] {
                 east.create_topic(topic, 1, &[]).await;
             }
+
             until(async || east.commit(GROUP, EVENTS, 0).await).await;
+
             let settings = [
                 ("groups.include", "reader"),
                 ("topics.exclude", "__.*,private-*"),

@@ -18,6 +18,7 @@ async fn wait_until_remote(site: &Site<'_>, node: u8, value: &str) {
         |log| log.values().contains(&value),
     )
     .await;
+
     wait_for(
         async || site.stored(node, EVENTS, 0),
         |log| !log.values().contains(&value),
@@ -62,10 +63,13 @@ fn tiered_mirror_uploads_moves_and_stops() {
             mirror(east, west, SMALL_SEGMENTS, &["a"]).await;
             west.place(EVENTS, &[1]).await;
             west.configure(TOPIC, TIERED).await;
+
             let producer = Some((east.producer_id().await, 0));
             east.send(EVENTS, producer, &["b"]).await.unwrap();
+
             for (node, record, sealed) in [(1, "c", "b"), (2, "d", "c")] {
                 west.place(EVENTS, &[node.into()]).await;
+
                 // Records that arrive together share a segment.
                 wait_for(
                     async || west.read(EVENTS).await,
@@ -75,12 +79,15 @@ fn tiered_mirror_uploads_moves_and_stops() {
                 east.write(EVENTS, &[record]).await;
                 wait_until_remote(west, node, sealed).await;
             }
+
             east.delete_records(EVENTS, 1).await.unwrap();
+
             let original = east.read(EVENTS).await;
             wait_for(async || west.read(EVENTS).await, |copy| *copy == original).await;
             west.fail_over().await;
             west.write(EVENTS, &["e", "f"]).await;
             wait_until_remote(west, 2, "e").await;
+
             // The new replica never has the reset on its disk.
             west.place(EVENTS, &[3]).await;
             until(async || west.send(EVENTS, producer, &["g"]).await).await;
@@ -111,10 +118,12 @@ fn former_source_does_not_serve_uploaded_records_that_it_has_given_up() {
                 &["history", "shared"],
             )
             .await;
+
             west.fail_over().await;
             east.write(EVENTS, &["x", "y", "z"]).await;
             wait_until_remote(east, 1, "y").await;
             west.write(EVENTS, &["a", "b", "c"]).await;
+
             // Only the former source has the first record.
             until(async || west.delete_records(EVENTS, 1).await).await;
             east.reverse(west, 1, true).await;

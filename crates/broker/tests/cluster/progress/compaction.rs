@@ -44,6 +44,7 @@ impl Progress<'_> {
                 })
                 .await
             };
+
             wait_for(lift, |answer| *answer == Ok(None)).await.unwrap();
         }
     }
@@ -60,6 +61,7 @@ impl Progress<'_> {
                 ],
             )
             .await;
+
         if !topic.is_internal {
             self.site.configure(name, &[("segment.ms", "1")]).await;
             for _ in 0..RECORDS {
@@ -73,6 +75,7 @@ impl Progress<'_> {
             .iter()
             .map(|partition| partition.partition_index);
         join_all(partitions.map(|index| self.wait_for_compaction(name, index))).await;
+
         if name == LEDGER {
             self.check_deletion(topic).await;
         }
@@ -88,12 +91,14 @@ impl Progress<'_> {
         for node in self.site.nodes() {
             let find = || log_in(&self.folders(node, topic, index)).and_then(replaced_offset);
             self.site.count("compactions awaited", find().is_some());
+
             while let Some(offset) = find() {
                 let is_in_time = started.elapsed() <= limit;
                 assert!(
                     is_in_time,
                     "node {node} keeps the replaced record {offset} of {topic}-{index} for {limit:?}"
                 );
+
                 sleep(LOOK_INTERVAL).await;
             }
         }
@@ -109,6 +114,7 @@ impl Progress<'_> {
                 .flat_map(|it| self.folders(node, name, it.partition_index))
                 .collect()
         };
+
         let set_aside = self
             .site
             .nodes()
@@ -118,9 +124,11 @@ impl Progress<'_> {
             .count("replaced logs of a deleted topic", set_aside.count());
 
         let delay = self.settings(name).await.file_delete_delay;
+
         if let Some(objects) = &self.site.objects {
             objects.exempt.set(Some(topic.topic_id));
         }
+
         self.site.delete_topic(name).await;
 
         let limit = self.time("log.retention.check.interval.ms") + delay + self.slack();

@@ -70,6 +70,7 @@ pub(crate) async fn watch_expiry(stage: &Stage<'_>) -> Infallible {
                 .site
                 .count("expired segments freed during routine work", freed_count);
         }
+
         sleep(LOOK_INTERVAL).await;
     }
 }
@@ -96,12 +97,15 @@ impl Progress<'_> {
                 let has_all_expired = last_write.elapsed() > LAST_RETENTION;
                 self.site
                     .count("expired segments freed in the end", expiry.look().await);
+
                 if has_all_expired && expiry.is_done_with(retention_ms) {
                     return;
                 }
+
                 sleep(LOOK_INTERVAL).await;
             }
         });
+
         join_all(partitions).await;
     }
 
@@ -131,6 +135,7 @@ impl<'a> Expiry<'a> {
         else {
             return false;
         };
+
         let has_all_nodes = nodes.len() == usize::from(self.progress.site.layout.nodes);
         has_all_nodes && settings.retention_ms == Some(retention_ms) && self.leftovers.is_empty()
     }
@@ -142,6 +147,7 @@ impl<'a> Expiry<'a> {
             self.situation = situation;
             self.leftovers.clear();
         }
+
         let Some(situation) = &self.situation else {
             return 0;
         };
@@ -151,6 +157,7 @@ impl<'a> Expiry<'a> {
             .leftovers
             .extract_if(.., |leftover, _| !found.contains(leftover))
             .count();
+
         for leftover in found {
             self.leftovers.entry(leftover).or_insert_with(Instant::now);
         }
@@ -242,6 +249,7 @@ impl<'a> Expiry<'a> {
             let log_bytes = log_in(&folders).map_or(0, Folder::live_bytes);
             for folder in &folders {
                 let path = || folder.path.display().to_string();
+
                 match folder.kind {
                     FolderKind::Log | FolderKind::Passing => {
                         let expired = folder
@@ -267,6 +275,7 @@ impl<'a> Expiry<'a> {
                 }
             }
         }
+
         leftovers
     }
 
@@ -308,14 +317,17 @@ impl<'a> Expiry<'a> {
         let mut size_bytes = log.live_bytes();
         for segment in log.live_segments() {
             size_bytes -= segment.size_bytes;
+
             let is_beyond_size = settings
                 .retention_bytes
                 .is_some_and(|limit| size_bytes >= limit);
             if !is_beyond_size && !self.has_expired(*leader, segment.newest_ms, settings) {
                 break;
             }
+
             end = segment.end_offset;
         }
+
         end
     }
 }

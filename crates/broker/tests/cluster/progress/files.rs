@@ -80,6 +80,7 @@ fn read_segment(disk: &dyn Disk, folder: &Path, name: &str) -> Option<Segment> {
         .iter()
         .map(|batch| BatchHeader::decode(batch).unwrap())
         .collect();
+
     Some(Segment {
         base_offset: base_offset.parse().unwrap(),
         // The offsets in a segment that was set aside may be damaged.
@@ -109,6 +110,7 @@ impl Progress<'_> {
             let Some(suffix) = entry.name.strip_prefix(&partition) else {
                 continue;
             };
+
             let path = Path::new(DATA).join(&entry.name);
             let files = disk.list(&path).unwrap();
 
@@ -140,6 +142,7 @@ impl Progress<'_> {
                 segments,
             });
         }
+
         folders
     }
 }

@@ -21,6 +21,7 @@ impl Progress<'_> {
                 "the status of cluster {} keeps {problem}",
                 self.site.index
             );
+
             sleep(4 * LOOK_INTERVAL).await;
         }
     }
@@ -35,6 +36,7 @@ impl Progress<'_> {
 
         let mut findings = health.findings();
         findings.retain(|finding| !self.awaits_operator(finding));
+
         if findings.is_empty() {
             Ok(())
         } else {
@@ -44,6 +46,7 @@ impl Progress<'_> {
 
     fn awaits_operator(self, finding: &Finding) -> bool {
         let scenario = self.stage.scenario;
+
         match finding {
             Finding::ClockAhead { broker, .. } | Finding::ClockBehind { broker, .. } => {
                 let machine = self.site.machine(u8::try_from(*broker).unwrap());

@@ -43,6 +43,7 @@ impl Site<'_> {
                 .into_iter()
                 .find(|entry| entry.partition_index == partition.1)
                 .ok_or(None)?;
+
             let is_known = entry.partition_count == 1 && entry.unknown_partitions == 0;
             if is_known && entry.pending_bytes == 0 {
                 Ok(())
@@ -71,6 +72,7 @@ impl Site<'_> {
                 Err(format!("{partition:?} ends at {} of {known_end}", log.end))
             }
         });
+
         let log = log.await;
         self.check_against_model("at the leader", partition, &log, 0);
         log
@@ -81,6 +83,7 @@ impl Site<'_> {
         let (log, replicas) = until(async || {
             let nodes = self.wait_until_in_sync(partition).await;
             let log = self.check_log(partition).await;
+
             // A replaced leader may have been the only one to get a DeleteRecords request. The model checks its start.
             let stored = |node| {
                 (
@@ -92,6 +95,7 @@ impl Site<'_> {
                     ),
                 )
             };
+
             let replicas: Vec<_> = nodes.into_iter().map(stored).collect();
             match replicas.iter().find(|(_, replica)| replica.end != log.end) {
                 Some((node, Log { end, .. })) => Err(format!(
@@ -102,10 +106,12 @@ impl Site<'_> {
             }
         })
         .await;
+
         let uploaded_end = self.manifest(partition).await.offsets.end.0;
         for (node, replica) in &replicas {
             self.check_against_model(&format!("on disk {node}"), partition, replica, uploaded_end);
         }
+
         log
     }
 
@@ -120,6 +126,7 @@ impl Site<'_> {
             Option::is_none,
         )
         .await;
+
         self.machines()
             .into_iter()
             .for_each(|machine| self.world().may_fail(machine, false));

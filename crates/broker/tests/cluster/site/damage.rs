@@ -49,6 +49,7 @@ impl Site<'_> {
                 .disk(self.machine(node))
                 .read_to_end(&path)
                 .unwrap();
+
             let mut start = 0;
             while let Ok(Some(header)) = BatchHeader::decode_complete(&bytes[start..]) {
                 let end = start + header.size_bytes();
@@ -60,14 +61,17 @@ impl Site<'_> {
                     offsets,
                     epoch,
                 });
+
                 start = end;
             }
         }
+
         batches
     }
 
     pub(crate) fn wound(&self, node: u8, batch: &StoredBatch, wound: Wound) {
         tracing::info!(node, ?batch, ?wound, "damaging");
+
         let disk = self.world().disk(self.machine(node)).clone();
         let folder = batch.path.parent().unwrap();
         let remove = |suffixes: &[&str]| {
@@ -75,6 +79,7 @@ impl Site<'_> {
                 .iter()
                 .for_each(|it| drop(disk.remove_file(&batch.path.with_extension(it))))
         };
+
         match wound {
             Wound::Flip(at) => disk.flip_bit(&batch.path, batch.bytes.start + at),
             Wound::Cut(at) => {
@@ -88,6 +93,7 @@ impl Site<'_> {
             Wound::FlipIndex(suffix) => {
                 let path = batch.path.with_extension(suffix);
                 let bytes = disk.read_to_end(&path).unwrap_or_default();
+
                 // The index of the active segment ends with unused space.
                 if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
                     disk.flip_bit(&path, usize::try_from(self.below(last as u64 + 1)).unwrap());
@@ -95,6 +101,7 @@ impl Site<'_> {
             }
             Wound::LostFolder => return disk.remove_directory_all(folder).unwrap(),
         }
+
         disk.sync_directory(folder).unwrap();
     }
 
@@ -114,6 +121,7 @@ impl Site<'_> {
         })
         .await;
         assert_eq!(response.error_code, 0);
+
         response
     }
 
@@ -170,6 +178,7 @@ impl Site<'_> {
             end_offset: lost.end_offset,
             ignores_absent,
         };
+
         succeeded(self.call(node, 0, &request).await?.error_code)
     }
 

@@ -59,6 +59,7 @@ fn connecting(
         name: name.to_owned(),
         value: Some(value.to_owned()),
     });
+
     AlterMirrorRequest {
         source_cluster_id: source.cluster_id(),
         configs: configs.collect(),
@@ -72,6 +73,7 @@ impl Site<'_> {
             self.ask_any(async |it| it.try_to_create_topic(name, partitions, -1, settings).await)
                 .await
         };
+
         // An earlier attempt may have lost its response.
         let exists = |code: i16| code == 0 || code == ErrorCode::TopicAlreadyExists.code();
         wait_for(create, |answer| {
@@ -149,6 +151,7 @@ impl Site<'_> {
             Option::is_some,
         )
         .await;
+
         let placement = async || until(async || self.placement(partition).await).await;
         wait_for(placement, |it| {
             it.replica_nodes == replicas && it.isr_nodes.len() == replicas.len()
@@ -189,6 +192,7 @@ impl Site<'_> {
             )
             .await
         };
+
         wait_for(claim, |response| response.error_code == 0)
             .await
             .problem
@@ -198,6 +202,7 @@ impl Site<'_> {
     /// Upgrades or downgrades a feature.
     pub(crate) async fn set_feature(&self, name: &str, level: i16) {
         const SAFE_DOWNGRADE: i8 = 2;
+
         let feature = name.to_owned();
         let upgrade_type = if level == 0 { SAFE_DOWNGRADE } else { 1 };
         let update = FeatureUpdateKey {
@@ -206,6 +211,7 @@ impl Site<'_> {
             upgrade_type,
             ..Default::default()
         };
+
         let feature_updates = vec![update];
         let request = UpdateFeaturesRequest {
             timeout_ms: 1000,
@@ -218,6 +224,7 @@ impl Site<'_> {
     async fn send_change(&self, request: &AlterMirrorRequest) -> Result<(), String> {
         let response = self.call_any(0, request).await;
         tracing::info!(site = self.index, operation = ?MirrorOperation::from_code(request.operation), ?response);
+
         let is_done =
             response.error_code == 0 && response.topics.iter().all(|topic| topic.error_code == 0);
         if is_done {
@@ -233,6 +240,7 @@ impl Site<'_> {
             let Err(refusal) = self.send_change(request).await else {
                 return Ok(());
             };
+
             if self
                 .describe()
                 .await
@@ -255,6 +263,7 @@ impl Site<'_> {
 
     pub(crate) async fn create_mirror(&self, source: &Site<'_>, settings: Settings<'_>) {
         self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
+
         let replicas = self.layout.nodes.to_string();
         let settings = [settings, &[("mirror.replication.factor", &replicas)]].concat();
         self.change_to(
@@ -275,6 +284,7 @@ impl Site<'_> {
 
     pub(crate) async fn make_read_only(&self, topics: &[&str]) {
         self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
+
         let topics = topics.iter().map(|name| AlteredTopic {
             name: (*name).to_owned(),
             ..Default::default()
@@ -318,6 +328,7 @@ impl Site<'_> {
             .call(self.mirror_coordinator().await, 0, &request)
             .await;
         tracing::info!(site = self.index, ?response, "cut-over");
+
         response
     }
 
@@ -329,6 +340,7 @@ impl Site<'_> {
                 .any(|it| it.state == MirrorState::Stopped.code())
         })
         .await;
+
         self.wait_for_topics(|topic| topic.state == MirrorState::Stopped.code())
             .await;
     }
@@ -349,6 +361,7 @@ impl Site<'_> {
                 value: it.value.unwrap(),
             })
             .collect();
+
         self.call_any(
             0,
             &CheckMirrorRequest {
@@ -380,6 +393,7 @@ impl Site<'_> {
         follows_retention: impl Fn(&str) -> bool,
     ) -> Vec<ReversibleTopic> {
         self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
+
         let check = async || self.check_mirror(source, &[], true).await;
         let checked = wait_for(check, |it| it.reversible_topics.len() == topic_count)
             .await
@@ -394,6 +408,7 @@ impl Site<'_> {
             follows_retention: follows_retention(&it.name),
             ..Default::default()
         });
+
         let topics = Some(topics.collect());
         let request = AlterMirrorRequest {
             topics,
@@ -401,6 +416,7 @@ impl Site<'_> {
             ..connecting(MirrorOperation::Reverse, source, &[])
         };
         self.change_to(MirrorState::Mirroring, &request).await;
+
         checked
     }
 
@@ -419,6 +435,7 @@ impl Site<'_> {
             recovery_offsets,
             ..Default::default()
         };
+
         self.send_change(&AlterMirrorRequest {
             topics: Some(vec![topic]),
             ..request(MirrorOperation::Recover)
@@ -484,6 +501,7 @@ impl Site<'_> {
                     .unwrap_or_default(),
             )
         };
+
         wait_for(fresh, |(passed_ms, it)| {
             it.mirrors
                 .iter()
@@ -527,6 +545,7 @@ impl Site<'_> {
                 .iter()
                 .any(|it| it.failure_cause == cause.code())
         };
+
         self.wait_for_topics(has_failed)
             .await
             .remove(0)

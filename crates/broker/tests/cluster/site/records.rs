@@ -103,7 +103,9 @@ impl Log {
         while let Some(batch) = next_batch(&mut bytes) {
             let header = BatchHeader::decode(&batch).unwrap();
             assert!(crc_is_right(&batch), "{header:?}");
+
             self.end = self.end.max(header.last_offset() + 1);
+
             for record in records(&batch)
                 .unwrap()
                 .into_iter()
@@ -120,6 +122,7 @@ impl Log {
                     Some(10_000) => Content::Reset,
                     Some(other) => panic!("a control record has the type {other}"),
                 };
+
                 let entry = Entry {
                     epoch: header.partition_leader_epoch,
                     producer: (
@@ -131,6 +134,7 @@ impl Log {
                     timestamp: record.timestamp,
                     content,
                 };
+
                 self.entries.insert(record.offset, entry);
             }
         }
@@ -159,9 +163,11 @@ impl Site<'_> {
         records: &[&str],
     ) -> Answer<i64> {
         let mut batch = BatchBuilder::new(Compression::None);
+
         if let Some((id, sequence)) = producer {
             batch = batch.producer(id, 0, sequence);
         }
+
         for (key, value) in records.iter().copied().map(key_and_value) {
             batch.record(
                 self.now_ms(),
@@ -170,6 +176,7 @@ impl Site<'_> {
                 &[],
             );
         }
+
         self.ask(Role::Leader(to.0, to.1), async |client| {
             client.produce_batch(to.0, to.1, batch.build()).await
         })
@@ -215,6 +222,7 @@ impl Site<'_> {
         self.ask(coordinator, async |client| by.add(client, to.0, to.1).await)
             .await?;
         by.timestamp_ms = self.now_ms();
+
         self.ask(Role::Leader(to.0, to.1), async |client| {
             by.produce_records(client, to.0, to.1, &records).await
         })
@@ -238,6 +246,7 @@ impl Site<'_> {
                 Ok(commit.await.map_err(ErrorCode::code))
             },
         );
+
         commit.await
     }
 
@@ -270,6 +279,7 @@ impl Site<'_> {
             topics,
             timeout_ms: 1000,
         };
+
         self.ask(Role::Leader(topic, partition_index), async |client| {
             let response: DeleteRecordsResponse =
                 client.call(ApiKey::DeleteRecords, 2, &request).await?;
@@ -299,6 +309,7 @@ impl Site<'_> {
             topics,
             ..Default::default()
         };
+
         self.ask(Role::GroupCoordinator(group), async |client| {
             let response: OffsetCommitResponse =
                 client.call(ApiKey::OffsetCommit, 8, &request).await?;
@@ -342,6 +353,7 @@ impl Site<'_> {
             topics,
             ..Default::default()
         };
+
         self.ask(Role::Leader(topic, partition_index), async |client| {
             let response: ListOffsetsResponse =
                 client.call(ApiKey::ListOffsets, 7, &request).await?;
@@ -351,6 +363,7 @@ impl Site<'_> {
                 ErrorCode::CorruptMessage.code(),
                 "{topic} at {timestamp}"
             );
+
             unless_failed(answer.error_code, answer.offset)
         })
         .await
@@ -375,6 +388,7 @@ impl Site<'_> {
             replica_id: -1,
             topics,
         };
+
         let ask = async || {
             self.ask(Role::Leader(topic, partition), async |client| {
                 let response: OffsetForLeaderEpochResponse = client
@@ -385,6 +399,7 @@ impl Site<'_> {
             })
             .await
         };
+
         wait_for(ask, |end| end.is_ok_and(|end| end >= 0))
             .await
             .unwrap()
@@ -405,6 +420,7 @@ impl Site<'_> {
             fetch_offset,
             ..Default::default()
         };
+
         // Some responses end within a segment, and within a batch.
         let partition_max_bytes = if fetch_offset % 5 == 4 { 200 } else { 4096 };
         let partitions = vec![FetchPartition {
@@ -423,6 +439,7 @@ impl Site<'_> {
             }],
             ..FetchRequest::default()
         };
+
         let fetch = async |client: &mut Client| client.call(ApiKey::Fetch, 12, &request).await;
         let mut response: FetchResponse = self.ask_node(node, REQUEST_TIMEOUT, fetch).await?;
         Ok(response.responses.remove(0).partitions.remove(0))
@@ -446,20 +463,24 @@ impl Site<'_> {
                 partitions,
                 ..Default::default()
             }];
+
             let request = FetchRequest {
                 replica_id: -1,
                 session_epoch: -1,
                 topics,
                 ..Default::default()
             };
+
             let fetch = self.ask(Role::Leader(topic, partition), async |client| {
                 // Followers refuse this version.
                 let mut response: FetchResponse = client.call(ApiKey::Fetch, 10, &request).await?;
                 let data = response.responses.remove(0).partitions.remove(0);
                 unless_failed(data.error_code, data)
             });
+
             let data = fetch.await?;
             log.append(data.records.unwrap_or_default());
+
             if log.end >= data.high_watermark {
                 return Ok(log);
             }
@@ -481,9 +502,11 @@ impl Site<'_> {
             // It fetches each remote segment in turn.
             let read_all =
                 async |client: &mut Client| client.read_committed(topic, index, start).await;
+
             self.ask_within(Role::Leader(topic, index), CALL_TIMEOUT, read_all)
                 .await
         };
+
         wait_for(read, |it| {
             it.as_ref().is_ok_and(|it| it.last_stable_offset >= end)
         })
@@ -499,6 +522,7 @@ impl Site<'_> {
             .disk(self.machine(node))
             .list(&folder)
             .unwrap_or_default();
+
         files
             .iter()
             .filter(|file| file.name.ends_with(".log"))
@@ -534,6 +558,7 @@ impl Site<'_> {
                     .into(),
             );
         }
+
         log
     }
 
@@ -546,6 +571,7 @@ impl Site<'_> {
             .map(|batch| batch.len() as u64)
             .collect();
         sizes.pop();
+
         disk.open(&path, OpenMode::ReadWrite)
             .unwrap()
             .set_size(sizes.into_iter().sum())
@@ -559,6 +585,7 @@ impl Site<'_> {
             it.leader_id > 0 && it.isr_nodes.len() == it.replica_nodes.len()
         })
         .await;
+
         whole
             .replica_nodes
             .into_iter()
@@ -577,8 +604,10 @@ impl Site<'_> {
                     self.read(partition).await,
                 )
             };
+
             wait_for(both, |(stored, served)| stored == served).await;
         }
+
         log
     }
 }

@@ -40,6 +40,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 count: 2 + i32::from(version),
                 assignments: None,
             };
+
             encode(
                 &CreatePartitionsRequest {
                     topics: vec![topic],
@@ -55,6 +56,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 partitions: vec![0],
             };
             let topic_partitions = Some(vec![topic]);
+
             encode(
                 &ElectLeadersRequest {
                     topic_partitions,
@@ -73,6 +75,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 name: TOPIC.to_owned(),
                 partitions,
             }];
+
             encode(
                 &AlterPartitionReassignmentsRequest {
                     timeout_ms: 1000,
@@ -87,6 +90,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 name: TOPIC.to_owned(),
                 partition_indexes: vec![0],
             };
+
             encode(
                 &ListPartitionReassignmentsRequest {
                     timeout_ms: 1000,
@@ -105,6 +109,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 resource_name: TOPIC.to_owned(),
                 configs: vec![config],
             };
+
             encode(
                 &AlterConfigsRequest {
                     resources: vec![resource],
@@ -124,6 +129,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 resource_name: TOPIC.to_owned(),
                 configs: vec![config],
             };
+
             encode(
                 &IncrementalAlterConfigsRequest {
                     resources: vec![resource],
@@ -144,6 +150,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 match_type: 0,
                 r#match: Some(USER.to_owned()),
             }];
+
             encode(
                 &DescribeClientQuotasRequest {
                     components,
@@ -166,6 +173,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 entity: vec![user],
                 ops: vec![rate],
             }];
+
             encode(
                 &AlterClientQuotasRequest {
                     entries,
@@ -188,6 +196,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 salt: Bytes::from_static(b"salt"),
                 salted_password: Bytes::from_static(b"password"),
             };
+
             let request = AlterUserScramCredentialsRequest {
                 upsertions: vec![upsertion],
                 deletions: Vec::new(),
@@ -204,6 +213,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 permission_type: 1,
                 ..Default::default()
             };
+
             encode(&request, version)
         }
         ApiKey::CreateAcls => {
@@ -216,6 +226,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 permission_type: 3,
                 ..Default::default()
             };
+
             encode(
                 &CreateAclsRequest {
                     creations: vec![creation; 2],
@@ -230,6 +241,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 permission_type: 1,
                 ..Default::default()
             };
+
             encode(
                 &DeleteAclsRequest {
                     filters: vec![filter; 2],
@@ -252,6 +264,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 max_version_level: 33,
                 ..Default::default()
             };
+
             encode(
                 &UpdateFeaturesRequest {
                     feature_updates: vec![update],
@@ -311,6 +324,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
             decode::<$response>(body, version)
         };
     }
+
     match api {
         ApiKey::CreatePartitions => decode!(CreatePartitionsResponse)
             .results
@@ -332,6 +346,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
                 .responses
                 .into_iter()
                 .flat_map(|topic| topic.partitions);
+
             partitions
                 .map(|partition| partition.error_code)
                 .chain([response.error_code])
@@ -388,6 +403,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
                 .topics
                 .into_iter()
                 .flat_map(|topic| topic.partitions);
+
             partitions
                 .map(|partition| partition.error_code)
                 .chain([response.error_code])

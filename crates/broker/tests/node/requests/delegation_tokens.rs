@@ -9,6 +9,7 @@ use super::{decode, encode};
 /// Builds the body of a request.
 pub fn request(api: ApiKey, version: i16) -> Bytes {
     let hmac = Bytes::from_static(b"unknown");
+
     match api {
         ApiKey::CreateDelegationToken => encode(
             &CreateDelegationTokenRequest {

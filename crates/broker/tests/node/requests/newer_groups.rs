@@ -14,6 +14,7 @@ const STREAMS_GROUP: &str = "streams";
 pub fn request(api: ApiKey, version: i16) -> Bytes {
     let group_id = STREAMS_GROUP.to_owned();
     let group_ids = vec![STREAMS_GROUP.to_owned()];
+
     match api {
         ApiKey::ConsumerGroupHeartbeat => {
             let join = ConsumerGroupHeartbeatRequest {
@@ -24,6 +25,7 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
                 topic_partitions: Some(Vec::new()),
                 ..Default::default()
             };
+
             encode(&join, version)
         }
         ApiKey::ConsumerGroupDescribe => encode(
@@ -54,6 +56,7 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
                 warmup_tasks: Some(Vec::new()),
                 ..Default::default()
             };
+
             encode(&join, version)
         }
         ApiKey::StreamsGroupTopologyDescriptionUpdate => encode(
@@ -81,6 +84,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
             decode::<$response>(body, version)
         };
     }
+
     match api {
         ApiKey::ConsumerGroupHeartbeat => vec![decode!(ConsumerGroupHeartbeatResponse).error_code],
         ApiKey::ConsumerGroupDescribe => decode!(ConsumerGroupDescribeResponse)

@@ -34,6 +34,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
     let group_id = SHARE_GROUP.to_owned();
     let member_id = MEMBER.to_owned();
     let topic_name = TOPIC.to_owned();
+
     /// A request to the share coordinator.
     macro_rules! state {
         ($request:ident, $topic:ident) => {{
@@ -50,6 +51,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
             )
         }};
     }
+
     Some(match api {
         ApiKey::ShareGroupHeartbeat => {
             let subscribed_topic_names = Some(vec![topic_name]);
@@ -59,6 +61,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
                 subscribed_topic_names,
                 ..Default::default()
             };
+
             encode(&join, version)
         }
         ApiKey::ShareGroupDescribe => encode(
@@ -82,6 +85,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
                 }],
                 ..Default::default()
             };
+
             encode(&request, version)
         }
         ApiKey::ShareAcknowledge => {
@@ -96,6 +100,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
                     partitions: vec![Default::default()],
                 }],
             };
+
             encode(&request, version)
         }
         ApiKey::InitializeShareGroupState => {
@@ -121,6 +126,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
                 topic_name,
                 partitions,
             }];
+
             encode(
                 &AlterShareGroupOffsetsRequest {
                     group_id: EMPTY_GROUP.to_owned(),
@@ -150,6 +156,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Option<Vec<i16>> {
             decode::<$response>(body, version)
         };
     }
+
     /// The codes of the partitions in a list of topics.
     macro_rules! codes {
         ($topics:expr) => {
@@ -159,6 +166,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Option<Vec<i16>> {
                 .map(|partition| partition.error_code)
         };
     }
+
     Some(match api {
         ApiKey::ShareGroupHeartbeat => vec![decode!(ShareGroupHeartbeatResponse).error_code],
         ApiKey::ShareGroupDescribe => decode!(ShareGroupDescribeResponse)

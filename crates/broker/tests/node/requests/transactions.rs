@@ -24,6 +24,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
     let transactional_id = TRANSACTIONAL_ID.to_owned();
     let topic = TOPIC.to_owned();
     let group_id = GROUP.to_owned();
+
     match api {
         ApiKey::AddPartitionsToTxn => {
             let topics = vec![AddPartitionsToTxnTopic {
@@ -41,6 +42,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 transactions: vec![transaction],
                 ..Default::default()
             };
+
             encode(&request, version)
         }
         ApiKey::AddOffsetsToTxn => encode(
@@ -63,6 +65,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 name: "nowhere".to_owned(),
                 partition_indexes: vec![0],
             }];
+
             encode(
                 &WriteTxnMarkersRequest {
                     markers: vec![WritableTxnMarker {
@@ -83,6 +86,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
                 topic_id,
                 partitions,
             }];
+
             encode(
                 &TxnOffsetCommitRequest {
                     transactional_id,
@@ -111,6 +115,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
             decode::<$response>(body, version)
         };
     }
+
     match api {
         ApiKey::AddPartitionsToTxn => {
             let response = decode!(AddPartitionsToTxnResponse);
@@ -123,6 +128,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
                 .into_iter()
                 .chain(several);
             let partitions = topics.flat_map(|topic| topic.results_by_partition);
+
             partitions
                 .map(|partition| partition.partition_error_code)
                 .chain([response.error_code])
@@ -135,6 +141,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
                 .markers
                 .into_iter()
                 .flat_map(|marker| marker.topics);
+
             topics
                 .flat_map(|topic| topic.partitions)
                 .map(|partition| partition.error_code)

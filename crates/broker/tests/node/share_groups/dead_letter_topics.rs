@@ -24,6 +24,7 @@ async fn expect(node: &Node, client: &mut Client, cause: &str, words: &str) {
         labels,
         Vec::from_iter((!cause.is_empty()).then(|| format!("{GROUP} {cause}")))
     );
+
     let request = DescribeShareGroupHealthRequest::default();
     let response: DescribeShareGroupHealthResponse = client
         .call(ApiKey::DescribeShareGroupHealth, 0, &request)
@@ -59,6 +60,7 @@ fn wrong_topic_is_named_before_its_group_exists_and_until_it_is_right() {
             .configure_group(GROUP, &[(WITH_DEAD_LETTERS.0, "letters")])
             .await
             .unwrap();
+
         expect(
             &node,
             &mut client,
@@ -66,16 +68,19 @@ fn wrong_topic_is_named_before_its_group_exists_and_until_it_is_right() {
             "letters does not start with dlq.",
         )
         .await;
+
         client
             .configure_group(GROUP, &[WITH_DEAD_LETTERS])
             .await
             .unwrap();
         expect(&node, &mut client, "missing", "dlq.jobs does not exist").await;
+
         let settings = [("cleanup.policy", "compact"), ("max.message.bytes", "200")];
         client
             .create_topic(DEAD_LETTERS, 1, &settings)
             .await
             .unwrap();
+
         expect(
             &node,
             &mut client,
@@ -83,6 +88,7 @@ fn wrong_topic_is_named_before_its_group_exists_and_until_it_is_right() {
             "errors.deadletterqueue.group.enable=true",
         )
         .await;
+
         set(&mut client, "errors.deadletterqueue.group.enable", "true").await;
         expect(&node, &mut client, "compacted", "dlq.jobs is compacted").await;
         set(&mut client, "cleanup.policy", "delete").await;
@@ -92,8 +98,10 @@ fn wrong_topic_is_named_before_its_group_exists_and_until_it_is_right() {
 
         produce(&mut client, 0..1).await;
         assert_eq!(Worker::join(&world, "one").await.fetch().await.len(), 1);
+
         sleep(LOCK).await;
         expect(&node, &mut client, "", "").await;
+
         client
             .configure_group(
                 GROUP,
@@ -101,6 +109,7 @@ fn wrong_topic_is_named_before_its_group_exists_and_until_it_is_right() {
             )
             .await
             .unwrap();
+
         expect(
             &node,
             &mut client,
@@ -108,6 +117,7 @@ fn wrong_topic_is_named_before_its_group_exists_and_until_it_is_right() {
             "a record of jobs can have 1048588",
         )
         .await;
+
         set(&mut client, "max.message.bytes", "1048588").await;
         expect(&node, &mut client, "", "").await;
     });

@@ -26,20 +26,26 @@ fn waiting_dead_letters_end_with_their_group() {
         simulate(1, |mut world| async move {
             // The letters wait for further brokers.
             world.configure("errors.deadletterqueue.auto.create.topics.enable=true\ndefault.replication.factor=3");
+
             let (_node, mut client) = start(&mut world, &[EARLIEST, WITH_DEAD_LETTERS]).await;
             produce(&mut client, 0..2).await;
+
             let mut old = Worker::join(&world, "old").await;
             assert_eq!(old.fetch().await.len(), 2);
             assert_eq!(old.acknowledge(&each(0..2, REJECT)).await, Ok(()));
+
             old.leave().await;
             assert_eq!(delete_group(&mut client).await, 0);
+
             if has_successor_at_once {
                 assert_eq!(
                     Worker::join(&world, "new").await.fetch().await,
                     [(0, 1), (1, 1)]
                 );
             }
+
             sleep(LOCK / 3).await;
+
             client
                 .create_topic(
                     DEAD_LETTERS,
@@ -48,6 +54,7 @@ fn waiting_dead_letters_end_with_their_group() {
                 )
                 .await
                 .unwrap();
+
             sleep(LOCK / 3).await;
             assert_eq!(
                 client.records(DEAD_LETTERS, 0).await.unwrap(),
@@ -63,15 +70,18 @@ fn expiring_locks_of_a_deleted_group_do_not_move_its_successor() {
     simulate(2, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..3).await;
+
         let mut old = Worker::join(&world, "old").await;
         assert_eq!(old.fetch().await.len(), 3);
         assert_eq!(old.acknowledge(&each(0..2, ACCEPT)).await, Ok(()));
+
         client
             .share_heartbeat(GROUP, (old.id, -1), TOPIC)
             .await
             .unwrap()
             .unwrap();
         assert_eq!(delete_group(&mut client).await, 0);
+
         let mut new = Worker::join(&world, "new").await;
         sleep(LOCK).await;
         assert_eq!(new.fetch().await, [(0, 1), (1, 1), (2, 1)]);
@@ -83,12 +93,14 @@ fn worker_that_keeps_its_session_follows_each_reset_at_once() {
     simulate(3, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         produce(&mut client, 0..2).await;
+
         let mut worker = Worker::join(&world, "one").await;
         client
             .share_heartbeat(GROUP, (worker.id, -1), TOPIC)
             .await
             .unwrap()
             .unwrap();
+
         for _ in 0..3 {
             assert_eq!(worker.fetch().await, [(0, 1), (1, 1)]);
             assert_eq!(worker.acknowledge(&each(0..2, ACCEPT)).await, Ok(()));
@@ -97,7 +109,9 @@ fn worker_that_keeps_its_session_follows_each_reset_at_once() {
                 Ok(())
             );
         }
+
         assert_eq!(worker.fetch().await.len(), 2);
+
         produce(&mut client, 2..4).await;
         assert_eq!(
             client.alter_share_offset(GROUP, TOPIC, 3).await.unwrap(),
@@ -113,11 +127,13 @@ fn worker_that_asks_seldom_and_never_waits_gets_its_records_and_keeps_its_locks(
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, []);
+
         for offset in 0..3 {
             produce(&mut client, offset..offset + 1).await;
             sleep(Duration::from_secs(3)).await;
             assert_eq!(worker.fetch_within(0).await, [(offset, 1)]);
         }
+
         assert_eq!(worker.acknowledge(&each(0..3, ACCEPT)).await, Ok(()));
     });
 }
@@ -139,6 +155,7 @@ fn marker_is_finished_without_an_acknowledgement() {
                 (vec![(offset, 1)], 0)
             );
             assert_eq!(worker.acknowledge(&[(offset, ACCEPT)]).await, Ok(()));
+
             producer.end(&mut client, true).await.unwrap().unwrap();
             assert_eq!(
                 (worker.fetch().await, worker.session.gaps.len()),
@@ -157,10 +174,13 @@ fn backlog_is_as_old_as_its_first_unfinished_job() {
         let mut worker = Worker::join(&world, "one").await;
         produce(&mut client, 0..3).await;
         assert_eq!(worker.fetch().await.len(), 3);
+
         for offset in 0..3 {
             assert_eq!(worker.acknowledge(&[(offset, ACCEPT)]).await, Ok(()));
         }
+
         worker.leave().await;
+
         let backlog = async |world: &World| {
             let request = DescribeShareGroupHealthRequest::default();
             let response: DescribeShareGroupHealthResponse = world
@@ -168,15 +188,19 @@ fn backlog_is_as_old_as_its_first_unfinished_job() {
                 .call(ApiKey::DescribeShareGroupHealth, 0, &request)
                 .await
                 .unwrap();
+
             (
                 response.groups[0].backlog,
                 response.groups[0].oldest_age_ms / 1000,
             )
         };
+
         sleep(Duration::from_secs(300)).await;
         assert_eq!(backlog(&world).await, (0, 0));
+
         produce(&mut client, 3..5).await;
         sleep(Duration::from_secs(60)).await;
+
         let (jobs, age) = backlog(&world).await;
         assert!(
             jobs == 2 && (60..=70).contains(&age),
@@ -190,11 +214,13 @@ fn poisoned_job_takes_no_jobs_of_other_partitions_along() {
     const PARTITIONS: i32 = 4;
     const JOBS: usize = 6;
     const POISONED: (i32, i64) = (1, 3);
+
     simulate(6, |mut world| async move {
         let _node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
         client.configure_group(GROUP, &[EARLIEST]).await.unwrap();
+
         let mut worker = Worker::join(&world, "one").await;
         let mut processed = BTreeSet::new();
         for round in 0..60 {
@@ -204,11 +230,13 @@ fn poisoned_job_takes_no_jobs_of_other_partitions_along() {
                 ..Default::default()
             };
             request.topics[0].partitions = (0..PARTITIONS).map(partition).collect();
+
             let response: ShareFetchResponse = worker
                 .client
                 .call(ApiKey::ShareFetch, 2, &request)
                 .await
                 .unwrap();
+
             let mut polled = BTreeSet::new();
             for partition in response
                 .responses
@@ -221,15 +249,18 @@ fn poisoned_job_takes_no_jobs_of_other_partitions_along() {
                     .flat_map(|it| it.first_offset..=it.last_offset);
                 polled.extend(offsets.map(|offset| (partition.partition_index, offset)));
             }
+
             // The worker handles a response as a whole.
             let kind = if polled.contains(&POISONED) {
                 RELEASE
             } else {
                 ACCEPT
             };
+
             for &(partition_index, offset) in &polled {
                 let mut request = worker.session.acknowledge_request(&[(offset, kind)]);
                 request.topics[0].partitions[0].partition_index = partition_index;
+
                 let response: ShareAcknowledgeResponse = worker
                     .client
                     .call(ApiKey::ShareAcknowledge, 2, &request)
@@ -237,7 +268,9 @@ fn poisoned_job_takes_no_jobs_of_other_partitions_along() {
                     .unwrap();
                 assert_eq!(response.responses[0].partitions[0].error_code, 0);
             }
+
             processed.extend(polled.into_iter().filter(|_| kind == ACCEPT));
+
             for index in (0..PARTITIONS).filter(|_| round == 0) {
                 client
                     .produce(TOPIC, index, &vec!["job".to_owned(); JOBS])
@@ -246,6 +279,7 @@ fn poisoned_job_takes_no_jobs_of_other_partitions_along() {
                     .unwrap();
             }
         }
+
         assert_eq!(
             processed.len(),
             JOBS * usize::try_from(PARTITIONS).unwrap() - 1,

@@ -33,6 +33,7 @@ async fn fetch_after(worker: &mut Worker, news: impl Future) -> Vec<(i64, i16)> 
 fn every_kind_of_news_wakes_a_fetch() {
     simulate(1, |mut world| async move {
         const LOCKS: &str = "share.partition.max.record.locks";
+
         let (_node, mut client) = start(&mut world, &[EARLIEST, (LOCKS, "100")]).await;
         let mut first = Worker::join(&world, "first").await;
         let mut second = Worker::join(&world, "second").await;
@@ -42,6 +43,7 @@ fn every_kind_of_news_wakes_a_fetch() {
                 .len(),
             100
         );
+
         produce(&mut client, 100..101).await;
         produce(&mut client, 101..102).await;
         assert_eq!(
@@ -75,6 +77,7 @@ fn every_kind_of_news_wakes_a_fetch() {
             .configure_group(GROUP, &[("share.retry.backoff.ms", "500")])
             .await
             .unwrap();
+
         assert_eq!(first.acknowledge(&[(1, RELEASE)]).await, Ok(()));
         assert_eq!(
             fetch_after(&mut first, async {}).await,
@@ -95,6 +98,7 @@ fn record_goes_to_the_fetch_that_has_waited_longest_and_not_to_one_that_has_forg
             tokio::join!(first.fetch(), second.fetch()),
             (vec![], vec![])
         );
+
         let later = fetch_after(&mut first, produce(&mut client, 0..1));
         let longest = async {
             assert_eq!(second.fetch_within(LONG_WAIT_MS).await, [(0, 1)]);
@@ -103,12 +107,14 @@ fn record_goes_to_the_fetch_that_has_waited_longest_and_not_to_one_that_has_forg
         assert_eq!(tokio::join!(longest, later).1, []);
 
         assert_eq!(first.fetch().await, []);
+
         let mut request = first.session.fetch_request(WAIT_MS, &[]);
         let topic_id = request.topics[0].topic_id;
         request.forgotten_topics_data = vec![ForgottenTopic {
             topic_id,
             partitions: vec![0],
         }];
+
         let fetching = first.client.call(ApiKey::ShareFetch, 2, &request);
         let response: ShareFetchResponse = tokio::join!(fetching, produce(&mut client, 1..2))
             .0
@@ -126,11 +132,13 @@ fn busy_partition_gets_all_bytes_of_a_fetch() {
         let _node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 20, &[]).await.unwrap();
+
         let mut worker = Worker::join(&world, "one").await;
         for offsets in [0..0, 0..10] {
             for offset in offsets.clone() {
                 produce(&mut client, offset..offset + 1).await;
             }
+
             let mut request = worker.session.fetch_request(WAIT_MS, &[]);
             request.max_bytes = 2000;
             request.topics[0].partitions = (0..20)
@@ -139,6 +147,7 @@ fn busy_partition_gets_all_bytes_of_a_fetch() {
                     ..Default::default()
                 })
                 .collect();
+
             let response: ShareFetchResponse = worker
                 .client
                 .call(ApiKey::ShareFetch, 2, &request)
@@ -157,13 +166,16 @@ fn altered_offsets_reach_a_session_that_never_stops_fetching() {
     simulate(3, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[]).await;
         produce(&mut client, 0..1).await;
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, []);
+
         client
             .share_heartbeat(GROUP, (worker.id, -1), TOPIC)
             .await
             .unwrap()
             .unwrap();
+
         let began = Instant::now();
         let fetching = async {
             while worker.fetch().await.is_empty() {
@@ -189,9 +201,11 @@ fn deleted_topic_and_new_acl_are_reported() {
             world.configure(&format!(
                 "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
             ));
+
             let (_node, mut client) = start(&mut world, &[]).await;
             let mut worker = Worker::join(&world, "one").await;
             assert_eq!(worker.fetch().await, []);
+
             let fetching = worker.session.fetch(&mut worker.client, WAIT_MS);
             let fetched = if error == ErrorCode::UnknownTopicId {
                 let topic_names = vec![TOPIC.to_owned()];
@@ -207,6 +221,7 @@ fn deleted_topic_and_new_acl_are_reported() {
                         .await
                         .unwrap();
                 };
+
                 tokio::join!(fetching, later).0
             } else {
                 let denial = AclCreation {
@@ -218,13 +233,16 @@ fn deleted_topic_and_new_acl_are_reported() {
                     operation: Operation::Read.code(),
                     permission_type: Permission::Deny.code(),
                 };
+
                 let request = CreateAclsRequest {
                     creations: vec![denial],
                 };
                 let _: CreateAclsResponse =
                     client.call(ApiKey::CreateAcls, 3, &request).await.unwrap();
+
                 fetching.await
             };
+
             assert_eq!(fetched.unwrap(), Err(error.code()));
         });
     }

@@ -24,9 +24,11 @@ async fn start_with_failure(
     client.raise_dohle_version().await.unwrap().unwrap();
     client.configure_group(GROUP, settings).await.unwrap();
     produce(&mut client, 0..1).await;
+
     let mut worker = Worker::join(world, "one").await;
     assert_eq!(worker.fetch().await, [(0, 1)]);
     assert_eq!(worker.acknowledge(&[(0, RELEASE)]).await, Ok(()));
+
     (node, client, worker)
 }
 
@@ -36,6 +38,7 @@ async fn next_attempt(worker: &mut Worker) -> (i16, u64) {
     let [(0, count)] = worker.fetch_within(LONG_WAIT_MS).await[..] else {
         panic!("the job has not come")
     };
+
     (
         count,
         (began.elapsed() + Duration::from_millis(500)).as_secs(),
@@ -58,6 +61,7 @@ fn pause_grows_up_to_its_limit_and_follows_every_kind_of_failure() {
         );
         drop(worker);
         sleep(Duration::from_secs(7)).await;
+
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(
             next_attempt(&mut worker).await,
@@ -66,6 +70,7 @@ fn pause_grows_up_to_its_limit_and_follows_every_kind_of_failure() {
         );
         drop(worker);
         sleep(Duration::from_secs(60)).await;
+
         assert_eq!(
             next_attempt(&mut Worker::join(&world, "two").await).await,
             (5, 0),
@@ -79,10 +84,12 @@ fn pause_begins_again_with_a_new_leader_and_follows_the_settings() {
     simulate(2, |mut world| async move {
         let (node, _client, _worker) = start_with_failure(&mut world, &[(FIRST, "20000")]).await;
         node.shutdown().await;
+
         let _node = world.start().await;
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(next_attempt(&mut worker).await, (2, 20));
         assert_eq!(worker.acknowledge(&[(0, RELEASE)]).await, Ok(()));
+
         world
             .connect()
             .configure_group(GROUP, &[(FIRST, "0")])
@@ -102,14 +109,18 @@ fn jobs_pass_a_paused_one_and_the_stored_state_stays_small() {
         let (_node, mut client, mut worker) = start_with_failure(&mut world, &settings).await;
         for first in (1..3000).step_by(50) {
             produce(&mut client, first..first + 50).await;
+
             let fetched = worker.fetch().await;
             assert_eq!(fetched.len(), 50);
+
             let kinds = fetched.iter().zip([ACCEPT, REJECT].into_iter().cycle());
             let acknowledgements: Vec<_> =
                 kinds.map(|((offset, _), kind)| (*offset, kind)).collect();
             assert_eq!(worker.acknowledge(&acknowledgements).await, Ok(()));
         }
+
         assert_eq!(lag(&mut client).await, 1);
+
         let topics = client.metadata().await.unwrap().topics;
         let topic_id = topics
             .iter()
@@ -124,6 +135,7 @@ fn jobs_pass_a_paused_one_and_the_stored_state_stays_small() {
             group_id: GROUP.to_owned(),
             topics,
         };
+
         let read: ReadShareGroupStateResponse = client
             .call(ApiKey::ReadShareGroupState, 0, &request)
             .await

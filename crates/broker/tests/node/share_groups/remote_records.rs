@@ -20,6 +20,7 @@ fn outage_costs_no_delivery_and_no_value_of_a_dead_letter() {
                 )
                 .await
                 .unwrap();
+
             let copies = ("errors.deadletterqueue.copy.record.enable", "true");
             let lock = ("share.record.lock.duration.ms", "60000");
             client
@@ -29,6 +30,7 @@ fn outage_costs_no_delivery_and_no_value_of_a_dead_letter() {
             produce(&mut client, 0..2).await;
             await_remote(&mut client, TOPIC, 2).await;
             world.bucket.set_outage(true);
+
             let mut worker = Worker::join(&world, "one").await;
             let refused = worker
                 .session
@@ -39,6 +41,7 @@ fn outage_costs_no_delivery_and_no_value_of_a_dead_letter() {
                 refused,
                 Err(dohle_protocol::ErrorCode::ReplicaNotAvailable.code())
             );
+
             world.bucket.set_outage(false);
             sleep(200 * RETRY).await;
             assert_eq!(worker.fetch_within(3000).await, [(0, 1), (1, 1)]);
@@ -48,8 +51,10 @@ fn outage_costs_no_delivery_and_no_value_of_a_dead_letter() {
             worker.acknowledge(&[(0, REJECT)]).await.unwrap();
             sleep(200 * RETRY).await;
             world.bucket.set_outage(false);
+
             let letter = loop {
                 sleep(10 * RETRY).await;
+
                 if let Some(letter) = client
                     .records(DEAD_LETTERS, 0)
                     .await
@@ -60,6 +65,7 @@ fn outage_costs_no_delivery_and_no_value_of_a_dead_letter() {
                     break letter;
                 }
             };
+
             assert_eq!(letter.value.unwrap(), "job-0");
         });
     }

@@ -72,18 +72,21 @@ impl Client {
     ) -> io::Result<R> {
         let mut writer = Writer::new();
         request.encode(&mut writer, version);
+
         let body = self
             .call_raw(api.code(), version, &writer.into_bytes())
             .await?;
         let mut reader = Reader::new(&body);
         let decoded = R::decode(&mut reader, version).unwrap();
         assert_eq!(reader.remaining(), 0, "the response has trailing bytes");
+
         Ok(decoded)
     }
 
     /// Sends a request with the given body, and returns the body of the response.
     pub async fn call_raw(&mut self, api_key: i16, version: i16, body: &[u8]) -> io::Result<Bytes> {
         self.send_raw(api_key, version, body).await?;
+
         let response = self.read_frame().await?;
         let mut reader = Reader::new(&response);
         assert_eq!(
@@ -91,10 +94,12 @@ impl Client {
             self.correlation_id,
             "responses must be in the order of the requests"
         );
+
         let api = ApiKey::from_code(api_key);
         if api.is_some_and(|api| api.is_flexible(version) && api != ApiKey::ApiVersions) {
             reader.skip_tagged_fields().unwrap();
         }
+
         Ok(response.slice(reader.position()..))
     }
 
@@ -113,15 +118,18 @@ impl Client {
 
     async fn send_raw(&mut self, api_key: i16, version: i16, body: &[u8]) -> io::Result<()> {
         self.correlation_id += 1;
+
         let header = RequestHeader {
             api_key,
             api_version: version,
             correlation_id: self.correlation_id,
             client_id: Some(self.id.to_owned()),
         };
+
         let mut writer = Writer::new();
         header.encode(&mut writer);
         writer.raw(body);
+
         let frame = writer.into_bytes();
         self.send_bytes(&i32::try_from(frame.len()).unwrap().to_be_bytes())
             .await?;
@@ -148,6 +156,7 @@ impl Client {
             client_software_version: "1".to_owned(),
             ..ApiVersionsRequest::default()
         };
+
         self.call(ApiKey::ApiVersions, API_VERSIONS_VERSION, &request)
             .await
     }
@@ -172,6 +181,7 @@ impl Client {
             .call(ApiKey::FindCoordinator, FIND_COORDINATOR_VERSION, &request)
             .await?;
         let found = &response.coordinators[0];
+
         Ok(if found.error_code == ErrorCode::None.code() {
             Ok(found.node_id)
         } else {
@@ -197,6 +207,7 @@ impl Client {
             }],
             ..JoinGroupRequest::default()
         };
+
         self.call(ApiKey::JoinGroup, JOIN_GROUP_VERSION, &request)
             .await
     }
@@ -221,6 +232,7 @@ impl Client {
             entries: vec![EntryData { entity, ops }],
             validate_only: false,
         };
+
         let response: AlterClientQuotasResponse =
             self.call(ApiKey::AlterClientQuotas, 1, &request).await?;
         assert_eq!(
@@ -228,6 +240,7 @@ impl Client {
             ErrorCode::None.code(),
             "{response:?}"
         );
+
         Ok(())
     }
 
@@ -253,6 +266,7 @@ impl Client {
             resources,
             validate_only: false,
         };
+
         let mut response: IncrementalAlterConfigsResponse = self
             .call(ApiKey::IncrementalAlterConfigs, 1, &request)
             .await?;
@@ -326,6 +340,7 @@ impl Client {
             timeout_ms: 10_000,
             ..CreateTopicsRequest::default()
         };
+
         let mut response: CreateTopicsResponse = self
             .call(ApiKey::CreateTopics, CREATE_TOPICS_VERSION, &request)
             .await?;
@@ -368,10 +383,12 @@ impl Client {
             }],
             ..ProduceRequest::default()
         };
+
         let response: ProduceResponse = self
             .call(ApiKey::Produce, PRODUCE_VERSION, &request)
             .await?;
         let answer = &response.responses[0].partition_responses[0];
+
         Ok(if answer.error_code == ErrorCode::None.code() {
             Ok(answer.base_offset)
         } else {
@@ -396,6 +413,7 @@ impl Client {
                 ErrorCode::None.code(),
                 "fetch of {topic}-{partition} at {position}"
             );
+
             if fetched.next_offset == position {
                 assert_eq!(
                     position, fetched.high_watermark,
@@ -403,6 +421,7 @@ impl Client {
                 );
                 return Ok(values);
             }
+
             position = fetched.next_offset;
             values.append(&mut fetched.values);
         }
@@ -434,6 +453,7 @@ impl Client {
             }],
             ..FetchRequest::default()
         };
+
         let response: FetchResponse = self.call(ApiKey::Fetch, FETCH_VERSION, &request).await?;
         let answer = &response.responses[0].partitions[0];
         let mut fetched = Fetched {
@@ -442,13 +462,16 @@ impl Client {
             next_offset: position,
             values: Vec::new(),
         };
+
         let mut bytes = answer.records.clone().unwrap_or_default();
         while let Some(batch) = next_batch(&mut bytes) {
             let header = BatchHeader::decode(&batch).unwrap();
             fetched.next_offset = header.last_offset() + 1;
+
             if header.is_control() {
                 continue;
             }
+
             for record in records(&batch)
                 .unwrap()
                 .into_iter()
@@ -460,6 +483,7 @@ impl Client {
                 ));
             }
         }
+
         Ok(fetched)
     }
 
@@ -483,10 +507,12 @@ impl Client {
             }],
             ..ListOffsetsRequest::default()
         };
+
         let response: ListOffsetsResponse = self
             .call(ApiKey::ListOffsets, LIST_OFFSETS_VERSION, &request)
             .await?;
         let answer = &response.topics[0].partitions[0];
+
         Ok(if answer.error_code == ErrorCode::None.code() {
             Ok(answer.offset)
         } else {
@@ -505,6 +531,7 @@ impl Client {
             .call(ApiKey::InitProducerId, INIT_PRODUCER_ID_VERSION, &request)
             .await?;
         let succeeded = response.error_code == ErrorCode::None.code();
+
         Ok(if succeeded {
             Ok(response.producer_id)
         } else {

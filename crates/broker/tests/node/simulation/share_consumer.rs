@@ -60,6 +60,7 @@ pub fn deliveries(response: &ShareFetchResponse) -> Vec<Delivery> {
             if BatchHeader::decode(&batch).unwrap().is_control() {
                 continue;
             }
+
             for Record { offset, value, .. } in records(&batch).unwrap() {
                 let mut acquired = partition.acquired_records.iter();
                 if let Some(range) = acquired
@@ -75,6 +76,7 @@ pub fn deliveries(response: &ShareFetchResponse) -> Vec<Delivery> {
             }
         }
     }
+
     found
 }
 
@@ -131,6 +133,7 @@ impl ShareSession {
             acknowledgement_batches: acknowledgements.iter().map(batch).collect(),
             ..Default::default()
         };
+
         ShareFetchRequest {
             group_id: Some(self.group_id.clone()),
             member_id: Some(self.member_id.clone()),
@@ -162,6 +165,7 @@ impl ShareSession {
             .flat_map(|topic| &topic.partitions);
         let checked = result(response.error_code)
             .and_then(|()| partitions.try_for_each(|it| result(it.error_code)));
+
         let deliveries = deliveries(&response);
         let ranges = response
             .responses
@@ -176,6 +180,7 @@ impl ShareSession {
                     .is_err()
             })
             .collect();
+
         Ok(checked.map(|()| deliveries))
     }
 
@@ -194,6 +199,7 @@ impl ShareSession {
             partition_index: self.partition,
             acknowledgement_batches,
         }];
+
         ShareAcknowledgeRequest {
             group_id: Some(self.group_id.clone()),
             member_id: Some(self.member_id.clone()),
@@ -262,6 +268,7 @@ impl Client {
             resources: vec![resource],
             validate_only: false,
         };
+
         let response: IncrementalAlterConfigsResponse = self
             .call(ApiKey::IncrementalAlterConfigs, 1, &request)
             .await?;
@@ -270,6 +277,7 @@ impl Client {
             ErrorCode::None.code(),
             "{response:?}"
         );
+
         Ok(())
     }
 
@@ -287,6 +295,7 @@ impl Client {
             rack_id: None,
             subscribed_topic_names: (member_epoch >= 0).then(|| vec![topic.to_owned()]),
         };
+
         let response: ShareGroupHeartbeatResponse =
             self.call(ApiKey::ShareGroupHeartbeat, 1, &request).await?;
         Ok(result(response.error_code).map(|()| response))
@@ -314,6 +323,7 @@ impl Client {
                 &DescribeShareGroupOffsetsRequest { groups },
             )
             .await?;
+
         let group = &response.groups[0];
         Ok(result(group.error_code).and_then(|()| {
             let partition = &group.topics[0].partitions[0];
@@ -340,6 +350,7 @@ impl Client {
             group_id: group.to_owned(),
             topics,
         };
+
         let response: AlterShareGroupOffsetsResponse = self
             .call(ApiKey::AlterShareGroupOffsets, 0, &request)
             .await?;
@@ -367,6 +378,7 @@ impl Client {
             topics,
             ..Default::default()
         };
+
         let mut found = Vec::<Record>::new();
         loop {
             let response: FetchResponse = self.call(ApiKey::Fetch, 12, &request).await?;
@@ -374,14 +386,17 @@ impl Client {
             if let Err(error) = result(answer.error_code) {
                 return Ok(Err(error));
             }
+
             let mut bytes = answer.records.clone().unwrap_or_default();
             while let Some(batch) = next_batch(&mut bytes) {
                 found.extend(records(&batch).unwrap());
             }
+
             let next = found.last().map_or(0, |record| record.offset + 1);
             if next >= answer.high_watermark {
                 return Ok(Ok(found));
             }
+
             request.topics[0].partitions[0].fetch_offset = next;
         }
     }

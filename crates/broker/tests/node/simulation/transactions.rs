@@ -100,6 +100,7 @@ impl Producer {
             producer_epoch: -1,
             ..InitProducerIdRequest::default()
         };
+
         let response: InitProducerIdResponse = coordinator
             .call(ApiKey::InitProducerId, versions.init, &request)
             .await?;
@@ -123,6 +124,7 @@ impl Producer {
         let Some(version) = self.versions.add else {
             return Ok(Ok(()));
         };
+
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.transactional_id.clone(),
             v3_and_below_producer_id: self.id,
@@ -133,6 +135,7 @@ impl Producer {
             }],
             ..AddPartitionsToTxnRequest::default()
         };
+
         let response: AddPartitionsToTxnResponse = coordinator
             .call(ApiKey::AddPartitionsToTxn, version, &request)
             .await?;
@@ -188,6 +191,7 @@ impl Producer {
             .transactional();
         let count = i32::try_from(records.len()).unwrap();
         self.timestamp_ms += BATCH_INTERVAL_MS;
+
         for (key, value) in records {
             batch.record(
                 self.timestamp_ms,
@@ -196,6 +200,7 @@ impl Producer {
                 &[],
             );
         }
+
         let partition_data = vec![PartitionProduceData {
             index: partition,
             records: Some(batch.build()),
@@ -210,10 +215,12 @@ impl Producer {
                 ..Default::default()
             }],
         };
+
         let response: ProduceResponse = leader
             .call(ApiKey::Produce, self.versions.produce, &request)
             .await?;
         let answer = &response.responses[0].partition_responses[0];
+
         Ok(result(answer.error_code).map(|()| {
             *sequence += count;
             answer.base_offset
@@ -234,6 +241,7 @@ impl Producer {
         let producer_epoch = self.epoch;
         let transactional_id = self.transactional_id.clone();
         let group_id = group_id.to_owned();
+
         if let Some(version) = self.versions.add {
             let request = AddOffsetsToTxnRequest {
                 transactional_id: transactional_id.clone(),
@@ -241,6 +249,7 @@ impl Producer {
                 producer_epoch,
                 group_id: group_id.clone(),
             };
+
             let response: AddOffsetsToTxnResponse = coordinator
                 .call(ApiKey::AddOffsetsToTxn, version, &request)
                 .await?;
@@ -248,17 +257,20 @@ impl Producer {
                 return Ok(Err(error));
             }
         }
+
         let committed = TxnOffsetCommitRequestPartition {
             partition_index: partition,
             committed_offset: offset,
             committed_leader_epoch: -1,
             committed_metadata: None,
         };
+
         let mut offsets = TxnOffsetCommitRequestTopic {
             name: topic.to_owned(),
             partitions: vec![committed],
             ..Default::default()
         };
+
         if self.versions.commit_offsets >= COMMIT_BY_TOPIC_ID_FROM {
             let mut topics = group_coordinator.metadata().await?.topics.into_iter();
             offsets.topic_id = topics
@@ -266,6 +278,7 @@ impl Producer {
                 .unwrap_or_default()
                 .topic_id;
         }
+
         let request = TxnOffsetCommitRequest {
             transactional_id,
             group_id,
@@ -274,6 +287,7 @@ impl Producer {
             topics: vec![offsets],
             ..TxnOffsetCommitRequest::default()
         };
+
         let response: TxnOffsetCommitResponse = group_coordinator
             .call(
                 ApiKey::TxnOffsetCommit,
@@ -281,6 +295,7 @@ impl Producer {
                 &request,
             )
             .await?;
+
         Ok(result(response.topics[0].partitions[0].error_code))
     }
 
@@ -296,6 +311,7 @@ impl Producer {
             producer_epoch: self.epoch,
             committed,
         };
+
         let response: EndTxnResponse = coordinator
             .call(ApiKey::EndTxn, self.versions.end, &request)
             .await?;
@@ -305,6 +321,7 @@ impl Producer {
             self.epoch = response.producer_epoch;
             self.sequences.clear();
         }
+
         Ok(ended)
     }
 }
@@ -352,6 +369,7 @@ impl Client {
             topics: Some(topics),
             ..Default::default()
         };
+
         let request = OffsetFetchRequest {
             groups: vec![group],
             require_stable: true,
@@ -362,6 +380,7 @@ impl Client {
         if let Err(error) = result(group.error_code) {
             return Ok(Err(error));
         }
+
         let found = &group.topics[0].partitions[0];
         Ok(result(found.error_code).map(|()| found.committed_offset))
     }
@@ -383,6 +402,7 @@ impl Client {
                 partition_max_bytes: 4096,
                 ..FetchPartition::default()
             };
+
             let request = FetchRequest {
                 replica_id: -1,
                 max_bytes: 4096,
@@ -395,28 +415,35 @@ impl Client {
                 }],
                 ..FetchRequest::default()
             };
+
             let response: FetchResponse = self.call(ApiKey::Fetch, 12, &request).await?;
             let answer = &response.responses[0].partitions[0];
             if let Err(error) = result(answer.error_code) {
                 return Ok(Err(error));
             }
+
             found.last_stable_offset = answer.last_stable_offset;
+
             let mut aborted: Vec<(i64, i64)> = answer
                 .aborted_transactions
                 .iter()
                 .flatten()
                 .map(|it| (it.first_offset, it.producer_id))
                 .collect();
+
             aborted.sort_unstable();
+
             let end = values_of(
                 answer.records.clone().unwrap_or_default(),
                 next,
                 aborted,
                 &mut found.values,
             );
+
             if end == next {
                 return Ok(Ok(found));
             }
+
             next = end;
         }
     }
@@ -439,7 +466,9 @@ fn values_of(
         {
             dropped.push(producer_id);
         }
+
         end = header.last_offset() + 1;
+
         if header.is_control() {
             if TransactionMarker::decode(&batch).is_some_and(|marker| !marker.is_commit) {
                 dropped.retain(|producer_id| *producer_id != header.producer_id);
@@ -455,5 +484,6 @@ fn values_of(
             }));
         }
     }
+
     end
 }

@@ -47,13 +47,16 @@ impl Admin {
             .operation("describeConfigs")
             .call(Route::Any, &request)
             .await?;
+
         // Without a run, a broker refuses the id like any other that is not its own.
         let mut results = response.results.into_iter();
         let Some(result) = results.find(|it| it.error_code != ErrorCode::InvalidRequest.code())
         else {
             return Ok(None);
         };
+
         ClientError::check(result.error_code, result.error_message.as_deref())?;
+
         let stored: BTreeMap<_, _> = result
             .configs
             .into_iter()
@@ -63,12 +66,14 @@ impl Admin {
         let Some(trigger) = run.trigger else {
             return Ok(None);
         };
+
         let names: BTreeMap<_, _> = self
             .list_topics()
             .await?
             .into_iter()
             .map(|(name, topic)| (topic.id, name))
             .collect();
+
         let name = |(topic, index): &PartitionKey| Some((names.get(&topic.0)?.clone(), index.0));
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
         let by_position = run.preview.next.iter().filter_map(|(key, (position, it))| {
@@ -85,6 +90,7 @@ impl Admin {
                 },
             ))
         });
+
         let mut next: Vec<PlannedMove> = BTreeMap::from_iter(by_position).into_values().collect();
         if !next.is_empty() {
             let partitions = next.iter().map(|it| it.partition.clone()).collect();
@@ -99,6 +105,7 @@ impl Admin {
                 planned.size_bytes = size.map_or(0, |it| it.bytes.unsigned_abs());
             }
         }
+
         let reason = trigger.name().to_owned();
         let running = run.moves.keys().filter_map(name).collect();
         Ok(Some(AutomaticRun {

@@ -98,6 +98,7 @@ impl Journal {
             bytes,
             ..
         } = self;
+
         let draining = joined(&self.draining);
         let throttles = joined(&self.throttles);
         let mut entries = vec![
@@ -107,6 +108,7 @@ impl Journal {
                 moves.done, moves.total, bytes.done, bytes.total
             ),
         ];
+
         for (broker, rates) in &self.former_rates {
             entries.push(format!(
                 "rates/{broker}/{}",
@@ -115,6 +117,7 @@ impl Journal {
                     .join("/")
             ));
         }
+
         for ((topic, index), it) in &self.running {
             let brokers = [
                 &it.from,
@@ -123,9 +126,11 @@ impl Journal {
                 &it.throttled_followers,
                 &it.changing_disks,
             ];
+
             let brokers = brokers.map(joined).join("/");
             entries.push(format!("move/{topic}/{index}/{}/{brokers}", it.bytes));
         }
+
         entries.join(",")
     }
 
@@ -177,6 +182,7 @@ impl Journal {
                         changing_disks: brokers(disks)?,
                         bytes: bytes.parse().ok()?,
                     };
+
                     journal
                         .running
                         .insert((topic.to_owned(), index.parse().ok()?), running);
@@ -184,6 +190,7 @@ impl Journal {
                 _ => return None,
             }
         }
+
         Some(journal)
     }
 }
@@ -226,6 +233,7 @@ impl Admin {
             }
             described => described?,
         };
+
         let text = entries
             .into_iter()
             .find(|entry| entry.name == ENTRIES)
@@ -233,11 +241,13 @@ impl Admin {
         let Some(text) = text.filter(|text| !text.is_empty()) else {
             return Ok(None);
         };
+
         let unreadable = format!(
             "The subscription {JOURNAL_SUBSCRIPTION} is no journal that this release can read. Use the release that has written it, or \
              delete it with kafka-client-metrics."
         );
         let journal = Journal::from_text(&text);
+
         journal
             .map(Some)
             .ok_or_else(|| ClientError::refused(ErrorCode::InvalidConfig.code(), Some(&unreadable)))
@@ -252,10 +262,12 @@ impl Admin {
                 journal.map(|_| NO_CLIENT.1.to_owned()),
             ),
         ];
+
         let changes = BTreeMap::from([(
             ConfigResourceType::ClientMetrics.named(JOURNAL_SUBSCRIPTION),
             changes,
         )]);
+
         only(
             self.incremental_alter_configs(&changes, Execution::Apply)
                 .await,
@@ -277,6 +289,7 @@ mod tests {
             changing_disks: vec![BrokerId(1)],
             bytes: 7,
         };
+
         let journal = Journal {
             began_ms: 5,
             id: 6,
@@ -294,6 +307,7 @@ mod tests {
             .into(),
             running: [(("a.b-c".to_owned(), 0), running)].into(),
         };
+
         let text = "run/5/6/3/10+20,progress/1/2/3/4,rates/1//9/,move/a.b-c/0/7/1+3/2+1/1+3//1";
         assert_eq!(journal.to_text(), text);
         assert_eq!(Journal::from_text(text), Some(journal));

@@ -79,6 +79,7 @@ impl BalancePlan {
         let planned = dohle_balancer::plan(&survey.cluster, goal);
         let mut after = survey.cluster.clone();
         after.apply(&planned.moves);
+
         let before = survey.cluster.loads();
         let ends = after.loads();
         let loads = before
@@ -92,11 +93,13 @@ impl BalancePlan {
             deferred: planned.deferred,
             survey,
         };
+
         plan.find_refusals(&planned.stuck);
         plan.find_remarks(goal, &planned.stuck);
         plan.remarks.extend(plan.remarks_on_racks(goal, &after));
         plan.remarks
             .extend(plan.remarks_on_disks(goal, &planned, &after));
+
         plan
     }
 
@@ -122,8 +125,10 @@ impl BalancePlan {
                     *bytes.entry(limit).or_default() += it.size_bytes;
                 }
             }
+
             bytes.into_values().max().unwrap_or(0) as f64 / throttle as f64 + MOVE_OVERHEAD_SECONDS
         });
+
         Duration::try_from_secs_f64(seconds.fold(0.0, |sum, it| sum + it)).unwrap_or(Duration::MAX)
     }
 
@@ -133,6 +138,7 @@ impl BalancePlan {
             .iter()
             .filter(|broker| broker.state == BrokerState::Open)
             .count();
+
         let of = |cause| {
             self.some_partitions(
                 stuck
@@ -141,7 +147,9 @@ impl BalancePlan {
                     .map(|it| it.partition),
             )
         };
+
         let mut refusals = Vec::new();
+
         if let Some(partitions) = of(StuckCause::TooFewBrokers) {
             refusals.push(format!(
                 "Too few brokers remain for the replicas of {partitions}: only {open} would be up and not cordoned. Add a \
@@ -150,16 +158,19 @@ impl BalancePlan {
         } else if open == 0 {
             refusals.push("No broker would be up and not cordoned. Add a broker first.".to_owned());
         }
+
         refusals.extend(of(StuckCause::TooFewRacks).map(|partitions| {
             format!(
                 "Too few racks remain: {partitions} would span fewer. Add a broker in the same rack or in a new one."
             )
         }));
+
         refusals.extend(of(StuckCause::NoRoom).map(|partitions| {
             format!(
                 "No remaining broker has room for {partitions}. Add a broker, enlarge a disk, or lower the retention."
             )
         }));
+
         refusals.extend(self.survey.hidden_topic_to_drain().map(|topic| {
             format!(
                 "This client may not describe {topic}, so it cannot move that topic. Allow it Describe on all topics."
@@ -180,6 +191,7 @@ impl BalancePlan {
             let topics = counted(hidden.len(), "topic");
             format!("The plan does not count {topics} that this client may not describe, such as {topic}.")
         }));
+
         for broker in &self.survey.cluster.brokers {
             let id = broker.id;
             remarks.extend(match broker.state {
@@ -193,6 +205,7 @@ impl BalancePlan {
                 BrokerState::Open | BrokerState::Draining => None,
             });
         }
+
         let stuck: BTreeSet<usize> = stuck.iter().map(|it| it.partition).collect();
         let mut pinned: BTreeMap<Pin, Vec<usize>> = BTreeMap::new();
         for (partition, pin) in self
@@ -203,6 +216,7 @@ impl BalancePlan {
         {
             pinned.entry(*pin).or_default().push(*partition);
         }
+
         for (pin, partitions) in pinned {
             let reason = match pin {
                 Pin::Moving => "a move is under way".to_owned(),
@@ -216,6 +230,7 @@ impl BalancePlan {
                     )
                 }
             };
+
             let partitions = self.some_partitions(partitions.into_iter());
             remarks.extend(
                 partitions.map(|partitions| {
@@ -223,6 +238,7 @@ impl BalancePlan {
                 }),
             );
         }
+
         self.remarks = remarks;
     }
 
@@ -230,17 +246,20 @@ impl BalancePlan {
         let before = &self.survey.cluster;
         let racks = after.racks();
         let spread = |cluster: &Cluster, at: usize| racks.spread(cluster.partitions[at].brokers());
+
         // The rack of a broker that is no longer registered is unknown, and so is the spread that it was part of.
         let is_known = |at: usize| {
             before.partitions[at]
                 .brokers()
                 .all(|id| !self.survey.unregistered.contains(&id.0))
         };
+
         let all = 0..after.partitions.len();
         let worse = all.clone().filter(|at| {
             racks.count() > 1 && is_known(*at) && spread(after, *at) > spread(before, *at)
         });
         let better = all.filter(|at| spread(after, *at) < spread(before, *at));
+
         let left = after
             .badly_spread()
             .into_iter()
@@ -259,6 +278,7 @@ impl BalancePlan {
                 )
             }),
         ];
+
         remarks.into_iter().flatten().collect()
     }
 
@@ -275,6 +295,7 @@ impl BalancePlan {
                 counted(planned.deferred, "move")
             )
         }));
+
         let open = after
             .brokers
             .iter()
@@ -295,6 +316,7 @@ impl BalancePlan {
                 )
             }));
         }
+
         remarks
     }
 
@@ -306,6 +328,7 @@ impl BalancePlan {
             .map(|(topic, index)| format!("{topic}-{index}"))
             .collect();
         names.extend((indexes.len() > 3).then(|| "...".to_owned()));
+
         (!names.is_empty()).then(|| {
             format!(
                 "{} ({})",
@@ -325,11 +348,13 @@ fn named(survey: &Survey, planned: &Move) -> PlannedMove {
             survey.paths.get(&it.broker.0)?.get(it.disk?)?.clone(),
         ))
     };
+
     let new = planned
         .replicas
         .iter()
         .copied()
         .filter(|replica| before.replica_on(replica.broker).is_none());
+
     PlannedMove {
         partition: survey.names[planned.partition].clone(),
         from: ids(&before.replicas),
@@ -355,28 +380,33 @@ mod tests {
             state,
             disks,
         };
+
         let disks = rooms
             .map(|room| Disk {
                 is_cordoned: false,
                 room_bytes: Some(room),
             })
             .to_vec();
+
         let replicas = [1, 3]
             .map(|id| Replica {
                 broker: BrokerId(id),
                 disk: None,
             })
             .to_vec();
+
         let mut survey = Survey::default();
         survey.cluster.brokers = vec![
             broker(1, "a", BrokerState::Draining, Vec::new()),
             broker(2, "a", BrokerState::Open, disks),
             broker(3, "b", BrokerState::Open, Vec::new()),
         ];
+
         survey
             .cluster
             .brokers
             .extend(has_spare_broker.then(|| broker(4, "b", BrokerState::Open, Vec::new())));
+
         survey.cluster.partitions = vec![
             Partition {
                 replicas,
@@ -385,6 +415,7 @@ mod tests {
             };
             2
         ];
+
         survey.names = vec![("a".to_owned(), 0), ("a".to_owned(), 1)];
         survey.paths = [(2, vec!["/large".to_owned(), "/small".to_owned()])].into();
         BalancePlan::new(survey, Goal::Drain)

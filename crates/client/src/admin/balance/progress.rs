@@ -47,6 +47,7 @@ impl Admin {
         if partitions.is_empty() {
             return Ok(RunningMoves::default());
         }
+
         let topics = by_topic(&partitions)
             .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
         let request = DescribeLogDirsRequest {
@@ -60,6 +61,7 @@ impl Admin {
             answered: directories.keys().copied().collect(),
             ..RunningMoves::default()
         };
+
         // The broker of each replica, whether it is a future one, and its size.
         let mut replicas: BTreeMap<PartitionName, Vec<(i32, bool, u64)>> = BTreeMap::new();
         for (broker, directories) in &directories {
@@ -77,11 +79,13 @@ impl Admin {
                 }
             }
         }
+
         for partition in partitions {
             let replicas = replicas.remove(&partition).unwrap_or_default();
             let reassignment = reassignments.get(&partition).cloned().unwrap_or_default();
             let adding = &reassignment.adding_replicas;
             let removing = &reassignment.removing_replicas;
+
             let without = |others: &[i32]| {
                 reassignment
                     .replicas
@@ -90,6 +94,7 @@ impl Admin {
                     .filter(|id| !others.contains(id))
                     .collect()
             };
+
             let changing_disks: Vec<i32> =
                 replicas.iter().filter(|it| it.1).map(|it| it.0).collect();
             let size = replicas.iter().map(|it| it.2).max().unwrap_or(0);
@@ -98,6 +103,7 @@ impl Admin {
                 .filter(|(broker, is_future, _)| *is_future || adding.contains(broker));
             let total_bytes = size * (adding.len() + changing_disks.len()) as u64;
             let copied_bytes = copies.map(|it| it.2).sum::<u64>().min(total_bytes);
+
             if reassignments.contains_key(&partition) || !changing_disks.is_empty() {
                 let from = without(adding);
                 let to = without(removing);
@@ -113,9 +119,11 @@ impl Admin {
                     total_bytes,
                     copied_bytes,
                 };
+
                 running.moves.insert(partition, found);
             }
         }
+
         Ok(running)
     }
 }

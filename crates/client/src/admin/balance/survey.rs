@@ -78,7 +78,9 @@ impl Admin {
             }
             described => described?.nodes,
         };
+
         nodes.sort_by_key(|node| node.id);
+
         let alive = nodes
             .iter()
             .filter(|node| !node.is_fenced)
@@ -93,6 +95,7 @@ impl Admin {
                 },
             )
             .await?;
+
         let reassignments = self.list_partition_reassignments(None).await?;
         let topics = self.list_topics().await?;
         let rates = match self.describe_topic_rates(None).await {
@@ -108,6 +111,7 @@ impl Admin {
             silent,
             ..Survey::default()
         };
+
         let mut stored: BTreeMap<String, BTreeMap<i32, Stored>> = BTreeMap::new();
         for (id, rack) in nodes
             .iter()
@@ -121,6 +125,7 @@ impl Admin {
                 () if online.iter().all(|directory| directory.is_cordoned) => BrokerState::Cordoned,
                 () => BrokerState::Open,
             };
+
             if state == BrokerState::Draining {
                 let on_disks = online
                     .iter()
@@ -132,6 +137,7 @@ impl Admin {
                         .filter(|it| !topics.contains_key(it)),
                 );
             }
+
             let disks = online.iter().map(disk).collect();
             survey.cluster.brokers.push(Broker {
                 id: BrokerId(id),
@@ -139,31 +145,38 @@ impl Admin {
                 state,
                 disks,
             });
+
             survey.add_disks(id, online, &mut stored);
         }
+
         let states = survey
             .cluster
             .brokers
             .iter()
             .map(|broker| (broker.id.0, broker.state))
             .collect();
+
         for (topic, (name, description)) in (0..).zip(topics) {
             let mut stored = stored.remove(&name).unwrap_or_default();
             let first = survey.cluster.partitions.len();
+
             for mut info in description.partitions {
                 let name = (name.clone(), info.index);
                 let stored = stored.remove(&info.index).unwrap_or_default();
                 info.replicas
                     .iter()
                     .for_each(|id| *survey.held.entry(*id).or_default() += 1);
+
                 let reassignment = reassignments.get(&name);
                 if let Some(running) = reassignment {
                     info.replicas.clone_from(&running.replicas);
                     info.replicas
                         .retain(|id| !running.removing_replicas.contains(id));
                 }
+
                 let adding = reassignment.map_or(&[][..], |running| &running.adding_replicas);
                 survey.reserve_room(&stored, adding);
+
                 let is_moving = reassignment.is_some() || !stored.future_disks.is_empty();
                 let pin = if is_moving {
                     Some(Pin::Moving)
@@ -172,12 +185,15 @@ impl Admin {
                 };
                 survey.add_partition(name, topic, &info, &stored, pin);
             }
+
             divide_traffic(
                 rates.get(&name).copied().unwrap_or_default(),
                 &mut survey.cluster.partitions[first..],
             );
         }
+
         stored.retain(|_, partitions| !partitions.is_empty());
+
         if !stored.is_empty() {
             let mut described = self
                 .describe_topics(&Vec::from_iter(stored.into_keys()))
@@ -189,6 +205,7 @@ impl Admin {
             });
             survey.hidden_topics = described.into_keys().collect();
         }
+
         Ok(survey)
     }
 
@@ -206,12 +223,14 @@ impl Admin {
                 },
             )
             .await?;
+
         let by_path = |online: &[DescribeLogDirsResult]| {
             online
                 .iter()
                 .map(|it| (it.log_dir.clone(), disk(it)))
                 .collect()
         };
+
         Ok(directories
             .iter()
             .map(|(id, online)| (*id, by_path(online)))
@@ -238,6 +257,7 @@ impl Admin {
                     .await,
             )
         });
+
         let mut directories = BTreeMap::new();
         for (id, answer) in join_all(calls).await {
             match answer.map(|response| response.results) {
@@ -257,6 +277,7 @@ impl Admin {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(directories)
     }
 }
@@ -271,6 +292,7 @@ impl Survey {
             .iter()
             .filter(|broker| broker.state == BrokerState::Draining);
         let is_unknown = draining.any(|broker| !self.paths.contains_key(&broker.id.0));
+
         self.hidden_topics
             .iter()
             .find(|topic| is_unknown || self.unlisted_topics.contains(*topic))
@@ -287,12 +309,14 @@ impl Survey {
                 .entry(broker)
                 .or_default()
                 .push(directory.log_dir);
+
             for topic in directory.topics {
                 let partitions = stored.entry(topic.name).or_default();
                 for replica in topic.partitions {
                     let partition = partitions.entry(replica.partition_index).or_default();
                     let size_bytes = replica.partition_size.try_into().unwrap_or(0);
                     partition.size_bytes = partition.size_bytes.max(size_bytes);
+
                     let disks = if replica.is_future_key {
                         &mut partition.future_disks
                     } else {
@@ -316,6 +340,7 @@ impl Survey {
                 .brokers
                 .iter_mut()
                 .find(|broker| broker.id.0 == *id);
+
             if let Some(room) = broker.and_then(|broker| broker.disks[*disk].room_bytes.as_mut()) {
                 *room = room.saturating_sub(stored.size_bytes - copied_bytes);
             }
@@ -338,6 +363,7 @@ impl Survey {
                 .find(|(broker, ..)| broker == id)
                 .map(|(_, disk, _)| *disk),
         };
+
         if pin.is_none()
             && info
                 .replicas
@@ -346,8 +372,10 @@ impl Survey {
         {
             self.needing_preferred_election.insert(name.clone());
         }
+
         self.pins.extend(pin.map(|pin| (self.names.len(), pin)));
         self.names.push(name);
+
         self.cluster.partitions.push(Partition {
             topic,
             replicas: info.replicas.iter().map(replica).collect(),
@@ -366,6 +394,7 @@ fn disk(directory: &DescribeLogDirsResult) -> Disk {
     let room_bytes = space.and_then(|(total, usable)| {
         room_bytes(total, usable + disposable, reserve_bytes_of(directory))
     });
+
     Disk {
         is_cordoned: directory.is_cordoned,
         room_bytes,
@@ -376,6 +405,7 @@ fn obstacle(partition: &PartitionInfo, states: &BTreeMap<i32, BrokerState>) -> O
     if partition.leader.is_none() {
         return Some(Pin::Leaderless);
     }
+
     partition
         .replicas
         .iter()

@@ -66,6 +66,7 @@ impl Entry {
             Some((offset, checksum)) => Some((offset.parse().ok()?, Some(checksum.parse().ok()?))),
             None => Some((word.parse().ok()?, None)),
         };
+
         match &text.split(' ').collect::<Vec<_>>()[..] {
             [
                 "sending",
@@ -103,6 +104,7 @@ impl fmt::Display for Entry {
                 .map(|()| letters),
             Self::Ended(producer_id, letters) => write!(f, "ended {producer_id}").map(|()| letters),
         };
+
         letters?.iter().try_for_each(|letter| match letter {
             (offset, Some(checksum)) => write!(f, " {offset}/{checksum}"),
             (offset, None) => write!(f, " {offset}"),
@@ -153,12 +155,14 @@ impl Journal {
         match entry {
             Entry::Sending(batch) if !self.announced.contains_key(&batch.producer_id) => {
                 self.announced.insert(batch.producer_id, timestamp_ms);
+
                 let claims = self
                     .claims
                     .entry(batch.topic.clone())
                     .or_default()
                     .entry(batch.partition)
                     .or_default();
+
                 if batch
                     .letters
                     .iter()
@@ -170,6 +174,7 @@ impl Journal {
                             .iter()
                             .map(|letter| (*letter, batch.producer_id)),
                     );
+
                     self.open.insert(batch.producer_id, batch);
                 }
             }
@@ -178,12 +183,14 @@ impl Journal {
                 let Some(batch) = self.open.remove(&producer_id) else {
                     return;
                 };
+
                 let claims = self
                     .claims
                     .entry(batch.topic)
                     .or_default()
                     .entry(batch.partition)
                     .or_default();
+
                 for letter in batch
                     .letters
                     .iter()
@@ -207,6 +214,7 @@ impl Journal {
 
     pub(super) fn state(&self, letter: &DeadLetter) -> LetterState {
         let is_older = |time_ms: i64| letter.timestamp_ms <= time_ms.saturating_add(CLOCK_ERROR_MS);
+
         match self.producer_of(letter) {
             Some(producer_id) if !self.open.contains_key(&producer_id) => LetterState::Sent,
             // A removed announcement may also have voided an open one.
@@ -250,6 +258,7 @@ mod tests {
         for text in ["sending 7 jobs 0 10 1 2/99", "ended 7", "ended 7 2/99"] {
             assert_eq!(Entry::parse(text).unwrap().to_string(), text);
         }
+
         assert_eq!(
             ["", "job 7", "ended", "ended 7 x", "sending 7 jobs 0"].map(Entry::parse),
             [const { None }; 5]
@@ -312,6 +321,7 @@ mod tests {
             Entry::parse(&format!("sending 7 jobs 0 10 1/{}", sent.checksum.unwrap())).unwrap(),
             0,
         );
+
         let states =
             [sent, letter(1, None), letter(1, Some("new"))].map(|letter| journal.state(&letter));
         assert_eq!(states, [Sending, Sending, Waiting]);

@@ -35,6 +35,7 @@ impl DeadLetters {
             Err(error) if error.is_authorization_failure() => Vec::new(),
             entries => entries?,
         };
+
         let own = entries
             .into_iter()
             .filter(|entry| entry.source == ConfigSource::DynamicTopic);
@@ -42,6 +43,7 @@ impl DeadLetters {
             .filter_map(|entry| Some((entry.name, entry.value?)))
             .collect();
         configs.extend(JOURNAL_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())));
+
         let replication_factor = i16::try_from(self.replication_factor(letters).await?).ok();
         Ok(NewTopic {
             name: self.journal_topic(),

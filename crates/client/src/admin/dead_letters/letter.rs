@@ -91,6 +91,7 @@ impl DeadLetter {
                 .find(|(key, _)| key.strip_prefix("__dlq.errors.") == Some(name))?;
             std::str::from_utf8(value.as_deref()?).ok()
         };
+
         let parsed = Self {
             record: RecordName::of(header("topic")?, header("partition")?, header("offset")?)?,
             timestamp_ms: letter.timestamp,
@@ -103,6 +104,7 @@ impl DeadLetter {
             checksum: checksum(letter),
             place: (partition, letter.offset),
         };
+
         Some((header("group")?, parsed))
     }
 
@@ -163,12 +165,14 @@ pub(super) mod tests {
             ("partition", "0"),
             ("offset", &offset.to_string()),
         ];
+
         let headers = headers.map(|(name, value)| {
             (
                 format!("__dlq.errors.{name}"),
                 Some(value.to_owned().into()),
             )
         });
+
         DeadLetter::parse(
             0,
             &Record {
@@ -186,6 +190,7 @@ pub(super) mod tests {
             "a.b:1:2".parse::<RecordName>().unwrap().to_string(),
             "a.b:1:2"
         );
+
         for wrong in [
             "", "a:1", "a:1:2:3", ":1:2", "a b:1:2", "a:-1:2", "a:1:-2", "a:1:x",
         ] {
@@ -206,6 +211,7 @@ pub(super) mod tests {
             letter(1, Some("a")),
             letter(2, Some("c")),
         ];
+
         remove_duplicates(&mut letters);
         assert_eq!((letters.len(), &letters[0]), (3, &letter(1, Some("a"))));
     }

@@ -26,6 +26,7 @@ impl Admin {
         if topics.is_empty() {
             return Vec::new();
         }
+
         let (read, errors) = self.topics_of_other_groups(group).await;
         let mut warnings = Vec::new();
         for (topic, groups) in read
@@ -38,20 +39,24 @@ impl Admin {
                 .map(String::as_str)
                 .collect::<Vec<_>>()
                 .join(", ");
+
             if groups.len() > NAMED_GROUPS_MAX {
                 names += ", and more";
             }
+
             let count = counted(groups.len(), "other group");
             warnings.push(format!(
                 "The records also reach {count} of the topic {topic}: {names}."
             ));
         }
+
         warnings.extend(errors.first().map(|error| {
             format!(
                 "It is not known which other groups read: {}",
                 error.message()
             )
         }));
+
         warnings
     }
 
@@ -66,6 +71,7 @@ impl Admin {
             Ok(listed) => listed,
             Err(error) => return (read, vec![error]),
         };
+
         let mut share = Vec::new();
         let mut committing = Vec::new();
         let mut consuming = Vec::new();
@@ -73,6 +79,7 @@ impl Admin {
             if group.protocol_type == "consumer" {
                 consuming.push(group.group_id.clone());
             }
+
             if group.group_type.eq_ignore_ascii_case("share") {
                 &mut share
             } else {
@@ -80,9 +87,11 @@ impl Admin {
             }
             .push(group.group_id);
         }
+
         let share = self.list_share_group_offsets(&share).await;
         let committed = self.list_consumer_group_offsets(&committing).await;
         let described = self.describe_consumer_groups(&consuming).await;
+
         let mut note =
             |group: String, partitions: Result<Vec<(String, i32)>, ClientError>| match partitions {
                 Ok(partitions) => {
@@ -93,12 +102,14 @@ impl Admin {
                 Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
                 Err(error) => errors.push(error),
             };
+
         share
             .into_iter()
             .for_each(|(group, offsets)| note(group, offsets.map(|it| it.into_keys().collect())));
         committed
             .into_iter()
             .for_each(|(group, offsets)| note(group, offsets.map(|it| it.into_keys().collect())));
+
         for (group, description) in described {
             note(
                 group,
@@ -110,6 +121,7 @@ impl Admin {
                 }),
             );
         }
+
         (read, errors)
     }
 }

@@ -61,21 +61,25 @@ impl Resent {
     #[must_use]
     pub fn summary(&self) -> String {
         let mut text = format!("Sent {} again.", counted(self.sent, "record"));
+
         if self.without_headers > 0 {
             text += &format!(
                 " For {}, only the copy without headers was left.",
                 self.without_headers
             );
         }
+
         if self.sent_before > 0 {
             text += &format!(
                 " An earlier command had sent {}.",
                 counted(self.sent_before, "record")
             );
         }
+
         if !self.skipped.is_empty() {
             text += &format!(" Skipped {}.", counted(self.skipped.len(), "letter"));
         }
+
         text
     }
 }
@@ -136,8 +140,10 @@ impl DeadLetters {
             records_max: BATCH_RECORDS_MAX,
             includes_uncertain,
         };
+
         for (at, letter) in letters.iter().enumerate() {
             on_progress(at);
+
             while !progress.is_counted(letter) {
                 if self.state(letter) == LetterState::Sent {
                     progress.counted.insert(letter.place);
@@ -151,6 +157,7 @@ impl DeadLetters {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -170,6 +177,7 @@ impl DeadLetters {
             if is_full || letter.record.topic != topic || letter.record.partition != partition {
                 break;
             }
+
             if self.journal.producer_of(letter).is_none()
                 && !progress.is_counted(letter)
                 && let Some(outgoing) = self.load(letter, progress).await?
@@ -179,12 +187,14 @@ impl DeadLetters {
                 }) {
                     break;
                 }
+
                 let Record {
                     key,
                     value,
                     headers,
                     ..
                 } = &outgoing.record;
+
                 let parts = [key, value]
                     .into_iter()
                     .chain(headers.iter().map(|(_, value)| value));
@@ -192,14 +202,17 @@ impl DeadLetters {
                 batch.push(outgoing);
             }
         }
+
         let Some(first) = batch.first() else {
             return Ok(());
         };
+
         let source = self
             .source_of(&first.letter.record)
             .await?
             .ok_or_else(unanswered)?;
         let end_offset = source.offsets(partition).await?.end;
+
         let request = InitProducerIdRequest {
             transactional_id: None,
             ..Default::default()
@@ -210,6 +223,7 @@ impl DeadLetters {
                 ClientError::check(it.error_code, None)
             })
             .await?;
+
         let letters = batch
             .iter()
             .map(|outgoing| id_of(&outgoing.letter))
@@ -221,12 +235,15 @@ impl DeadLetters {
             end_offset,
             letters,
         };
+
         self.add_to_journal(Entry::Sending(announcement.clone()))
             .await?;
+
         // Otherwise another command has announced one of the letters first.
         if self.journal.announcement_of(&first.letter) == Some(&announcement) {
             self.send(&announcement, &batch, progress).await?;
         }
+
         Ok(())
     }
 
@@ -242,6 +259,7 @@ impl DeadLetters {
                 .add_to_journal(Entry::Ended(announcement.producer_id, unsent))
                 .await;
         }
+
         let mut batch = Vec::new();
         for &(offset, checksum) in &announcement.letters {
             let name = RecordName {
@@ -269,6 +287,7 @@ impl DeadLetters {
                 }));
             }
         }
+
         self.send(announcement, &batch, progress).await
     }
 
@@ -285,6 +304,7 @@ impl DeadLetters {
             end_offset,
             ..
         } = *announcement;
+
         let source = self.source_of(record).await?.ok_or_else(unanswered)?;
         // The leader alone would not do: it forgets a producer after `producer.id.expiration.ms`.
         let mut rest = end_offset..source.offsets(partition).await?.end;
@@ -292,11 +312,13 @@ impl DeadLetters {
             if batch.header.producer_id != producer_id {
                 continue;
             }
+
             // Compaction removes records from a batch, but leaves its offsets.
             let sent = batch.header.last_offset() - batch.header.base_offset + 1;
             if usize::try_from(sent) == Ok(announcement.letters.len()) {
                 return Ok(Some(Vec::new()));
             }
+
             let checksums = source
                 .unpack(partition, &batch)?
                 .iter()
@@ -304,6 +326,7 @@ impl DeadLetters {
                 .collect::<Vec<_>>();
             return Ok(Some(left_out(&announcement.letters, &checksums)));
         }
+
         Ok(None)
     }
 
@@ -320,6 +343,7 @@ impl DeadLetters {
             );
             return Ok(None);
         }
+
         let (record, is_copy) = match self.content(letter).await? {
             LetterContent::Original(record) => (record, false),
             LetterContent::Uncertain(record) if progress.includes_uncertain => (record, false),
@@ -330,6 +354,7 @@ impl DeadLetters {
                         "The record is dated after its letter, and may be another. {OVERRIDE}"
                     ),
                 );
+
                 return Ok(None);
             }
             LetterContent::Copy(record) => (record, true),
@@ -338,6 +363,7 @@ impl DeadLetters {
                 return Ok(None);
             }
         };
+
         let original = match self.source_of(&letter.record).await?.filter(|_| !is_copy) {
             Some(source) => {
                 source
@@ -346,16 +372,19 @@ impl DeadLetters {
             }
             None => None,
         };
+
         let original = original.map(|header| {
             (
                 header.base_offset,
                 header.compression().unwrap_or(Compression::None),
             )
         });
+
         let letter = DeadLetter {
             checksum: checksum(&record),
             ..letter.clone()
         };
+
         Ok(Some(Outgoing {
             letter,
             record: detached(record),
@@ -377,6 +406,7 @@ impl DeadLetters {
             partition,
             ..
         } = *announcement;
+
         let append = |compression| {
             append(
                 &self.admin.cluster,
@@ -385,6 +415,7 @@ impl DeadLetters {
                 encode(producer_id, batch, compression),
             )
         };
+
         let codec = batch
             .first()
             .and_then(|first| first.original)
@@ -394,6 +425,7 @@ impl DeadLetters {
         } else {
             append(codec).await
         };
+
         // Its producer may have compressed it better, and a copy does not tell how.
         for stronger in [Compression::Gzip, Compression::Zstd]
             .into_iter()
@@ -407,6 +439,7 @@ impl DeadLetters {
                 result = append(stronger).await;
             }
         }
+
         let sent = match result {
             Ok(()) => batch,
             // The leader has a batch of this producer that has other records than are left now.
@@ -419,6 +452,7 @@ impl DeadLetters {
                     {
                         return self.add_to_journal(Entry::Ended(producer_id, unsent)).await;
                     }
+
                     // That batch is found only once it is committed.
                     cluster.wait_after(&error).await?;
                 }
@@ -431,17 +465,20 @@ impl DeadLetters {
             }
             Err(error) => return Err(error),
         };
+
         let records_max = if sent.len() < batch.len() {
             batch.len() / 2
         } else {
             2 * progress.records_max
         };
         progress.records_max = records_max.clamp(1, BATCH_RECORDS_MAX);
+
         for outgoing in sent {
             progress.counted.insert(outgoing.letter.place);
             progress.resent.sent += 1;
             progress.resent.without_headers += usize::from(outgoing.is_copy);
         }
+
         let is_unsent = |id: &LetterId| sent.iter().all(|outgoing| id_of(&outgoing.letter) != *id);
         let unsent = announcement
             .letters
@@ -449,6 +486,7 @@ impl DeadLetters {
             .copied()
             .filter(is_unsent)
             .collect();
+
         self.add_to_journal(Entry::Ended(producer_id, unsent)).await
     }
 
@@ -456,6 +494,7 @@ impl DeadLetters {
     async fn add_to_journal(&mut self, entry: Entry) -> Result<(), ClientError> {
         let cluster = self.admin.cluster.operation("createTopics");
         let topic = self.journal_topic();
+
         if self.journal_log.is_none() {
             let new = self.new_journal_topic().await?;
             match only(self.admin.create_topics(&[new], Execution::Apply).await) {
@@ -465,6 +504,7 @@ impl DeadLetters {
                 _ => {}
             }
         }
+
         let mut batch = BatchBuilder::default();
         batch.record(
             LiveClock.now_ms(),
@@ -472,7 +512,9 @@ impl DeadLetters {
             Some(entry.to_string().as_bytes()),
             &[],
         );
+
         append(&cluster, &topic, 0, batch.build()).await?;
+
         while self.journal_log.is_none() {
             self.journal_log =
                 TopicLog::open(&cluster, &topic, self.limits.unpacked_bytes_max).await?;
@@ -480,6 +522,7 @@ impl DeadLetters {
                 cluster.wait_after(&unanswered()).await?;
             }
         }
+
         self.read_journal().await
     }
 }
@@ -503,6 +546,7 @@ fn detached(record: Record) -> Record {
         .into_iter()
         .map(|(name, value)| (name, copy(value)))
         .collect();
+
     Record {
         key: copy(record.key),
         value: copy(record.value),
@@ -528,6 +572,7 @@ fn encode(producer_id: i64, batch: &[Outgoing], compression: Compression) -> Byt
             &headers,
         );
     }
+
     builder.build()
 }
 
@@ -554,10 +599,12 @@ async fn append(
             }
             Err(error) => Err(error.into()),
         };
+
         let Err(ProduceError::NotWritten(error) | ProduceError::OutcomeUnknown(error)) = result
         else {
             return Ok(());
         };
+
         match error.code() {
             Some(ErrorCode::DuplicateSequenceNumber) => return Ok(()),
             _ if error.is_transient() => cluster.wait_after(&error).await?,

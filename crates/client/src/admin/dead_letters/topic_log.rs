@@ -40,6 +40,7 @@ impl Attempts {
         let is_leaderless = error.code() == Some(ErrorCode::LeaderNotAvailable);
         self.leaderless_since =
             is_leaderless.then(|| self.leaderless_since.unwrap_or_else(Instant::now));
+
         if self
             .leaderless_since
             .is_some_and(|since| since.elapsed() >= LEADERLESS_MAX)
@@ -50,6 +51,7 @@ impl Attempts {
                 Some(&text),
             ));
         }
+
         self.cluster.wait_after(error).await
     }
 }
@@ -78,6 +80,7 @@ impl TopicLog {
             }
             reader => reader?,
         };
+
         let fetched = (0, 0, Vec::new());
         Ok(Some(Self {
             cluster: cluster.clone(),
@@ -106,6 +109,7 @@ impl TopicLog {
                     .end_offsets(&[partition], IsolationLevel::ReadUncommitted)
                     .await,
             );
+
             match start.and_then(|start| Ok(start..end?)) {
                 Err(error) if error.is_transient() => {
                     attempts.wait_after(&error, self.topic()).await?
@@ -135,6 +139,7 @@ impl TopicLog {
                 );
                 return Ok(Some((first, batch.clone())));
             }
+
             let isolation_level = IsolationLevel::ReadUncommitted;
             let position = FetchPosition {
                 partition,
@@ -142,6 +147,7 @@ impl TopicLog {
                 size_bytes_max: FETCH_BYTES,
                 isolation_level,
             };
+
             let error = match self
                 .reader
                 .fetch(&[position], Duration::ZERO)
@@ -167,12 +173,15 @@ impl TopicLog {
                         *rest = rest.start.max(offsets.start)..rest.end.min(offsets.end);
                         continue;
                     }
+
                     // A quota, or a new leader, has held the records back.
                     unanswered()
                 }
             };
+
             attempts.wait_after(&error, self.topic()).await?;
         }
+
         Ok(None)
     }
 
@@ -200,12 +209,14 @@ impl TopicLog {
         let Some((_, batch)) = self.next_batch(partition, &mut wanted).await? else {
             return Ok(None);
         };
+
         let place = (partition, batch.header.base_offset);
         let records = match self.unpacked.take() {
             Some((unpacked, records)) if unpacked == place => records,
             _ => self.unpack(partition, &batch)?,
         };
         let (_, records) = self.unpacked.insert((place, records));
+
         Ok(records
             .binary_search_by_key(&offset, |record| record.offset)
             .ok()
@@ -236,6 +247,7 @@ impl TopicLog {
         let Some((_, batch)) = found.filter(|(_, batch)| batch.header.base_offset <= offset) else {
             return Ok(false);
         };
+
         let mut outcome = batch.outcome;
         if outcome == Some(TransactionOutcome::Unknown) {
             let isolation_level = IsolationLevel::ReadCommitted;
@@ -245,12 +257,14 @@ impl TopicLog {
                 size_bytes_max: FETCH_BYTES,
                 isolation_level,
             };
+
             let batches = only(self.reader.fetch(&[position], Duration::ZERO).await?)?.batches;
             if let Some(first) = batches.first() {
                 outcome = first.outcome;
                 self.fetched = (partition, offset, batches);
             }
         }
+
         Ok(outcome.is_some_and(|outcome| outcome != TransactionOutcome::Committed))
     }
 
@@ -265,6 +279,7 @@ impl TopicLog {
             Ok(records) => return Ok(records),
             Err(error) => error.to_string(),
         };
+
         let topic = self.topic();
         let offset = batch.header.base_offset;
         let text = format!("The batch at {topic}:{partition}:{offset} cannot be read: {reason}.");

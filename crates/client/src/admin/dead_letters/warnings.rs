@@ -21,16 +21,19 @@ impl DeadLetters {
                 error.message()
             )),
         };
+
         for topic in BTreeSet::from_iter(letters.iter().map(|letter| &letter.record.topic)) {
             note(
                 &format!("the topic {topic} is compacted"),
                 self.warn_of_compaction(topic).await,
             );
         }
+
         note(
             "any record belongs to an aborted transaction",
             self.warn_of_transactions(letters).await,
         );
+
         if self.journal_log.is_some() {
             note(
                 &format!("the topic {} keeps its records", self.journal_topic()),
@@ -41,6 +44,7 @@ impl DeadLetters {
                 self.warn_of_replicas().await,
             );
         }
+
         warnings
     }
 
@@ -54,6 +58,7 @@ impl DeadLetters {
                 .describe_configs(&[ConfigResourceType::Topic.named(topic)], &options)
                 .await,
         )?;
+
         Ok(entries
             .into_iter()
             .find(|entry| entry.name == name)
@@ -66,6 +71,7 @@ impl DeadLetters {
         let letters = self.log.topic();
         let has_fewer =
             self.replication_factor(&journal).await? < self.replication_factor(letters).await?;
+
         Ok(has_fewer.then(|| {
             format!(
                 "The topic {journal} has fewer replicas than {letters}, so a lost disk can cause records to be sent \
@@ -99,6 +105,7 @@ impl DeadLetters {
                 uncommitted.push(record);
             }
         }
+
         let count = counted(uncommitted.len(), "record");
         Ok(uncommitted.first().map(|first| {
             format!(
@@ -116,6 +123,7 @@ impl DeadLetters {
                 needed.push(format!("{name}={value}"));
             }
         }
+
         let warning = format!(
             "The topic {topic} forgets which records were sent, unless it gets {}.",
             needed.join(",")

@@ -83,6 +83,7 @@ impl QuorumInfo {
                 Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0))
             }),
         });
+
         controllers.collect()
     }
 }
@@ -136,6 +137,7 @@ impl ClusterHealth {
         findings.extend(self.findings_in_brokers());
         findings.extend(self.remote_storage.findings());
         findings.extend(liveness.finding_of_quorum());
+
         let controllers = self
             .quorum
             .iter()
@@ -147,11 +149,13 @@ impl ClusterHealth {
                 .map(Finding::ControllerSilent),
         );
         findings.extend(self.controllers_without_vote());
+
         let is_down = |id: &i32| liveness.condition(*id) == BrokerCondition::Down;
         let stalled = self.affected(|it| {
             liveness.lacks_controller() && it.leader.is_some() && it.isr.iter().any(is_down)
         });
         findings.extend(stalled.map(Finding::AcksAllStalled));
+
         findings.extend(
             self.affected(|it| it.leader.is_none())
                 .map(Finding::NoLeader),
@@ -160,37 +164,45 @@ impl ClusterHealth {
             self.affected(PartitionHealth::is_under_min_isr)
                 .map(Finding::UnderMinIsr),
         );
+
         findings.extend(
             self.affected(PartitionHealth::is_under_replicated)
                 .map(Finding::UnderReplicated),
         );
         findings.extend(self.damage.findings());
+
         let racks = racks(self.brokers.iter().map(|broker| &broker.node));
         let badly_spread =
             self.affected(|it| !it.survives_rack(&racks) && it.could_survive_rack(&racks));
         findings.extend(badly_spread.map(Finding::BadlySpread));
+
         let depending =
             self.affected(|it| !it.survives_rack(&racks) && !it.could_survive_rack(&racks));
         findings.extend(depending.map(Finding::DependsOnOneRack));
         findings.extend(self.unreplicated_internal_topics());
         findings.extend(self.unsynced_internal_topics());
+
         findings.extend(
             self.hanging_transactions
                 .as_ref()
                 .and_then(HangingTransactions::finding),
         );
+
         if !self.stuck_transactions.is_empty() {
             findings.push(Finding::TransactionsStuck(self.stuck_transactions.clone()));
         }
+
         for (broker, error) in &self.silent_on_transactions {
             findings.push(Finding::TransactionsUnknown {
                 broker: *broker,
                 reason: error.message(),
             });
         }
+
         findings.extend(self.findings_in_groups());
         findings.extend(self.applications.iter().cloned());
         findings.extend(self.unmet_requirements());
+
         let mirrors = self.mirrors.by_name.values();
         findings.extend(mirrors.flat_map(|mirror| mirror.findings(self.examined_at_ms)));
         findings
@@ -203,6 +215,7 @@ impl ClusterHealth {
             .brokers
             .iter()
             .map(|it| (it.node.clone(), it.state.as_ref().err().cloned()));
+
         Liveness {
             id: self.id.clone(),
             brokers: brokers.collect(),
@@ -227,6 +240,7 @@ impl ClusterHealth {
             Ok(state) => state.failure.is_none(),
             Err(down) => matches!(down, BrokerDown::Fenced),
         };
+
         self.brokers.iter().all(|broker| has_listed(&broker.state))
             && self
                 .partitions
@@ -258,6 +272,7 @@ impl ClusterHealth {
             .iter()
             .filter(|it| it.brokers > registered - cordoned.len())
             .cloned();
+
         let findings = unmet.map(|requirement| match requirement.brokers > registered {
             true => Finding::TooFewBrokers {
                 requirement,
@@ -268,12 +283,14 @@ impl ClusterHealth {
                 cordoned: cordoned.clone(),
             },
         });
+
         findings.collect()
     }
 
     /// The controllers that run without a vote, if one failure would stop the quorum and their votes would cure that.
     fn controllers_without_vote(&self) -> Option<Finding> {
         const VOTERS_MIN: usize = 3;
+
         let quorum = self.quorum.as_ref()?.as_ref().ok()?;
         let leader = quorum
             .leader()
@@ -283,17 +300,20 @@ impl ClusterHealth {
             Some(broker) => broker.state.as_ref().is_ok_and(|state| state.is_combined),
             None => true,
         };
+
         let running = quorum.observers.iter().filter(|it| {
             let silence_ms = leader
                 .last_fetch_timestamp
                 .saturating_sub(it.last_fetch_timestamp);
             Duration::from_millis(u64::try_from(silence_ms).unwrap_or(0)) <= SILENT_MAX
         });
+
         let has_vote = |id: i32| quorum.voters.iter().any(|voter| voter.replica_id == id);
         let ids: BTreeSet<_> = running
             .map(|it| it.replica_id)
             .filter(|id| is_controller(*id) && !has_vote(*id))
             .collect();
+
         let voters = quorum.voters.len();
         (voters < VOTERS_MIN && voters + ids.len() >= VOTERS_MIN).then(|| {
             Finding::ControllersWithoutVote {
@@ -307,6 +327,7 @@ impl ClusterHealth {
         if self.brokers.len() < 3 {
             return None;
         }
+
         let unreplicated = self
             .partitions
             .iter()
@@ -329,6 +350,7 @@ impl ClusterHealth {
                 .strip_suffix(JOURNAL_SUFFIX)
                 .is_some_and(|it| topics.contains_key(it))
         };
+
         let mut synced = Vec::new();
         let mut internal = Vec::new();
         for (topic, is_synced) in topics {
@@ -338,6 +360,7 @@ impl ClusterHealth {
                 _ => {}
             }
         }
+
         (!synced.is_empty() && !internal.is_empty())
             .then_some(Finding::UnsyncedInternalTopics { internal, synced })
     }
@@ -352,6 +375,7 @@ impl ClusterHealth {
                     reason,
                 });
             }
+
             let mut by_cause = BTreeMap::<_, Vec<_>>::new();
             for it in &health.blocking_records {
                 let records = by_cause
@@ -359,6 +383,7 @@ impl ClusterHealth {
                     .or_default();
                 records.push(((it.topic_name.clone(), it.partition_index), it.offset));
             }
+
             for (cause, records) in by_cause {
                 findings.push(Finding::ShareGroupBlocked {
                     group: group.clone(),
@@ -367,17 +392,20 @@ impl ClusterHealth {
                 });
             }
         }
+
         findings.extend(
             self.silent_on_share_groups
                 .iter()
                 .map(|broker| Finding::ShareGroupsUnknown { broker: *broker }),
         );
+
         for (group, cause) in &self.waiting_streams_groups {
             findings.push(Finding::StreamsGroupNotReady {
                 group: group.clone(),
                 cause: cause.clone(),
             });
         }
+
         findings
     }
 
@@ -393,6 +421,7 @@ impl ClusterHealth {
                 counts.out_of_sync += usize::from(!partition.isr.contains(broker));
             }
         }
+
         by_broker
     }
 
@@ -412,6 +441,7 @@ impl ClusterHealth {
                 broker,
                 path: it.path.clone(),
             }));
+
             let full = state
                 .log_dirs
                 .iter()
@@ -420,11 +450,13 @@ impl ClusterHealth {
                 broker,
                 path: it.path.clone(),
             }));
+
             findings.extend(state.failure.iter().map(|error| Finding::ReportMissing {
                 broker,
                 reason: error.message(),
             }));
         }
+
         findings
     }
 
@@ -441,6 +473,7 @@ impl ClusterHealth {
             .take(NAMED_MAX)
             .map(|it| (it.topic.clone(), it.index))
             .collect();
+
         (!first.is_empty()).then(|| AffectedPartitions {
             count: affected().count(),
             first,

@@ -184,6 +184,7 @@ mod tests {
             );
             assert!(manual.contains(&row), "docs/findings.md lacks {row}");
         }
+
         assert_eq!(manual.matches("\n| `").count(), FindingCode::ALL.len());
     }
 

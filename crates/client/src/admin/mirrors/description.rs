@@ -152,6 +152,7 @@ impl Mirrors {
         for response in responses {
             brokers += 1;
             merged.read_only_topics.extend(response.read_only_topics);
+
             for mirror in response.mirrors {
                 if mirror.is_coordinator || !merged.by_name.contains_key(&mirror.name) {
                     merged
@@ -159,10 +160,12 @@ impl Mirrors {
                         .insert(mirror.name.clone(), MirrorDescription::new(mirror));
                 }
             }
+
             for topic in response.topics {
                 views.entry(topic.name.clone()).or_default().push(topic);
             }
         }
+
         for (name, views) in views {
             let newest = views
                 .iter()
@@ -172,6 +175,7 @@ impl Mirrors {
             let topics = mirror.map_or(&mut merged.former_topics, |mirror| &mut mirror.topics);
             topics.insert(name, MirroredTopic::merge(newest, &views, brokers));
         }
+
         merged
     }
 
@@ -193,6 +197,7 @@ impl MirrorDescription {
             group: it.group,
             ..MirrorRemark::new(it.severity, it.message)
         });
+
         Self {
             name: mirror.name,
             state: MirrorState::from_code(mirror.state),
@@ -281,6 +286,7 @@ impl MirroredTopic {
                 *known = MirroredPartition::new(row);
             }
         }
+
         Self {
             state: MirrorState::from_code(newest.state),
             is_settled: views().filter(|it| it.state == newest.state).count() == brokers,
@@ -320,6 +326,7 @@ impl MirroredPartition {
             keeps_records: row.keeps_records,
             message: row.problem.clone().unwrap_or_default(),
         });
+
         Self {
             leader_epoch: Some(row.leader_epoch).filter(|epoch| *epoch >= 0),
             mirrored_end: known(row.mirrored_end),
@@ -381,6 +388,7 @@ impl MirrorLag {
             time: Some(Duration::ZERO),
             contact_age: Some(Duration::ZERO),
         };
+
         partitions
             .into_iter()
             .map(MirroredPartition::lag)
@@ -439,6 +447,7 @@ mod tests {
             source_end: 10,
             ..Default::default()
         };
+
         response(MirrorState::Mirroring, vec![row])
     }
 
@@ -461,6 +470,7 @@ mod tests {
                 ..Default::default()
             }],
         );
+
         let mirror = &Mirrors::merge([failed.clone()]).by_name["main"];
         assert_eq!(
             (
@@ -474,6 +484,7 @@ mod tests {
         let mut coordinator = leader(1, 1, 1);
         coordinator.mirrors[0].is_coordinator = true;
         coordinator.mirrors[0].offsets_age_ms = 2000;
+
         let mirror = &Mirrors::merge([failed.clone(), coordinator, failed]).by_name["main"];
         assert_eq!(mirror.offsets_age, Some(Duration::from_secs(2)));
     }

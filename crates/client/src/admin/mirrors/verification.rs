@@ -126,6 +126,7 @@ impl<'a> Verification<'a> {
             .operation("describeCluster")
             .metadata(Some(&[]))
             .await?;
+
         let found = metadata.cluster_id.unwrap_or_default();
         let expected = &self.scope.mirror.source_cluster_id;
         if found != *expected {
@@ -137,6 +138,7 @@ impl<'a> Verification<'a> {
                 Some(&text),
             ));
         }
+
         let groups = self.survey_groups().await?;
         let deadline = Instant::now() + self.scope.timeout;
         let ends = self
@@ -146,6 +148,7 @@ impl<'a> Verification<'a> {
         let mirror = self.wait_for_records(&ends, deadline).await?;
         self.compare_logs(&mirror, &self.find_ranges(&mirror, &ends).await?)
             .await?;
+
         self.compare_groups(&mirror, groups, &ends, deadline).await
     }
 

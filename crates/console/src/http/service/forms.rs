@@ -27,6 +27,7 @@ fn outcome_of(request: &Request) -> Outcome {
     if !request.form().has(FORM_ID) {
         return Outcome::default();
     }
+
     let mut context = Context::new(&SHA256);
     let address = request.current_url().to_string();
     for text in request
@@ -38,12 +39,14 @@ fn outcome_of(request: &Request) -> Outcome {
         context.update(&text.len().to_be_bytes());
         context.update(text.as_bytes());
     }
+
     let digest = context.finish().as_ref().to_vec();
     let sent = request.viewer().state::<SentForms>();
     let mut sent = sent.0.lock();
     if let Some((_, outcome)) = sent.iter().find(|(known, _)| *known == digest) {
         return Arc::clone(outcome);
     }
+
     let outcome = Outcome::default();
     sent.truncate(FORMS_MAX - 1);
     sent.push_front((digest, Arc::clone(&outcome)));
@@ -63,6 +66,7 @@ where
         if let Some(earlier) = outcome.clone() {
             return earlier.map(|(url, notice)| Response::Redirect(url, notice));
         }
+
         let result = page(request).await;
         let user = viewer.user();
         let reason = result.as_ref().err().map(|error| error.message.as_str());
@@ -75,6 +79,7 @@ where
                     change,
                     "a viewer of the console has made a change"
                 );
+
                 Some(Ok((url.clone(), notice.clone())))
             }
             Ok(Response::Rejected(status, _)) | Err(PageError { status, .. })
@@ -91,6 +96,7 @@ where
             }
             _ => None,
         };
+
         result
     }
 }

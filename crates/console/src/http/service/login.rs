@@ -28,6 +28,7 @@ pub(super) fn demand(visit: &Visit, head: &Parts) -> Result<HttpResponse, PageEr
             "You are not logged in, or your session has ended.",
         ));
     }
+
     let login = visit.url(&["login"]);
     Ok(rendering::redirect(&if visit.segments.is_empty() {
         login
@@ -51,6 +52,7 @@ impl Service {
         if let Admission::Open(viewer) = &self.admission {
             return Some(Arc::clone(viewer));
         }
+
         // The cookies of other programs on this host need not be ASCII.
         let cookies = headers
             .get_all(COOKIE)
@@ -58,6 +60,7 @@ impl Service {
             .flat_map(|value| value.as_bytes().split(|&byte| byte == b';'));
         let cookies =
             cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().split_once('='));
+
         // Consoles under nested path prefixes may share a name. The limit bounds the work for a request.
         cookies
             .filter(|(name, _)| *name == self.cookie_name)
@@ -74,10 +77,12 @@ impl Service {
         if visit.viewer.is_some() {
             return rendering::redirect(&next_page(visit));
         }
+
         // Only the start token may be part of an address.
         if matches!(self.admission, Admission::StartToken(_)) && visit.query().has(START_TOKEN) {
             return self.log_in(visit, peer, visit.query()).await;
         }
+
         self.login_page(
             visit,
             &Parameters::default(),
@@ -113,10 +118,12 @@ impl Service {
             .viewer
             .iter()
             .for_each(|former| self.sessions.end(former));
+
         match self.sessions.begin(viewer) {
             Ok(cookie) => self.set_cookie(&mut response, cookie.text(), SESSION_LIFETIME),
             Err(error) => return self.login_page(visit, form, Some(&error), false),
         }
+
         response
     }
 
@@ -150,6 +157,7 @@ impl Service {
                         "Too many logins have failed. Wait for a minute.",
                     ));
                 }
+
                 // The name is left out, because people type passwords into the wrong field.
                 let failed = |error: &PageError| tracing::info!(%peer, status = %error.status, "a login to the console has failed");
                 let viewer = self
@@ -158,6 +166,7 @@ impl Service {
                     .log_in(credentials)
                     .await
                     .inspect_err(failed)?;
+
                 self.attempts.borrow_mut().succeeded(peer, &user);
                 tracing::info!(user, %peer, "a viewer has logged in to the console");
                 Ok(Some(viewer))
@@ -180,10 +189,12 @@ impl Service {
             error: error.map(|error| error.message.as_str()),
             continue_to: is_linked.then_some(next),
         };
+
         let visit = Visit {
             viewer: None,
             ..visit.clone()
         };
+
         rendering::page(
             &visit,
             error.map_or(StatusCode::OK, |error| error.status),
@@ -193,6 +204,7 @@ impl Service {
 
     pub(super) fn log_out(&self, visit: &Visit) -> HttpResponse {
         let mut response = rendering::redirect(&visit.url(&["login"]));
+
         if !matches!(self.admission, Admission::Open(_)) {
             visit
                 .viewer
@@ -200,6 +212,7 @@ impl Service {
                 .for_each(|viewer| self.sessions.end(viewer));
             self.set_cookie(&mut response, "", Duration::ZERO);
         }
+
         response
     }
 
@@ -217,10 +230,12 @@ impl Service {
                 ..error
             });
         }
+
         visit
             .viewer
             .iter()
             .for_each(|viewer| self.sessions.end(viewer));
+
         demand(visit, head)
     }
 
@@ -231,6 +246,7 @@ impl Service {
             .unwrap_or("/");
         let name = &self.cookie_name;
         let seconds = lifetime.as_secs();
+
         let secure = if settings.is_encrypted() {
             "; Secure"
         } else {

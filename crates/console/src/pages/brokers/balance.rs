@@ -32,6 +32,7 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
         .filter_map(|name| running.get(name))
         .map(|it| it.copied_bytes)
         .sum();
+
     // The moves that have started, and then those that have not.
     let waiting = automatic
         .iter()
@@ -42,6 +43,7 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
         .iter()
         .map(|(name, it)| (name, it, true))
         .chain(waiting.iter().map(|(name, it)| (*name, it, false)));
+
     let listing = Listing::new(&request.current_url(), "partition");
     let moves: Vec<_> = moves
         .filter(|((topic, _), ..)| listing.matches(topic))
@@ -54,6 +56,7 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
             _ if problem.is_some() => "Not known",
             _ => "A user",
         };
+
         [
             ui::link(request.url(&["topics", topic]), topic),
             html! { (index) },
@@ -75,6 +78,7 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
             },
         ]
     });
+
     let columns = [
         Column::text("Topic"),
         Column::short("Partition"),
@@ -84,11 +88,13 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
         Column::number("To copy"),
         Column::number("Copied"),
     ];
+
     let next_step = html! { a href=(request.path().with("view", "balance")) { "Show what is left to balance" } };
     let table = Table::new("Moves", columns)
         .rows(rows)
         .listing(&listing, moves.len())
         .searchable();
+
     Ok(html! {
         @if let Some(journal) = &journal { (run(request, journal, copied_now, running.is_empty())) }
         @if let Some(run) = &automatic { (automatic_run(run, &running)) }
@@ -116,6 +122,7 @@ fn automatic_run(run: &AutomaticRun, running: &BTreeMap<PartitionName, RunningMo
         "imbalance" => "Imbalance",
         other => other,
     };
+
     let started = run
         .running
         .iter()
@@ -124,6 +131,7 @@ fn automatic_run(run: &AutomaticRun, running: &BTreeMap<PartitionName, RunningMo
     let left: u64 = started
         .chain(run.next.iter().map(PlannedMove::copied_bytes))
         .sum();
+
     let done = run.total.saturating_sub(run.waiting + run.running.len());
     let unlisted = run.waiting.saturating_sub(run.next.len());
     html! {
@@ -168,6 +176,7 @@ pub(super) async fn plan(request: &Request) -> Result<Markup, PageError> {
         .admin()
         .survey(&BTreeSet::from_iter(drained))
         .await?;
+
     let goal = if drained.is_some() {
         Goal::Drain
     } else {
@@ -175,12 +184,14 @@ pub(super) async fn plan(request: &Request) -> Result<Markup, PageError> {
             tolerance_percent: DEFAULT_TOLERANCE_PERCENT,
         }
     };
+
     // A large cluster takes seconds, which must not hold up other pages.
     let plan = request
         .search_runtime()?
         .spawn(async move { BalancePlan::new(survey, goal) })
         .await;
     let plan = plan.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+
     let mut command = request.command(if drained.is_some() {
         "drain"
     } else {
@@ -192,6 +203,7 @@ pub(super) async fn plan(request: &Request) -> Result<Markup, PageError> {
             .into_iter()
             .chain(["--yes".to_owned()]),
     );
+
     Ok(html! {
         @if let Some(id) = drained {
             p { "This is the plan that drains broker " (id) ". " a href=(request.path().with("view", "balance")) { "Show the plan for all brokers" } }
@@ -225,6 +237,7 @@ fn loads(request: &Request, plan: &BalancePlan) -> Markup {
             let [before, after] = loads.each_ref().map(of);
             html! { (before) @if before.0 != after.0 { " → " (after) } }
         };
+
         let drain = request.path().with("view", "balance").with("drain", id.0);
         [
             broker_link(request, id.0),
@@ -237,6 +250,7 @@ fn loads(request: &Request, plan: &BalancePlan) -> Markup {
             html! { @if broker.is_none_or(|it| it.state != BrokerState::Draining) { a href=(drain) { "Plan to drain " (id.0) } } },
         ]
     });
+
     let has_traffic = plan
         .loads
         .values()
@@ -251,6 +265,7 @@ fn loads(request: &Request, plan: &BalancePlan) -> Markup {
         Column::number("Out").shown_if(has_traffic),
         Column::actions(),
     ];
+
     html! { (Table::new("Brokers before and after", columns).rows(rows)) }
 }
 
@@ -274,6 +289,7 @@ fn moves(request: &Request, plan: &BalancePlan) -> Markup {
             if it.copies() == 0 { ui::muted("Only the leader") } else { ui::bytes(it.copied_bytes()) },
         ]
     });
+
     let columns = [
         Column::text("Topic"),
         Column::short("Partition"),
@@ -281,6 +297,7 @@ fn moves(request: &Request, plan: &BalancePlan) -> Markup {
         Column::text("To brokers"),
         Column::number("To copy"),
     ];
+
     let table = Table::new("Planned moves", columns)
         .rows(rows)
         .listing(&listing, moves.len())

@@ -17,6 +17,7 @@ use crate::ui::{self, Chart, Column, Listing, Page, Section, Series, Table, Tone
 pub(super) async fn show(request: Request) -> PageResult {
     let node = find(&request).await?;
     let view = request.query().text("view");
+
     let condition = match request.liveness() {
         _ if node.is_fenced => BrokerCondition::Down,
         Some(liveness)
@@ -29,6 +30,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         }
         _ => BrokerCondition::Up,
     };
+
     let body = match view {
         None | Some("settings") if node.is_fenced => ui::refreshing(
             "broker",
@@ -58,6 +60,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             )));
         }
     };
+
     let page = Page::new(Section::Brokers, format!("Broker {}", node.id), body)
         .parent("Brokers", request.url(&["brokers"]))
         .badge(condition_badge(condition))
@@ -71,6 +74,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             request.path().with("view", "settings"),
             view.is_some(),
         );
+
     Ok(page.into())
 }
 
@@ -84,6 +88,7 @@ async fn find(request: &Request) -> Result<Node, PageError> {
         .nodes
         .into_iter()
         .find(|node| node.id.to_string() == name);
+
     node.ok_or_else(|| {
         PageError::not_found(format!("The cluster has no broker with the id “{name}”."))
     })
@@ -115,6 +120,7 @@ fn charts(request: &Request, history: &Result<Vec<Rates>, ClientError>) -> Marku
             return ui::notice(Tone::Warning, "The traffic is not known", error.message());
         }
     };
+
     let now_ms = request.now_ms();
     let step_ms = i64::try_from(TRAFFIC_STEP.as_millis()).unwrap_or(0);
     let series = |label: &str, value: fn(&Rates) -> f64| {
@@ -123,16 +129,19 @@ fn charts(request: &Request, history: &Result<Vec<Rates>, ClientError>) -> Marku
             .map(|(steps, rates)| (now_ms - steps * step_ms, value(rates)))
             .collect();
         points.reverse();
+
         Series {
             label: label.to_owned(),
             points,
         }
     };
+
     let bytes = vec![
         series("Produced", |rates| rates.bytes_in),
         series("Consumed", |rates| rates.bytes_out),
     ];
     let records = vec![series("Produced", |rates| rates.records_in)];
+
     ui::columns(html! {
         (Chart { title: "Traffic", remark: "", unit: Unit::BytesPerSecond, series: bytes, now_ms })
         (Chart { title: "Records", remark: "", unit: Unit::PerSecond, series: records, now_ms })
@@ -202,6 +211,7 @@ fn directories_table(directories: &[LogDirDescription]) -> Markup {
             disk_use(directory),
         ]
     });
+
     let columns = [
         Column::text("Path"),
         Column::number("Replicas"),
@@ -209,6 +219,7 @@ fn directories_table(directories: &[LogDirDescription]) -> Markup {
         Column::number("Free"),
         Column::number("Used"),
     ];
+
     html! { (Table::new("Log directories", columns).rows(rows)) }
 }
 
@@ -220,9 +231,11 @@ fn replicas_table(request: &Request, directories: &[LogDirDescription]) -> Marku
             .iter()
             .map(move |it| (it, &directory.path))
     });
+
     let mut replicas: Vec<_> = replicas
         .filter(|(replica, _)| listing.matches(&replica.partition.0))
         .collect();
+
     match listing.sort_key() {
         "partition" => listing.sort(&mut replicas, |(left, _), (right, _)| {
             left.partition.cmp(&right.partition)
@@ -231,6 +244,7 @@ fn replicas_table(request: &Request, directories: &[LogDirDescription]) -> Marku
             left.size_bytes.cmp(&right.size_bytes)
         }),
     }
+
     let rows = listing.visible(&replicas).iter().map(|(replica, path)| {
         let (topic, index) = &replica.partition;
         [
@@ -245,12 +259,14 @@ fn replicas_table(request: &Request, directories: &[LogDirDescription]) -> Marku
             ui::bytes(replica.size_bytes),
         ]
     });
+
     let columns = [
         Column::text("Topic").sortable("partition"),
         Column::short("Partition"),
         Column::text("Log directory").shown_if(directories.len() > 1),
         Column::number("Size").sortable("size"),
     ];
+
     let table = Table::new("Replicas", columns)
         .rows(rows)
         .listing(&listing, replicas.len())
@@ -266,12 +282,14 @@ async fn settings(request: &Request, id: i32) -> Result<Markup, PageError> {
             .describe_configs(&resources, &DescribeConfigsOptions::default())
             .await,
     )?;
+
     let listing = Listing::new(&request.current_url(), "");
     let mut entries: Vec<_> = entries
         .iter()
         .filter(|entry| listing.matches(&entry.name))
         .collect();
     entries.sort_by_key(|entry| (entry.source == ConfigSource::Default, &entry.name));
+
     let rows = listing.visible(&entries).iter().map(|entry| {
         [
             ui::literal(&entry.name),
@@ -280,12 +298,14 @@ async fn settings(request: &Request, id: i32) -> Result<Markup, PageError> {
             html! { @if entry.is_read_only { "With a restart" } @else { "At runtime" } },
         ]
     });
+
     let columns = [
         Column::text("Name"),
         Column::text("Value"),
         Column::short("Set"),
         Column::short("Changes"),
     ];
+
     Ok(
         html! { (Table::new("Settings", columns).rows(rows).listing(&listing, entries.len()).searchable()) },
     )

@@ -19,6 +19,7 @@ pub(super) async fn out_of_sync(request: &Request) -> Result<Markup, PageError> 
         Err(ClientError::Unsupported(_)) => (from_metadata(request.admin()).await?, false),
         found => (found?, true),
     };
+
     let listing = Listing::new(&request.current_url(), "partition");
     let is_wanted = |it: &&OutOfSyncReplica| {
         broker.is_none_or(|id| id == it.broker) && listing.matches(&it.partition.0)
@@ -30,6 +31,7 @@ pub(super) async fn out_of_sync(request: &Request) -> Result<Markup, PageError> 
         "time" => left.since_caught_up.cmp(&right.since_caught_up),
         _ => left.partition.cmp(&right.partition),
     });
+
     let rows = listing.visible(&replicas).iter().map(|replica| {
         let (topic, index) = &replica.partition;
         [
@@ -42,6 +44,7 @@ pub(super) async fn out_of_sync(request: &Request) -> Result<Markup, PageError> 
             ui::or_absent(replica.since_caught_up.map(|time| html! { (ui::duration(time)) " ago" })),
         ]
     });
+
     let columns = [
         Column::text("Topic").sortable("partition"),
         Column::short("Partition"),
@@ -57,16 +60,19 @@ pub(super) async fn out_of_sync(request: &Request) -> Result<Markup, PageError> 
             .minor()
             .shown_if(is_explained),
     ];
+
     let mut table = Table::new("Replicas", columns)
         .rows(rows)
         .listing(&listing, replicas.len())
         .searchable();
+
     if let Some(id) = broker {
         let all = request.current_url().without("broker").without("page");
         table = table.tools(
             html! { span { "On broker " (id) ". " a href=(all) { "Show those of all brokers" } } },
         );
     }
+
     let is_complete = found.unanswered.is_empty() && !request.is_in_doubt();
     Ok(html! {
         (unanswered(&found.unanswered))
@@ -92,8 +98,10 @@ fn advice(replicas: &[&OutOfSyncReplica]) -> Markup {
             .or_insert((0_usize, replica))
             .0 += 1;
     }
+
     let mut problems: Vec<_> = problems.into_values().collect();
     problems.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
+
     html! {
         @for (count, example) in problems.iter().take(ADVICE_MAX) {
             @let tone = if example.is_being_added { Tone::Info } else { Tone::Warning };
@@ -132,5 +140,6 @@ async fn from_metadata(admin: &Admin) -> Result<OutOfSyncReplicas, ClientError> 
                 }));
         }
     }
+
     Ok(found)
 }

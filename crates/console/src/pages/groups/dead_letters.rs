@@ -53,12 +53,14 @@ impl From<LetterContent> for Preview {
                 }
             )
         };
+
         let is_uncertain = matches!(content, LetterContent::Uncertain(_));
         let (record, is_copy) = match content {
             LetterContent::Original(record) | LetterContent::Uncertain(record) => (record, false),
             LetterContent::Copy(record) => (record, true),
             LetterContent::Gone => return Self::Gone,
         };
+
         Self::Record {
             key: record.key.map(start),
             value: record.value.map(start),
@@ -87,6 +89,7 @@ where
             .await;
         work(listed.map_err(|error| PageError::from(error).needing(READING_NEEDS))?).await
     };
+
     Job::admit(group.request, kind).await?.run(listing).await
 }
 
@@ -106,6 +109,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             )
             .into());
     };
+
     let url = group.url().join(TAB);
     let shows_all = request.query().has("all");
     let listing = Listing::new(&request.current_url(), "");
@@ -117,6 +121,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         move |mut listed| async move {
             let waiting = unsent(&listed, listed.letters.clone());
             let counts = (waiting.len(), listed.letters.len());
+
             let visible = page
                 .visible(if shows_all { &listed.letters } else { &waiting })
                 .to_vec();
@@ -139,15 +144,18 @@ pub(super) async fn show(request: Request) -> PageResult {
                         .map(Preview::from)
                         .map_err(|error| error.message()),
                 };
+
                 rows.push(Row {
                     state: listed.state(&letter),
                     letter,
                     content,
                 });
             }
+
             Ok((rows, counts, listed.is_complete, listed.other_record_count))
         },
     );
+
     let (rows, (waiting, all), is_complete, other_records) = read.await?;
     let may_send = waiting > 0 && !request.is_read_only();
     let columns = [
@@ -160,6 +168,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         Column::text("Key"),
         Column::wide("Value"),
     ];
+
     let tools = html! {
         (ui::choices("Letters", [
             (format!("Waiting ({waiting})"), url.clone(), !shows_all),
@@ -167,6 +176,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         ]))
         @if may_send { (ui::button(Emphasis::Plain, "Send all again", url.clone().join("resend").with("all", "true"))) }
     };
+
     let table = Table::new("Dead letters", columns)
         .rows(rows.iter().map(|row| cells(&request, &topic, row)))
         .listing(&listing, if shows_all { all } else { waiting })
@@ -175,6 +185,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             "No letter waits",
             html! { "The records that fail appear in " (ui::link(request.url(&["topics", &topic]), &topic)) "." },
         );
+
     let body = html! {
         @if !is_complete { (incomplete_notice(&group)) }
         @if other_records > 0 {
@@ -186,6 +197,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             (table)
         }
     };
+
     Ok(group.page(TAB, body).into())
 }
 
@@ -223,6 +235,7 @@ fn cells(
             &name,
         )
     };
+
     let text = |text: &Option<String>| ui::or_absent(text.as_deref().map(ui::name));
     let (source, key, value) = match content {
         Ok(Preview::Record {
@@ -257,6 +270,7 @@ fn cells(
             ui::toned(Tone::Warning, message),
         ),
     };
+
     let is_sent = *state == LetterState::Sent;
     [
         html! { @if !is_sent { input type="checkbox" name="record" value=(name) aria-label={ "Select " (name) }; } },
@@ -286,6 +300,7 @@ async fn selection(group: &Group<'_>) -> Result<(String, Vec<RecordName>), PageE
             "Select the letters whose records are to be sent again.",
         ));
     }
+
     let topic = topic_of(group)
         .await?
         .ok_or_else(|| PageError::not_found("The group has no dead-letter topic."))?;
@@ -303,6 +318,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
     let (topic, names) = selection(&group).await?;
     let command = ui::command(resend_command(&group, &names));
     let is_all = names.is_empty();
+
     let read = with_letters(
         &group,
         &topic,
@@ -313,6 +329,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
             Ok((letters, warnings, listed.is_complete))
         },
     );
+
     let (letters, warnings, is_complete) = read.await?;
     let topics: BTreeSet<&str> = letters
         .iter()
@@ -328,6 +345,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
         p { "They keep their partitions, keys and headers. Each is sent once, also if you repeat this." }
         p { "A letter is named and skipped if it was perhaps sent before, or if its record is gone or may be another one." }
     };
+
     let body = match request.is_read_only() {
         true => html! { (ui::notice(Tone::Info, "This console is read-only", "")) (command) },
         false => html! {
@@ -341,6 +359,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
             })
         },
     };
+
     Ok(group.change_page(LABEL, body).into())
 }
 
@@ -348,6 +367,7 @@ pub(super) async fn apply(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
     let (topic, names) = selection(&group).await?;
     let command = ui::shell_words(resend_command(&group, &names));
+
     let sending = with_letters(
         &group,
         &topic,
@@ -359,8 +379,10 @@ pub(super) async fn apply(request: Request) -> PageResult {
             Ok((resent, result))
         },
     );
+
     let (resent, result) = sending.await?;
     let list = group.url().join(TAB);
+
     let error = result.err().map(|error| {
         PageError::from(error)
             .needing("Read and Write on the records' topics, and Create and Write on the topic with .resent at the end")
@@ -374,6 +396,7 @@ pub(super) async fn apply(request: Request) -> PageResult {
             }),
         ));
     }
+
     let status = error
         .as_ref()
         .map_or(StatusCode::CONFLICT, |error| error.status);
@@ -408,6 +431,7 @@ fn command(group: &Group<'_>) -> Vec<String> {
 fn resend_command(group: &Group<'_>, names: &[RecordName]) -> Vec<String> {
     let mut words = command(group);
     words.extend(["--resend", "--yes"].map(str::to_owned));
+
     // The name of a topic may begin with a hyphen.
     words.extend(
         names
@@ -415,6 +439,7 @@ fn resend_command(group: &Group<'_>, names: &[RecordName]) -> Vec<String> {
             .any(|name| name.topic.starts_with('-'))
             .then(|| "--".to_owned()),
     );
+
     words.extend(names.iter().map(ToString::to_string));
     words
 }

@@ -12,6 +12,7 @@ use crate::ui::{self, Confirmation, Emphasis, Tone};
 pub(super) async fn confirm(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
     let topic = request.query().get("topic");
+
     let (offsets, setting) = match group.lag.is_share_group() {
         true => (
             "start offsets and the state of all records",
@@ -19,6 +20,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
         ),
         false => ("committed offsets", "auto.offset.reset"),
     };
+
     let (label, extent) = match topic {
         Some(name) => {
             let partitions = ui::count(offsets_in(&group, name)?.partitions.len(), "partition");
@@ -29,6 +31,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
         }
         None => ("Delete group", html! { "its " (offsets) " in every topic" }),
     };
+
     // An active consumer group may give up a topic that it no longer reads.
     let is_blocked = group.is_active() && (topic.is_none() || group.lag.is_share_group());
     let consequences = html! {
@@ -43,6 +46,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
         }
         @if let Some(name) = topic { (ui::hidden("topic", name)) }
     };
+
     let command = ui::command(command(&group, topic));
     let body = match request.is_read_only() {
         true => html! { (ui::notice(Tone::Info, "This console is read-only", "")) (command) },
@@ -57,6 +61,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
             })
         },
     };
+
     Ok(group.change_page(label, body).into())
 }
 
@@ -90,6 +95,7 @@ pub(super) async fn apply(request: Request) -> PageResult {
                     .and_then(all)
                     .map(drop),
             };
+
             deleted.map_err(change_error)?;
             (
                 group.url(),
@@ -97,6 +103,7 @@ pub(super) async fn apply(request: Request) -> PageResult {
             )
         }
     };
+
     Ok(Response::Redirect(
         next,
         Some(Notice {

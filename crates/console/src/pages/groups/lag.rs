@@ -36,6 +36,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         group_lag_chart(&request, group.id),
     )
     .await;
+
     let not_ready_cause = membership
         .as_ref()
         .ok()
@@ -58,6 +59,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             }))
         }
     };
+
     Ok(group.page("", ui::refreshing("lag", body)).into())
 }
 
@@ -66,6 +68,7 @@ async fn deliveries(group: &Group<'_>) -> Option<Result<ShareDeliveries, ClientE
     if !group.lag.is_share_group() {
         return None;
     }
+
     match group
         .request
         .admin()
@@ -84,6 +87,7 @@ async fn deliveries(group: &Group<'_>) -> Option<Result<ShareDeliveries, ClientE
 /// The tab with all rebalances reports an error.
 async fn latest_rebalance(group: &Group<'_>) -> Option<Rebalance> {
     group.lag.rebalanced_at_ms?;
+
     only(
         group
             .request
@@ -108,11 +112,13 @@ fn figures(
     } else {
         ("Lag", "records")
     };
+
     let source = if lag.is_age_estimated {
         "oldest record, estimated"
     } else {
         "oldest record"
     };
+
     ui::figures(html! {
         @if reads_topics(&lag.protocol_type) {
             // A notice names the deleted records.
@@ -160,6 +166,7 @@ fn findings(
         .flat_map(|topic| topic.partitions.values())
         .filter(waits_for_transaction)
         .count();
+
     html! {
         @if group.lag.is_lag_omitted {
             (ui::notice(Tone::Warning, "The lag was not measured", "The group has too many offsets for one request."))
@@ -206,6 +213,7 @@ fn delivery_findings(group: &Group<'_>, deliveries: &ShareDeliveries) -> Markup 
         let record = html! { (ui::name(topic)) "-" (index) " at " (offset_link(group, topic, *index, *offset)) };
         blocking.entry(*cause).or_default().push(record);
     }
+
     html! {
         @for (cause, records) in &blocking {
             @let headline = match cause {
@@ -253,6 +261,7 @@ fn topics(group: &Group<'_>) -> Markup {
     listing.sort(&mut topics, |left, right| {
         compare(listing.sort_key(), left.1.lag, right.1.lag).unwrap_or_else(|| left.0.cmp(right.0))
     });
+
     let rows = listing.visible(&topics).iter().map(|(name, topic)| {
         let change = |label, page| {
             ui::button(
@@ -261,6 +270,7 @@ fn topics(group: &Group<'_>) -> Markup {
                 group.url().join(page).with("topic", name),
             )
         };
+
         [
             ui::link(group.request.url(&["topics", name]), name),
             ui::number(topic.partitions.len()),
@@ -271,6 +281,7 @@ fn topics(group: &Group<'_>) -> Markup {
             ),
         ]
     });
+
     let columns = [
         Column::text("Topic").sortable("name"),
         Column::number("Partitions").minor(),
@@ -285,6 +296,7 @@ fn topics(group: &Group<'_>) -> Markup {
             .minor()
             .shown_if(!group.request.is_read_only()),
     ];
+
     Table::new("Topics", columns)
         .rows(rows)
         .listing(&listing, topics.len())
@@ -305,6 +317,7 @@ fn partitions(group: &Group<'_>, members: &[MemberDescription]) -> Markup {
             )
         }));
     }
+
     for member in members {
         for (topic, index) in &member.assignment {
             rows.entry((topic.as_str(), *index))
@@ -313,6 +326,7 @@ fn partitions(group: &Group<'_>, members: &[MemberDescription]) -> Markup {
                 .push(member);
         }
     }
+
     let listing = Listing::new(&group.request.current_url(), "partition");
     let has_member = |row: &Row<'_>| {
         row.members
@@ -331,6 +345,7 @@ fn partitions(group: &Group<'_>, members: &[MemberDescription]) -> Markup {
         )
         .unwrap_or_else(|| left.0.cmp(&right.0))
     });
+
     let is_share = group.lag.is_share_group();
     let columns = [
         Column::text("Topic").sortable("partition"),
@@ -346,6 +361,7 @@ fn partitions(group: &Group<'_>, members: &[MemberDescription]) -> Markup {
         Column::number(if is_share { "Backlog" } else { "Lag" }).sortable("lag"),
         Column::number("Behind").sortable("age"),
     ];
+
     let cells = listing
         .visible(&rows)
         .iter()
@@ -354,6 +370,7 @@ fn partitions(group: &Group<'_>, members: &[MemberDescription]) -> Markup {
         .rows(cells)
         .listing(&listing, rows.len())
         .searchable();
+
     table
         .empty(
             "No offsets",
@@ -369,17 +386,20 @@ fn partition_cells(group: &Group<'_>, topic: &str, index: i32, row: &Row<'_>) ->
         last_stable_offset,
         lag,
     } = row.progress;
+
     let member = match row.members.as_slice() {
         [] => ui::absent(),
         [member] => html! { (ui::name(name_of(member))) " " (ui::muted(host_of(member))) },
         members => ui::count(members.len(), "member").render(),
     };
+
     let position = match offset {
         Some(offset) if lag.records > Some(0) => offset_link(group, topic, index, offset),
         Some(offset) => ui::literal(offset),
         None if lag.unanswered_partition_count() > 0 => ui::unknown(),
         None => ui::muted("none yet"),
     };
+
     let stable = last_stable_offset.filter(|stable| Some(*stable) < end_offset);
     [
         ui::link(group.request.url(&["topics", topic]), topic),

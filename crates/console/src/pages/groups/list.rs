@@ -59,6 +59,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         selection.listing.sort_key(),
         "members" | "lag" | "age" | "rebalanced"
     );
+
     let is_second_step = request.query().has(MEASURE_ALL);
     let body = if needs_all && selection.groups.len() > MEASURED_AT_ONCE_MAX && !is_second_step {
         let waiting = ui::empty(
@@ -78,12 +79,16 @@ pub(super) async fn show(request: Request) -> PageResult {
                 measure(&request, selection.listing.visible(&selection.groups)).await
             }
         };
+
         let table = selection.table(&measured);
+
         if is_second_step && request.is_fragment() {
             return Ok(table.into());
         }
+
         ui::refreshing("groups", table)
     };
+
     let body =
         html! { (body) (crate::pages::visibility::note(&request, "groups and topics").await) };
     Ok(Page::new(Section::Groups, "Groups", body).into())
@@ -114,6 +119,7 @@ async fn measure(request: &Request, groups: &[GroupListing]) -> Measurements {
             Err(error) => measured.error = measured.error.or(Some(error)),
         }
     }
+
     measured
 }
 
@@ -132,6 +138,7 @@ fn merge(
     answers: Vec<(i32, Result<Vec<GroupListing>, ClientError>)>,
 ) -> Result<(Vec<GroupListing>, UnansweredBrokers), ClientError> {
     let broker_count = answers.len();
+
     // While a group moves to another coordinator, both may list it.
     let mut by_id = BTreeMap::new();
     let mut failures = UnansweredBrokers::new();
@@ -145,6 +152,7 @@ fn merge(
             Err(error) => failures.push((broker, error)),
         }
     }
+
     match failures.first() {
         Some((_, error)) if failures.len() == broker_count => Err(error.clone()),
         _ => Ok((by_id.into_values().collect(), failures)),
@@ -168,6 +176,7 @@ impl<'a> Selection<'a> {
                 "\"{kind}\" is no kind of group. Use consumer, share, streams or other."
             )));
         }
+
         let url = request.current_url().without(MEASURE_ALL);
         let listing = Listing::new(&url, "name");
         let (listed, leaderless_count) = join(
@@ -177,11 +186,13 @@ impl<'a> Selection<'a> {
         .await;
         let (mut groups, unanswered) = listed?;
         groups.retain(|group| listing.matches(&group.group_id));
+
         let mut counts = BTreeMap::from([("", groups.len())]);
         groups
             .iter()
             .for_each(|group| *counts.entry(kind_of(group)).or_default() += 1);
         groups.retain(|group| kind.is_empty() || kind_of(group) == kind);
+
         Ok(Self {
             request,
             url,
@@ -203,6 +214,7 @@ impl<'a> Selection<'a> {
         let key = self.listing.sort_key();
         let amount = |group: &GroupListing| {
             let lag = measured.groups.get(&group.group_id)?;
+
             match key {
                 "members" => lag.member_count?.try_into().ok(),
                 "lag" => lag.total().records,
@@ -210,6 +222,7 @@ impl<'a> Selection<'a> {
                 _ => lag.rebalanced_at_ms,
             }
         };
+
         let mut rows: Vec<(Option<i64>, GroupListing)> =
             self.groups.drain(..).map(|it| (amount(&it), it)).collect();
         self.listing.sort(
@@ -222,6 +235,7 @@ impl<'a> Selection<'a> {
                 _ => left.group_id.cmp(&right.group_id),
             },
         );
+
         self.groups = rows.into_iter().map(|(_, group)| group).collect();
     }
 
@@ -244,6 +258,7 @@ impl<'a> Selection<'a> {
                         .any(|lag| lag.rebalanced_at_ms.is_some()),
                 ),
         ];
+
         let visible = self.listing.visible(&self.groups);
         let rows = visible
             .iter()
@@ -252,16 +267,19 @@ impl<'a> Selection<'a> {
             .rows(rows)
             .listing(&self.listing, self.groups.len())
             .searchable();
+
         let omitted = measured
             .groups
             .values()
             .filter(|lag| lag.is_lag_omitted)
             .count();
+
         let headline = if self.kind.is_empty() {
             "No groups"
         } else {
             "No groups of this kind"
         };
+
         html! {
             (unanswered(&self.unanswered))
             (without_coordinator("groups", OFFSETS_TOPIC, self.leaderless_count))
@@ -285,6 +303,7 @@ impl<'a> Selection<'a> {
         let rebalanced = lag.and_then(|lag| lag.rebalanced_at_ms).map(|at_ms| {
             html! { a href=(url.clone().join("rebalances").to_string()) { (ui::ago(at_ms, self.request.now_ms())) } }
         });
+
         [
             ui::link(&url, &group.group_id),
             type_label(&group.group_type, &group.protocol_type),
@@ -323,6 +342,7 @@ impl<'a> Selection<'a> {
                         self.counts.get(kind).copied().unwrap_or(0),
                         self.is_complete(),
                     );
+
                     (
                         html! { (label) " " (ui::muted(count)) },
                         if kind.is_empty() {
@@ -333,6 +353,7 @@ impl<'a> Selection<'a> {
                         kind == self.kind,
                     )
                 });
+
         ui::choices("Kind of group", choices)
     }
 
@@ -346,6 +367,7 @@ impl<'a> Selection<'a> {
             ),
             _ => ("kafka-console-consumer", "A group appears when a consumer joins it."),
         };
+
         let mut words = self.request.command(tool);
         words.extend(["--topic", "TOPIC", "--group", "my-group"].map(str::to_owned));
         html! { p { (sentence) } (ui::command_line("Start a member", &ui::shell_words(words))) }
@@ -370,6 +392,7 @@ mod tests {
             (3, Ok(vec![group("a")])),
         ];
         let (groups, failures) = merge(answers).unwrap();
+
         assert_eq!(
             groups
                 .iter()

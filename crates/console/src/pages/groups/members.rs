@@ -18,6 +18,7 @@ pub(super) async fn show(request: Request) -> PageResult {
     if group.is_streams_group() {
         return streams::members(&group).await;
     }
+
     let members = group.membership().await?.members;
     let listing = Listing::new(&request.current_url(), "client");
     let matches = |it: &&MemberDescription| {
@@ -26,6 +27,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             .chain(&it.instance_id)
             .any(|text| listing.matches(text))
     };
+
     let mut rows: Vec<_> = members
         .iter()
         .filter(matches)
@@ -41,6 +43,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             _ => (&left.client_id, &left.id).cmp(&(&right.client_id, &right.id)),
         },
     );
+
     let has_partitions = reads_topics(&group.lag.protocol_type);
     // The members of a share group have their partitions in common, and so their backlog.
     let has_own_lag = has_partitions && !group.lag.is_share_group();
@@ -59,6 +62,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             .sortable("age")
             .shown_if(has_own_lag),
     ];
+
     let cells = listing
         .visible(&rows)
         .iter()
@@ -71,6 +75,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         "No members",
         "Start a client with this group.id, and it continues where the group has stopped.",
     );
+
     Ok(group
         .page("members", ui::refreshing("members", table))
         .into())
@@ -125,6 +130,7 @@ pub(super) fn ranges(indexes: &[i32]) -> String {
             [first, .., last] => format!("{first}–{last}"),
             _ => run[0].to_string(),
         });
+
     runs.collect::<Vec<_>>().join(", ")
 }
 

@@ -18,12 +18,14 @@ pub(super) async fn show(request: Request) -> PageResult {
         );
         return Ok(group.page("rebalances", body).into());
     }
+
     let rebalances = only(
         request
             .admin()
             .describe_rebalances(&[group.id.to_owned()])
             .await,
     )?;
+
     let columns = [
         Column::short("Began"),
         Column::number(if group.lag.group_type == "classic" {
@@ -36,6 +38,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             group.lag.group_type == "classic" || rebalances.iter().any(|it| it.duration.is_some()),
         ),
     ];
+
     let is_under_way = matches!(
         group.lag.state.as_str(),
         "PreparingRebalance" | "CompletingRebalance"
@@ -48,12 +51,14 @@ pub(super) async fn show(request: Request) -> PageResult {
         let began = html! { (ui::ago(rebalance.started_at_ms, request.now_ms())) (ui::remark(ui::time(rebalance.started_at_ms))) };
         [began, ui::number(rebalance.epoch), causes(rebalance), took]
     });
+
     let table = Table::new("Rebalances", columns).rows(rows).empty(
         "No rebalance since the coordinator has loaded the group",
         "When a member joins, leaves or misses a timeout, it is named here.",
     );
     let remark =
         ui::muted("The coordinator keeps them in memory, and starts again when the group moves.");
+
     Ok(group
         .page(
             "rebalances",
@@ -71,6 +76,7 @@ pub(super) fn latest(group: &Group<'_>, rebalance: &Rebalance) -> Markup {
         (ui::muted(ui::ago(rebalance.started_at_ms, group.request.now_ms())))
         (ui::link(group.url().join("rebalances"), "All rebalances"))
     };
+
     ui::panel_with(
         "Latest rebalance",
         aside,
@@ -84,6 +90,7 @@ fn causes(rebalance: &Rebalance) -> Markup {
         .iter()
         .filter_map(RebalanceCause::advice)
         .collect();
+
     html! {
         @for cause in &rebalance.causes {
             @let sentence = ui::name(&cause.to_string());

@@ -21,9 +21,11 @@ const TITLE: &str = "Reset offsets";
 
 pub(super) async fn preview(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
+
     if !request.query().has("to") {
         return Ok(group.change_page(TITLE, form(&group, None)).into());
     }
+
     let planned = async {
         let input = ResetInput::parse(request.query(), group.lag.is_share_group())?;
         Ok::<_, PageError>((plan(&group, &input).await?, input))
@@ -50,6 +52,7 @@ pub(super) async fn apply(request: Request) -> PageResult {
         ui::count(offsets.len(), "partition")
     );
     alter(&group, offsets).await?;
+
     Ok(Response::Redirect(
         group.url(),
         Some(Notice {
@@ -73,6 +76,7 @@ async fn plan(group: &Group<'_>, input: &ResetInput) -> Result<OffsetResetPlan, 
                         _ => error.into(),
                     }
                 })?;
+
             ResetScope::Partitions(
                 topic
                     .partitions
@@ -89,6 +93,7 @@ async fn plan(group: &Group<'_>, input: &ResetInput) -> Result<OffsetResetPlan, 
                 .collect(),
         ),
     };
+
     let plan = match group.lag.is_share_group() {
         false if group.is_streams_group() && input.topic.is_none() => {
             let groups = [(group.id.to_owned(), streams::describe(group).await?)].into();
@@ -105,11 +110,13 @@ async fn plan(group: &Group<'_>, input: &ResetInput) -> Result<OffsetResetPlan, 
                 .await,
         )?,
     };
+
     if plan.is_empty() {
         return Err(PageError::invalid(
             "The group has no offsets yet. Name a topic.",
         ));
     }
+
     if matches!(input.target, ResetTarget::ShiftBy(_))
         && let Some(((topic, index), _)) = plan.iter().find(|(_, reset)| reset.committed.is_none())
     {
@@ -117,6 +124,7 @@ async fn plan(group: &Group<'_>, input: &ResetInput) -> Result<OffsetResetPlan, 
             "The group has no offset in {topic}-{index} that could be shifted."
         )));
     }
+
     Ok(plan)
 }
 
@@ -129,6 +137,7 @@ async fn alter(group: &Group<'_>, offsets: Offsets) -> Result<(), PageError> {
         let is_partial = error.is_temporary()
             || (topic_count > 1 && error.code() == Some(ErrorCode::TopicAuthorizationFailed));
         let error = change_error(error);
+
         match is_partial && count > 1 {
             true => PageError::partial(format!(
                 "{} Some of the offsets may have been set.",
@@ -137,6 +146,7 @@ async fn alter(group: &Group<'_>, offsets: Offsets) -> Result<(), PageError> {
             false => error,
         }
     };
+
     if !group.lag.is_share_group() {
         return only(
             admin
@@ -145,6 +155,7 @@ async fn alter(group: &Group<'_>, offsets: Offsets) -> Result<(), PageError> {
         )
         .map_err(refusal);
     }
+
     let results = admin
         .alter_share_group_offsets(group.id, &offsets)
         .await
@@ -156,10 +167,12 @@ async fn alter(group: &Group<'_>, offsets: Offsets) -> Result<(), PageError> {
     let Some(((topic, index), error)) = failed.first() else {
         return Ok(());
     };
+
     let PageError { status, message } = error.clone().into();
     let set = count - failed.len();
     let message =
         format!("{set} of {count} offsets were set. {topic}-{index} has failed: {message}");
+
     Err(if set > 0 {
         PageError::partial(message)
     } else {
@@ -183,11 +196,13 @@ fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
         true => Field::text("topic", "Topic").required(),
         false => {
             topics.extend(group.request.query().text("topic"));
+
             let all = if group.is_streams_group() {
                 "All input topics"
             } else {
                 "All topics of the group"
             };
+
             Field::select(
                 "topic",
                 "Topic",
@@ -197,6 +212,7 @@ fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
             )
         }
     };
+
     let targets = TARGETS
         .into_iter()
         .filter(|(name, _)| *name != "shift" || !group.lag.is_share_group());
@@ -206,6 +222,7 @@ fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
             "A time in UTC, such as 2026-03-01 12:00, an offset, or a number of records: -100 leads back."
         }
     };
+
     let fields = html! {
         (ui::field_row(html! {
             (topic.value(value("topic")))
@@ -216,6 +233,7 @@ fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
             (Field::text("value", "Value").value(value("value")).hint(hint))
         }))
     };
+
     let form = Form::get(group.request.path(), fields).error(error);
     let is_first_step = error.is_some() || !group.request.query().has("to");
     html! {
@@ -236,8 +254,10 @@ fn movement(group: &GroupLag, (topic, index): &PartitionName, reset: &OffsetRese
             .filter(|_| group.is_share_group())?
             .partitions
             .get(index)?;
+
         Some(progress.end_offset? - progress.lag.records?)
     };
+
     let position = reset.committed?.max(finished().unwrap_or(0));
     // Deleted records are neither.
     Some(reset.offset - position.clamp(reset.start, reset.end.max(reset.start)))
@@ -253,6 +273,7 @@ fn changes(group: &Group<'_>, plan: &OffsetResetPlan) -> Markup {
             .map(|count| (sign * count).max(0))
             .fold(0, i64::saturating_add)
     };
+
     let lag = plan
         .values()
         .map(|it| it.end - it.offset)
@@ -263,6 +284,7 @@ fn changes(group: &Group<'_>, plan: &OffsetResetPlan) -> Markup {
         (ui::figure("Skipped", ui::number(moved(1)), "records"))
         (ui::figure("Lag afterwards", ui::number(lag), "records"))
     });
+
     let listing = Listing::new(&group.request.current_url(), "");
     let resets = Vec::from_iter(plan);
     let rows = listing.visible(&resets).iter().map(|(partition, reset)| {
@@ -273,12 +295,14 @@ fn changes(group: &Group<'_>, plan: &OffsetResetPlan) -> Markup {
             Some(wanted) if wanted > reset.offset => "the log ends here",
             Some(_) => "",
         };
+
         let change = match movement(&group.lag, partition, reset) {
             None => ui::absent(),
             Some(0) => ui::muted("none"),
             Some(count @ 1..) => ui::toned(Tone::Warning, html! { "skips " (ui::number(count)) }),
             Some(count) => html! { "reads " (ui::number(-count)) " again" },
         };
+
         [
             ui::name(topic),
             ui::number(index),
@@ -288,6 +312,7 @@ fn changes(group: &Group<'_>, plan: &OffsetResetPlan) -> Markup {
             ui::number(reset.end - reset.offset),
         ]
     });
+
     let columns = [
         Column::text("Topic"),
         Column::short("Partition"),
@@ -296,15 +321,18 @@ fn changes(group: &Group<'_>, plan: &OffsetResetPlan) -> Markup {
         Column::number("Change"),
         Column::number("Lag afterwards"),
     ];
+
     html! { (figures) (ui::panel("Preview", Table::new("Partitions", columns).rows(rows).listing(&listing, resets.len()))) }
 }
 
 /// The confirmation, or only the command if the console cannot make the change.
 fn last_step(group: &Group<'_>, input: &ResetInput, plan: &OffsetResetPlan) -> Markup {
     let command = ui::command(command(group, input));
+
     if group.request.is_read_only() || group.is_active() {
         return command;
     }
+
     let query = group.request.query();
     let body = html! {
         p {
@@ -315,6 +343,7 @@ fn last_step(group: &Group<'_>, input: &ResetInput, plan: &OffsetResetPlan) -> M
         @for name in ["topic", "partitions", "to", "value"] { (ui::hidden(name, query.get(name).unwrap_or(""))) }
         @for (name, value) in offset_fields(plan) { (ui::hidden(name, value)) }
     };
+
     let action = group.request.path().to_string();
     let cancel = group.url().to_string();
     Confirmation {
@@ -346,6 +375,7 @@ mod tests {
             last_stable_offset: None,
             lag,
         };
+
         let topics = [(
             "t".to_owned(),
             TopicLag {
@@ -354,6 +384,7 @@ mod tests {
             },
         )]
         .into();
+
         let group = GroupLag {
             group_type: "share".to_owned(),
             topics,
@@ -367,8 +398,10 @@ mod tests {
                 wanted: Some(offset),
                 offset,
             };
+
             movement(&group, &("t".to_owned(), 0), &reset)
         };
+
         assert_eq!((moved(0), moved(20)), (Some(-15), Some(5)));
     }
 }

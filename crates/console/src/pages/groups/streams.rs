@@ -37,6 +37,7 @@ pub(super) async fn membership(group: &Group<'_>) -> Result<Membership, ClientEr
             .copied()
             .cloned(),
     );
+
     let partitions = group.request.admin().list_replicas(&topics).await?;
     let existing: BTreeSet<&str> = partitions.keys().map(|(topic, _)| topic.as_str()).collect();
     let mut members = described.consumers();
@@ -45,6 +46,7 @@ pub(super) async fn membership(group: &Group<'_>) -> Result<Membership, ClientEr
             .assignment
             .retain(|partition| partitions.contains_key(partition))
     });
+
     Ok(Membership {
         coordinator_id: described.coordinator.id,
         not_ready_cause: described.not_ready_cause(|topic| existing.contains(topic)),
@@ -74,6 +76,7 @@ pub(super) async fn members(group: &Group<'_>) -> PageResult {
             .chain(&it.instance_id)
             .any(|it| listing.matches(it))
     };
+
     let rows = members.iter().zip(&consumers).filter(matches);
     let mut rows: Vec<_> = rows
         .map(|(member, consumer)| (member, lag_of(&group.lag, consumer)))
@@ -87,6 +90,7 @@ pub(super) async fn members(group: &Group<'_>) -> PageResult {
             _ => (&left.client_id, &left.id).cmp(&(&right.client_id, &right.id)),
         },
     );
+
     let has = |role: fn(&StreamsAssignment) -> &TaskIds| {
         members
             .iter()
@@ -105,6 +109,7 @@ pub(super) async fn members(group: &Group<'_>) -> PageResult {
         Column::number("Lag").sortable("lag"),
         Column::number("Behind").sortable("age"),
     ];
+
     let cells = listing
         .visible(&rows)
         .iter()
@@ -117,6 +122,7 @@ pub(super) async fn members(group: &Group<'_>) -> PageResult {
         "No members",
         "Start the application, and it continues where the group has stopped.",
     );
+
     Ok(group
         .page("members", ui::refreshing("members", table))
         .into())
@@ -128,6 +134,7 @@ fn member_cells(group: &Group<'_>, member: &StreamsMemberDescription, lag: Lag) 
         let target = of(&member.target_assignment);
         html! { (tasks(current)) @if current != target { (ui::remark(html! { "Target: " (tasks(target)) })) } }
     };
+
     [
         html! { (ui::name(&member.client_id)) (ui::remark(ui::name(&member.id))) },
         ui::or_absent(member.instance_id.as_deref().map(ui::name)),
@@ -150,6 +157,7 @@ fn tasks(tasks: &TaskIds) -> Markup {
         .map(|(id, partitions)| {
             html! { (ui::name(id)) " (" (ranges(&Vec::from_iter(partitions.iter().copied()))) ")" }
         });
+
     let more = tasks.len().saturating_sub(SUBTOPOLOGIES_MAX);
     html! { (ui::list(shown)) @if more > 0 { (ui::muted(html! { " and " (ui::number(more)) " more" })) } }
 }
@@ -163,7 +171,9 @@ pub(super) async fn topology(request: Request) -> PageResult {
             group.id
         )));
     }
+
     let described = describe(&group).await?;
+
     let links = |topics: &BTreeSet<String>| {
         ui::list(
             topics
@@ -171,9 +181,11 @@ pub(super) async fn topology(request: Request) -> PageResult {
                 .map(|it| ui::link(request.url(&["topics", it]), it)),
         )
     };
+
     // Kafka Streams numbers its subtopologies, and 10 belongs after 9.
     let mut subtopologies = Vec::from_iter(&described.subtopologies);
     subtopologies.sort_by_key(|(id, _)| id.len());
+
     let listing = Listing::new(&request.current_url(), "");
     let rows = listing.visible(&subtopologies).iter().map(|(id, it)| {
         [
@@ -184,6 +196,7 @@ pub(super) async fn topology(request: Request) -> PageResult {
             links(&it.changelog_topics),
         ]
     });
+
     let columns = [
         Column::short("Subtopology"),
         Column::text("Source topics"),
@@ -191,6 +204,7 @@ pub(super) async fn topology(request: Request) -> PageResult {
         Column::text("Writes repartitioned"),
         Column::text("Changelogs"),
     ];
+
     let table = Table::new("Subtopologies", columns)
         .rows(rows)
         .listing(&listing, subtopologies.len());
@@ -198,6 +212,7 @@ pub(super) async fn topology(request: Request) -> PageResult {
         "No topology",
         "The first member that joins brings it along.",
     );
+
     let epoch = html! { @if let Some(epoch) = described.topology_epoch { (ui::muted(html! { "topology epoch " (epoch) })) } };
     Ok(group
         .page("topology", ui::panel_with("Subtopologies", epoch, table))

@@ -82,6 +82,7 @@ pub(in crate::pages) fn partitions(
     let Some((_, topic)) = mirrors.topic(name).filter(|_| mirrors.is_copy(name)) else {
         return html! {};
     };
+
     let rows = partitions.iter().map(|partition| {
         let it = topic
             .partitions
@@ -93,6 +94,7 @@ pub(in crate::pages) fn partitions(
                 .follows_source()
                 .then(|| MirrorLag::current(std::iter::once(&it))),
         );
+
         let source_end = ui::or_unknown(it.source_end.map(ui::literal));
         [
             html! { (partition.index) },
@@ -102,6 +104,7 @@ pub(in crate::pages) fn partitions(
             time,
         ]
     });
+
     let columns = [
         Column::short("Partition"),
         Column::text("State"),
@@ -109,6 +112,7 @@ pub(in crate::pages) fn partitions(
         Column::number("Lag"),
         Column::number("Behind"),
     ];
+
     ui::panel(
         "Mirroring",
         Table::new("Mirrored partitions", columns).rows(rows),
@@ -146,6 +150,7 @@ mod tests {
             problem: Some("<b>".to_owned()),
             ..Default::default()
         };
+
         let shown = |state, partition: &MirroredPartition| {
             partition_state(
                 &MirroredTopic {
@@ -156,6 +161,7 @@ mod tests {
             )
             .into_string()
         };
+
         assert!(shown(MirrorState::Mirroring, &led).contains("&lt;b&gt;"));
         assert!(shown(MirrorState::Paused, &led).contains("Paused"));
         assert!(shown(MirrorState::Mirroring, &MirroredPartition::default()).contains("Unknown"));

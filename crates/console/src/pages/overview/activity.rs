@@ -34,6 +34,7 @@ impl Activity {
         let admin = request.admin();
         let mut traffic = None;
         let mut topics = None;
+
         if request.is_dohle().await {
             let (reported, by_topic) = join(
                 admin.describe_traffic_history(),
@@ -45,7 +46,9 @@ impl Activity {
                 .filter(|traffic| !traffic.by_broker.is_empty());
             topics = by_topic.ok().filter(|_| traffic.is_some());
         }
+
         history.samples().wants_end_offsets = traffic.is_none();
+
         let _ = timeout(FIRST_SAMPLE_WAIT_MAX, history.first_sample()).await;
         Self {
             traffic,
@@ -89,6 +92,7 @@ impl Activity {
             None if is_complete => html! { "None" },
             None => ui::unknown(),
         };
+
         html! {
             @if let Some(traffic) = &self.traffic {
                 @let rates = traffic.total.first().copied().unwrap_or_default();
@@ -115,6 +119,7 @@ impl Activity {
                 label: id.to_owned(),
                 points: samples.lag_of(id).filter_map(LagPoint::seconds).collect(),
             });
+
         let mut lags: Vec<_> = lags.collect();
         if lags.is_empty() {
             lags.push(Series {
@@ -122,6 +127,7 @@ impl Activity {
                 points: samples.longest_lag_points(),
             });
         }
+
         let lag_remark = &measured_since(samples.first_lag_ms(), now_ms);
         let lag = Chart {
             title: "Lag",
@@ -130,6 +136,7 @@ impl Activity {
             series: lags,
             now_ms,
         };
+
         let Some(traffic) = &self.traffic else {
             let remark = &measured_since(
                 samples.record_rates.front().map(|(time_ms, _)| *time_ms),
@@ -144,10 +151,12 @@ impl Activity {
                 @if let Some(error) = &samples.traffic_error { (ui::notice(Tone::Neutral, "The traffic is not known", error.message())) }
             };
         };
+
         let series = vec![
             traffic_series("Produced", &traffic.total, now_ms, |rates| rates.bytes_in),
             traffic_series("Consumed", &traffic.total, now_ms, |rates| rates.bytes_out),
         ];
+
         // A broker that is down has taken its share of the whole hour with it.
         let missing = cluster
             .brokers
@@ -160,6 +169,7 @@ impl Activity {
         } else {
             format!("without broker {}", missing.join(", "))
         };
+
         ui::columns(
             html! { (Chart { title: "Traffic", remark, unit: Unit::BytesPerSecond, series, now_ms }) (lag) },
         )
@@ -187,6 +197,7 @@ impl Activity {
                 })
                 .collect(),
         };
+
         topics.retain(|(name, _)| !name.starts_with("__"));
         topics.sort_by(|(_, left), (_, right)| {
             let bytes = |rates: &Rates| rates.bytes_in + rates.bytes_out;
@@ -194,6 +205,7 @@ impl Activity {
                 .total_cmp(&bytes(left))
                 .then(right.records_in.total_cmp(&left.records_in))
         });
+
         let rows = topics.into_iter().take(BUSIEST_MAX).map(|(name, rates)| {
             let link = ui::link(request.url(&["topics", name]), name);
             [
@@ -203,6 +215,7 @@ impl Activity {
                 ui::byte_rate(rates.bytes_out),
             ]
         });
+
         let bytes = |label| Column::number(label).shown_if(self.topics.is_some());
         let table = Table::new(
             "Busiest topics",
@@ -213,12 +226,14 @@ impl Activity {
                 bytes("Out"),
             ],
         );
+
         let is_complete = self
             .topics
             .as_ref()
             .map_or(samples.traffic_error.is_none(), |it| {
                 it.unanswered.is_empty()
             });
+
         let table = if self.topics.is_none() && samples.record_rates.is_empty() {
             table.empty(
                 "Nothing has been measured yet",
@@ -230,6 +245,7 @@ impl Activity {
                 html! { "Open a " (ui::link(request.url(&["topics"]), "topic")) " to produce a record." },
             )
         };
+
         ui::panel_with(
             "Busiest topics",
             ui::link(request.url(&["topics"]), "All topics"),
@@ -244,6 +260,7 @@ impl Activity {
                 (ui::link(request.url(&["groups", id]), id))
                 @if let Some(finding) = group.total().findings().first() { (ui::remark(ui::capitalized(finding))) }
             };
+
             [
                 link,
                 state_badge(&group.state),
@@ -251,18 +268,21 @@ impl Activity {
                 lag_age(group.total(), group.is_age_estimated),
             ]
         });
+
         let columns = [
             Column::text("Group"),
             Column::short("State").minor(),
             Column::number("Records"),
             Column::number("Behind"),
         ];
+
         let table = Table::new("Groups behind", columns).rows(rows);
         let is_complete = samples.has_all_lags && cluster.has_all_groups();
         let table = table.empty(
             "No group is behind",
             "Groups appear here while they have records to read.",
         );
+
         // A finding names the coordinators that are missing.
         let error = samples
             .lag_error
@@ -272,6 +292,7 @@ impl Activity {
             @if let Some(error) = error { (ui::notice(Tone::Warning, "Some groups are missing", error.message())) }
             (table.complete_if(is_complete))
         };
+
         let aside = html! {
             @if let Some(at_ms) = samples.lag_time_ms { span { "measured " (ui::ago(at_ms, request.now_ms())) } }
             (ui::link(request.url(&["groups"]), "All groups"))
@@ -288,6 +309,7 @@ fn traffic_series(label: &str, rates: &[Rates], now_ms: i64, value: fn(&Rates) -
         .map(|(steps, rates)| (now_ms - steps * step_ms, value(rates)))
         .collect();
     points.reverse();
+
     Series {
         label: label.to_owned(),
         points,

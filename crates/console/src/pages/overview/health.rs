@@ -26,6 +26,7 @@ pub(super) fn findings(request: &Request, cluster: &ClusterHealth) -> Markup {
     let (notes, problems): (Vec<_>, Vec<_>) = problems
         .iter()
         .partition(|it| it.severity() == Severity::Note);
+
     let notice = |problem: &Problem| {
         let link = problem
             .causes
@@ -34,6 +35,7 @@ pub(super) fn findings(request: &Request, cluster: &ClusterHealth) -> Markup {
             .find_map(|it| details(request, it));
         findings::notice(problem, link)
     };
+
     html! {
         @for problem in &problems { (notice(problem)) }
         @if problems.is_empty() && cluster.hidden.is_empty() { (ui::notice(Tone::Good, "The cluster is healthy", "")) }
@@ -83,6 +85,7 @@ pub(super) fn figures(request: &Request, cluster: &ClusterHealth) -> Markup {
         .iter()
         .filter_map(|broker| broker.state.as_ref().ok())
         .collect();
+
     let liveness = cluster.liveness();
     let brokers = |condition| {
         cluster
@@ -91,6 +94,7 @@ pub(super) fn figures(request: &Request, cluster: &ClusterHealth) -> Markup {
             .filter(|it| liveness.condition(it.node.id) == condition)
             .count()
     };
+
     let known = cluster
         .partitions
         .iter()
@@ -98,6 +102,7 @@ pub(super) fn figures(request: &Request, cluster: &ClusterHealth) -> Markup {
     let short = known
         .filter(|it| it.leader.is_none() || it.isr.len() < it.replicas.len())
         .count();
+
     let groups = |is_counted: fn(&str) -> bool| -> usize {
         up.iter()
             .flat_map(|state| &state.groups)
@@ -105,8 +110,10 @@ pub(super) fn figures(request: &Request, cluster: &ClusterHealth) -> Markup {
             .map(|(_, count)| count)
             .sum()
     };
+
     let linked =
         |section: &str, count: Markup| html! { a href=(request.url(&[section])) { (count) } };
+
     let trouble = |count: usize, problem: &str, unknown: usize, otherwise: &str| {
         let parts = [(count, problem), (unknown, "unknown")]
             .into_iter()
@@ -114,8 +121,10 @@ pub(super) fn figures(request: &Request, cluster: &ClusterHealth) -> Markup {
         let parts = parts.map(|(count, words)| html! { (ui::number(count)) " " (words) });
         html! { @if count + unknown == 0 { (otherwise) } @else { (ui::toned(Tone::Warning, ui::list(parts))) } }
     };
+
     let down = brokers(BrokerCondition::Down);
     let unreachable = brokers(BrokerCondition::Unknown);
+
     let unknown = cluster.unknown_partition_count();
     let has_all_groups = cluster.has_all_groups();
     let active = html! {
@@ -137,6 +146,7 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
         .iter()
         .map(|broker| (broker.node.id, broker))
         .collect();
+
     let voters = cluster
         .quorum
         .iter()
@@ -145,6 +155,7 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
     let controllers: BTreeMap<_, _> = voters
         .map(|controller| (controller.id, controller))
         .collect();
+
     let counts = cluster.replica_counts();
     let liveness = cluster.liveness();
     let ids: BTreeSet<i32> = brokers.keys().chain(controllers.keys()).copied().collect();
@@ -153,6 +164,7 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
         let counts = broker.map(|_| counts.get(&id).copied().unwrap_or_default());
         let rates = activity.rates_of(id);
         let checks = cluster.damage.brokers.get(&id);
+
         [
             match broker {
                 Some(_) => ui::link(request.url(&["brokers"]).join(id), &format!("Broker {id}")),
@@ -178,6 +190,7 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
             ui::or_absent(checks.map(|it| ui::number(it.repaired_segments))),
         ]
     });
+
     let has_checks = cluster
         .damage
         .brokers
@@ -200,6 +213,7 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
             .minor()
             .shown_if(cluster.damage.repaired_segments() > 0),
     ];
+
     ui::panel_with(
         "Nodes",
         html! { "Cluster id " (ui::literal(&cluster.id)) },
@@ -231,12 +245,14 @@ fn disk(directory: &LogDirDescription) -> Markup {
     let Some((free, total)) = directory.usable_bytes.zip(directory.total_bytes) else {
         return ui::absent();
     };
+
     let used = total.saturating_sub(free);
     let tone = if directory.is_almost_full() {
         Tone::Bad
     } else {
         Tone::Info
     };
+
     ui::inline(html! {
         (ui::muted(html! { (ui::bytes(free)) " free" }))
         (ui::meter(&format!("Used space of {}", directory.path), used, total, tone))
@@ -260,6 +276,7 @@ pub(super) fn moves(
         }
         _ => return html! {},
     };
+
     let rows = moves.iter().take(MOVES_MAX).map(|((topic, index), it)| {
         let partition = cluster
             .partitions
@@ -269,6 +286,7 @@ pub(super) fn moves(
             .adding_replicas
             .iter()
             .filter(|id| partition.is_none_or(|partition| !partition.isr.contains(id)));
+
         [
             ui::link(request.url(&["topics", topic]), topic),
             html! { (index) },
@@ -285,6 +303,7 @@ pub(super) fn moves(
             ui::list(copying),
         ]
     });
+
     let columns = [
         Column::text("Topic"),
         Column::short("Partition"),
@@ -292,6 +311,7 @@ pub(super) fn moves(
         Column::short("To brokers"),
         Column::short("Still copying"),
     ];
+
     let total = html! {
         @if moves.len() > MOVES_MAX { "The first " (MOVES_MAX) " of " } (ui::count(moves.len(), "partition")) ". "
         a href=(request.url(&["brokers"]).with("view", "moves")) { "Show their progress" }

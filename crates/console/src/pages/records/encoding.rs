@@ -20,12 +20,14 @@ pub(super) fn fields(request: &Request) -> Markup {
                 .value(value)
                 .placeholder(placeholder)
         };
+
         ui::field_row(html! {
             (field("subject", &topic_subject(request, part)))
             (field("version", "latest"))
             (field("message", "The first one, in Protobuf"))
         })
     };
+
     let summary = "Another subject, version or message for JSON with a schema";
     html! {
         @if request.registry().is_some() {
@@ -46,6 +48,7 @@ pub(super) async fn apply_schemas(
     let mut remarks = String::new();
     for (part, typed) in [("key", &mut draft.key), ("value", &mut draft.value)] {
         let choices = CHOICES.map(|choice| request.form().text(&format!("{part}-{choice}")));
+
         if typed.notation == Notation::Schema {
             let encoding = encode(request, part, choices, std::mem::take(&mut typed.text));
             let (bytes, schema) = encoding.await.map_err(|error| {
@@ -54,6 +57,7 @@ pub(super) async fn apply_schemas(
                     format!("The record was not written. {}", error.message),
                 )
             })?;
+
             *typed = TypedBytes::hex(&bytes);
             remarks.push_str(&format!(" Its {part} has {schema}."));
         } else if choices.iter().any(Option::is_some) {
@@ -63,6 +67,7 @@ pub(super) async fn apply_schemas(
             )));
         }
     }
+
     Ok((draft, remarks))
 }
 
@@ -85,6 +90,7 @@ async fn encode(
         let bytes = encoded.map_err(|error| {
             PageError::invalid(format!("The {part} does not fit {name}: {error}."))
         })?;
+
         if subject != of_topic && !client.is_found_by_id(&of_topic, &version).await? {
             return Err(PageError::invalid(format!(
                 "Consumers of this topic would not take the id {} for {name}, because each context counts its own ids. \
@@ -92,7 +98,9 @@ async fn encode(
                 version.id
             )));
         }
+
         Ok((bytes, name))
     });
+
     encoding.await
 }

@@ -32,6 +32,7 @@ fn notations(part: &str) -> Vec<(Notation, &'static str, &'static str)> {
     let formats = formats
         .into_iter()
         .chain([(Notation::Schema, "schema", "JSON with a schema")]);
+
     match part {
         "key" => [(Notation::TextOrNull, "optional", "Text, or null if empty")]
             .into_iter()
@@ -45,12 +46,14 @@ fn notations(part: &str) -> Vec<(Notation, &'static str, &'static str)> {
 
 pub(super) async fn form(request: Request) -> PageResult {
     let topic = request.name("topic");
+
     if request.is_read_only() {
         return Err(PageError::new(
             StatusCode::FORBIDDEN,
             "This console is read-only.",
         ));
     }
+
     let original = match (
         request.query().number("partition")?,
         request.query().number("offset")?,
@@ -66,6 +69,7 @@ pub(super) async fn form(request: Request) -> PageResult {
             ));
         }
     };
+
     let selector = original.selector(
         &request,
         Selection {
@@ -73,6 +77,7 @@ pub(super) async fn form(request: Request) -> PageResult {
             ..Selection::default()
         },
     );
+
     let job = Job::admit(&request, JobKind::Page).await?;
     let copying = job.run(|cluster| async move {
         let (stored, mut selector) = original.read_record(&cluster, selector).await?;
@@ -81,6 +86,7 @@ pub(super) async fn form(request: Request) -> PageResult {
                 "This record is too large for a form. Its page offers its bytes as files.",
             )
         };
+
         let record = &stored.record;
         let mut parts = [Notation::TextOrNull, Notation::Null].map(|notation| TypedBytes {
             notation,
@@ -96,6 +102,7 @@ pub(super) async fn form(request: Request) -> PageResult {
                 None => {}
             }
         }
+
         let [key, value] = parts;
         let headers = Draft::headers_text(&record.headers);
         if headers.len() > COPY_BYTES_MAX {
@@ -108,6 +115,7 @@ pub(super) async fn form(request: Request) -> PageResult {
             })
         }
     });
+
     let draft = copying.await?;
     // The original partition keeps the copy in order with the other records of its key, whichever partitioner has
     // chosen it.
@@ -117,13 +125,16 @@ pub(super) async fn form(request: Request) -> PageResult {
 fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) -> Page {
     let topic = request.name("topic");
     let records = request.url(&["topics", topic, "records"]);
+
     let format_field = |part: &str, label: &str, typed: &TypedBytes| {
         let mut notations = notations(part);
         notations.retain(|it| it.0 != Notation::Schema || request.registry().is_some());
+
         let chosen = notations
             .iter()
             .find(|it| it.0 == typed.notation)
             .map_or("", |it| it.1);
+
         Field::select(
             &format!("{part}-format"),
             label,
@@ -131,6 +142,7 @@ fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) 
         )
         .value(chosen)
     };
+
     let fields = html! {
         @if request.query().has("offset") {
             (ui::notice(Tone::Info, "This is a copy of a stored record", "It gets a new offset and the current time."))
@@ -149,10 +161,12 @@ fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) 
             "If it is empty, the key chooses the partition as in the Java client."
         ))
     };
+
     let form = Form::post(request.path(), fields)
         .error(error)
         .submit(Emphasis::Primary, "Produce")
         .cancel(&records);
+
     Page::new(Section::Topics, "Produce a record", html! { (form) })
         .parent("Topics", request.url(&["topics"]))
         .parent(topic, request.url(&["topics", topic]))
@@ -172,8 +186,10 @@ fn parse_draft(form: &Parameters) -> Result<Draft, PageError> {
                 notation: it.0,
                 text: lines(part),
             });
+
         found.ok_or_else(|| unknown_value(&field, name, notations.iter().map(|it| it.1)))
     };
+
     Ok(Draft {
         key: typed("key")?,
         value: typed("value")?,
@@ -212,12 +228,14 @@ async fn produce(request: &Request, draft: &Draft) -> PageResult {
                 error,
             ),
         };
+
         let reason = refusal(&error);
         PageError::new(
             PageError::from(error).status,
             format!("{outcome}. {reason}"),
         )
     })?;
+
     let command = command(request, &record);
     let remark = match (&command, chosen) {
         (None, _) => {
@@ -226,6 +244,7 @@ async fn produce(request: &Request, draft: &Draft) -> PageResult {
         (Some(_), Some(_)) => " The command below cannot name the partition.",
         (Some(_), None) => "",
     };
+
     let text = format!(
         "The record was written to partition {partition} at offset {offset}.{schema_remarks}{remark}"
     );
@@ -250,6 +269,7 @@ fn refusal(error: &ClientError) -> String {
         }
         _ => error.message(),
     };
+
     format!("{}.", reason.trim_end_matches('.'))
 }
 
@@ -263,6 +283,7 @@ fn command(request: &Request, record: &ProducerRecord) -> Option<String> {
             .into_iter()
             .flat_map(|property| ["--reader-property".to_owned(), property]),
     );
+
     Some(format!(
         "{} | {}",
         ui::shell_words(["printf", r"%s\n", &line]),

@@ -54,6 +54,7 @@ impl Place {
             filter: None,
             ..selection
         };
+
         Selector::new(selection, schemas::client(request)).within(request.reading_budget())
     }
 
@@ -77,11 +78,13 @@ impl Place {
             limits,
         )
         .await?;
+
         let found = scan.next().await?;
         let findings = &scan.selector.findings;
         if let Some(failure) = findings.failures().pop() {
             return Err(PageError::new(StatusCode::SERVICE_UNAVAILABLE, failure));
         }
+
         match found {
             Ok(entry) if entry.offsets.contains(&offset) => Ok((entry, scan)),
             other => Err(self.absence(other.map(|next| next.offsets.start), findings)),
@@ -94,6 +97,7 @@ impl Place {
             "Partition {} has no record at offset {}.",
             self.partition, self.offset
         );
+
         match (found, findings.notes.first()) {
             (Err(Ending::TimeLimit | Ending::SizeLimit), _) => {
                 let reason = if findings.is_throttled {
@@ -101,6 +105,7 @@ impl Place {
                 } else {
                     "Try again."
                 };
+
                 PageError::new(
                     StatusCode::SERVICE_UNAVAILABLE,
                     format!("The record was not read in time. {reason}"),
@@ -143,6 +148,7 @@ pub(super) async fn show(request: Request) -> PageResult {
     let formats = Form::get(&address, view::format_fields(request.query()))
         .in_line()
         .submit(Emphasis::Plain, "Decode");
+
     let job = Job::admit(&request, JobKind::Page).await?;
     let reading = job.run(|cluster| async move {
         let (entry, mut scan) = place.read(&cluster, selector).await?;
@@ -163,12 +169,14 @@ pub(super) async fn show(request: Request) -> PageResult {
                 (ui::fact("Unreadable", ui::toned(Tone::Bad, reason)), None)
             }
         };
+
         Ok((
             html! { (ui::fact("Time (UTC)", ui::precise_time(entry.timestamp_ms))) (facts) },
             parts,
             scan.is_internal(),
         ))
     });
+
     let (facts, parts, is_internal) = reading.await?;
     let can_send = parts.is_some() && !is_internal && super::can_produce(&request).await;
     let body = html! {
@@ -176,6 +184,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         (ui::panel("Details", ui::facts(facts)))
         @if parts.is_some() { (formats) }
     };
+
     let topic = request.name("topic");
     let from_here = view
         .formats_url()
@@ -195,10 +204,12 @@ pub(super) async fn show(request: Request) -> PageResult {
         from_here.clone().with("order", "newest"),
     ))
     .action(ui::button(Emphasis::Plain, "Newer records", from_here));
+
     let again = request
         .url(&["topics", topic, "produce"])
         .with("partition", partition)
         .with("offset", offset);
+
     Ok(if can_send {
         page.action(ui::button(Emphasis::Plain, "Send again", again))
     } else {
@@ -228,6 +239,7 @@ async fn parts(stored: &StoredRecord, selector: &mut Selector, address: &Url) ->
             None => ui::panel(title, html! { p { (description) } }),
         });
     }
+
     let headers = rows::headers(stored, selector, ON_PAGE).await;
     html! {
         @for panel in &panels { (panel) }
@@ -243,6 +255,7 @@ fn schema(part: &str, fetched: &Fetched) -> Markup {
             (ui::disclosure(html! { "It refers to " (ui::name(subject)) ", version " (version) }, source(text)))
         }
     };
+
     ui::disclosure(html! { "The schema of the " (part) }, body)
 }
 
@@ -282,6 +295,7 @@ pub(super) async fn download(request: Request) -> PageResult {
             ));
         }
     };
+
     let bytes =
         bytes.ok_or_else(|| PageError::not_found(format!("The {part} of this record is null.")))?;
     let file_name = format!(
@@ -290,6 +304,7 @@ pub(super) async fn download(request: Request) -> PageResult {
         place.partition,
         place.offset
     );
+
     Ok(Response::Download {
         file_name,
         content: stream::iter([Ok(bytes)]).boxed_local(),
@@ -310,6 +325,7 @@ mod tests {
             .absence(Err(ending), &Findings::default())
             .status
         };
+
         assert_eq!(status(Ending::TimeLimit), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(status(Ending::Exhausted), StatusCode::NOT_FOUND);
     }

@@ -37,17 +37,20 @@ impl Report {
         let is_interrupted = matches!(ending, None | Some(Ending::TimeLimit | Ending::SizeLimit));
         let stream = (is_search && is_interrupted).then(|| {
             let stream = next_page.clone().join("search").with("shown", shown);
+
             if view.is_later_page {
                 stream
             } else {
                 stream.with("first", true)
             }
         });
+
         let found = html! { (ui::count(shown, "record")) " found" @if view.is_later_page { " on this page" } "." };
         let searched = html! { "Searched " (ui::number(passed)) " of " (ui::count(total, "offset")) ". " (found) };
         let go_on = |label: &str| {
             html! { " " a href=(next_page.to_string()) data-stream=[stream.as_ref().map(Url::to_string)] { (label) } }
         };
+
         let limit = match ending {
             Some(Ending::TimeLimit) => "It has reached its limit on time. ",
             Some(Ending::SizeLimit) => "It has reached its limit on the bytes that it reads. ",
@@ -78,6 +81,7 @@ impl Report {
                 html! { (limit) (go_on("Read on")) },
             )),
         };
+
         let next = match view.selection.direction {
             Direction::NewestFirst => "Older records",
             Direction::OldestFirst => "Newer records",
@@ -89,6 +93,7 @@ impl Report {
                 @if has_next { (ui::button(Emphasis::Plain, next, &next_page)) }
             }
         });
+
         let progress = html! { (ui::meter("Progress of the search", passed, total, Tone::Info)) span { (searched) } };
         Self {
             is_live: false,
@@ -120,6 +125,7 @@ impl Report {
             .join("tail")
             .with("cursor", tail.cursor())
             .with("added", tail.first_added);
+
         Self::live(
             view,
             stream.with("omitted", omitted),
@@ -145,11 +151,13 @@ impl Report {
                 @if lag > 0 { " The view is " (ui::count(lag, "offset")) " behind." }
             }
         };
+
         let resume = html! {
             noscript { "It needs JavaScript. " }
             a href=(view.url().to_string()) data-stream=(stream.to_string()) { "Resume" }
             (gaps)
         };
+
         Self {
             is_live: true,
             stream: Some(stream),

@@ -56,12 +56,14 @@ pub(super) async fn cells(entry: &Entry, selector: &mut Selector, view: &View) -
             } else {
                 format!("Offsets {first} to {last} are left out. ")
             };
+
             (
                 ui::absent(),
                 html! { (ui::badge(Tone::Bad, "Unreadable")) " " (offsets) (reason) },
             )
         }
     };
+
     let offset = html! { a href=(address) { (ui::literal(first)) } };
     [
         ui::precise_time(entry.timestamp_ms),
@@ -83,6 +85,7 @@ async fn record_cells(
         .decode(stored, Part::Value, IN_ROW.text_bytes)
         .await;
     let headers = headers(stored, selector, IN_ROW).await;
+
     let summary = html! {
         // Most transactions are committed, and a badge on each of their records would hide the others.
         @if let Some(outcome) = stored.outcome.filter(|it| *it != TransactionOutcome::Committed) { (transaction(outcome)) " " }
@@ -90,6 +93,7 @@ async fn record_cells(
         @if value.is_none() && key.is_some() { em { (ui::muted("null (tombstone)")) } }
         @else { (line(value.as_ref(), SUMMARY_CHARACTERS)) }
     };
+
     let is_key_complete =
         |key: &Decoded| key.problem.is_none() && key.text.chars().nth(KEY_CHARACTERS).is_none();
     let body = html! {
@@ -102,6 +106,7 @@ async fn record_cells(
         @if let Some(value) = &value { (block(value)) }
         p { a href=(address) { "Open the whole record" } }
     };
+
     (
         line(key.as_ref(), KEY_CHARACTERS),
         ui::disclosure(summary, body),
@@ -134,6 +139,7 @@ fn line(decoded: Option<&Decoded>, characters_max: usize) -> Markup {
     let Some(decoded) = decoded else {
         return html! { em { (ui::muted("null")) } };
     };
+
     let text = shortened(&decoded.text, characters_max, decoded.is_truncated);
     html! {
         @if text.trim().is_empty() { (ui::name(&text)) }
@@ -192,6 +198,7 @@ pub(super) async fn headers(
             }
         });
     }
+
     html! {
         @for line in &lines { (line) }
         @if all.len() > lines.len() { div { (ui::muted(html! { "and " (ui::number(all.len() - lines.len())) " more" })) } }

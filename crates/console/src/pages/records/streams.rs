@@ -41,6 +41,7 @@ pub(super) async fn search(request: Request) -> PageResult {
             let cursor = view.cursor.clone().unwrap_or_default();
             let mut scan =
                 Scan::open(&cluster, selector, view.selection.direction, cursor, limits).await?;
+
             let mut shown = shown;
             let mut rows = Vec::new();
             let mut reported = Instant::now();
@@ -54,6 +55,7 @@ pub(super) async fn search(request: Request) -> PageResult {
                     Advance::Working => None,
                     Advance::Ended(ending) => Some(ending),
                 };
+
                 if ending.is_some() || reported.elapsed() >= PROGRESS_INTERVAL {
                     output
                         .send(update(
@@ -61,8 +63,10 @@ pub(super) async fn search(request: Request) -> PageResult {
                             &Report::of_scan(&view, &scan, ending, shown),
                         ))
                         .await?;
+
                     reported = Instant::now();
                 }
+
                 if ending.is_some() {
                     return Ok(());
                 }
@@ -87,6 +91,7 @@ pub(super) async fn tail(request: Request) -> PageResult {
                 first_added,
             )
             .await?;
+
             let started = Instant::now();
             let mut last_update = String::new();
             while started.elapsed() < TAIL_TIME_MAX {
@@ -94,6 +99,7 @@ pub(super) async fn tail(request: Request) -> PageResult {
                 for entry in tail.next().await? {
                     rows.push(rows::cells(&entry, &mut tail.selector, &view).await);
                 }
+
                 let omitted = omitted.saturating_add(tail.omitted_count);
                 let event = update(&rows, &Report::of_tail(&view, &tail, omitted));
                 if event.data != last_update {
@@ -101,10 +107,12 @@ pub(super) async fn tail(request: Request) -> PageResult {
                     output.send(event).await?;
                 }
             }
+
             let reason = format!(
                 "The live view pauses after {} minutes.",
                 TAIL_TIME_MAX.as_secs() / 60
             );
+
             output
                 .send(Event {
                     name: "failure",
@@ -123,6 +131,7 @@ fn update(rows: &[[Markup; 5]], report: &Report) -> Event {
         (report.head())
         (report.foot())
     };
+
     Event {
         name: "update",
         data: markup.into_string(),
@@ -146,11 +155,13 @@ where
         }
         Err(error) => stream::iter([Err(error)]).boxed_local(),
     };
+
     let failure = |error: PageError| Event {
         name: "failure",
         data: ui::notice(Tone::Bad, error.message, "").into_string(),
     };
     let events = results.map(move |result| result.unwrap_or_else(failure));
+
     Ok(Response::Events(
         events
             .chain(stream::iter([Event {
@@ -166,6 +177,7 @@ pub(super) async fn export(request: Request) -> PageResult {
     let job = Job::admit(&request, JobKind::Search).await?;
     let selector = view.selector(&request);
     let file_name = format!("{}.jsonl", view.selection.topic);
+
     let mut content = job.stream(|cluster, output| async move {
         let cursor = view.cursor.clone().unwrap_or_default();
         let scan = Scan::open(
@@ -176,10 +188,12 @@ pub(super) async fn export(request: Request) -> PageResult {
             EXPORT_LIMITS,
         )
         .await?;
+
         let continuation =
             |cursor: &Cursor| view.url().join("export").with("cursor", cursor).to_string();
         records::export(scan, continuation, output).await
     });
+
     // The first chunk is empty. It says that the topic can be read.
     content.next().await.transpose()?;
     Ok(Response::Download { file_name, content })

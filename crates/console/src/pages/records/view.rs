@@ -90,11 +90,13 @@ impl<T: Copy> Choice<T> {
         let Some(text) = query.text(self.name) else {
             return Ok(None);
         };
+
         let found = self
             .options
             .iter()
             .find(|option| option.1 == text)
             .map(|option| Some(option.0));
+
         found.ok_or_else(|| {
             unknown_value(self.name, text, self.options.iter().map(|option| option.1))
         })
@@ -116,6 +118,7 @@ pub(super) fn unknown_value<'a>(
         .filter(|name| !name.is_empty())
         .collect::<Vec<_>>()
         .join(", ");
+
     PageError::invalid(format!(
         "The value \"{value}\" of the field \"{field}\" is not one of these: {known}."
     ))
@@ -146,6 +149,7 @@ impl View {
                 "The position in this address is damaged, or was cut. Press “Show” to start from the beginning.";
             Cursor::parse(text).ok_or_else(|| PageError::invalid(message))
         });
+
         let is_live = is_live(query);
         if is_live && (selection.anchor.is_some() || selection.direction == Direction::OldestFirst)
         {
@@ -153,6 +157,7 @@ impl View {
                 "The live view shows the newest records first, and takes no offset or time.",
             ));
         }
+
         let fields = FIELDS
             .into_iter()
             .filter_map(|name| Some((name, query.get(name)?.to_owned())));
@@ -186,6 +191,7 @@ impl View {
             .fields
             .iter()
             .filter(|(name, _)| FORMAT_FIELDS.iter().any(|field| field.0 == *name));
+
         formats.fold(self.path.clone(), |url, (name, value)| {
             url.with(name, value)
         })
@@ -200,6 +206,7 @@ impl View {
             filter,
             ..
         } = &self.selection;
+
         partition.is_some()
             || anchor.is_some()
             || filter.is_some()
@@ -225,14 +232,17 @@ fn parse_selection(topic: &str, query: &Parameters) -> Result<Selection, PageErr
         })?)),
         (None, None) => None,
     };
+
     let kind = KIND.parse(query)?.unwrap_or_default();
     let scope = SCOPE.parse(query)?.unwrap_or_default();
+
     // A copied text often has blanks around it. In a regular expression, they may be meant.
     let search = if kind == FilterKind::Regex {
         query.get("q").filter(|it| !it.is_empty())
     } else {
         query.text("q")
     };
+
     let [key_format, value_format] = FORMAT_FIELDS.map(|(name, _)| {
         let known = || Format::ALL.into_iter().map(Format::name);
         query
@@ -240,6 +250,7 @@ fn parse_selection(topic: &str, query: &Parameters) -> Result<Selection, PageErr
             .map(|text| Format::named(text).ok_or_else(|| unknown_value(name, text, known())))
             .transpose()
     });
+
     Ok(Selection {
         topic: topic.to_owned(),
         partition: query.number("partition")?,
@@ -277,6 +288,7 @@ pub(super) fn form(request: &Request, error: Option<&str>) -> Markup {
     let order = query
         .text("order")
         .unwrap_or(if has_anchor { "oldest" } else { "newest" });
+
     // Overrides are named in the summary, because their fields are out of sight.
     let overrides =
         [VISIBILITY.name, FORMAT_FIELDS[0].0, FORMAT_FIELDS[1].0].map(|name| query.text(name));
@@ -300,6 +312,7 @@ pub(super) fn form(request: &Request, error: Option<&str>) -> Markup {
         }
         (ui::disclosure(summary, ui::field_row(html! { (format_fields(query)) (VISIBILITY.field(query)) })))
     };
+
     let action = request.url(&["topics", request.name("topic"), "records"]);
     Form::get(action, fields)
         .in_line()

@@ -9,15 +9,19 @@ use crate::ui::{self, Column, Listing, Page, Section, Table};
 pub(super) async fn show(request: Request) -> PageResult {
     let listing = Listing::new(&request.current_url(), "name");
     let wanted = listing.clone();
+
     // A registry searches only for the beginning of a name, and does not tell the number of its subjects.
     let reading = with_registry(&request, |client| async move {
         let mut subjects = client.subjects().await?;
         subjects.retain(|subject| wanted.matches(subject));
+
         if wanted.is_descending() {
             subjects.reverse();
         }
+
         Ok((wanted.visible(&subjects).to_vec(), subjects.len()))
     });
+
     let (visible, total) = reading.await?;
     let rows = visible
         .iter()
@@ -30,5 +34,6 @@ pub(super) async fn show(request: Request) -> PageResult {
             "No subjects",
             "A subject appears here once a producer has registered a schema, if you may see it.",
         );
+
     Ok(Page::new(Section::Schemas, "Schemas", html! { (table) }).into())
 }

@@ -23,6 +23,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             client.mode(&asked),
         )
         .await;
+
         let latest = latest?;
         let text = source(latest.text());
         Ok((
@@ -32,6 +33,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             html! { (setting("Compatibility", compatibility)) (setting("Mode", mode)) },
         ))
     });
+
     let (numbers, latest, text, settings) = reading.await?;
     let body = html! {
         (ui::figures(html! {
@@ -46,6 +48,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         (references(&request, &latest))
         (ui::panel("Latest schema", text))
     };
+
     Ok(Page::new(Section::Schemas, subject, body)
         .parent("Schemas", request.url(&["schemas"]))
         .into())
@@ -74,6 +77,7 @@ fn versions(request: &Request, ascending: &[i32]) -> Markup {
                 difference_url(request, subject, *previous, number),
             )
         });
+
         [
             ui::link(
                 version_url(request, subject, number),
@@ -82,6 +86,7 @@ fn versions(request: &Request, ascending: &[i32]) -> Markup {
             changes.unwrap_or_default(),
         ]
     });
+
     let table = Table::new("Versions", [Column::short("Version"), Column::actions()]);
     html! { (table.rows(rows).listing(&listing, positions.len())) }
 }

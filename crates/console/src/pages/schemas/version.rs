@@ -20,6 +20,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         (ui::fact("Id", ui::literal(version.id)))
         @if let Some(guid) = &version.guid { (ui::fact("GUID", ui::literal(guid))) }
     };
+
     let body = html! {
         (ui::panel("Details", ui::facts(facts)))
         (references(&request, &version))
@@ -42,9 +43,12 @@ pub(super) async fn difference(request: Request) -> PageResult {
             }
             (ui::panel("Schema", ui::difference(&formatted(old.text()), &formatted(new.text()))))
         };
+
         Ok((old, new, panels))
     });
+
     let (old, new, panels) = reading.await?;
+
     let figure = |label, version: &SubjectVersion| {
         let url = version_url(&request, request.name("subject"), version.number);
         let remark = html! { (version.format()) " with the id " (version.id) };
@@ -54,11 +58,13 @@ pub(super) async fn difference(request: Request) -> PageResult {
             remark,
         )
     };
+
     let body = html! {
         (ui::figures(html! { (figure("From", &old)) (figure("To", &new)) }))
         (panels)
         (comparison_form(&request, old.number, new.number))
     };
+
     Ok(page(
         &request,
         format!("From version {} to {}", old.number, new.number),
@@ -81,6 +87,7 @@ pub(super) fn comparison_form(request: &Request, from: i32, to: i32) -> Form {
         (Field::integer("to", "To version").value(to).required())
     };
     let action = request.url(&["schemas", request.name("subject"), "difference"]);
+
     Form::get(action, fields)
         .in_line()
         .submit(Emphasis::Plain, "Compare")
@@ -104,6 +111,7 @@ pub(super) fn references(request: &Request, version: &SubjectVersion) -> Markup 
             ]
         },
     );
+
     let table = Table::new(
         "References",
         [
@@ -112,6 +120,7 @@ pub(super) fn references(request: &Request, version: &SubjectVersion) -> Markup 
             Column::short("Version"),
         ],
     );
+
     html! { @if !version.references.is_empty() { (ui::panel("References", table.rows(rows))) } }
 }
 

@@ -59,6 +59,7 @@ impl Change for TopicCreation {
         let or_default = |number: Option<i32>| {
             number.map_or_else(|| ui::muted("The cluster's default"), ui::number)
         };
+
         ui::facts(html! {
             (ui::fact("Name", ui::name(&topic.name)))
             (ui::fact("Partitions", or_default(topic.partitions)))
@@ -87,6 +88,7 @@ impl Change for TopicCreation {
                     .iter()
                     .map(|(name, value)| ("--config", format!("{name}={value}"))),
             );
+
         let arguments = options.flat_map(|(option, value)| [option.to_owned(), value]);
         Some(changes::tool_command(
             request,
@@ -117,8 +119,10 @@ fn new_topic(values: &Parameters) -> Result<NewTopic, PageError> {
     TopicName::from(name)
         .validate()
         .map_err(|error| PageError::invalid(error.to_string()))?;
+
     let partitions = values.number::<i32>("partitions")?;
     let replication_factor = values.number::<i16>("replication-factor")?;
+
     // In a request, -1 would stand for the default.
     if partitions
         .into_iter()
@@ -129,6 +133,7 @@ fn new_topic(values: &Parameters) -> Result<NewTopic, PageError> {
             "A topic needs at least one partition and one replica.",
         ));
     }
+
     let configs = settings(values.get("settings").unwrap_or_default())?;
     Ok(NewTopic {
         name: name.to_owned(),
@@ -157,13 +162,16 @@ fn settings(text: &str) -> Result<Vec<(String, String)>, PageError> {
                 "The line \"{line}\" must have the form name=value, with one setting."
             )));
         };
+
         if settings.iter().any(|(known, _)| known == name) {
             return Err(PageError::invalid(format!(
                 "The setting {name} occurs twice."
             )));
         }
+
         settings.push((name.to_owned(), value.to_owned()));
     }
+
     Ok(settings)
 }
 

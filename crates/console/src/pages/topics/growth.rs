@@ -26,6 +26,7 @@ impl TopicGrowth {
             },
         )]
         .into();
+
         Ok(only(admin.create_partitions(&topics, execution).await)?)
     }
 }
@@ -61,6 +62,7 @@ impl Change for TopicGrowth {
                     ui::count(present_count, "partition")
                 ))
             })?;
+
         Ok(Self {
             topic: topic.to_owned(),
             is_internal: described.is_internal,
@@ -82,6 +84,7 @@ impl Change for TopicGrowth {
                 "Producers will send many keys to other partitions than before, so old and new records of a key are not read in order."
             }
         };
+
         html! {
             (ui::facts(html! {
                 (ui::fact("Partitions now", ui::number(self.present_count)))
@@ -99,6 +102,7 @@ impl Change for TopicGrowth {
             "--partitions",
             &self.total_count.to_string(),
         ];
+
         Some(changes::tool_command(request, "kafka-topics", arguments))
     }
 

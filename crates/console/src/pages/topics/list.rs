@@ -80,6 +80,7 @@ impl Details {
     async fn load(request: &Request, listing: &Listing, visible: &[&Topic]) -> Self {
         let is_sorted_by_details = matches!(listing.sort_key(), "size" | "in" | "out" | "records");
         let names: Vec<String> = visible.iter().map(|topic| topic.name.clone()).collect();
+
         let partitions = visible.iter().flat_map(|topic| {
             topic
                 .description
@@ -87,10 +88,12 @@ impl Details {
                 .iter()
                 .map(|it| (topic.name.clone(), it.index))
         });
+
         let partitions: BTreeSet<_> = partitions.collect();
         let sizes = request
             .admin()
             .describe_partition_sizes((!is_sorted_by_details).then_some(&partitions));
+
         let rates = async {
             match request.is_dohle().await {
                 true => Some(
@@ -102,6 +105,7 @@ impl Details {
                 false => None,
             }
         };
+
         let (sizes, rates) = join(sizes, rates).await;
         Self { sizes, rates }
     }
@@ -122,6 +126,7 @@ impl Details {
             .as_ref()
             .ok()
             .filter(|it| is_covered(&topic.description, &it.unanswered))?;
+
         Some(rates.topics.get(&topic.name).copied().unwrap_or_default())
     }
 
@@ -134,6 +139,7 @@ impl Details {
             "records" => &|topic| self.rates(topic).map(|it| it.records_in),
             _ => return,
         };
+
         let mut keyed: Vec<_> = topics.iter().map(|topic| (value(topic), *topic)).collect();
         listing.sort(&mut keyed, |left, right| {
             left.0.partial_cmp(&right.0).unwrap_or(Ordering::Equal)
@@ -151,12 +157,14 @@ pub(super) async fn show(request: Request) -> PageResult {
             "The view of the topics must be \"internal\" or \"unhealthy\", or be left out.",
         ));
     };
+
     let (all, remote, mirrored) = join3(
         request.admin().list_topics(),
         tiering::describe(request.admin(), None),
         mirrors::describe(&request),
     )
     .await;
+
     let all: Vec<Topic> = all?
         .into_iter()
         .map(|(name, description)| Topic {
@@ -176,12 +184,14 @@ pub(super) async fn show(request: Request) -> PageResult {
             description,
         })
         .collect();
+
     let url = request.current_url().without(DETAILS);
     let listing = Listing::new(&url, "name");
     let mut topics: Vec<&Topic> = all
         .iter()
         .filter(|topic| view.includes(topic) && listing.matches(&topic.name))
         .collect();
+
     match listing.sort_key() {
         "name" => listing.sort(&mut topics, |left, right| left.name.cmp(&right.name)),
         "partitions" => listing.sort(&mut topics, |left, right| {
@@ -207,22 +217,26 @@ pub(super) async fn show(request: Request) -> PageResult {
         <= PARTITIONS_AT_ONCE_MAX;
     let wants_details = request.query().has(DETAILS);
     let mut details = None;
+
     if is_small || wants_details {
         details
             .insert(Details::load(&request, &listing, listing.visible(&topics)).await)
             .sort(&listing, &mut topics);
     }
+
     let has_rates = request.is_dohle().await;
     let is_complete = !request.lacks_controller();
     let table = table(&request, &listing, &topics, details.as_ref(), has_rates)
         .tools(views(&url, view, &all))
         .complete_if(is_complete);
+
     let create = changes::button(
         &request,
         Emphasis::Primary,
         "Create topic",
         &request.url(&["create-topic"]),
     );
+
     let table = match view {
         View::Ordinary => table.empty("No topics yet", "Create one, or let a producer do it."),
         View::Internal => table.empty(
@@ -234,6 +248,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             "Every partition has a leader, and all replicas are in sync.",
         ),
     };
+
     let table = html! {
         @if let Some(details) = &details {
             (gaps([
@@ -245,15 +260,18 @@ pub(super) async fn show(request: Request) -> PageResult {
         }
         (table)
     };
+
     if wants_details {
         return Ok(table.into());
     }
+
     let body = if is_small {
         ui::refreshing("topics", table)
     } else {
         ui::later(url.with(DETAILS, ""), table)
     };
     let body = html! { (body) (crate::pages::visibility::note(&request, "topics").await) };
+
     Ok(Page::new(Section::Topics, "Topics", body)
         .action(create)
         .into())
@@ -266,12 +284,14 @@ fn views(url: &Url, current: View, topics: &[Topic]) -> Markup {
         let href = value
             .into_iter()
             .fold(start, |url, value| url.with("view", value));
+
         (
             html! { (label) " " (ui::muted(ui::number(count))) },
             href,
             view == current,
         )
     });
+
     ui::choices("Kinds of topics", choices)
 }
 
@@ -307,11 +327,13 @@ fn table<'a>(
             .minor()
             .shown_if(has_rates),
     ];
+
     let rows = listing.visible(topics).iter().map(|topic| {
         let rate = |pick: fn(Rates) -> f64, show: fn(f64) -> Markup| {
             let shown = |value: f64| if value > 0.0 { show(value) } else { ui::muted("0") };
             details.map_or_else(ui::loading, |details| ui::or_unknown(details.rates(topic).map(pick).map(shown)))
         };
+
         [
             html! {
                 (ui::link(request.url(&["topics", &topic.name]), &topic.name)) " " (topic.health.badges())
@@ -328,6 +350,7 @@ fn table<'a>(
             rate(|it| it.bytes_out, ui::byte_rate),
         ]
     });
+
     Table::new("Topics", columns)
         .rows(rows)
         .listing(listing, topics.len())

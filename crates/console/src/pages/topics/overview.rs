@@ -49,6 +49,7 @@ pub(super) async fn show(request: Request) -> PageResult {
     let health = Health::of(&description.partitions, |isr| request.confirms(isr));
     let listing = Listing::new(&request.current_url(), "");
     let mut partitions: Vec<&PartitionInfo> = description.partitions.iter().collect();
+
     // Those that need attention come first, so that they are on the first page.
     partitions.sort_by_key(|it| {
         (
@@ -56,6 +57,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             request.confirms(&it.isr) && it.isr.len() >= it.replicas.len(),
         )
     });
+
     let visible = listing.visible(&partitions);
     let (topic, mirrored) = join(
         TopicState::load(&request, &description, visible),
@@ -73,11 +75,13 @@ pub(super) async fn show(request: Request) -> PageResult {
     let readers = readers.fold(topic_url(&request).join("groups"), |url, (field, value)| {
         url.adding(field, value)
     });
+
     let table = topic.partition_table(&request, &listing, &partitions);
     let tiered = topic
         .tiered()
         .map(|it| tiering::partitions(it, visible))
         .unwrap_or_default();
+
     let copied = mirrors::topic::partitions(&mirrored, name, visible);
     let notices =
         html! { (mirrors::topic::notice(&request, &mirrored)) (topic.problems(mirror_gap)) };
@@ -87,6 +91,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         (schemas::topic_panel(&request))
         (ui::refreshing("partitions", html! { (ui::panel("Partitions", table)) (copied) (tiered) }))
     };
+
     let action = |emphasis, label, segment| {
         changes::button(
             &request,
@@ -95,6 +100,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             &topic_url(&request).join(segment),
         )
     };
+
     let can_delete_records = !description.is_internal && !mirrored.is_read_only(name);
     let page = frame(&request, name, Tab::Overview, body)
         .badge(html! { @if description.is_internal { (ui::badge(Tone::Neutral, "Internal")) } (health.badges()) })
@@ -102,6 +108,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         .action(html! { @if !mirrored.is_copy(name) { (action(Emphasis::Plain, "Add partitions", "grow")) } })
         .action(html! { @if can_delete_records { (action(Emphasis::Danger, "Delete records", "delete-records")) } })
         .action(action(Emphasis::Danger, "Delete", "delete"));
+
     Ok(page.into())
 }
 
@@ -118,6 +125,7 @@ impl<'a> TopicState<'a> {
             true => description.partitions.iter().map(named).collect(),
             false => visible.iter().copied().map(named).collect(),
         };
+
         // A leader that has just died must not hold up the page that tells of it.
         let admin = &without_retries(request.admin());
         let is_dohle = request.is_dohle().await;
@@ -128,6 +136,7 @@ impl<'a> TopicState<'a> {
                 None
             }
         };
+
         let out_of_sync = async {
             let is_wanted = is_dohle && !Health::of(&description.partitions, |_| true).is_good();
             if is_wanted {
@@ -136,6 +145,7 @@ impl<'a> TopicState<'a> {
                 None
             }
         };
+
         let offsets = async {
             // The ends are read last, so that no partition ends before it starts.
             let starts = admin.list_offsets(&partitions, OffsetSpec::Earliest).await;
@@ -144,6 +154,7 @@ impl<'a> TopicState<'a> {
                 admin.list_offsets(&partitions, OffsetSpec::Latest).await,
             )
         };
+
         let sizes = join(
             admin.describe_partition_sizes(Some(&partitions)),
             tiering::describe(admin, Some(name)),
@@ -156,6 +167,7 @@ impl<'a> TopicState<'a> {
             out_of_sync,
         )
         .await;
+
         Self {
             request,
             name,
@@ -246,6 +258,7 @@ impl<'a> TopicState<'a> {
             .iter()
             .filter(|it| self.request.confirms(&it.isr) && self.is_under_min_isr(it))
             .count();
+
         // A new leader without enough replicas cannot report its end.
         let is_explained = |error: &&ClientError| {
             error.is_missing_leader()
@@ -258,11 +271,13 @@ impl<'a> TopicState<'a> {
                 .find_map(|end| end.as_ref().err().filter(|error| !is_explained(error))),
             Err(error) => Some(error),
         };
+
         let headline = html! {
             @if offline > 0 { "No broker leads " (ui::count(offline, "partition")) }
             @if offline > 0 && under_min_isr > 0 { br; }
             @if under_min_isr > 0 { "Producers with acks=all cannot write to " (ui::count(under_min_isr, "partition")) }
         };
+
         let advice = html! {
             @if offline > 0 { "Without a leader, clients can neither write nor read. Start a broker that was in sync last. " }
             @if under_min_isr > 0 { "Fewer replicas are in sync than min.insync.replicas requires. The table below says why." }
@@ -288,12 +303,14 @@ impl<'a> TopicState<'a> {
             .iter()
             .map(|partition| self.offset_count(partition))
             .sum();
+
         let sizes = self.sizes.as_ref().ok().filter(|_| self.is_complete);
         let size = sizes.map(|sizes| {
             sizes
                 .of_topic(self.name)
                 .filter(|_| is_covered(self.description, &sizes.unanswered))
         });
+
         let rates = self
             .rates
             .as_ref()
@@ -302,6 +319,7 @@ impl<'a> TopicState<'a> {
                 is_covered(self.description, &rates.unanswered)
                     .then(|| rates.topics.get(self.name).copied().unwrap_or_default())
             });
+
         let policy = self.config("cleanup.policy");
         let replicas = ReplicationFactor::of(self.description);
         ui::figures(html! {
@@ -329,6 +347,7 @@ impl<'a> TopicState<'a> {
                 .and_then(|value| value.parse::<i64>().ok())
                 .filter(|value| *value >= 0)
         };
+
         let deletes = policy.contains("delete");
         let compacts = policy.contains("compact");
         let time = limit("retention.ms").filter(|_| deletes);
@@ -339,6 +358,7 @@ impl<'a> TopicState<'a> {
             (None, None) if compacts => "Compacted".render(),
             (None, None) => "Unlimited".render(),
         };
+
         let remark = html! {
             @if let Some(size) = size { @if time.is_some() { "or " (ui::bytes(size)) " " } "per partition " }
             @if compacts { @if time.or(size).is_some() { "and compacted" } @else { "the latest record of each key" } }
@@ -369,6 +389,7 @@ impl<'a> TopicState<'a> {
                 .minor()
                 .shown_if(self.sizes.is_ok()),
         ];
+
         let broker = |id: i32| html! { a href=(request.url(&["brokers"]).join(id)) { (id) } };
         let rows = listing.visible(partitions).iter().map(|partition| {
             let replica = |id: &i32| if partition.isr.contains(id) { id.render() } else { ui::toned(Tone::Warning, id) };
@@ -383,6 +404,7 @@ impl<'a> TopicState<'a> {
                 ui::or_unknown(sizes.and_then(|sizes| sizes.get(&partition.index)).map(|size| ui::bytes(size.bytes))),
             ]
         });
+
         Table::new("Partitions", columns)
             .rows(rows)
             .listing(listing, partitions.len())
@@ -396,6 +418,7 @@ impl<'a> TopicState<'a> {
             .copied()
             .filter(|id| !partition.isr.contains(id))
             .collect();
+
         let explained = self
             .out_of_sync
             .iter()
@@ -406,6 +429,7 @@ impl<'a> TopicState<'a> {
                 .clone()
                 .find(|it| it.partition.1 == partition.index && it.broker == id)
         };
+
         html! {
             @if partition.leader.is_none() { (ui::badge(Tone::Bad, "Offline")) }
             @else if !self.request.confirms(&partition.isr) { (ui::badge(Tone::Warning, "Unknown")) }
@@ -443,7 +467,9 @@ pub(super) async fn groups(request: Request) -> PageResult {
         admin.count_leaderless_partitions(groups::OFFSETS_TOPIC),
     )
     .await;
+
     let lags = topic.and(lags.map_err(Into::into))?;
+
     // The links of the table lead to the page of which it is a part.
     let page = request
         .query()
@@ -451,6 +477,7 @@ pub(super) async fn groups(request: Request) -> PageResult {
         .fold(topic_url(&request), |url, (field, value)| {
             url.adding(field, value)
         });
+
     let listing = Listing::prefixed(&page, "groups-", "-behind");
     let mut readers: Vec<(&String, &GroupLag)> = lags.groups.iter().collect();
     listing.sort(&mut readers, |left, right| match listing.sort_key() {
@@ -458,6 +485,7 @@ pub(super) async fn groups(request: Request) -> PageResult {
         "lag" => left.1.total().records.cmp(&right.1.total().records),
         _ => left.1.total().age.cmp(&right.1.total().age),
     });
+
     let columns = [
         Column::text("Group").sortable("name"),
         Column::short("Type").minor(),
@@ -466,6 +494,7 @@ pub(super) async fn groups(request: Request) -> PageResult {
         Column::number("Lag").sortable("lag"),
         Column::number("Behind").sortable("behind"),
     ];
+
     let rows = listing.visible(&readers).iter().map(|(id, group)| {
         [
             ui::link(request.url(&["groups", id]), id),
@@ -476,6 +505,7 @@ pub(super) async fn groups(request: Request) -> PageResult {
             groups::lag_age(groups::total_lag(Some(group)), group.is_age_estimated),
         ]
     });
+
     let table = Table::new("Groups", columns)
         .rows(rows)
         .listing(&listing, readers.len());

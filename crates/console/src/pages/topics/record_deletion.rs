@@ -97,6 +97,7 @@ impl Change for RecordDeletion {
     async fn parse(request: &Request, values: &Parameters) -> Result<Self, PageError> {
         let admin = request.admin();
         let name = request.name("topic");
+
         let partition = values.number::<i32>("partition")?;
         let offset = values.number::<i64>("offset")?;
         if offset.is_some() && partition.is_none() {
@@ -104,12 +105,14 @@ impl Change for RecordDeletion {
                 "Each partition has offsets of its own, so name the partition.",
             ));
         }
+
         let topic = describe(admin, name).await?;
         if topic.is_internal {
             return Err(PageError::invalid(
                 "The records of an internal topic cannot be deleted.",
             ));
         }
+
         // A viewer may be allowed to delete records, but not to see the settings. The leaders refuse the change then.
         let configs = settings::describe(admin, name).await.unwrap_or_default();
         let policy = configs
@@ -119,6 +122,7 @@ impl Change for RecordDeletion {
         if policy.is_some_and(|policy| policy.contains("compact") && !policy.contains("delete")) {
             return Err(PageError::invalid(ONLY_COMPACTED));
         }
+
         let indexes = topic
             .partitions
             .iter()
@@ -128,34 +132,41 @@ impl Change for RecordDeletion {
         if partitions.is_empty() {
             return Err(PageError::invalid("The topic has no such partition."));
         }
+
         let listed = async |spec| {
             admin
                 .list_all_offsets(&partitions, spec)
                 .await
                 .map_err(|it| topic_error(name, it))
         };
+
         let starts = listed(OffsetSpec::Earliest).await?;
         let ends = listed(OffsetSpec::Latest).await?;
+
         // The records that have arrived since the review stay.
         let reviewed = changes::reviewed_subject(request).and_then(reviewed_offsets);
         let mut ranges = BTreeMap::new();
         for (partition, end) in ends {
             let index = partition.1;
             let start = starts[&partition];
+
             if offset.is_some_and(|offset| !(0..=end).contains(&offset)) {
                 return Err(PageError::invalid(format!(
                     "The offset must be from 0 to {end}, the end of the partition."
                 )));
             }
+
             let wanted = match &reviewed {
                 Some(reviewed) => reviewed.get(&index).map(|offset| end.min(*offset)),
                 None => Some(offset.unwrap_or(end)).filter(|wanted| *wanted > start),
             };
             ranges.extend(wanted.map(|wanted| (index, (start.min(wanted), wanted))));
         }
+
         if ranges.is_empty() {
             return Err(PageError::invalid("There are no such records to delete."));
         }
+
         Ok(Self {
             topic: name.to_owned(),
             topic_id: topic.id.to_string(),
@@ -168,6 +179,7 @@ impl Change for RecordDeletion {
             .ranges
             .iter()
             .map(|(index, (_, end))| format!(" {index}_{end}"));
+
         Some(
             std::iter::once(self.topic_id.clone())
                 .chain(offsets)
@@ -195,6 +207,7 @@ impl Change for RecordDeletion {
             "kafka-delete-records",
             ["--offset-json-file", "/dev/stdin"],
         );
+
         Some(format!(
             "{} | {tool}",
             ui::shell_words(["printf", "%s", &file])
@@ -208,6 +221,7 @@ impl Change for RecordDeletion {
             .await
             .map_err(refusal)?;
         let done = results.values().filter(|result| result.is_ok()).count();
+
         match results
             .into_iter()
             .find_map(|((_, index), result)| Some((index, refusal(result.err()?))))

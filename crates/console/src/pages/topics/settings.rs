@@ -22,6 +22,7 @@ pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Vec<ConfigEnt
     let described = admin
         .describe_configs(&[ConfigResourceType::Topic.named(topic)], &options)
         .await;
+
     only(described)
         .map_err(|error| topic_error(topic, error).needing("DescribeConfigs on the topic"))
 }
@@ -32,12 +33,14 @@ pub(super) async fn show(request: Request) -> PageResult {
     let mut configs = describe(request.admin(), topic).await?;
     configs.retain(|config| listing.matches(&config.name));
     configs.sort_by(|left, right| (!is_own(left), &left.name).cmp(&(!is_own(right), &right.name)));
+
     let columns = [
         Column::text("Setting"),
         Column::text("Value"),
         Column::short("Source"),
         Column::actions().shown_if(!request.is_read_only()),
     ];
+
     let rows = listing.visible(&configs).iter().map(|config| {
         let url = settings_url(&request).join(&config.name);
         let edit = url.clone().with("value", config.value.as_deref().unwrap_or_default());
@@ -57,6 +60,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             }),
         ]
     });
+
     let table = Table::new("Settings", columns)
         .rows(rows)
         .listing(&listing, configs.len())
@@ -82,6 +86,7 @@ fn value(name: &str, text: Option<&str>) -> Markup {
     let Some(text) = text else {
         return ui::absent();
     };
+
     let meaning = match text.parse::<i64>() {
         Ok(i64::MAX) => Some(html! { "no limit" }),
         Ok(-1) if name.starts_with("retention.") => Some(html! { "no limit" }),
@@ -89,6 +94,7 @@ fn value(name: &str, text: Option<&str>) -> Markup {
         Ok(number @ 1000..) if name.ends_with(".bytes") => Some(ui::bytes(number)),
         _ => None,
     };
+
     html! {
         @if text.is_empty() { (ui::name(text)) } @else { (ui::literal(text)) }
         @if let Some(meaning) = meaning { " " (ui::muted(meaning)) }
@@ -113,6 +119,7 @@ impl SettingChange {
             .find(|config| config.name == name);
         let present = present
             .ok_or_else(|| PageError::not_found(format!("Topics have no setting \"{name}\".")))?;
+
         Ok(Self {
             topic: topic.to_owned(),
             present,
@@ -143,6 +150,7 @@ impl SettingChange {
             }
             (None, None) => html! { "The default" },
         };
+
         html! {
             (ui::facts(html! {
                 (ui::fact("Setting", ui::literal(name)))
@@ -241,6 +249,7 @@ impl Change for NewValue {
             present,
             value,
         } = &self.0;
+
         format!(
             "Set {} of the topic {topic} to \"{}\".",
             present.name,
@@ -271,6 +280,7 @@ impl Change for Reset {
                 change.present.name
             )));
         }
+
         Ok(Self(change))
     }
 

@@ -25,6 +25,7 @@ impl Site {
             "console.schema.registry.url" => Some(registry_url.to_owned()),
             _ => None,
         };
+
         let servers = Arc::<Servers>::default();
         let environment = Environment::live(Handle::current(), Handle::current());
         let settings = Settings::read(&property, Arc::clone(&servers) as _, environment).unwrap();
@@ -34,6 +35,7 @@ impl Site {
             "bootstrap.servers",
             &broker.local_addr().unwrap().to_string(),
         );
+
         let cluster = ClusterAccess::new(properties, Identity::Anonymous, None);
         Self {
             console: Console::start(settings, cluster).unwrap(),
@@ -52,6 +54,7 @@ impl Site {
         );
         let mut stream = TcpStream::connect(self.console.address()).await.unwrap();
         stream.write_all(text.as_bytes()).await.unwrap();
+
         let mut page = String::new();
         stream.read_to_string(&mut page).await.unwrap();
         assert!(
@@ -62,9 +65,11 @@ impl Site {
             !page.contains(MARKUP) && !page.contains("secret"),
             "{request}: {page}"
         );
+
         for part in parts {
             assert!(page.contains(part), "{request} lacks {part}: {page}");
         }
+
         page
     }
 }
@@ -80,7 +85,9 @@ async fn many_subjects_are_searched_and_paged() {
             &["1,000 in all", ESCAPED_MARKUP, ">Schemas</a>"],
         )
         .await;
+
     assert!(first.len() < 20_000);
+
     site.expect(
         "GET /schemas?q=C-0009&page=2",
         "",
@@ -99,8 +106,10 @@ async fn a_subject_leads_to_its_versions_and_their_difference() {
         "/schemas/orders-value/difference?from=1&amp;to=3",
         ESCAPED_MARKUP,
     ];
+
     site.expect("GET /schemas/orders-value", "", 200, &subject)
         .await;
+
     let version = ["Version 3", ">43<", "/schemas/Line/versions/1"];
     site.expect(
         "GET /schemas/orders-value/versions/latest",
@@ -109,6 +118,7 @@ async fn a_subject_leads_to_its_versions_and_their_difference() {
         &version,
     )
     .await;
+
     let difference = [
         "&quot;count&quot;,</del>",
         "&quot;line&quot;,</ins>",
@@ -121,9 +131,11 @@ async fn a_subject_leads_to_its_versions_and_their_difference() {
         &difference,
     )
     .await;
+
     let topic = ["href=\"/schemas/orders-value\"", "There is no subject"];
     site.expect("GET /topics/orders/subjects", "", 200, &topic)
         .await;
+
     assert!(
         site.servers
             .requests
@@ -143,8 +155,10 @@ async fn each_failure_has_a_page_that_names_it() {
         &["401 Unauthorized", "credentials"],
     )
     .await;
+
     site.expect("GET /schemas/forbidden", "", 403, &["403 Forbidden"])
         .await;
+
     site.expect(
         "GET /schemas/%3Cimg%20src=x%3E",
         "",
@@ -152,6 +166,7 @@ async fn each_failure_has_a_page_that_names_it() {
         &["no subject", ESCAPED_MARKUP],
     )
     .await;
+
     site.expect(
         "GET /schemas/orders-value/versions/2",
         "",
@@ -159,6 +174,7 @@ async fn each_failure_has_a_page_that_names_it() {
         &["no version 2"],
     )
     .await;
+
     site.expect(
         "GET /schemas/orders-value/difference?from=0&to=1",
         "",
@@ -166,6 +182,7 @@ async fn each_failure_has_a_page_that_names_it() {
         &["neither a number"],
     )
     .await;
+
     let site = Site::start("http://down").await;
     site.expect(
         "GET /schemas",
@@ -174,6 +191,7 @@ async fn each_failure_has_a_page_that_names_it() {
         &["The schema registry is not available", "connection refused"],
     )
     .await;
+
     site.expect(
         "GET /topics/orders/subjects",
         "",
@@ -190,6 +208,7 @@ async fn without_a_registry_nothing_offers_schemas() {
         .expect("GET /schemas", "", 404, &["no schema registry"])
         .await;
     assert!(!page.contains(">Schemas</a>"));
+
     let form = site
         .expect(
             "POST /topics/orders/produce",
@@ -198,6 +217,7 @@ async fn without_a_registry_nothing_offers_schemas() {
             &["no schema registry"],
         )
         .await;
+
     assert!(!form.contains("JSON with a schema"));
 }
 

@@ -19,6 +19,7 @@ pub(super) fn answer(path: &str) -> Option<(u16, String)> {
         );
         json!({"version": number, "id": 40 + number, "schema": schema, "references": references})
     };
+
     let field = |name: &str, kind: &str| json!({"name": name, "type": kind});
     let body = match path.trim_end_matches("?deleted=true") {
         "/subjects" => names_from(0),
@@ -66,6 +67,7 @@ pub(super) fn answer(path: &str) -> Option<(u16, String)> {
         "/subjects/forbidden/versions" => return Some((403, "secret".to_owned())),
         _ => return None,
     };
+
     Some((200, body.to_string()))
 }
 
@@ -77,6 +79,7 @@ fn names_from(offset: usize) -> serde_json::Value {
             format!("topic-{index:06}-value")
         }
     };
+
     (offset..SUBJECT_COUNT).take(LISTED_MAX).map(name).collect()
 }
 
@@ -112,12 +115,14 @@ async fn the_latest_version_is_asked_for_each_time_and_encodes_with_its_referenc
             Vec::from_iter(fetched.references().map(|(subject, ..)| subject)),
             ["Amount", "Line"]
         );
+
         let payload = fetched
             .schema
             .encode(latest.id, r#"{"line":{"amount":{"cents":42}}}"#, None)
             .unwrap();
         assert_eq!(payload, [0, 0, 0, 0, 43, 0x54]);
     }
+
     assert_eq!(
         servers
             .requests
@@ -136,6 +141,7 @@ async fn a_subject_cannot_name_another_route() {
     for subject in ["", "../config?a"] {
         assert!(client.versions(subject).await.unwrap().is_none());
     }
+
     let requests = servers.requests.lock();
     assert!(
         matches!(&requests[..], [only] if only.contains(" /subjects/..%2Fconfig%3Fa/versions ")),

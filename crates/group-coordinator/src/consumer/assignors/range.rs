@@ -16,6 +16,7 @@ pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Par
                 members[*index].instance_id,
             )
         });
+
         for (topic, count) in &pool.topics {
             let mut numbers = 0..*count;
             for (place, index) in order.iter().enumerate().take(numbers.len()) {
@@ -29,5 +30,6 @@ pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Par
             }
         }
     }
+
     targets
 }

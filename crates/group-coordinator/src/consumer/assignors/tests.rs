@@ -10,6 +10,7 @@ use super::*;
 fn random_group(seed: u64, is_homogeneous: bool) -> (Vec<TopicPool>, Vec<Partitions>) {
     let random = SeededRandomness::new(seed);
     let below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
+
     let mut previous = vec![Partitions::new(); 1 + below(9)];
     let veterans = 1 + below(previous.len());
     let mut pools = Vec::new();
@@ -26,6 +27,7 @@ fn random_group(seed: u64, is_homogeneous: bool) -> (Vec<TopicPool>, Vec<Partiti
                 previous[below(veterans)].insert(partition);
             }
         }
+
         let certain = below(previous.len());
         let subscribers = (0..previous.len())
             .filter(|index| is_homogeneous || *index == certain || below(2) == 0);
@@ -34,6 +36,7 @@ fn random_group(seed: u64, is_homogeneous: bool) -> (Vec<TopicPool>, Vec<Partiti
             subscribers: subscribers.collect(),
         });
     }
+
     (pools, previous)
 }
 
@@ -59,6 +62,7 @@ fn every_partition_goes_to_exactly_one_subscriber() {
     for (seed, assign) in (0..600).zip([uniform::assign, range::assign].into_iter().cycle()) {
         let (pools, mut previous) = random_group(seed, false);
         previous[0] = previous.last().unwrap().clone();
+
         let targets = assign(&members(&previous), &pools);
         for pool in &pools {
             for partition in partitions_of(pool) {
@@ -70,6 +74,7 @@ fn every_partition_goes_to_exactly_one_subscriber() {
                 );
             }
         }
+
         assert_eq!(
             targets.iter().flatten().count(),
             pools.iter().flat_map(partitions_of).count(),
@@ -90,6 +95,7 @@ fn uniform_leaves_no_move_that_would_improve_the_balance() {
                 .map(|index| targets[*index].len())
                 .min()
                 .unwrap();
+
             let mut owners = targets
                 .iter()
                 .filter(|target| !target.is_disjoint(&partitions_of(pool)));
@@ -98,6 +104,7 @@ fn uniform_leaves_no_move_that_would_improve_the_balance() {
                 "seed {seed}"
             );
         }
+
         assert_eq!(
             uniform::assign(&members(&targets), &pools),
             targets,
@@ -120,6 +127,7 @@ fn uniform_moves_as_few_partitions_as_possible() {
         };
         let possible = had().map(|had| had.min(quota)).sum::<usize>()
             + had().filter(|had| *had > quota).take(extras).count();
+
         let targets = uniform::assign(&members(&previous), &pools);
         let kept: usize = targets
             .iter()
@@ -139,6 +147,7 @@ fn range_joins_equal_numbers_and_orders_static_members_first() {
         instance_id,
         previous: &previous,
     });
+
     let pool = TopicPool {
         topics: vec![(left, 7), (right, 7)],
         subscribers: vec![0, 1, 2],
@@ -149,5 +158,6 @@ fn range_joins_equal_numbers_and_orders_static_members_first() {
             .flat_map(|it| [(left, it), (right, it)])
             .collect::<Partitions>()
     });
+
     assert_eq!(range::assign(&specs, &[pool]), expected);
 }

@@ -29,11 +29,14 @@ struct PoolAssignment<'a> {
 pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Partitions> {
     let mut loads = vec![0; members.len()];
     let mut pools = keep_previous(members, pools, &mut loads);
+
     // Partitions with few possible owners go first, so that the others can fill the gaps.
     pools.sort_by_key(|pool| pool.subscribers.len());
+
     for pool in &mut pools {
         pool.hand_out_free(&mut loads);
     }
+
     for _ in 0..PASSES_MAX {
         if pools
             .iter_mut()
@@ -44,10 +47,12 @@ pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Par
             break;
         }
     }
+
     let mut targets = vec![Partitions::new(); members.len()];
     for (index, slots) in pools.into_iter().flat_map(|pool| pool.held) {
         targets[index].extend(slots.into_iter().map(|(number, topic)| (topic, number)));
     }
+
     targets
 }
 
@@ -64,12 +69,14 @@ fn keep_previous<'a>(
                 .iter()
                 .map(|(id, count)| (*id, (assignments.len(), vec![false; (0..*count).len()]))),
         );
+
         assignments.push(PoolAssignment {
             subscribers: &pool.subscribers,
             held: BTreeMap::new(),
             free: Vec::new(),
         });
     }
+
     for (index, member) in members.iter().enumerate() {
         for (topic, number) in member.previous {
             // A target that was only written in part may name a partition twice.
@@ -89,16 +96,19 @@ fn keep_previous<'a>(
             }
         }
     }
+
     for (topic, (pool, taken)) in topics {
         let free = (0..).zip(taken).filter(|(_, is_taken)| !is_taken);
         assignments[pool]
             .free
             .extend(free.map(|(number, _)| (PartitionIndex(number), topic)));
     }
+
     assignments
         .iter_mut()
         .flat_map(|pool| pool.held.values_mut())
         .for_each(|slots| slots.sort_unstable());
+
     assignments
 }
 
@@ -146,6 +156,7 @@ impl PoolAssignment<'_> {
                 moves += 1;
             }
         }
+
         moves
     }
 }

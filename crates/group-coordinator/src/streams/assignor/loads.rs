@@ -83,6 +83,7 @@ impl Loads {
                 task_count: 0,
             });
         }
+
         let by_load = (0..processes.len()).map(|process| (0, process)).collect();
         Self {
             members,
@@ -112,6 +113,7 @@ impl Loads {
             .by_load
             .iter()
             .find(|(_, process)| !excluded_processes.contains(process))?;
+
         self.processes[*process]
             .members
             .first()

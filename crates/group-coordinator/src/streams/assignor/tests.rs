@@ -42,6 +42,7 @@ fn topology(task_counts: &[usize]) -> ConfiguredTopology {
         });
         topics.extend([source, changelog].map(|name| (name, i32::try_from(*count).unwrap())));
     }
+
     configure(
         subtopologies,
         &topics
@@ -76,11 +77,13 @@ fn rebalance(
             offsets,
         },
     );
+
     let targets = assign(&inputs.collect::<Vec<_>>(), topology, standby_replicas);
     members
         .iter_mut()
         .zip(&targets)
         .for_each(|(member, target)| member.current = target.clone());
+
     targets
 }
 
@@ -102,19 +105,23 @@ fn check(members: &[Member], task_counts: &[usize], standby_replicas: usize, con
             .iter()
             .for_each(|id| holders.entry(id).or_default().1.push(process_id));
     }
+
     let total: usize = task_counts.iter().sum();
     assert_eq!(holders.len(), total, "{context}");
+
     let process_count = members
         .iter()
         .map(|member| &member.process_id)
         .collect::<BTreeSet<_>>()
         .len();
+
     for (id, count) in task_counts.iter().enumerate() {
         let standby_count = if id.is_multiple_of(2) {
             standby_replicas.min(process_count - 1)
         } else {
             0
         };
+
         for partition in 0..*count {
             let (active, standby) = &holders[&task(id, partition)];
             let processes: BTreeSet<_> = active.iter().chain(standby).collect();
@@ -125,6 +132,7 @@ fn check(members: &[Member], task_counts: &[usize], standby_replicas: usize, con
             );
         }
     }
+
     let sizes = || members.iter().map(|member| member.current.active.len());
     assert!(
         sizes().all(|size| size <= total.div_ceil(members.len())),
@@ -145,12 +153,14 @@ fn each_task_has_one_owner_and_its_standbys_in_other_processes_whatever_the_memb
         let has_own_processes = seed.is_multiple_of(2);
         let mut members =
             members((0..=below(9)).map(|index| if has_own_processes { index } else { below(4) }));
+
         // Some of these tasks do not exist, and some have several owners.
         let some_tasks = || {
             (0..below(15))
                 .map(|_| task(below(5), below(11)))
                 .collect::<Tasks>()
         };
+
         for member in &mut members {
             member.current = TasksTuple {
                 active: some_tasks(),
@@ -159,6 +169,7 @@ fn each_task_has_one_owner_and_its_standbys_in_other_processes_whatever_the_memb
             };
             member.offsets = some_tasks().into_iter().zip(0..).collect();
         }
+
         let topology = topology(&task_counts);
         let standby_replicas = below(4);
         let first = rebalance(&mut members, &topology, standby_replicas);
@@ -168,6 +179,7 @@ fn each_task_has_one_owner_and_its_standbys_in_other_processes_whatever_the_memb
             standby_replicas,
             &format!("seed {seed}"),
         );
+
         if has_own_processes {
             let second = rebalance(&mut members, &topology, standby_replicas);
             assert!(
@@ -184,6 +196,7 @@ fn new_member_takes_only_its_own_share_and_the_former_owners_keep_standbys() {
     let mut group = members([0, 1]);
     let before = rebalance(&mut group, &topology, 1);
     group.extend(members([2]));
+
     let after = rebalance(&mut group, &topology, 1);
     for (before, after) in before.iter().zip(&after) {
         assert!(after.active.len() == 4 && after.active.is_subset(&before.active));
@@ -204,6 +217,7 @@ fn tasks_of_a_lost_member_go_to_their_standbys() {
         member.current.active.insert(task(0, active));
         member.current.standby.insert(task(0, standby));
     }
+
     group.pop();
     let targets = rebalance(&mut group, &topology, 1);
     assert_eq!(targets[0].active, Tasks::from([task(0, 0), task(0, 3)]));
@@ -221,7 +235,9 @@ fn running_standby_is_preferred_to_state_on_a_disk_and_higher_offsets_to_lower_o
     for (member, offset) in [(1, 10), (2, 90), (3, 50)] {
         group[member].offsets.insert(task(0, 0), offset);
     }
+
     assert_eq!(owner(group.clone()), Some(2));
+
     group[1].current.standby.insert(task(0, 0));
     assert_eq!(owner(group), Some(1));
 }
@@ -237,6 +253,7 @@ fn processes_share_each_subtopology_in_proportion_to_their_members() {
                 .filter(|task| &*task.subtopology == id)
                 .count()
         });
+
         assert_eq!(counts, [2, 1]);
     }
 }
@@ -251,6 +268,7 @@ fn standbys_that_find_no_process_are_counted() {
             2,
         )
     };
+
     assert_eq!([[0, 0, 0], [0, 0, 1], [0, 1, 2]].map(missing), [10, 5, 0]);
 }
 
@@ -274,6 +292,7 @@ fn ten_thousand_tasks_stay_with_their_owners_when_a_process_is_lost() {
     let mut group = members((0..1000).map(|member| member / 4));
     let before = rebalance(&mut group, &topology, 2);
     group.truncate(996);
+
     let after = rebalance(&mut group, &topology, 2);
     check(&group, &task_counts, 2, "after the loss");
     assert!(

@@ -76,10 +76,12 @@ impl ConfiguredTopology {
                 format!("Source topics {} are missing.", summary(names.iter())),
             ),
         };
+
         let status = Some(Status {
             status_code,
             status_detail,
         });
+
         Ok(Self {
             epoch: topology.epoch(),
             subtopologies: BTreeMap::new(),
@@ -103,6 +105,7 @@ impl ConfiguredTopology {
                 format!("The topology has {task_count} tasks, but may have at most {TASKS_MAX}.");
             return Err(ConfigurationError::InvalidTopology(invalid(message)));
         }
+
         let missing_topics = missing_topics(stored, &counts)?;
         let status = (!missing_topics.is_empty()).then(|| {
             let names = summary(missing_topics.iter().map(|topic| &topic.name));
@@ -111,12 +114,14 @@ impl ConfiguredTopology {
                 status_detail: format!("Internal topics are missing: {names}"),
             }
         });
+
         let subtopologies = stored.iter().map(|it| {
             (
                 Arc::from(it.subtopology_id.as_str()),
                 ConfiguredSubtopology::new(it, &counts),
             )
         });
+
         Ok(Self {
             epoch: topology.epoch(),
             subtopologies: subtopologies.collect(),
@@ -188,9 +193,11 @@ fn missing_topics(
     });
     let topics: BTreeMap<&str, &TopicInfo> =
         topics.map(|topic| (topic.name.as_str(), topic)).collect();
+
     let mut missing = Vec::new();
     for (name, topic) in topics {
         let expected = needed_partitions(topic, counts);
+
         match counts.existing(name) {
             None => missing.push(creatable(topic, expected)),
             Some(found) if found == expected => {}
@@ -201,6 +208,7 @@ fn missing_topics(
             }
         }
     }
+
     Ok(missing)
 }
 
@@ -209,6 +217,7 @@ fn creatable(topic: &TopicInfo, num_partitions: i32) -> CreatableTopic {
         name: it.key.clone(),
         value: Some(it.value.clone()),
     });
+
     CreatableTopic {
         name: topic.name.clone(),
         num_partitions,
@@ -231,6 +240,7 @@ fn summary<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
         .map(String::as_str)
         .collect::<Vec<_>>()
         .join(", ");
+
     if others == 0 {
         named
     } else {

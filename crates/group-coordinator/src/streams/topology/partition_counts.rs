@@ -37,6 +37,7 @@ impl ConfigurationError {
             .map(|(name, count)| format!("{name}={count}"))
             .collect();
         let counts = counts.join(", ");
+
         Self::IncorrectlyPartitionedTopics(format!(
             "Following topics do not have the same number of partitions: [{{{counts}}}]"
         ))
@@ -64,6 +65,7 @@ impl<'a> PartitionCounts<'a> {
             existing: existing.collect(),
             derived: Counts::new(),
         };
+
         // A repartition topic gets its number from the inputs that are known when its turn comes, so Kafka's order
         // matters.
         let subtopologies: Vec<&Subtopology> = topology.record.subtopologies.iter().collect();
@@ -74,6 +76,7 @@ impl<'a> PartitionCounts<'a> {
         counts.derive_repartition_topics(&subtopologies)?;
         counts.enforce_copartitioning(&subtopologies)?;
         counts.derive_changelogs(&subtopologies)?;
+
         Ok(counts)
     }
 
@@ -112,6 +115,7 @@ impl<'a> PartitionCounts<'a> {
         if missing.is_empty() {
             return Ok(());
         }
+
         Err(ConfigurationError::MissingSourceTopics(
             missing.into_iter().cloned().collect(),
         ))
@@ -129,18 +133,22 @@ impl<'a> PartitionCounts<'a> {
                 .copied()
                 .flat_map(|it| &it.repartition_source_topics)
         };
+
         self.derived.extend(
             topics()
                 .filter(|it| it.partitions != 0)
                 .map(|it| (it.name.as_str(), it.partitions)),
         );
+
         let mut writers = subtopologies.to_vec();
         loop {
             let count_before = writers.len();
             writers.retain(|writer| !self.derive_sinks(writer));
+
             if writers.is_empty() {
                 break;
             }
+
             if writers.len() == count_before {
                 return Err(ConfigurationError::invalid(
                     "Failed to compute number of partitions for all repartition topics. There may be loops in the \
@@ -148,12 +156,14 @@ impl<'a> PartitionCounts<'a> {
                 ));
             }
         }
+
         if topics().any(|topic| !self.derived.contains_key(topic.name.as_str())) {
             return Err(ConfigurationError::invalid(
                 "Failed to compute number of partitions for all repartition topics, because a repartition source topic \
                  is never used as a sink topic.",
             ));
         }
+
         Ok(())
     }
 
@@ -165,13 +175,16 @@ impl<'a> PartitionCounts<'a> {
             .filter_map(|name| self.existing(name));
         let repartitions = names(&writer.repartition_source_topics)
             .filter_map(|name| self.derived.get(name).copied());
+
         let mut sinks = writer.repartition_sink_topics.iter().map(String::as_str);
         let Some(count) = sources.chain(repartitions).max() else {
             return sinks.all(|name| self.derived.contains_key(name));
         };
+
         for name in sinks {
             self.derived.entry(name).or_insert(count);
         }
+
         true
     }
 
@@ -186,6 +199,7 @@ impl<'a> PartitionCounts<'a> {
                 .copied()
                 .flat_map(|it| &it.repartition_source_topics)
         };
+
         let repartitions: BTreeSet<&str> = topics().map(|it| it.name.as_str()).collect();
         let fixed: BTreeSet<&str> = topics()
             .filter(|it| it.partitions != 0)
@@ -201,6 +215,7 @@ impl<'a> PartitionCounts<'a> {
                 let Some(common) = common_count(&sources, &internal, &fixed_counts)? else {
                     continue;
                 };
+
                 for (name, count) in internal {
                     if count != common && fixed.contains(name) {
                         return Err(ConfigurationError::IncorrectlyPartitionedTopics(format!(
@@ -208,10 +223,12 @@ impl<'a> PartitionCounts<'a> {
                              partitions [{common}] of the source topic."
                         )));
                     }
+
                     self.derived.insert(name, common);
                 }
             }
         }
+
         Ok(())
     }
 
@@ -229,9 +246,11 @@ impl<'a> PartitionCounts<'a> {
                     "No source topics found for subtopology {id}"
                 )));
             }
+
             changelogs
                 .extend(names(&subtopology.state_changelog_topics).map(|name| (name, task_count)));
         }
+
         self.derived.append(&mut changelogs);
         Ok(())
     }
@@ -248,6 +267,7 @@ fn copartitioned_topics<'a>(
     };
     let sources =
         positions(&group.source_topics).filter_map(|at| subtopology.source_topics.get(at));
+
     let repartitions = positions(&group.repartition_source_topics)
         .filter_map(|at| subtopology.repartition_source_topics.get(at))
         .map(|topic| &topic.name);
@@ -271,11 +291,13 @@ fn common_count(
             Err(ConfigurationError::unequal(sources))
         };
     }
+
     let Some(largest) = repartitions.values().max() else {
         return Ok(None);
     };
     if fixed_counts.len() > 1 {
         return Err(ConfigurationError::unequal(repartitions));
     }
+
     Ok(Some(*fixed_counts.first().unwrap_or(largest)))
 }

@@ -71,6 +71,7 @@ pub(crate) fn configure(
         subtopologies,
     };
     validate(&topology)?;
+
     let known = |&(name, partition_count): &(&str, i32)| KnownTopic {
         name: name.into(),
         id: TopicId(Uuid([1; 16])),
@@ -92,11 +93,13 @@ fn missing(subtopologies: Vec<sent::Subtopology>, topics: &[(&str, i32)]) -> Str
 fn status(subtopologies: Vec<sent::Subtopology>, topics: &[(&str, i32)]) -> (i8, String) {
     let configured = configure(subtopologies, topics).unwrap();
     assert!(!configured.is_ready());
+
     let status = configured.status().unwrap();
     assert_eq!(
         configured.missing_topics().is_empty(),
         status.status_code != MISSING_INTERNAL_TOPICS
     );
+
     (status.status_code, status.status_detail)
 }
 
@@ -134,6 +137,7 @@ fn topology_is_ready_once_sources_and_internal_topics_exist() {
         ["0", "1", "2"].map(|id| ready.task_count(id)),
         [Some(5), Some(5), None]
     );
+
     let counting = &ready.describe().subtopologies.unwrap()[1];
     assert_eq!(
         (
@@ -153,6 +157,7 @@ fn status_names_three_topics_and_counts_the_others() {
         ],
         &[],
     );
+
     assert_eq!(
         detail,
         "Source topics a, b, c and 2 additional topics are missing."
@@ -183,10 +188,12 @@ fn internal_topics_are_created_with_the_settings_of_the_application() {
         key: "cleanup.policy".into(),
         value: "compact".into(),
     });
+
     let configured = configure(vec![subtopology], &[("in", 2)]).unwrap();
     let [plain, tuned] = configured.missing_topics() else {
         panic!("{configured:?}")
     };
+
     assert_eq!(
         (
             plain.replication_factor,
@@ -211,6 +218,7 @@ fn partition_counts_pass_through_a_chain_of_repartition_topics() {
             reading("3", &["in"]).writing("a"),
         ]
     };
+
     assert_eq!(missing(chain(0), &[("in", 4)]), "a=4 b=4 c=4");
     assert_eq!(missing(chain(7), &[("in", 4)]), "a=4 b=7 c=7");
 }
@@ -227,8 +235,10 @@ fn repartition_topic_follows_the_inputs_that_are_known_in_kafkas_order() {
             reading("5", &[]).with_repartition("second", 0),
         ]
     };
+
     let topics = [("small", 2), ("large", 6)];
     assert_eq!(missing(merge("1", "2"), &topics), "first=6 second=6");
+
     // Java's map has "11" in its first bucket.
     assert_eq!(missing(merge("1", "11"), &topics), "first=6 second=2");
 }
@@ -242,11 +252,13 @@ fn copartitioned_repartition_topics_get_a_common_number() {
             joiner.with_changelog("log"),
         ]
     };
+
     let both = |sources: &[&str], left| {
         reading("2", sources)
             .with_repartition("left", left)
             .with_repartition("right", 0)
     };
+
     let topics = [("a", 2), ("b", 6), ("table", 4)];
     assert_eq!(missing(join(both(&[], 0)), &topics), "left=2 log=6 right=6");
     assert_eq!(
@@ -289,6 +301,7 @@ fn copartitioned_topics_whose_numbers_cannot_change_must_agree() {
             "Number of partitions [3] of repartition topic [r] doesn't match number of partitions [2] of the source topic.",
         ),
     ];
+
     for (subtopology, detail) in cases {
         assert_eq!(
             status(vec![subtopology], &[("a", 2), ("b", 6)]),
@@ -352,6 +365,7 @@ fn faulty_topologies_are_refused_with_the_reason() {
         (many(101), "The topology has 1010000 tasks"),
         (many(SUBTOPOLOGIES_MAX + 1), "at most 5000 subtopologies"),
     ];
+
     for (subtopologies, reason) in cases {
         let error = configure(subtopologies, &[("in", 10_000)]).unwrap_err();
         assert_eq!(error.code, ErrorCode::StreamsInvalidTopology, "{reason}");
@@ -360,6 +374,7 @@ fn faulty_topologies_are_refused_with_the_reason() {
             "{error:?}"
         );
     }
+
     let pattern = sent::Subtopology {
         source_topic_regex: vec!["in.*".into()],
         ..plain()
@@ -378,6 +393,7 @@ fn stored_topology_equals_the_sent_one_in_any_order_of_subtopologies() {
             subtopologies,
         })
     };
+
     let stored = Topology::from_record(topology(1, word_count()).to_record());
     assert_eq!(
         stored,
@@ -394,6 +410,7 @@ fn stored_topology_equals_the_sent_one_in_any_order_of_subtopologies() {
         stored.source_topics().collect::<Vec<_>>(),
         ["lines", "notes", "words"]
     );
+
     let readers =
         ["notes", "words", "counts"].map(|name| stored.subtopology_of_source(name).map(|id| &**id));
     assert_eq!(readers, [Some("0"), Some("1"), None]);

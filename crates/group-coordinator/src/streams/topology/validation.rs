@@ -29,19 +29,23 @@ pub(crate) fn validate(topology: &Topology) -> Result<(), GroupError> {
         let message = "Regular expressions for source topics are not supported yet.";
         return Err(GroupError::new(ErrorCode::InvalidRequest, message));
     }
+
     if *epoch < 0 {
         return Err(invalid("Topology epoch must be non-negative."));
     }
+
     if subtopologies.len() > SUBTOPOLOGIES_MAX {
         return Err(invalid(format!(
             "A topology may have at most {SUBTOPOLOGIES_MAX} subtopologies."
         )));
     }
+
     if let Some(id) = first_repeated(subtopologies.iter().map(|it| it.subtopology_id.as_str())) {
         return Err(invalid(format!(
             "Subtopology {id} is defined more than once."
         )));
     }
+
     subtopologies.iter().try_for_each(validate_subtopology)
 }
 
@@ -49,6 +53,7 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
     let id = &subtopology.subtopology_id;
     let changelogs = &subtopology.state_changelog_topics;
     let repartitions = &subtopology.repartition_source_topics;
+
     if let Some(TopicInfo {
         name, partitions, ..
     }) = changelogs.iter().find(|topic| topic.partitions != 0)
@@ -57,6 +62,7 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
             "Changelog topic {name} must have an undefined partition count, but it is set to {partitions}."
         )));
     }
+
     if let Some(TopicInfo {
         name, partitions, ..
     }) = repartitions.iter().find(|topic| topic.partitions < 0)
@@ -65,6 +71,7 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
             "Repartition topic {name} cannot have {partitions} partitions."
         )));
     }
+
     for topics in [changelogs, repartitions] {
         if let Some(name) = first_repeated(topics.iter().map(|topic| topic.name.as_str())) {
             return Err(invalid(format!(
@@ -72,11 +79,13 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
             )));
         }
     }
+
     let are_below = |indexes: &[i16], count| {
         indexes
             .iter()
             .all(|it| usize::try_from(*it).is_ok_and(|it| it < count))
     };
+
     for group in &subtopology.copartition_groups {
         if !are_below(&group.source_topics, subtopology.source_topics.len())
             || !are_below(&group.repartition_source_topics, repartitions.len())
@@ -86,6 +95,7 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
             )));
         }
     }
+
     Ok(())
 }
 

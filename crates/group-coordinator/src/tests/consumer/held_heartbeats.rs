@@ -18,12 +18,14 @@ fn group_with_held_heartbeat() -> (Machine, Client) {
         None,
         "an early heartbeat is answered at once"
     );
+
     machine.advance(5 * SECOND);
     first.beat(&mut machine).unwrap();
     assert_eq!(
         (held_for(&first, &machine), first.interval_ms),
         (Some(4500), 5000)
     );
+
     (machine, first)
 }
 
@@ -37,6 +39,7 @@ fn partitions_move_without_any_wait() {
         !second.resume_if_woken(&mut machine),
         "the first member has not acknowledged yet"
     );
+
     first.beat(&mut machine).unwrap();
     assert!(second.resume_if_woken(&mut machine));
     assert_eq!(
@@ -52,6 +55,7 @@ fn new_partitions_end_a_hold_and_other_topics_do_not() {
     machine.set_topics(&[("topic", TOPIC_ID, 4), ("other", OTHER_ID, 1)]);
     first.resume_if_woken(&mut machine);
     assert_eq!(held_for(&first, &machine), Some(3500));
+
     machine.set_topics(&[("topic", TOPIC_ID, 6)]);
     first.resume_if_woken(&mut machine);
     assert_eq!((first.held.len(), held_for(&first, &machine)), (6, None));
@@ -62,6 +66,7 @@ fn waiting_members_get_short_intervals_only_if_heartbeats_are_held() {
     for (holds, intervals) in [(true, (500, 700)), (false, (5000, 5000))] {
         let (mut machine, _) = group_of_one();
         machine.hold_heartbeats(holds);
+
         let mut second = Client::new("second");
         let mut third = Client::new("third");
         second.beat(&mut machine).unwrap();
@@ -94,6 +99,7 @@ fn a_heartbeat_on_an_abandoned_connection_does_not_receive_the_new_assignment() 
     first.beat(&mut machine).unwrap();
     Client::new("second").beat(&mut machine).unwrap();
     assert!(machine.send(abandoned.resumption).is_err());
+
     first.beat(&mut machine).unwrap();
     assert_eq!(first.numbers(), [0, 1]);
 }
@@ -108,10 +114,12 @@ fn a_hold_that_would_just_miss_the_next_target_ends_early() {
     }
     .beat(&mut machine)
     .unwrap();
+
     assert!(
         !first.resume_if_woken(&mut machine),
         "a new epoch alone wakes no heartbeat"
     );
+
     Client::new("third").beat(&mut machine).unwrap();
     assert!(first.resume_if_woken(&mut machine));
     assert_eq!(

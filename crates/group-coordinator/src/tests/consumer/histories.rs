@@ -10,6 +10,7 @@ use crate::tests::machine::compact;
 
 fn change_coordinator(machine: &mut Machine, cleaned: usize, known: usize, seed: u64) {
     compact(machine, cleaned, known);
+
     let loaded = machine.replayed();
     let mut live = machine.consumers().clone();
     live.epoch.rebalances = crate::RebalanceHistory::EMPTY;
@@ -18,6 +19,7 @@ fn change_coordinator(machine: &mut Machine, cleaned: usize, known: usize, seed:
         (&live, machine.log.len()),
         "seed {seed}"
     );
+
     *machine = loaded;
 }
 
@@ -42,6 +44,7 @@ fn held_once(clients: &[Client], machine: &Machine, seed: u64) -> Partitions {
             "seed {seed}: {partition:?} has two owners"
         );
     }
+
     all
 }
 
@@ -50,6 +53,7 @@ fn run(seed: u64) {
     let below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
     let (mut machine, first) = group_of_one();
     machine.hold_heartbeats(seed.is_multiple_of(2));
+
     let mut clients = vec![first];
     clients.extend(["a", "b"].map(|id| Client {
         instance_id: Some(id.to_owned()),
@@ -59,15 +63,19 @@ fn run(seed: u64) {
         assignor: (below(4) == 0).then(|| "range".into()),
         ..Client::new(id)
     }));
+
     let mut topics = [("topic", TOPIC_ID, 4), ("other", OTHER_ID, 3)];
     machine.set_topics(&topics);
+
     for step in 10..250 {
         machine.append_result = if below(10) == 0 {
             Err(CoordinatorError::NotAvailable)
         } else {
             Ok(())
         };
+
         let client = &mut clients[below(5)];
+
         match below(24) {
             0 | 1 => {
                 let _lost = machine.send(client.heartbeat());
@@ -98,6 +106,7 @@ fn run(seed: u64) {
                 } else {
                     topics[1].1 = Uuid([step; 16])
                 }
+
                 machine.set_topics(&topics);
             }
             5 => {
@@ -108,16 +117,20 @@ fn run(seed: u64) {
             10..=13 => drop(client.resume_if_woken(&mut machine)),
             _ => beat(client, &mut machine),
         }
+
         held_once(&clients, &machine, seed);
     }
+
     // The sessions of members that have failed to leave take 45 seconds.
     machine.append_result = Ok(());
+
     for _ in 0..16 {
         machine.advance(5 * SECOND);
         clients
             .iter_mut()
             .for_each(|client| beat(client, &mut machine));
     }
+
     assert_eq!(
         (
             machine.consumers().state(),
@@ -126,6 +139,7 @@ fn run(seed: u64) {
         ("Stable", 5),
         "seed {seed}"
     );
+
     let wants = |client: &Client, name: &str| {
         client.topics.iter().any(|it| it == name)
             || client
@@ -133,6 +147,7 @@ fn run(seed: u64) {
                 .strip_suffix(".*")
                 .is_some_and(|it| name.starts_with(it))
     };
+
     let wanted = topics
         .iter()
         .filter(|(name, ..)| clients.iter().any(|client| wants(client, name)));

@@ -66,6 +66,7 @@ fn changes_that_do_not_concern_a_group_make_it_look_at_none_of_the_other_topics(
     let cluster = Arc::new(WatchedCluster(FixedCluster(topics), AtomicUsize::new(0)));
     *machine.shard.cluster_mut() = Arc::clone(&cluster) as _;
     machine.settle(&mut [&mut client]);
+
     for (change, looks) in [
         (
             MetadataChange {
@@ -111,12 +112,15 @@ fn an_expression_follows_topics_that_come_and_go_even_if_the_log_fails_at_first(
         ("tea", OTHER_ID, 1),
         ("toast", Uuid([9; 16]), 2),
     ]);
+
     machine.set_topics(&[("tea", OTHER_ID, 1), ("toast", Uuid([9; 16]), 2)]);
     machine.append_result = Err(CoordinatorError::NotAvailable);
     assert!(client.beat(&mut machine).is_err());
+
     machine.append_result = Ok(());
     machine.settle(&mut [&mut client]);
     assert_eq!(client.held.len(), 3);
+
     machine.set_topics(&[("toast", Uuid([9; 16]), 2), ("topic", TOPIC_ID, 4)]);
     machine.settle(&mut [&mut client]);
     assert_eq!(
@@ -137,6 +141,7 @@ fn an_expression_follows_the_right_to_see_its_topics() {
         ..subscriber("top.*")
     };
     machine.settle(&mut [&mut client]);
+
     for (allowed, partitions) in [(false, 0), (true, 4)] {
         // A change in between must not make the group forget that it has hidden matches.
         machine.report(MetadataChange::default());
@@ -159,10 +164,12 @@ fn a_first_join_may_take_several_batches_and_is_completed_after_any_part() {
             Responder::channel().0,
         )))
     };
+
     assert!(first_join(&mut Machine::with_topic(), &subscriber(".*")).may_be_split);
 
     let mut whole = Machine::with_topic();
     subscriber(".*").beat(&mut whole).unwrap();
+
     while whole.log.pop().is_some() {
         let mut machine = whole.replayed();
         let mut client = subscriber(".*");

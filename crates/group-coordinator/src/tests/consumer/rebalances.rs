@@ -16,6 +16,7 @@ fn each_epoch_names_its_member() {
     second.beat(&mut machine).unwrap();
     second.leave(&mut machine, LEAVE_EPOCH).unwrap();
     machine.advance(45 * SECOND);
+
     let expected = [
         "2: Joined first",
         "3: Joined second",
@@ -23,6 +24,7 @@ fn each_epoch_names_its_member() {
         "5: Left second",
         "6: SessionExpired first 45000ms",
     ];
+
     assert_eq!(lines(&machine.history()), expected);
 }
 
@@ -35,6 +37,7 @@ fn a_member_that_keeps_its_partitions_is_named_with_its_rebalance_timeout() {
         machine.send(first.heartbeat()).unwrap();
         machine.advance(SECOND);
     }
+
     assert_eq!(
         machine.latest_rebalance(),
         "4: MissedRevocation first 20000ms"
@@ -70,10 +73,12 @@ fn the_history_continues_while_the_group_changes_its_protocol() {
     let mut machine = Machine::with_topic();
     let ids = machine.stable_group(&["1"]);
     machine.leave(&ids[0], None).unwrap();
+
     let mut modern = Client::new("modern");
     modern.beat(&mut machine).unwrap();
     machine.join_dynamic("2");
     modern.leave(&mut machine, LEAVE_EPOCH).unwrap();
+
     let expected = [
         "1: Joined client-1",
         "2: Left client-1",
@@ -81,5 +86,6 @@ fn the_history_continues_while_the_group_changes_its_protocol() {
         "3: Joined client-2",
         "4: Left modern, ProtocolChanged",
     ];
+
     assert_eq!(lines(&machine.history()), expected);
 }

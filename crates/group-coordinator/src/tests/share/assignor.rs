@@ -32,6 +32,7 @@ fn random_group(seed: u64) -> (Pools, Vec<Partitions>) {
             .entry((0..previous.len()).filter(subscribes).collect())
             .or_default()
             .extend(partitions(topic, count));
+
         for target in &mut previous {
             target.extend(
                 partitions(topic, count + 1)
@@ -40,6 +41,7 @@ fn random_group(seed: u64) -> (Pools, Vec<Partitions>) {
             );
         }
     }
+
     (pools, previous)
 }
 
@@ -57,6 +59,7 @@ fn partitions_are_shared_equally_and_subscribers_differ_by_at_most_one() {
                     .filter(|index| targets[**index].contains(partition));
                 assert_eq!(readers.count(), sharing, "seed {seed}");
             }
+
             let sizes = || {
                 subscribers
                     .iter()
@@ -65,8 +68,10 @@ fn partitions_are_shared_equally_and_subscribers_differ_by_at_most_one() {
             let least = sizes().min().unwrap();
             let most = sizes().max().unwrap();
             assert!(least >= 1 && most <= least + 1, "seed {seed}");
+
             places += sharing * pool.len();
         }
+
         assert_eq!(
             targets.iter().flatten().count(),
             places,
@@ -86,6 +91,7 @@ fn a_new_member_takes_no_more_than_its_own_share_from_the_others() {
     let mut targets = Vec::new();
     for members in 1..=24 {
         targets.push(Partitions::new());
+
         let next = assign(&pools(members), &targets);
         assert!(
             next.iter()
@@ -94,6 +100,7 @@ fn a_new_member_takes_no_more_than_its_own_share_from_the_others() {
                 .all(|(now, before)| now.is_subset(before)),
             "{members}"
         );
+
         targets = next;
     }
 }

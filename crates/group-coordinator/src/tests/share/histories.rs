@@ -24,8 +24,10 @@ async fn check_replay(service: &Service, below: impl Fn(usize) -> usize, seed: u
         live,
         "seed {seed}"
     );
+
     let known = below(compacted.log.len() + 1);
     compact(&mut compacted, below(known + 1), known);
+
     let loaded = compacted.replayed();
     assert_eq!(
         (group_of(&loaded), loaded.log.len()),
@@ -59,8 +61,10 @@ async fn run(seed: u64) {
     let mut job_partitions = 2;
     let mut mails = MAILS;
     service.set_topic("mails", mails, 1).await;
+
     for step in 10..200 {
         let worker = &mut workers[below(3)];
+
         match below(28) {
             0 if worker.is_known => drop(service.send(worker.request()).await),
             1 => _ = worker.leave(&service).await,
@@ -85,6 +89,7 @@ async fn run(seed: u64) {
                 for worker in &mut workers {
                     worker.leave(&service).await;
                 }
+
                 match below(3) {
                     0 => drop(service.alter(&[("jobs", 0, 5)]).await),
                     1 => drop(service.delete_offsets(&["jobs"]).await),
@@ -102,16 +107,19 @@ async fn run(seed: u64) {
             13..=16 => sleep(Duration::from_millis(random.below(8000))).await,
             _ => beat(worker, &service, seed).await,
         }
+
         idle().await;
     }
 
     service.persister.fail(JOBS, &[]);
+
     for _ in 0..12 {
         sleep(INTERVAL).await;
         for worker in &mut workers {
             beat(worker, &service, seed).await;
         }
     }
+
     let group = service.describe().await;
     assert!(
         workers
@@ -119,6 +127,7 @@ async fn run(seed: u64) {
             .all(|worker| worker.epoch == group.group_epoch),
         "seed {seed}"
     );
+
     let topics = workers
         .iter()
         .flat_map(|worker| &worker.topics)
@@ -133,6 +142,7 @@ async fn run(seed: u64) {
         wanted,
         "seed {seed}"
     );
+
     check_replay(&service, below, seed).await;
     service.groups.shutdown().await;
 }

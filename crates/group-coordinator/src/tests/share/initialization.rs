@@ -29,6 +29,7 @@ async fn members_that_join_together_wait_for_one_initialization() {
     let mut first = Worker::new("first");
     let mut second = Worker::new("second");
     service.persister.stall(true);
+
     let resume = async {
         sleep(SECOND).await;
         service.persister.stall(false);
@@ -45,11 +46,13 @@ async fn a_slow_initialization_delays_a_join_by_half_an_interval_and_assigns_lat
     let start = Instant::now();
     service.persister.stall(true);
     first.beat(&service).await;
+
     assert_eq!(
         (first.state(), start.elapsed().as_millis() / 100),
         ((2, 0), 25)
     );
     assert_eq!(first.next(&service).await, (2, 0));
+
     service.persister.stall(false);
     assert_eq!(first.next(&service).await, (3, 2));
 }
@@ -59,6 +62,7 @@ async fn a_new_topic_takes_one_epoch_to_be_initialized_and_another_to_be_assigne
     let service = Service::new().await;
     let mut first = Worker::new("first");
     assert_eq!(first.next(&service).await, (2, 0));
+
     service.set_topic("jobs", JOBS, 2).await;
     assert_eq!(first.next(&service).await, (3, 0));
     assert_eq!(
@@ -87,6 +91,7 @@ async fn a_topic_that_fails_in_part_is_initialized_again_as_a_whole_with_a_great
     first.beat(&service).await;
     service.persister.fail(JOBS, &[]);
     first.beat(&service).await;
+
     assert_eq!(
         (first.state(), service.persister.of(JOBS)),
         ((2, 0), vec![(1, -1)]),
@@ -114,9 +119,11 @@ async fn an_initialization_without_an_answer_is_given_up_and_repeated() {
     let service = Service::with_jobs().await;
     let mut first = Worker::new("first");
     service.persister.stall(true);
+
     for _ in 0..10 {
         first.next(&service).await;
     }
+
     service.persister.stall(false);
     assert_eq!(first.next(&service).await, (4, 2));
     assert_eq!(
@@ -151,6 +158,7 @@ async fn a_deleted_topic_takes_one_epoch_and_its_successor_starts_afresh() {
         [(3, 0); 2]
     );
     assert_eq!(service.initialized().await, []);
+
     service.set_topic("jobs", MAILS, 1).await;
     assert_eq!(
         [first.next(&service).await, first.next(&service).await],
@@ -169,6 +177,7 @@ async fn the_second_attempt_overtakes_the_state_that_an_earlier_group_has_left()
         .lock()
         .unwrap()
         .insert((JOBS, PartitionIndex(1)), (500, 77));
+
     assert_eq!(first.next(&service).await, (501, 0));
     assert_eq!(
         [first.next(&service).await, first.next(&service).await],

@@ -18,6 +18,7 @@ async fn members_take_their_targets_without_waiting_for_each_other() {
     );
     assert_eq!(first.next(&service).await, (3, 1));
     assert!(first.assigned.is_disjoint(&second.assigned));
+
     third.next(&service).await;
     assert_eq!(second.leave(&service).await, ErrorCode::None);
     assert_eq!(
@@ -42,6 +43,7 @@ async fn an_emptied_group_has_a_current_target_that_delays_no_join() {
     let before = service.record_types(0).len();
     first.leave(&service).await;
     assert_eq!(service.record_types(before), [-14, -13, -10, 11, 12]);
+
     let group = service.describe().await;
     assert_eq!(
         (
@@ -51,6 +53,7 @@ async fn an_emptied_group_has_a_current_target_that_delays_no_join() {
         ),
         ("Empty", 3, 3)
     );
+
     first.beat(&service).await;
     assert_eq!(first.state(), (4, 2));
 }
@@ -70,6 +73,7 @@ async fn a_topic_that_a_member_gives_up_is_taken_from_it_before_the_next_target(
 async fn only_complete_requests_and_changes_are_answered_with_the_assignment() {
     let (service, mut first) = group_of_one().await;
     let before = service.record_types(0).len();
+
     for _ in 0..3 {
         let response = service.send(first.request()).await;
         assert_eq!(
@@ -81,6 +85,7 @@ async fn only_complete_requests_and_changes_are_answered_with_the_assignment() {
             (2, 5000, None)
         );
     }
+
     first.start_over();
     assert_eq!(
         first.next(&service).await,
@@ -94,9 +99,11 @@ async fn only_complete_requests_and_changes_are_answered_with_the_assignment() {
 async fn the_previous_epoch_is_accepted_and_gets_the_assignment_that_it_missed() {
     let (service, mut first) = group_of_one().await;
     Worker::new("second").next(&service).await;
+
     let lost = service.send(first.request()).await;
     assert_eq!(lost.member_epoch, 3);
     assert_eq!(first.next(&service).await, (3, 1));
+
     for epoch in [1, 4] {
         first.epoch = epoch;
         assert_eq!(
@@ -117,6 +124,7 @@ async fn unknown_groups_and_members_are_refused() {
     assert_eq!(stranger.beat(&service).await, ErrorCode::GroupIdNotFound);
     assert_eq!(stranger.leave(&service).await, ErrorCode::GroupIdNotFound);
     assert_eq!(service.record_types(0), []);
+
     Worker::new("first").beat(&service).await;
     stranger.epoch = 2;
     assert_eq!(stranger.beat(&service).await, ErrorCode::UnknownMemberId);
@@ -126,7 +134,9 @@ async fn unknown_groups_and_members_are_refused() {
 #[tokio::test(start_paused = true)]
 async fn invalid_heartbeats_are_refused_with_kafkas_messages() {
     type Change = fn(&mut ShareGroupHeartbeatRequest);
+
     let service = Service::with_jobs().await;
+
     let cases: [(Change, _); 7] = [
         (|it| it.member_id.clear(), None),
         (|it| it.member_id = "m".repeat(37), None),
@@ -145,15 +155,18 @@ async fn invalid_heartbeats_are_refused_with_kafkas_messages() {
         ),
         (|it| it.member_epoch = -2, Some("MemberEpoch is invalid.")),
     ];
+
     for (change, message) in cases {
         let mut request = Worker::new("first").request();
         change(&mut request);
+
         let response = service.send(request).await;
         assert_eq!(
             (code(response.error_code), response.error_message.as_deref()),
             (ErrorCode::InvalidRequest, message)
         );
     }
+
     assert_eq!(service.record_types(0), []);
 }
 
@@ -163,11 +176,14 @@ async fn a_full_group_refuses_new_members_and_initializes_nothing_for_them() {
     for id in ["second", "third", "fourth"] {
         assert_eq!(Worker::new(id).beat(&service).await, ErrorCode::None);
     }
+
     service.set_topic("mails", MAILS, 1).await;
+
     let mut fifth = Worker::new("fifth");
     fifth.subscribe(&["mails"]);
     assert_eq!(fifth.beat(&service).await, ErrorCode::GroupMaxSizeReached);
     assert_eq!(service.persister.of(MAILS), []);
+
     first.start_over();
     assert_eq!(first.beat(&service).await, ErrorCode::None);
 }
@@ -180,17 +196,21 @@ async fn a_session_follows_the_settings_of_its_group_and_starts_again_after_a_lo
             (it.session_timeout, it.heartbeat_interval) = (20 * SECOND, 7 * SECOND)
         })
         .await;
+
     assert_eq!(
         service.send(first.request()).await.heartbeat_interval_ms,
         7000
     );
+
     for _ in 0..10 {
         assert_eq!(first.next(&service).await, (2, 2));
     }
+
     sleep(19 * SECOND).await;
     service.reload().await;
     sleep(19 * SECOND).await;
     assert_eq!(service.describe().await.members.len(), 1);
+
     sleep(2 * SECOND).await;
     assert_eq!(first.beat(&service).await, ErrorCode::UnknownMemberId);
 }
@@ -204,6 +224,7 @@ async fn a_group_is_described_listed_and_summarized() {
             ..first.request()
         })
         .await;
+
     let group = service.describe().await;
     assert_eq!(
         (
@@ -213,8 +234,10 @@ async fn a_group_is_described_listed_and_summarized() {
         ),
         ("Stable", 2, "simple")
     );
+
     let member = &group.members[0];
     let topic = &group.members[0].assignment.topic_partitions[0];
+
     assert_eq!(
         (
             &*member.member_id,
@@ -243,6 +266,7 @@ async fn a_group_is_described_listed_and_summarized() {
             .collect();
         assert_eq!(listed, expected);
     }
+
     let summary = service.groups.summaries().await.remove(0);
     assert_eq!(
         (summary.kind, summary.members, summary.share_partitions),

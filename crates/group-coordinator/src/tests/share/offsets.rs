@@ -17,6 +17,7 @@ fn altered(response: &AlterShareGroupOffsetsResponse) -> Vec<(&str, i32, ErrorCo
         .responses
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
+
     topics
         .map(|(topic, it)| (&*topic.topic_name, it.partition_index, code(it.error_code)))
         .collect()
@@ -49,6 +50,7 @@ async fn altering_creates_a_group_that_starts_at_the_offsets() {
 async fn altering_reports_each_partition_by_itself() {
     let service = Service::with_jobs().await;
     service.persister.fail(JOBS, &[1]);
+
     let response = service
         .alter(&[
             ("jobs", 0, 5),
@@ -58,6 +60,7 @@ async fn altering_reports_each_partition_by_itself() {
             ("none", 0, 5),
         ])
         .await;
+
     let failed = ErrorCode::CoordinatorNotAvailable;
     let expected = [
         ("none", 0, UNKNOWN),
@@ -66,6 +69,7 @@ async fn altering_reports_each_partition_by_itself() {
         ("jobs", 2, UNKNOWN),
         ("jobs", -1, UNKNOWN),
     ];
+
     assert_eq!(altered(&response), expected);
     assert_eq!(service.initialized().await, [(JOBS, PartitionIndex(0))]);
 }
@@ -84,6 +88,7 @@ async fn a_join_does_not_overwrite_offsets_that_are_being_set() {
     let service = Service::with_jobs().await;
     let mut first = Worker::new("first");
     service.persister.stall(true);
+
     let join = async {
         idle().await;
         first.beat(&service).await;
@@ -124,8 +129,10 @@ async fn deleted_offsets_are_initialized_again_for_the_next_member() {
         ),
         ErrorCode::GroupIdNotFound
     );
+
     let (service, mut first) = empty_group().await;
     service.set_topic("mails", MAILS, 1).await;
+
     let response = service
         .delete_offsets(&["none", "mails", "jobs", "jobs"])
         .await;
@@ -157,6 +164,7 @@ async fn a_failed_deletion_of_offsets_can_be_repeated_at_the_next_coordinator() 
         deleted(&service.delete_offsets(&["jobs"]).await),
         [("jobs", ErrorCode::CoordinatorNotAvailable)]
     );
+
     service.persister.fail(JOBS, &[]);
     service.reload().await;
     assert_eq!(
@@ -175,6 +183,7 @@ async fn a_group_is_deleted_only_after_its_state() {
         service.delete_group().await,
         ErrorCode::CoordinatorNotAvailable
     );
+
     service.persister.fail(JOBS, &[]);
     service.reload().await;
     assert_eq!(service.delete_group().await, ErrorCode::None);
@@ -200,6 +209,7 @@ async fn a_deletion_waits_for_an_initialization_and_removes_its_state() {
     service.persister.stall(true);
     first.beat(&service).await;
     first.leave(&service).await;
+
     let resume = async {
         sleep(SECOND).await;
         service.persister.stall(false);
@@ -215,6 +225,7 @@ async fn a_deletion_waits_for_an_initialization_and_removes_its_state() {
 async fn a_join_during_a_deletion_founds_a_new_group() {
     let (service, mut first) = empty_group().await;
     service.persister.stall(true);
+
     let resume = async {
         sleep(SECOND).await;
         service.persister.stall(false);
@@ -247,16 +258,19 @@ async fn start_offsets_of_a_mirror_are_copied_when_they_differ() {
             is_share_group: true,
             offsets,
         }];
+
         let mirrored = TopicFilter::new(move |_| is_mirrored);
         let refused = service
             .groups
             .copy_offsets(groups, &mirrored, &service.persister)
             .await;
+
         (
             refused.first().map(|group| code(group.reason)),
             service.persister.of(JOBS)[0],
         )
     };
+
     assert_eq!(copy(7, true).await, (None, (1, 7)));
     assert_eq!(copy(7, true).await, (None, (1, 7)));
     assert_eq!(copy(5, true).await, (None, (2, 5)));
@@ -264,12 +278,14 @@ async fn start_offsets_of_a_mirror_are_copied_when_they_differ() {
         copy(9, false).await,
         (Some(ErrorCode::OperationNotAttempted), (2, 5))
     );
+
     service.persister.complete_count.store(1, Ordering::Relaxed);
     assert_eq!(
         copy(5, true).await,
         (None, (3, 5)),
         "the jobs that a trial has finished are open again"
     );
+
     Worker::new("first").next(&service).await;
     assert_eq!(
         copy(9, true).await,

@@ -41,6 +41,7 @@ fn share_join(responder: ShareResponder<HeartbeatReply>) -> GroupRequest {
         client_address,
         ..
     } = info();
+
     GroupRequest::Share(ShareRequest::Heartbeat(
         Box::new(Heartbeat {
             request,
@@ -77,12 +78,14 @@ async fn an_empty_share_group_refuses_other_members_and_offsets_and_never_expire
         Err(ErrorCode::GroupIdNotFound)
     );
     assert_eq!(machine.fetch("jobs"), -1);
+
     let request = OffsetDeleteRequest {
         group_id: GROUP.to_owned(),
         topics: Vec::new(),
     };
     let response = machine.reply_now(|responder| GroupRequest::DeleteOffsets(request, responder));
     assert_eq!(code(response.error_code), ErrorCode::GroupIdNotFound);
+
     machine.advance(Duration::from_secs(8 * 24 * 60 * 60));
     assert!(machine.has_group() && machine.log.len() == length);
 }
@@ -91,6 +94,7 @@ async fn an_empty_share_group_refuses_other_members_and_offsets_and_never_expire
 async fn an_empty_consumer_group_refuses_all_requests_of_share_groups_until_it_is_deleted() {
     let service = Service::with_jobs().await;
     let mut first = Worker::new("first");
+
     assert_eq!(
         [
             send_as_consumer(&service, 0).await,
@@ -98,6 +102,7 @@ async fn an_empty_consumer_group_refuses_all_requests_of_share_groups_until_it_i
         ],
         [ErrorCode::None; 2]
     );
+
     let described = service.describe().await;
     let codes = [
         first.beat(&service).await,
@@ -105,6 +110,7 @@ async fn an_empty_consumer_group_refuses_all_requests_of_share_groups_until_it_i
         code(service.alter(&[("jobs", 0, 5)]).await.error_code),
         code(service.delete_offsets(&["jobs"]).await.error_code),
     ];
+
     assert_eq!(codes, [ErrorCode::GroupIdNotFound; 4]);
     assert_eq!(
         described.error_message.as_deref(),
@@ -123,6 +129,7 @@ fn a_join_sees_the_simple_group_of_a_commit_before_it() {
             .shard
             .needs_settled_state(&Input::Request(share_join(Responder::channel().0)))
     );
+
     machine.commit(commit_of("", -1, "jobs", 5)).unwrap();
     assert_eq!(
         machine.reply_now(share_join).unwrap_err().code,
@@ -135,13 +142,16 @@ async fn a_load_removes_the_share_group_behind_a_classic_one() {
     let (service, _) = group_of_one().await;
     let mut earlier_release = Machine::prompt();
     earlier_release.stable_group(&["classic"]);
+
     let mut machine = service.machine();
     machine.log.extend(earlier_release.log);
+
     let loaded = machine.replayed();
     assert!(matches!(
         loaded.shard.groups().get(GROUP),
         Some(Group::Classic(_))
     ));
+
     let written: Vec<_> = loaded.log[machine.log.len()..]
         .iter()
         .map(|(key, _)| key[1])
@@ -164,9 +174,11 @@ async fn offsets_that_an_earlier_release_has_accepted_keep_the_id_of_a_share_gro
     earlier_release
         .commit(commit_of("", -1, "jobs", 5))
         .unwrap();
+
     let mut machine = service.machine();
     *machine.shard.cluster_mut() = Arc::clone(&earlier_release.topics) as _;
     machine.log.extend(earlier_release.log);
+
     let mut loaded = machine.replayed();
     let written: Vec<_> = loaded.log[machine.log.len()..]
         .iter()
@@ -176,7 +188,9 @@ async fn offsets_that_an_earlier_release_has_accepted_keep_the_id_of_a_share_gro
         (written, loaded.fetch("jobs")),
         (vec![14, 13, 12, 10, 15, 11, 2], 5)
     );
+
     loaded.commit(commit_of("", -1, "jobs", 6)).unwrap();
+
     let mut again = loaded.replayed();
     assert_eq!(
         (again.fetch("jobs"), again.log.len()),

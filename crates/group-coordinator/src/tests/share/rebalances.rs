@@ -14,6 +14,7 @@ async fn each_epoch_names_its_member_or_its_topic() {
     first.next(&service).await;
     first.next(&service).await;
     sleep(Duration::from_secs(46)).await;
+
     let expected = [
         "2: Joined first",
         "3: Joined second",
@@ -22,6 +23,7 @@ async fn each_epoch_names_its_member_or_its_topic() {
         "6: PartitionsInitialized",
         "7: SessionExpired first 45000ms",
     ];
+
     assert_eq!(
         lines(&service.groups.rebalances(GROUP).await.unwrap()),
         expected

@@ -81,10 +81,12 @@ impl Consumer {
             } else {
                 next
             };
+
             if next == Next::Ended {
                 break;
             }
         }
+
         self.leave().await;
     }
 
@@ -143,6 +145,7 @@ impl Consumer {
         metadata.int16(0);
         metadata.array_length(1, false);
         metadata.string(TOPIC, false);
+
         // The owned partitions, for the assignor. They are empty unless the consumer keeps them during a rebalance.
         let owned: Vec<u8> = self
             .owned
@@ -150,12 +153,14 @@ impl Consumer {
             .map(|partition| u8::try_from(*partition).unwrap())
             .collect();
         metadata.bytes(&owned, false);
+
         let metadata = metadata.into_bytes();
         let names: &[&str] = match (self.world.cooperative, self.number) {
             (true, _) => &["cooperative"],
             (false, 0 | 3) => &["range", "roundrobin"],
             (false, _) => &["roundrobin", "range"],
         };
+
         let protocol = |name: &&str| JoinGroupRequestProtocol {
             name: (*name).to_owned(),
             metadata: metadata.clone(),
@@ -167,6 +172,7 @@ impl Consumer {
         if !self.world.cooperative {
             self.lose_all();
         }
+
         let request = JoinGroupRequest {
             group_id: GROUP.to_owned(),
             session_timeout_ms: SESSION_TIMEOUT_MS,
@@ -177,6 +183,7 @@ impl Consumer {
             protocols: self.protocols(),
             ..JoinGroupRequest::default()
         };
+
         // Some clients join in a single step.
         let version = if self.instance.is_none() && self.number.is_multiple_of(2) {
             3
@@ -192,25 +199,31 @@ impl Consumer {
             if !self.owned.is_empty() {
                 self.commit().await;
             }
+
             return None;
         };
+
         let code = response.error_code;
         self.world.note(&format!(
             "consumer {} joins: {code} in {}",
             self.number, response.generation_id
         ));
+
         if code == ErrorCode::MemberIdRequired.code() {
             self.member_id.clone_from(&response.member_id);
         }
+
         // Only the new id of a static member is in the log.
         assert!(
             self.instance.is_some() || code != ErrorCode::CoordinatorNotAvailable.code(),
             "seed {}: the group waits for a member that does not know its id",
             self.world.seed
         );
+
         if self.understand(code).await != Next::GoOn {
             return None;
         }
+
         self.member_id.clone_from(&response.member_id);
         self.generation_id = response.generation_id;
         self.leads = response.leader == response.member_id;
@@ -227,12 +240,14 @@ impl Consumer {
                 member_ids.insert(i32::from(*partition), member.member_id.as_str());
             }
         }
+
         let mut parts: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
         let members: Vec<&str> = joined
             .members
             .iter()
             .map(|member| member.member_id.as_str())
             .collect();
+
         for partition in 0..PARTITIONS {
             let index = usize::try_from(partition).unwrap();
             let target = members[index % members.len()];
@@ -247,6 +262,7 @@ impl Consumer {
                     .push(u8::try_from(partition).unwrap());
             }
         }
+
         let assignment = |member: &&str| SyncGroupRequestAssignment {
             member_id: (*member).to_owned(),
             assignment: Bytes::from(parts.get(*member).cloned().unwrap_or_default()),
@@ -268,10 +284,12 @@ impl Consumer {
                 Vec::new()
             },
         };
+
         loop {
             if self.world.chance(3) {
                 sleep(Duration::from_secs(self.world.pick(30))).await;
             }
+
             let request = request.clone();
             let ask = move |groups: GroupCoordinator| async move {
                 groups.sync_group(&info(5), request).await
@@ -279,10 +297,12 @@ impl Consumer {
             let Some(response) = self.world.call(PATIENCE, ask).await else {
                 return Next::Rejoin;
             };
+
             self.world.note(&format!(
                 "consumer {} syncs: {}",
                 self.number, response.error_code
             ));
+
             match self.understand(response.error_code).await {
                 Next::GoOn => {
                     let partitions: BTreeSet<i32> =
@@ -303,12 +323,14 @@ impl Consumer {
             .copied()
             .filter(|owned| !partitions.contains(owned))
             .collect();
+
         if !revoked.is_empty() {
             self.commit().await;
             for partition in &revoked {
                 self.owned.remove(partition);
             }
         }
+
         let current = CurrentAssignment {
             generation_id: self.generation_id,
             partitions: partitions.clone(),
@@ -316,6 +338,7 @@ impl Consumer {
         self.world
             .oracle()
             .assigned(self.number, &self.owner(), &current);
+
         let new: BTreeSet<i32> = partitions
             .into_iter()
             .filter(|new| !self.owned.contains_key(new))
@@ -325,6 +348,7 @@ impl Consumer {
                 self.owned.insert(partition, offset.max(0));
             }
         }
+
         // A cooperative consumer that gave up partitions triggers another rebalance so that they can go to their next
         // owners.
         if revoked.is_empty() {
@@ -342,6 +366,7 @@ impl Consumer {
                 200 + self.world.pick(2_000)
             };
             sleep(Duration::from_millis(pause)).await;
+
             let next = self.heartbeat().await;
             if next == Next::Rejoin {
                 if !self.owned.is_empty() {
@@ -349,18 +374,22 @@ impl Consumer {
                 }
                 return next;
             }
+
             for position in self.owned.values_mut() {
                 *position += i64::try_from(self.world.pick(10)).unwrap();
             }
+
             if !self.owned.is_empty() && self.commit().await == Next::Rejoin {
                 return Next::Rejoin;
             }
+
             // The leader occasionally triggers a rebalance: a member may have died after giving up a partition and
             // before requesting the rebalance that would reassign it.
             if self.world.chance(2) || (self.leads && self.world.pick(100) < 3) {
                 return Next::Rejoin;
             }
         }
+
         Next::Ended
     }
 
@@ -371,11 +400,13 @@ impl Consumer {
             member_id: self.member_id.clone(),
             group_instance_id: self.instance.clone(),
         };
+
         let handed_out = self.world.oracle().generation_id;
         let ask = move |groups: GroupCoordinator| async move { groups.heartbeat(request).await };
         let Some(response) = self.world.call(PATIENCE, ask).await else {
             return Next::AskAgain;
         };
+
         // A coordinator that is loading accepts every heartbeat, so only a rebalance proves that it checked the
         // generation.
         if response.error_code == ErrorCode::RebalanceInProgress.code() {
@@ -384,6 +415,7 @@ impl Consumer {
                 "a heartbeat of an earlier generation was accepted"
             );
         }
+
         self.understand(response.error_code).await
     }
 
@@ -397,6 +429,7 @@ impl Consumer {
                 committed_leader_epoch: -1,
                 committed_metadata: None,
             });
+
         let request = OffsetCommitRequest {
             group_id: GROUP.to_owned(),
             generation_id_or_member_epoch: self.generation_id,
@@ -409,12 +442,14 @@ impl Consumer {
                 ..OffsetCommitRequestTopic::default()
             }],
         };
+
         let handed_out = self.world.oracle().generation_id;
         let ask =
             move |groups: GroupCoordinator| async move { groups.offset_commit(9, request).await };
         let Some(response) = self.world.call(PATIENCE, ask).await else {
             return Next::AskAgain;
         };
+
         let code = response.topics[0].partitions[0].error_code;
         if code == 0 {
             assert!(
@@ -423,23 +458,28 @@ impl Consumer {
                 self.world.seed,
                 self.generation_id
             );
+
             let mut oracle = self.world.oracle();
             oracle.commits += 1;
+
             for (partition, offset) in positions {
                 let at_least = oracle.committed(partition);
                 oracle.found(partition, offset, at_least);
             }
         }
+
         self.understand(code).await
     }
 
     async fn leave(&mut self) {
         self.world.note(&format!("consumer {} ends", self.number));
         self.lose_all();
+
         // Static members disappear without a LeaveGroup.
         if self.instance.is_some() || self.member_id.is_empty() {
             return;
         }
+
         let member = MemberIdentity {
             member_id: self.member_id.clone(),
             ..MemberIdentity::default()
@@ -452,6 +492,7 @@ impl Consumer {
         let ask = move |groups: GroupCoordinator| async move {
             groups.leave_group(&info(5), request).await
         };
+
         // It does not matter whether the request arrives: silent members are removed anyway.
         let _ = self.world.call(PATIENCE, ask).await;
     }

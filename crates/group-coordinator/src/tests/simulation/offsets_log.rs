@@ -57,6 +57,7 @@ impl OffsetsLog {
             read_ms_max: READ_MS_MAX,
             failures: 0,
         };
+
         Arc::new(Self {
             random: SeededRandomness::new(seed),
             state: Mutex::new(state),
@@ -84,6 +85,7 @@ impl OffsetsLog {
             state.leader = broker;
             state.leader_epoch += 1;
             state.led_since = state.leader_epoch;
+
             if loses {
                 let high_watermark = state.high_watermark;
                 state
@@ -91,8 +93,10 @@ impl OffsetsLog {
                     .retain(|(end_offset, _)| *end_offset <= high_watermark);
                 state.end_offset = high_watermark;
             }
+
             state.leader_epoch
         };
+
         self.changed.send_modify(|count| *count += 1);
         self.replicate();
         epoch
@@ -106,6 +110,7 @@ impl OffsetsLog {
             state.leader_epoch
         };
         self.replicate();
+
         epoch
     }
 
@@ -147,6 +152,7 @@ impl OffsetsLog {
         };
         tokio::spawn(async move {
             sleep(delay).await;
+
             loop {
                 let stalled_until = log.state().stalled_until;
                 if stalled_until <= Instant::now() {
@@ -154,6 +160,7 @@ impl OffsetsLog {
                 }
                 sleep_until(stalled_until).await;
             }
+
             {
                 let mut state = log.state();
                 if state.leader_epoch != epoch {
@@ -161,6 +168,7 @@ impl OffsetsLog {
                 }
                 state.high_watermark = state.high_watermark.max(end_offset);
             }
+
             log.changed.send_modify(|count| *count += 1);
         });
     }
@@ -199,14 +207,17 @@ impl BrokerLogs {
             state.failures -= 1;
             return Err(LogAccessError::NotEnoughReplicas);
         }
+
         let header = BatchHeader::decode(batch).expect("appended batches are well-formed");
         let mut bytes = BytesMut::from(&batch[..]);
         let prefix = header.patched_prefix(state.end_offset, state.leader_epoch);
         bytes[..BatchHeader::PREFIX_BYTES].copy_from_slice(&prefix);
+
         let base_offset = state.end_offset;
         let last_offset = base_offset + i64::from(header.last_offset_delta);
         state.end_offset = last_offset + 1;
         state.batches.push((last_offset + 1, bytes.freeze()));
+
         Ok(AppendedRange {
             base_offset,
             last_offset,
@@ -224,8 +235,10 @@ impl PartitionLogs for BrokerLogs {
     ) -> BoxFuture<'_, Result<AppendedRange, LogAccessError>> {
         async move {
             sleep(Duration::from_millis(self.log.pick(5))).await;
+
             let slow_until = self.log.state().slow_until;
             sleep_until(slow_until).await;
+
             let range = self.append_now(led, &batch)?;
             self.log.replicate();
             Ok(range)
@@ -244,6 +257,7 @@ impl PartitionLogs for BrokerLogs {
                 if self.led(led)?.high_watermark >= end_offset {
                     return Ok(());
                 }
+
                 changed
                     .changed()
                     .await
@@ -278,6 +292,7 @@ impl PartitionLogs for BrokerLogs {
         async move {
             let read_ms_max = self.log.state().read_ms_max;
             sleep(Duration::from_millis(self.log.pick(read_ms_max))).await;
+
             let state = self.led(led)?;
             let batch = state
                 .batches

@@ -12,6 +12,7 @@ use crate::tests::machine::compact;
 
 fn change_coordinator(shard: &mut Shard, cleaned: usize, known: usize, seed: u64) {
     compact(&mut shard.machine, cleaned, known);
+
     let mut live = shard.group().clone();
     let length = shard.machine.log.len();
     Arc::make_mut(&mut live.metadata).epoch.rebalances = crate::RebalanceHistory::EMPTY;
@@ -30,6 +31,7 @@ fn beat(client: &mut Client, shard: &mut Shard, is_plain: bool) {
     } else {
         client.request()
     };
+
     if client
         .send(shard, request)
         .is_err_and(|code| code != ErrorCode::CoordinatorNotAvailable)
@@ -49,6 +51,7 @@ fn count_tasks(clients: &[Client], shard: &Shard, seed: u64) -> (usize, usize) {
         for task in &client.tasks.active {
             assert!(active.insert(task), "seed {seed}: {task:?} is active twice");
         }
+
         for task in client.tasks.all() {
             assert!(
                 directories.insert((&client.process_id, task)),
@@ -56,6 +59,7 @@ fn count_tasks(clients: &[Client], shard: &Shard, seed: u64) -> (usize, usize) {
             );
         }
     }
+
     (active.len(), directories.len() - active.len())
 }
 
@@ -64,6 +68,7 @@ fn run(seed: u64) {
     let below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
     let (mut shard, first) = group_of_one();
     shard.configure(|settings| settings.initial_rebalance_delay = Duration::from_secs(seed % 4));
+
     let thread = |id: &str, process_id: &str| Client {
         process_id: process_id.to_owned(),
         ..Client::new(id)
@@ -74,10 +79,12 @@ fn run(seed: u64) {
         thread("b", "second"),
         thread("c", "third"),
     ];
+
     clients.extend(["d", "e"].map(|id| Client {
         instance_id: Some(id.to_owned()),
         ..thread(id, "second")
     }));
+
     let mut partitions = 4;
     let mut replicas = 0;
     for step in 0..250 {
@@ -86,7 +93,9 @@ fn run(seed: u64) {
         } else {
             Ok(())
         };
+
         let client = &mut clients[below(6)];
+
         match below(28) {
             0 | 1 => drop(shard.send(client.request())),
             2 => {
@@ -114,22 +123,27 @@ fn run(seed: u64) {
                 .advance(Duration::from_millis(random.below(4000))),
             choice => beat(client, &mut shard, choice < 13),
         }
+
         count_tasks(&clients, &shard, seed);
     }
+
     // The sessions of members that have failed to leave take 45 seconds.
     shard.machine.append_result = Ok(());
     shard.set_topics(&[("input", partitions), ("changelog", partitions)]);
+
     for _ in 0..16 {
         shard.machine.advance(5 * SECOND);
         for client in &mut clients {
             beat(client, &mut shard, false);
         }
     }
+
     assert_eq!(
         (shard.group().state(), shard.group().members.size()),
         ("Stable", 6),
         "seed {seed}"
     );
+
     let tasks = usize::try_from(partitions).unwrap();
     assert_eq!(
         count_tasks(&clients, &shard, seed),

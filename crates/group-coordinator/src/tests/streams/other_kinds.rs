@@ -12,6 +12,7 @@ fn an_application_changes_its_protocol_while_it_is_stopped_and_keeps_its_offsets
         .machine
         .commit(commit_of(&classic, 1, "input", 5))
         .unwrap();
+
     let refused = shard.send(first.request()).unwrap_err();
     assert_eq!(
         refused,
@@ -20,10 +21,13 @@ fn an_application_changes_its_protocol_while_it_is_stopped_and_keeps_its_offsets
             "Group group is not a streams group."
         )
     );
+
     shard.machine.leave(&classic, None).unwrap();
+
     let length = shard.machine.log.len();
     first.beat(&mut shard).unwrap();
     assert_eq!(types(&shard.machine, length), [-2, 23, 19, 17, 21, 20, 22]);
+
     shard.change_coordinator();
     assert_eq!(
         (shard.group().state(), shard.machine.fetch("input")),
@@ -39,7 +43,9 @@ fn an_application_changes_its_protocol_while_it_is_stopped_and_keeps_its_offsets
         shard.machine.heartbeat("first", 2),
         ErrorCode::UnknownMemberId
     );
+
     first.leave(&mut shard, -1).unwrap();
+
     let length = shard.machine.log.len();
     shard.machine.stable_group(&["classic"]);
     shard.change_coordinator();
@@ -66,11 +72,14 @@ fn a_deleted_group_accepts_another_topology() {
             .reply_now(|it| GroupRequest::DeleteGroup(GROUP.to_owned(), it))
     };
     assert_eq!(delete(&mut shard), ErrorCode::NonEmptyGroup);
+
     first.leave(&mut shard, -1).unwrap();
     assert_eq!(delete(&mut shard), ErrorCode::None);
+
     let mut join = first.request();
     join.topology.as_mut().unwrap().subtopologies[0].subtopology_id = "other".to_owned();
     first.send(&mut shard, join).unwrap();
+
     assert_eq!(
         (
             first.epoch,
@@ -86,6 +95,7 @@ fn a_load_removes_the_streams_group_behind_a_classic_one() {
     let mut earlier_release = Machine::prompt();
     earlier_release.stable_group(&["classic"]);
     shard.machine.log.extend(earlier_release.log);
+
     let length = shard.machine.log.len();
     shard.change_coordinator();
     assert_eq!(

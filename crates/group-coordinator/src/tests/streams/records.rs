@@ -27,6 +27,7 @@ fn latest(shard: &mut Shard, kind: u8) -> &mut Bytes {
 fn rewrite<M: Message>(shard: &mut Shard, kind: u8, change: impl FnOnce(&mut M)) {
     let mut value: M = decode_versioned(latest(shard, kind)).unwrap();
     change(&mut value);
+
     let mut writer = Writer::new();
     writer.int16(0);
     value.encode(&mut writer, 0);
@@ -44,6 +45,7 @@ fn the_epochs_of_a_stored_description_outlast_rebalances() {
     });
     shard.settle(&mut [&mut first, &mut second]);
     second.leave(&mut shard, -1).unwrap();
+
     let value: StreamsGroupMetadataValue = decode_versioned(latest(&mut shard, 17)).unwrap();
     assert_eq!(
         (
@@ -62,6 +64,7 @@ fn a_group_without_the_tagged_fields_of_later_releases_keeps_its_tasks() {
         value.validated_topology_epoch = -1;
         value.last_assignment_configs = None;
     });
+
     rewrite(
         &mut shard,
         22,
@@ -69,17 +72,20 @@ fn a_group_without_the_tagged_fields_of_later_releases_keeps_its_tasks() {
             value.active_tasks[0].assignment_epochs = None;
         },
     );
+
     first.beat(&mut shard).unwrap();
     assert_eq!(
         (first.epoch, first.tasks.active.len(), shard.group().state()),
         (3, 4, "Stable")
     );
+
     let codes = [1, 2].map(|epoch| {
         shard
             .machine
             .commit(commit_of("first", epoch, "input", 5))
             .err()
     });
+
     assert_eq!(codes, [Some(ErrorCode::StaleMemberEpoch), None]);
 }
 
@@ -92,6 +98,7 @@ fn the_next_heartbeat_completes_a_join_that_was_written_in_part() {
         let length = shard.machine.log.len();
         shard.send(second.request()).unwrap();
         assert_eq!(shard.machine.log.len(), length + 6);
+
         shard.machine.log.truncate(length + written);
         shard.change_coordinator();
         shard.settle(&mut [&mut first, &mut second]);

@@ -11,12 +11,14 @@ fn tasks_wait_for_the_source_topics_and_then_for_the_internal_ones() {
     let mut after = |topics: &[(&str, i32)]| {
         shard.set_topics(topics);
         shard.machine.advance(SECOND);
+
         let codes = status_codes(&first.beat(&mut shard).unwrap());
         let missing = shard.send(first.request()).unwrap().missing_topics;
         let missing: Vec<_> = missing
             .into_iter()
             .map(|topic| (topic.name, topic.num_partitions))
             .collect();
+
         let described = shard
             .describe()
             .unwrap()
@@ -24,6 +26,7 @@ fn tasks_wait_for_the_source_topics_and_then_for_the_internal_ones() {
             .unwrap()
             .subtopologies
             .unwrap();
+
         (
             codes,
             missing,
@@ -32,6 +35,7 @@ fn tasks_wait_for_the_source_topics_and_then_for_the_internal_ones() {
             first.tasks.active.len(),
         )
     };
+
     assert_eq!(after(&[]), (vec![1], vec![], 0, "NotReady", 0));
     assert_eq!(
         after(&[("input", 3)]),
@@ -45,6 +49,7 @@ fn tasks_wait_for_the_source_topics_and_then_for_the_internal_ones() {
         after(&[("input", 5), ("changelog", 3)]),
         (vec![2], vec![], 0, "NotReady", 0)
     );
+
     for state in ["NotReady", "not_ready"] {
         let listed = shard
             .machine
@@ -61,21 +66,26 @@ fn an_empty_group_waits_for_further_members_and_then_assigns_without_a_heartbeat
     let mut first = Client::new("first");
     let mut second = Client::new("second");
     shard.configure(|settings| settings.initial_rebalance_delay = 3 * SECOND);
+
     for _ in 0..2 {
         let joined = first.beat(&mut shard).unwrap();
         assert_eq!(
             (status_codes(&joined), joined.active_tasks),
             (vec![5], Some(Vec::new()))
         );
+
         shard.machine.advance(2 * SECOND);
         assert_eq!(status_codes(&second.beat(&mut shard).unwrap()), [5]);
         assert_eq!(shard.group().state(), "Assigning");
+
         shard.machine.advance(SECOND);
         assert_eq!(shard.group().state(), "Reconciling");
+
         for client in [&mut first, &mut second] {
             assert!(status_codes(&client.beat(&mut shard).unwrap()).is_empty());
             assert_eq!(client.tasks.active.len(), 2);
         }
+
         first.leave(&mut shard, -1).unwrap();
         second.leave(&mut shard, -1).unwrap();
     }
@@ -86,11 +96,13 @@ fn a_second_target_waits_for_the_assignment_interval() {
     let mut shard = Shard::new();
     let mut second = Client::new("second");
     Client::new("first").beat(&mut shard).unwrap();
+
     let status = second.beat(&mut shard).unwrap().status.unwrap();
     assert_eq!(
         status[0].status_detail,
         "Assignment delayed due to the configured assignment interval."
     );
+
     shard.machine.advance(SECOND);
     assert!(status_codes(&second.beat(&mut shard).unwrap()).is_empty());
     assert_eq!(second.epoch, 3);
@@ -112,11 +124,14 @@ fn a_shutdown_reaches_every_member_until_the_group_is_empty() {
         shard.send(request).unwrap_err().code,
         ErrorCode::UnknownMemberId
     );
+
     for client in [&mut first, &mut second] {
         assert_eq!(status_codes(&client.beat(&mut shard).unwrap()), [4]);
     }
+
     first.leave(&mut shard, -1).unwrap();
     assert!(status_codes(&second.beat(&mut shard).unwrap()).contains(&4));
+
     second.leave(&mut shard, -1).unwrap();
     assert!(status_codes(&first.beat(&mut shard).unwrap()).is_empty());
 }
@@ -132,16 +147,19 @@ fn a_shutdown_ends_once_all_static_members_have_left() {
     let mut second = instance("second", "b");
     shard.settle(&mut [&mut first, &mut second]);
     first.epoch = -2;
+
     shard
         .send(StreamsGroupHeartbeatRequest {
             shutdown_application: true,
             ..first.request()
         })
         .unwrap();
+
     for mut client in [instance("early", "a"), second] {
         assert!(status_codes(&client.beat(&mut shard).unwrap()).contains(&4));
         client.leave(&mut shard, -2).unwrap();
     }
+
     for mut successor in [instance("third", "a"), instance("fourth", "b")] {
         assert!(!status_codes(&successor.beat(&mut shard).unwrap()).contains(&4));
     }
@@ -160,6 +178,7 @@ fn a_member_with_an_older_topology_is_told_so() {
             ..Client::new("first").request()
         })
         .unwrap();
+
     shard.machine.advance(SECOND);
     assert_eq!(
         status_codes(&Client::new("second").beat(&mut shard).unwrap()),
@@ -173,6 +192,7 @@ fn missing_client_tags_are_named_since_version_1() {
     shard.configure(|settings| {
         settings.rack_aware_tags = ["zone", "rack", "row"].map(str::to_owned).into()
     });
+
     let client_tags = Some(vec![KeyValue {
         key: "rack".to_owned(),
         value: "a".to_owned(),
@@ -182,6 +202,7 @@ fn missing_client_tags_are_named_since_version_1() {
         ..Client::new("first").request()
     };
     assert!(status_codes(&shard.send_version(0, join.clone()).unwrap().response).is_empty());
+
     let status = shard.send(join).unwrap().response.status.unwrap().remove(0);
     assert!(
         status.status_code == 6 && status.status_detail.contains("[zone, row]"),
@@ -205,6 +226,7 @@ fn endpoints(client: &mut Client, shard: &mut Shard) -> Option<Vec<(u16, Vec<i32
                     .collect(),
             )
         });
+
     Some(endpoints.collect())
 }
 
@@ -223,6 +245,7 @@ fn members_learn_of_every_change_of_an_endpoint_once() {
         (endpoints(&mut first, &mut shard), first.endpoint_epoch),
         (None, 0)
     );
+
     let mut outdated = first.clone();
     shard.settle(&mut [&mut first, &mut second]);
     assert_eq!(endpoints(&mut first, &mut shard), None);
@@ -256,9 +279,11 @@ fn the_threads_of_an_instance_share_one_entry_for_their_endpoint() {
     let [mut first, mut other, mut second] =
         [("first", 1), ("other", 2), ("second", 1)].map(member);
     shard.settle(&mut [&mut first, &mut other, &mut second]);
+
     let [own, sibling, foreign] =
         [&first, &second, &other].map(|client| client.partitions()[0].clone());
     assert!(!own.is_empty() && !sibling.is_empty());
+
     let mut both = [own, sibling].concat();
     both.sort_unstable();
     first.endpoint_epoch = -1;
@@ -276,12 +301,14 @@ fn members_learn_of_new_partitions_behind_the_same_tasks() {
         ..Client::new("first")
     };
     shard.set_topics(&[("input", 4), ("changelog", 4), ("small", 1)]);
+
     let mut join = first.request();
     join.topology.as_mut().unwrap().subtopologies[0]
         .source_topics
         .push("small".to_owned());
     first.send(&mut shard, join).unwrap();
     shard.set_topics(&[("input", 4), ("changelog", 4), ("small", 2)]);
+
     assert_eq!(
         endpoints(&mut first, &mut shard),
         Some(vec![(1, vec![0, 1, 2, 3, 0, 1])])

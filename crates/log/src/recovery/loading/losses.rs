@@ -51,8 +51,10 @@ impl LogLoader<'_> {
         let Some(synced) = self.synced(segment.base_offset()) else {
             return false;
         };
+
         let has_other_end = is_last && segment.next_offset() > synced.next_offset;
         let differs = has_other_end || segment.aborted_checksum() != synced.aborted_checksum;
+
         match segment.size_bytes().cmp(&synced.size_bytes) {
             Ordering::Less => true,
             Ordering::Equal => differs,
@@ -70,6 +72,7 @@ impl LogLoader<'_> {
         let (Some(&first), Some(&last)) = (present.first(), present.last()) else {
             return Ok(());
         };
+
         let is_missing = |base: &Offset| *base < last && present.binary_search(base).is_err();
         let mut missing: Vec<_> = self
             .synced
@@ -77,6 +80,7 @@ impl LogLoader<'_> {
             .map(|synced| synced.base_offset)
             .filter(is_missing)
             .collect();
+
         // The indexes of a segment are evidence, too, unless a removal or a compaction may have left them behind.
         let with_index = entries
             .iter()
@@ -90,17 +94,21 @@ impl LogLoader<'_> {
                 missing.push(base);
             }
         }
+
         missing.sort_unstable();
+
         let oldest_count = missing.partition_point(|base| *base < first);
         if oldest_count > 0 && !self.awaits_oldest_segments(missing[0], first) {
             missing.drain(..oldest_count);
         }
+
         for base in &missing {
             self.folder
                 .disk
                 .open(&self.folder.file(*base, "log"), OpenMode::CreateNew)?;
             self.removed = true;
         }
+
         present.extend(&missing);
         present.sort_unstable();
         self.emptied = missing;
@@ -116,6 +124,7 @@ impl LogLoader<'_> {
             false,
             self.options.now_ms,
         )?;
+
         Ok(opened.is_some_and(|segment| matches!(segment.find(end, Waiting::ForDisk), Ok(None))))
     }
 
@@ -124,6 +133,7 @@ impl LogLoader<'_> {
         if first <= self.options.log_start_offset {
             return false;
         }
+
         // A backup may have these keys, and would follow the start of its log.
         let config = &self.options.config;
         let topic = &self.options.topic_partition.topic;
@@ -133,6 +143,7 @@ impl LogLoader<'_> {
         {
             return true;
         }
+
         // Readers of a tiered log find them in the bucket.
         let is_tiered = self.has_start_file || self.options.config.remote_storage_enable;
         if !self.options.has_other_replicas && !is_tiered {
@@ -143,6 +154,7 @@ impl LogLoader<'_> {
                 "the oldest segments of the only replica are missing; the log now begins behind them"
             );
         }
+
         self.options.has_other_replicas
     }
 
@@ -156,6 +168,7 @@ impl LogLoader<'_> {
                 last_offset = next_base.0 - 1,
                 "records are missing, although they were once synced to the disk"
             );
+
             self.damage.add_unreadable(end..next_base);
         }
     }
@@ -177,6 +190,7 @@ impl LogLoader<'_> {
                 last_offset = synced_end.0 - 1,
                 "the last records are missing, although they were once synced to the disk"
             );
+
             self.damage.add_lost_end(end..synced_end);
         }
     }
@@ -191,6 +205,7 @@ impl LogLoader<'_> {
     ) -> io::Result<()> {
         self.damage.forget_before(offsets.start);
         self.damage.remove_holes(&(offsets.end..Offset(i64::MAX)));
+
         for (at, segment) in segments.iter().enumerate() {
             if self
                 .damage
@@ -204,6 +219,7 @@ impl LogLoader<'_> {
                     .apply_to(&mut self.damage);
             }
         }
+
         // An index of aborted transactions may lack those whose markers are in a hole.
         for hole in self.damage.holes_mut() {
             let count = segments
@@ -213,6 +229,7 @@ impl LogLoader<'_> {
                 .first_open_transaction();
             hole.undecided_from = open.unwrap_or(hole.offsets.start);
         }
+
         Ok(())
     }
 }

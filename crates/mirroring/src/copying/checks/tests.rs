@@ -11,6 +11,7 @@ fn batch(offset: i64, epoch: i32, value: &str) -> Vec<u8> {
     for _ in 0..2 {
         builder.record(1, None, Some(value.as_bytes()), &[]);
     }
+
     let bytes = builder.build();
     [
         &header(&bytes).patched_prefix(offset, epoch),
@@ -33,6 +34,7 @@ fn source_that_has_lost_records_allows_a_truncation_only_if_its_epochs_go_on() {
         truncation_limit: Offset(40),
         own_start: Some(Offset(10)),
     };
+
     for (current, start, (epoch, end), expected) in [
         (3, 0, (3, 100), None),
         (5, 120, (3, 120), None),
@@ -123,6 +125,7 @@ fn batches_are_taken_up_to_the_first_that_does_not_fit() {
 fn damaged_count_of_offsets_does_not_skip_the_next_records() {
     let mut damaged = batch(10, 1, "a");
     damaged[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&257_i32.to_be_bytes());
+
     let continues_at = |end| Failure::damaged(Offset(end), &damaged, Offset(1000)).recovery_offset;
     assert_eq!(
         [continues_at(10), continues_at(12)],
@@ -153,6 +156,7 @@ fn gaps_before_and_between_batches_are_found() {
 fn single_gap_is_no_sign_of_compaction() {
     let batches = [batch(10, 1, "a"), batch(12, 1, "b"), batch(20, 1, "c")].concat();
     assert!(looks_compacted(&batches, Offset(7)) && !looks_compacted(&batches, Offset(10)));
+
     let found = |end| {
         batch_behind_gap(&batches, Offset(end)).map(|(position, it)| (position, it.base_offset))
     };

@@ -36,17 +36,21 @@ impl LanePartition {
         if let Some(obstacle) = partition.mirror_obstacle() {
             return Err(CopyError::Transient(obstacle.to_owned()));
         }
+
         if partition.high_watermark() >= cursor.uncommitted.0 {
             cursor.uncommitted = (cursor.end, 0);
         }
+
         if cursor.uncommitted.1 >= UNCOMMITTED_BYTES_MAX {
             cursor.source_offsets = None;
             return Ok(None);
         }
+
         let doubted = cursor
             .doubted
             .and_then(|it| BatchHeader::decode(&it).ok())
             .map(|it| Offset(it.last_offset()));
+
         Ok(cursor.gap_end.or(doubted).or(Some(
             cursor.end.plus(-i64::from(cursor.unconfirmed.is_some())),
         )))
@@ -62,6 +66,7 @@ impl LanePartition {
         if answer.error_code != 0 {
             return Err(CopyError::Refused(answer.error_code));
         }
+
         let led = &self.route.led;
         let image = shared.image.load_full();
         let (Some(cursor), Some(topic)) =
@@ -69,8 +74,10 @@ impl LanePartition {
         else {
             return Err(MirrorError::Outdated.into());
         };
+
         let source_end = Offset(answer.high_watermark.clamp(0, OFFSET_MAX));
         let begins_response = cursor.unconfirmed.is_none();
+
         // A topic keeps an empty policy even if its source compacts again.
         let may_compact = || {
             led.partition.config().cleanup_policy.compact
@@ -80,12 +87,14 @@ impl LanePartition {
         let Some(mut records) = cursor.new_records(fetched, source_end, may_compact)? else {
             return Ok(());
         };
+
         if let Some(start) = cursor.gap_end {
             if records.is_empty() && source_end > start {
                 // The source may need a smaller fetch.
                 cursor.source_offsets = Some(Offset(0)..source_end);
                 return Ok(());
             }
+
             // The start of the source may lie within a batch.
             let first = batch_headers(&records)
                 .next()
@@ -93,11 +102,13 @@ impl LanePartition {
             cursor.end = led.pass_gap(cursor.end, first).await?;
             cursor.gap_end = None;
         }
+
         if !records.is_empty() {
             self.fetch_size.on_records(sent_at);
         } else if cursor.doubted.is_some() {
             return Ok(());
         }
+
         let doubted = cursor.doubted.take();
         // Another batch has the offsets that the doubted one claims.
         let misplaced = doubted.filter(|header| !records.starts_with(header));
@@ -108,11 +119,13 @@ impl LanePartition {
             }
             records = Bytes::copy_from_slice(&header);
         }
+
         // The log finds a wrong checksum first, so that no healthy batch is verified twice.
         let overlaps = batch_headers(&records)
             .next()
             .is_some_and(|first| first.base_offset < cursor.end.0);
         let is_corrupt = (self.errors > 0 || overlaps) && begins_with_corrupt_batch(&records);
+
         // No checksum covers the length or the leader epoch of a batch. A source never cuts its first batch short.
         let is_cut_short = begins_response
             && (1..self.fetch_size.bytes().unsigned_abs() as usize).contains(&records.len());
@@ -127,12 +140,14 @@ impl LanePartition {
             }
             other => other,
         };
+
         let mut found = if is_corrupt || misplaced.is_some() {
             (0, Some(BatchObstacle::Malformed))
         } else {
             inspect()
         };
         let gap = led.unexplained_gap(shared, cursor.end, &records[..found.0]);
+
         // A response ends with its segment, so a gap before its last batch may be a wrong offset.
         match doubtful_batch(&records, found.0, cursor.end) {
             Some((0, header)) if header.last_offset() >= source_end.0 => {
@@ -144,9 +159,11 @@ impl LanePartition {
             Some((position @ 1.., _)) => found = (position, None),
             _ => {}
         }
+
         if let Some((position @ 1.., _)) = gap {
             found = (position, None);
         }
+
         match found {
             (0, None) => {}
             (0, Some(obstacle)) => {
@@ -164,6 +181,7 @@ impl LanePartition {
             (size_bytes, obstacle) => {
                 let batches = records.slice(..size_bytes);
                 let was_empty = led.partition.reader().log_start_offset() == cursor.end;
+
                 if let Some((0, next)) = gap {
                     cursor.end = led
                         .meet_gap(
@@ -175,6 +193,7 @@ impl LanePartition {
                         )
                         .await?;
                 }
+
                 if was_empty {
                     led.progress.lock().empty_at = Some(sent_at);
                 } else if overlaps {
@@ -184,17 +203,20 @@ impl LanePartition {
                 {
                     return Err(CopyError::Failed(Failure::compacted(cursor.end)));
                 }
+
                 let end = led
                     .append(shared, cursor.end, batches.clone(), source_end)
                     .await?;
                 led.log_gaps(std::mem::replace(&mut cursor.end, end), &batches);
                 cursor.uncommitted.1 += size_bytes;
+
                 // Kafka passes over a batch whose offset is too low, unless the fetch begins with the one before it.
                 if obstacle == Some(BatchObstacle::Malformed) {
                     return Err(damaged_batch(cursor.end));
                 }
             }
         }
+
         // This log deletes records by that start, so one that no log can have does not count.
         let source_start = Offset(answer.log_start_offset);
         let source_start = if source_start <= source_end {
@@ -204,6 +226,7 @@ impl LanePartition {
         };
         cursor.source_offsets = Some(source_start..source_end);
         self.confirm(sent_at);
+
         Ok(())
     }
 
@@ -221,6 +244,7 @@ impl LanePartition {
                 .progress
                 .lock()
                 .confirm(*end, source.end, sent_at);
+
             if *end >= source.end || uncommitted.1 > 0 {
                 self.errors = 0;
             }
@@ -245,6 +269,7 @@ impl Cursor {
         let Some(own) = self.unconfirmed else {
             return Ok(Some(records));
         };
+
         let known_bytes = match BatchHeader::decode_complete(&records) {
             Ok(Some(first)) if is_same_batch(&own, &first, is_compacted()) => {
                 if first.base_offset == own.base_offset {
@@ -258,6 +283,7 @@ impl Cursor {
             Ok(None) => return Ok(None),
             Ok(Some(_)) | Err(_) => return Err(CopyError::Failed(Failure::replaced(self.end))),
         };
+
         self.unconfirmed = None;
         Ok(Some(records.slice(known_bytes..)))
     }
@@ -272,11 +298,13 @@ impl LedPartition {
             progress,
             ..
         } = self;
+
         let due = || {
             progress
                 .lock()
                 .due_start(start, *shared.offsets_read_at.lock(), Instant::now())
         };
+
         if start > partition.reader().log_start_offset()
             && copied_topic(&shared.image.load(), partition.key())
                 .is_some_and(MirrorTopic::follows_log_start)
@@ -342,6 +370,7 @@ impl LedPartition {
                 "The source returns no records for offset {end}."
             )));
         }
+
         let has_open_transaction = self.partition.reader().last_stable_offset(end) < end;
         self.pass_damage_or_fail(
             shared,
@@ -357,9 +386,11 @@ impl LedPartition {
         if self.partition.config().cleanup_policy.compact || shows_compaction(batches) {
             return;
         }
+
         let mut progress = self.progress.lock();
         for gap in gaps(batches, end).take(LOGGED_GAPS_MAX - progress.logged_gaps) {
             progress.logged_gaps += 1;
+
             tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
                 first_offset = gap.start.0,
@@ -387,6 +418,7 @@ impl LedPartition {
         {
             return appended;
         }
+
         let partition = Arc::clone(&self.partition);
         let workers = Arc::clone(&shared.environment.workers);
         let append =
@@ -407,8 +439,10 @@ impl LedPartition {
                     .saturating_sub(topic.complete_at_ms),
             )
         };
+
         let config = self.partition.config();
         let age = self.progress.lock().consistent_at().map(|at| at.elapsed());
+
         // The first copy also finds the gaps of a topic that is no longer compacted.
         (config.cleanup_policy.compact || topic.has_caught_up)
             && age.unwrap_or_else(stored_age) >= time(config.delete_retention_ms)

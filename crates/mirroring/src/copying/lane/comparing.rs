@@ -37,11 +37,13 @@ fn log_end(led: &LedPartition, image: &Image) -> Result<LogEnd, CopyError> {
     if led.partition.mirror_epoch() != Some(led.leader_epoch) {
         return Err(CopyError::Transient("The leader is not ready.".to_owned()));
     }
+
     let reader = led.partition.reader();
     let offset = led.partition.reader().log_end_offset();
     let unreadable = |error| CopyError::Transient(format!("The log cannot be read: {error}."));
     let batch = led.partition.batch_before(offset).map_err(unreadable)?;
     let topic = image.mirrors().topic(led.partition.topic_id());
+
     Ok(LogEnd {
         offset,
         epoch: reader
@@ -70,6 +72,7 @@ impl Lane {
                 .topic(id)
                 .is_some_and(|it| it.is_reversed && !it.has_caught_up)
         };
+
         let partitions = keys
             .iter()
             .filter(|key| is_new(key.0))
@@ -80,6 +83,7 @@ impl Lane {
         if partitions.is_empty() {
             return Ok(BTreeSet::new());
         }
+
         let copied = RETENTION_LIMITS
             .into_iter()
             .filter(|name| self.source.config().copies_topic_config(name));
@@ -93,6 +97,7 @@ impl Lane {
             resources: resources.collect(),
             ..Default::default()
         };
+
         let results = connection.request(&request).await?.results;
         let differing = results.iter().filter_map(|result| {
             let partition = partitions.get(&result.resource_name)?;
@@ -100,10 +105,12 @@ impl Lane {
                 .configs
                 .iter()
                 .filter_map(|it| Some((&it.name, it.value.as_ref()?)));
+
             values
                 .any(|(name, value)| keeps_more(name, value, &partition.config()))
                 .then(|| partition.topic_id())
         });
+
         Ok(differing.collect())
     }
 
@@ -118,6 +125,7 @@ impl Lane {
             .iter()
             .map(|key| Arc::clone(&self.partitions[key].route.led))
             .collect();
+
         let image = self.shared.image.load_full();
         let pool = Arc::clone(&led[0].partition.directory().pools().reads);
         let ends: Vec<_> = pool
@@ -127,6 +135,7 @@ impl Lane {
                     .collect()
             })
             .await;
+
         let (for_starts, for_epochs) = self.comparing_requests(&ends);
         // In this order, no epoch has been forgotten beyond the start that is returned.
         let (epochs, starts) = tokio::try_join!(
@@ -136,6 +145,7 @@ impl Lane {
         let key_of = |name: &str, index| Some((*self.by_name.get(name)?, PartitionIndex(index)));
         let mut start_of = BTreeMap::new();
         let mut epoch_of = BTreeMap::new();
+
         for topic in starts.topics {
             start_of.extend(
                 topic
@@ -144,6 +154,7 @@ impl Lane {
                     .map(|it| (key_of(&topic.name, it.partition_index), it)),
             );
         }
+
         for topic in epochs.topics {
             epoch_of.extend(
                 topic
@@ -152,11 +163,13 @@ impl Lane {
                     .map(|it| (key_of(&topic.topic, it.partition), it)),
             );
         }
+
         let now = Instant::now();
         for (key, own) in ends {
             let Some(partition) = self.partitions.get_mut(&key) else {
                 continue;
             };
+
             let step = match (own, start_of.get(&Some(key)), epoch_of.get(&Some(key))) {
                 (Err(error), ..) => Err(error),
                 _ if unsettled.contains(&key.0) => Err(CopyError::Transient(
@@ -173,8 +186,10 @@ impl Lane {
                 }
                 _ => Err(CopyError::Transient("The source does not tell the offsets of the partition.".to_owned())),
             };
+
             self.settle(key, step, now);
         }
+
         Ok(())
     }
 
@@ -189,6 +204,7 @@ impl Lane {
             timeout_ms,
             ..ListOffsetsRequest::default()
         };
+
         let mut for_epochs = OffsetForLeaderEpochRequest {
             replica_id: CONSUMER,
             topics: Vec::new(),
@@ -202,6 +218,7 @@ impl Lane {
                     .and_then(|own| own.epoch)
                     .map_or(i32::MAX, |epoch| epoch.0);
                 let leader_epoch = last.min(current_leader_epoch);
+
                 (
                     ListOffsetsPartition {
                         partition_index: *index,
@@ -215,6 +232,7 @@ impl Lane {
                     },
                 )
             });
+
             let (starts, epochs) = questions.unzip();
             let ((id, _), _) = &topic[0];
             let (name, _) = self.at_source(id.0);
@@ -222,11 +240,13 @@ impl Lane {
                 name: name.clone(),
                 partitions: starts,
             });
+
             for_epochs.topics.push(OffsetForLeaderTopic {
                 topic: name,
                 partitions: epochs,
             });
         }
+
         (for_starts, for_epochs)
     }
 }
@@ -244,6 +264,7 @@ impl LanePartition {
                 "The leader at the source is older than the last record.".to_owned(),
             ));
         }
+
         let led = &self.route.led;
         let own_end_of = |epoch| {
             led.partition
@@ -251,9 +272,11 @@ impl LanePartition {
                 .end_offset_for_epoch(epoch)
                 .map(|(_, end)| end)
         };
+
         if let Err(failure) = compare_epochs(own, source, own_end_of) {
             return Err(CopyError::Failed(led.with_open_transactions(failure).await));
         }
+
         let gap_end = (own.offset < source.start && led.may_pass_gap(shared, own.offset))
             .then_some(source.start);
         let end = if own.offset < source.start && gap_end.is_none() {
@@ -266,10 +289,12 @@ impl LanePartition {
         } else {
             own.offset
         };
+
         // Nothing is fetched onto a full disk, and only deletions make room there.
         if led.partition.directory().is_almost_full() {
             led.follow_start(shared, source.start);
         }
+
         let unconfirmed = own
             .batch
             .filter(|it| end > source.start && !is_for_skipped_offsets(it));
@@ -281,6 +306,7 @@ impl LanePartition {
             gap_end,
             doubted: None,
         });
+
         Ok(())
     }
 }
@@ -293,6 +319,7 @@ impl LedPartition {
         if failure.cause != MirrorFailureCause::Diverged || cut == Offset(0) {
             return failure;
         }
+
         let find = move || {
             let reader = partition.reader();
             if reader.is_remote(cut) {
@@ -301,6 +328,7 @@ impl LedPartition {
                 reader.open_transaction_at(cut).ok()
             }
         };
+
         match self.partition.directory().pools().reads.run(find).await {
             Some(None) => {}
             Some(Some(first)) => {
@@ -313,6 +341,7 @@ impl LedPartition {
                     " The source decides anew about any transaction that is open there."
             }
         }
+
         failure
     }
 }

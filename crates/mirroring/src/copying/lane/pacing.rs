@@ -57,10 +57,13 @@ mod tests {
         size.on_starved(now);
         size.on_records(now);
         assert_eq!(size.bytes(), 8 << 20);
+
         (0..9).for_each(|_| size.on_starved(now));
         assert_eq!(size.bytes(), SIZE_BYTES_MIN);
+
         (0..9).for_each(|_| size.on_records(now + HOLD_TIME));
         assert_eq!(size.bytes(), 32 << 20);
+
         let mut small = FetchSize::new(1000);
         small.on_starved(now);
         assert_eq!(small.bytes(), 1000);

@@ -23,6 +23,7 @@ impl Lane {
             if !self.suspects.contains(key) || self.partitions[key].cursor.is_none() {
                 continue;
             }
+
             let connection = match open.take() {
                 Some(connection) => connection,
                 None => self.source.connect(self.leader).await?,
@@ -45,6 +46,7 @@ impl Lane {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(())
     }
 
@@ -69,6 +71,7 @@ impl Lane {
                 partition_max_bytes: 1,
                 ..FetchPartition::default()
             }];
+
             let topics = vec![FetchTopic {
                 topic: topic.clone(),
                 topic_id,
@@ -83,6 +86,7 @@ impl Lane {
                 .request_at_most(self.fetch_version_max(), &request)
                 .await?;
         }
+
         Ok(())
     }
 }

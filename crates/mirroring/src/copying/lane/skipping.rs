@@ -40,6 +40,7 @@ impl LedPartition {
             .recovery(&image)
             .map(|it| it.cause)
             .filter(|it| *it == MirrorFailureCause::Overtaken);
+
         cause.is_some_and(|cause| cause.keeps_records(has_own_retention, is_compacted))
             && !self.is_empty_at(end)
             && !self.progress.lock().has_caught_up()
@@ -64,11 +65,14 @@ impl LedPartition {
     ) -> Option<(usize, BatchHeader)> {
         let policy = self.partition.config().cleanup_policy;
         let reader = self.partition.reader();
+
         if policy.compact || !policy.delete || !has_gap(batches, end) {
             return None;
         }
+
         let mut progress = self.progress.lock();
         progress.has_seen_compaction |= looks_compacted(batches, end);
+
         let was_compacted =
             progress.has_seen_compaction || reader.cleaned_end() > reader.local_log_start_offset();
         batch_behind_gap(batches, end).filter(|_| {
@@ -87,12 +91,14 @@ impl LedPartition {
     ) -> Result<Offset, CopyError> {
         let image = shared.image.load_full();
         let topic = copied_topic(&image, self.partition.key()).ok_or(MirrorError::Outdated)?;
+
         let is_planned = |it: &MirrorFailure| {
             (it.cause, it.recovery_offset) == (failure.cause, failure.recovery_offset)
         };
         if failure.recovery_offset <= end || !self.recovery(&image).is_some_and(is_planned) {
             return Err(CopyError::Failed(failure));
         }
+
         let epoch = BatchHeader::decode(bytes)
             .ok()
             .map(|header| LeaderEpoch(header.partition_leader_epoch));
@@ -104,6 +110,7 @@ impl LedPartition {
                 false,
             )
             .await?;
+
         passed.ok_or(CopyError::Failed(failure))
     }
 
@@ -125,6 +132,7 @@ impl LedPartition {
             let topic_partition = self.partition.topic_partition();
             tracing::warn!(%topic_partition, from = end.0, to = to.0, "a mirror skips offsets, and keeps its records");
         }
+
         Ok(passed)
     }
 
@@ -143,6 +151,7 @@ impl LedPartition {
             let progress = self.progress.lock();
             (progress.has_caught_up(), progress.empty_at.is_some())
         };
+
         // Kafka Streams often deletes these records within a round trip.
         let name = &self.partition.topic_partition().topic;
         let is_purged = topic.follows_log_start()
@@ -160,14 +169,17 @@ impl LedPartition {
                     && (is_empty || (was_empty && topic.follows_log_start()))
             }
         };
+
         if !is_permitted {
             return Err(CopyError::Failed(failure));
         }
+
         if end.0 > 0 && !is_purged {
             let topic_partition = self.partition.topic_partition();
             let to = failure.recovery_offset.0;
             tracing::warn!(%topic_partition, to, reason = failure.message, "a mirror that has not caught up yet skips offsets");
         }
+
         let partition = Arc::clone(&self.partition);
         let at = MirrorPosition {
             leader_epoch: self.leader_epoch,

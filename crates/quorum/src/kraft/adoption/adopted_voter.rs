@@ -39,6 +39,7 @@ impl AdoptedVoter {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             other => other?,
         };
+
         let malformed = || {
             let reason = format!("{} is malformed: restore it from a backup", path.display());
             io::Error::new(io::ErrorKind::InvalidData, reason)
@@ -53,6 +54,7 @@ impl AdoptedVoter {
             Some((name.clone(), i16::try_from(level.as_i64()?).ok()?))
         };
         number("version").filter(|version| *version == 0)?;
+
         Some(Self {
             last: log_id(number("lastEpoch")?, number("lastOffset")?),
             last_written_at_ms: file.get("lastTimestamp")?.as_i64()?,
@@ -77,6 +79,7 @@ impl AdoptedVoter {
             "highestLevels": self.highest_levels, "kafkaCommittedInEpoch": self.kafka_committed_in,
             "finalized": self.is_finalized
         });
+
         disk.replace_file(&folder.join(FILE), format!("{file}\n").as_bytes())
     }
 

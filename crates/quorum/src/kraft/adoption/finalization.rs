@@ -53,9 +53,11 @@ impl Finalization {
             }
             Owner::Kafka | Owner::Nobody | Owner::StoreMissing => None,
         };
+
         let Some(adopted) = adopted else {
             return Err(AdoptionError::NothingToFinalize(folder).into());
         };
+
         if !adopted.is_finalized {
             let OwnLog { end, committed, .. } = OwnLog::read(disk, &folder, open_store)?;
             // Registrations from before the adoption, or from before Apache Kafka has led again, are out of date.
@@ -67,6 +69,7 @@ impl Finalization {
                     .and_then(|committed| committed.contents.image.controller(*id));
                 registration.is_some_and(|it| it.features.contains_key(READABLE_RECORDS.0))
             };
+
             let others: Vec<i32> = end
                 .contents
                 .membership
@@ -74,10 +77,12 @@ impl Finalization {
                 .map(|voter| voter.id)
                 .filter(|id| !runs_dohle(id))
                 .collect();
+
             if !others.is_empty() {
                 return Err(AdoptionError::UnconvertedVoters(others).into());
             }
         }
+
         Ok(Self {
             disk: Arc::clone(disk),
             folder,
@@ -103,8 +108,10 @@ impl Finalization {
             }
             .write(&*self.disk, &self.folder)?;
             remove_folder(&*self.disk, &self.folder.join(KEPT_FOLDER))?;
+
             self.disk.sync_directory(&self.folder)
         };
+
         Ok(steps().map_err(QuorumError::storage(&self.folder))?)
     }
 }

@@ -71,6 +71,7 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
         .map(|entry| entry.name)
         .collect();
     let mut translator = Translator::default();
+
     if let Some(((end, epoch), name)) = names
         .iter()
         .filter_map(|name| Some((parse_position(name)?, name)))
@@ -80,6 +81,7 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
         let (Ok(end), Ok(epoch)) = (i64::try_from(end), i32::try_from(epoch)) else {
             return Err(AdoptionError::damaged(&path, "its position is too large"));
         };
+
         let mut batches = Vec::new();
         for_each_batch(disk, &path, &mut |_, batch| {
             batches.push(batch);
@@ -88,6 +90,7 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
         translator = Translator::from_checkpoint(end, epoch, &batches)
             .map_err(|error| refusal(&path, error))?;
     }
+
     let checkpoint = KafkaMetadata::of(&translator);
     let checkpoint_epoch = translator.epoch();
 
@@ -97,6 +100,7 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
             .parse::<i64>()
             .ok()
     };
+
     let segments: Vec<(i64, &String)> = names
         .iter()
         .filter_map(|name| Some((base_offset(name)?, name)))
@@ -110,6 +114,7 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
         {
             continue;
         }
+
         let path = folder.join(name);
         for_each_batch(disk, &path, &mut |header, batch| {
             // A follower that has received a checkpoint may have ended before it removed its diverging log.
@@ -120,18 +125,21 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
                         .map_err(|error| refusal(&path, error))?,
                 );
             }
+
             Ok(())
         })?;
     }
 
     let end = KafkaMetadata::of(&translator)
         .ok_or_else(|| AdoptionError::damaged(folder, "there are no records"))?;
+
     if translator.is_in_transaction() {
         return Err(AdoptionError::OpenTransaction);
     }
     if translator.is_migrating() {
         return Err(AdoptionError::Migrating);
     }
+
     // Another metadata.version may give the same records another meaning.
     if let Some((feature, level)) = end.lowered.get_key_value(features::METADATA_VERSION) {
         return Err(AdoptionError::Level(ReplayError::FeatureLevel {
@@ -139,6 +147,7 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
             level: *level,
         }));
     }
+
     Ok(KafkaLog {
         checkpoint,
         batches,
@@ -159,6 +168,7 @@ fn for_each_batch(
     while let Some((header, batch)) = batches.next().map_err(AdoptionError::storage(path))? {
         take(header, batch)?;
     }
+
     Ok(())
 }
 

@@ -24,6 +24,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<KafkaVote> {
             .collect::<Option<_>>()?,
         None => Vec::new(),
     };
+
     Some(KafkaVote {
         epoch: state.get("leaderEpoch")?.as_u64()?,
         voters,
@@ -53,6 +54,7 @@ fn format(leader: i32, voters: &[i32], epoch: u64, kraft_version: i16) -> String
             "data_version": 1
         })
     };
+
     state.to_string()
 }
 
@@ -70,6 +72,7 @@ mod tests {
                 voters: vec![1, 3]
             })
         );
+
         let second = br#"{"leaderId":1,"leaderEpoch":2,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#;
         assert_eq!(
             parse(second),
@@ -92,6 +95,7 @@ mod tests {
                 voters: Vec::new()
             })
         );
+
         for damaged in [&b""[..], b"{", b"{}", b"\"text\"", br#"{"leaderEpoch":-1}"#] {
             assert_eq!(parse(damaged), None);
         }

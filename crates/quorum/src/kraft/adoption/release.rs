@@ -192,6 +192,7 @@ impl Release {
             }
             Owner::Nobody => return Err(ReleaseError::Empty(folder)),
         };
+
         Ok(Self {
             disk: Arc::clone(disk),
             folder,
@@ -213,14 +214,17 @@ impl Release {
         let steps = || {
             if let Some(found) = &self.found {
                 self.prepare(found)?;
+
                 let release = self.folder.join(RELEASE_FOLDER);
                 self.disk
                     .rename(&self.folder.join(STORE_FOLDER), &release.join(STORE_FOLDER))?;
                 self.disk.sync_directory(&release)?;
                 self.disk.sync_directory(&self.folder)?;
             }
+
             self.complete()
         };
+
         steps().map_err(|source| {
             QuorumError::Storage {
                 path: self.folder.clone(),
@@ -236,7 +240,9 @@ impl Release {
         for leftover in [&release, &self.folder.join(ADOPTION_FOLDER)] {
             remove_folder(&**disk, leftover)?;
         }
+
         disk.create_directories(&release)?;
+
         match &found.checkpoint {
             Some(Checkpoint {
                 records,
@@ -255,7 +261,9 @@ impl Release {
             }
             None => copy_files(&**disk, &self.folder.join(KEPT_FOLDER), &release)?,
         }
+
         disk.replace_file(&release.join(KAFKAS_VOTE), &found.vote)?;
+
         // Without this mark, which earlier releases wrote only at an adoption, nothing would tell that the next step
         // was interrupted.
         disk.replace_file(&self.folder.join(KAFKAS_VOTE), OWNED)?;
@@ -267,6 +275,7 @@ impl Release {
         let disk = &self.disk;
         let folder = &self.folder;
         let release = folder.join(RELEASE_FOLDER);
+
         let vote = folder.join(KAFKAS_VOTE);
         let has_vote = quorum_state::parse(&disk.read_to_end(&vote)?).is_some();
         if !has_vote {
@@ -274,7 +283,9 @@ impl Release {
                 let reason = format!("the checkpoint in {} is missing", release.display());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
+
             replace_files(&**disk, &release, folder)?;
+
             // Apache Kafka 4.3 reads this file at every start and fails at the voters in it. It needs the file only for
             // an empty log.
             if let (None, Some(metadata_directory)) =
@@ -282,12 +293,15 @@ impl Release {
             {
                 NewCluster::remove(&**disk, metadata_directory)?;
             }
+
             disk.replace_file(&vote, &disk.read_to_end(&release.join(KAFKAS_VOTE))?)?;
         }
+
         // The folder of this release goes last, because it shows that something is left to do.
         for path in [folder.join(KEPT_FOLDER), release] {
             remove_folder(&**disk, &path)?;
         }
+
         Ok(())
     }
 }
@@ -306,6 +320,7 @@ fn find(
         Some(_) => return Err(ReleaseError::CombinedNodes(vec![replica.id])),
         None => {}
     }
+
     // The metadata as it was adopted, unless this broker has founded the cluster.
     let kept = folder.join(KEPT_FOLDER);
     let kafkas = disk
@@ -313,6 +328,7 @@ fn find(
         .map_err(QuorumError::storage(folder))?
         .map(|_| kafkas_log::read(disk, &kept))
         .transpose()?;
+
     // The log of the only voter is committed to its end.
     let OwnLog {
         end: Prefix { last, contents },
@@ -325,18 +341,21 @@ fn find(
             .get_node(&voter)
             .map_or(voter, |member| member.identify(voter))
     };
+
     let voters: BTreeSet<ReplicaKey> = contents.membership.voter_ids().map(identify).collect();
     if voters != BTreeSet::from([replica]) {
         return Err(
             AdoptionError::Voters(voters.into_iter().map(|voter| voter.id).collect()).into(),
         );
     }
+
     let image = &*contents.image;
     let others: Vec<i32> = image
         .brokers()
         .map(|broker| broker.id.0)
         .filter(|id| *id != replica.id)
         .collect();
+
     if !others.is_empty() {
         return Err(AdoptionError::OtherBrokers(others).into());
     }
@@ -346,12 +365,14 @@ fn find(
     if let Some(mirror) = image.mirrors().all().next() {
         return Err(ReleaseError::Mirror(mirror.name.clone()));
     }
+
     if let Some(topic) = image
         .topics()
         .find(|topic| image.mirrors().is_read_only(topic.id))
     {
         return Err(ReleaseError::ReadOnlyTopic(topic.name.to_string()));
     }
+
     // Apache Kafka takes broker epochs from offsets, and they must grow.
     let end_offset = (last.index + 1).max(u64::try_from(image.next_broker_epoch()).unwrap_or(0));
     let is_at_least_4_4 = target.is_at_least_4_4.unwrap_or_else(|| {
@@ -360,10 +381,12 @@ fn find(
                 .as_ref()
                 .is_some_and(|kafkas| was_written_by_4_4(&kafkas.image))
     });
+
     let networks = networks(image);
     if !is_at_least_4_4 && features::has_cidr_hosts(image) && !networks.is_empty() {
         return Err(ReleaseError::Networks(networks.into_iter().collect()));
     }
+
     let summary = ReleasedMetadata {
         end_offset,
         epoch,
@@ -380,6 +403,7 @@ fn find(
             own_setting(scope_of(resource), name).is_some()
         }),
     };
+
     let quorum = match kafkas {
         Some(kafkas) if kafkas.quorum.kraft_version > 0 => kafkas.quorum,
         _ if target.has_dynamic_quorum || features::has_upgraded_quorum(image) => {
@@ -387,6 +411,7 @@ fn find(
         }
         _ => KafkaQuorum::default(),
     };
+
     let vote = quorum_state::of_former_leader(replica.id, epoch, quorum.kraft_version).into_bytes();
     let checkpoint = Checkpoint {
         records: records(image, &summary),
@@ -394,6 +419,7 @@ fn find(
         last_decided_at_ms: contents.last_decided_at_ms,
         quorum,
     };
+
     Ok(ReleaseSource {
         checkpoint: Some(checkpoint),
         vote,
@@ -415,6 +441,7 @@ fn dynamic_quorum(replica: ReplicaKey, target: &ReleaseTarget) -> KafkaQuorum {
         version: 0,
         voters: vec![snapshot::voter(&replica, &target.endpoints)],
     };
+
     KafkaQuorum {
         kraft_version: 1,
         voters: Some(voters),
@@ -430,6 +457,7 @@ fn changed_levels(
 ) -> Vec<(String, i16, i16)> {
     let level = |image: &Image, name: &str| image.feature_level(name).unwrap_or(0);
     let mut levels: BTreeMap<&str, i16> = image.features().collect();
+
     if let Some(kafkas) = kafkas {
         // Earlier releases turned these off when they adopted a folder.
         for name in [SHARE_VERSION, STREAMS_VERSION] {
@@ -437,12 +465,14 @@ fn changed_levels(
                 .entry(name)
                 .or_insert_with(|| level(&kafkas.image, name));
         }
+
         let unchanged = kafkas
             .lowered
             .iter()
             .filter(|(name, _)| level(image, name) == level(&kafkas.image, name));
         levels.extend(unchanged.map(|(name, before)| (name.as_str(), *before)));
     }
+
     if !is_at_least_4_4 {
         // The levels above these add nothing else to a checkpoint than ACLs for networks and settings.
         for (name, highest) in [(METADATA_VERSION, KAFKA_4_3_LEVEL), (SHARE_VERSION, 1)] {
@@ -451,6 +481,7 @@ fn changed_levels(
                 .and_modify(|level| *level = (*level).min(highest));
         }
     }
+
     let changes = levels
         .into_iter()
         .map(|(name, new)| (name.to_owned(), level(image, name), new));
@@ -468,6 +499,7 @@ fn settings(
             .into_iter()
             .map(|(name, value)| (resource.clone(), name, value))
     });
+
     settings
         .filter(|(resource, name, _)| is_wanted(resource, name))
         .collect()
@@ -481,16 +513,19 @@ pub(super) fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
         own_settings,
         ..
     } = summary;
+
     let removed: BTreeSet<_> = removed_settings
         .iter()
         .chain(own_settings)
         .map(|(resource, name, _)| (resource.type_and_name(), name))
         .collect();
+
     let level = |(name, _, level): &(String, i16, i16)| FeatureLevelRecord {
         name: name.clone(),
         feature_level: *level,
     };
     let is_changed = |name: &str| changed_levels.iter().any(|(changed, ..)| changed == name);
+
     let reserved = [
         FOUNDING_RESOURCE.type_and_name(),
         REMOTE_STORAGE_RESOURCE.type_and_name(),
@@ -522,19 +557,23 @@ pub(super) fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
         MetadataRecord::RegisterController(_) => features::describes_controllers(image),
         _ => true,
     };
+
     let mut records: Vec<MetadataRecord> = image.to_records().into_iter().filter(is_part).collect();
     records.extend(changed_levels.iter().map(|changed| level(changed).into()));
+
     // The meaning of all others depends on metadata.version.
     records.sort_by_key(|record| match record {
         MetadataRecord::FeatureLevel(record) if record.name == METADATA_VERSION => 0,
         MetadataRecord::FeatureLevel(_) => 1,
         _ => 2,
     });
+
     records.iter().map(|record| frame(record, image)).collect()
 }
 
 fn frame(record: &MetadataRecord, image: &Image) -> Bytes {
     let mut writer = Writer::new();
+
     match record {
         MetadataRecord::RegisterBroker(body) => {
             write_frame(
@@ -555,6 +594,7 @@ fn frame(record: &MetadataRecord, image: &Image) -> Bytes {
         // All others in a checkpoint have a single version.
         _ => record.encode_frame(&mut writer),
     }
+
     writer.into_bytes()
 }
 

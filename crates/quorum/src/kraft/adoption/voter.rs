@@ -50,6 +50,7 @@ pub(super) fn find(
     let log = kafkas_log::read_log(disk, folder)?;
     check_voters(&log.end, &vote.voters, replica, config)?;
     check_image(&log.end)?;
+
     let epoch = vote.epoch.max(log.end.last.leader_id.term);
     let adopted = AdoptedVoter {
         last: log.end.last,
@@ -63,6 +64,7 @@ pub(super) fn find(
         kafka_committed_in: 0,
         is_finalized: false,
     };
+
     let metadata = log.end.clone();
     let converted =
         convert(log, config).map_err(|error| AdoptionError::damaged(folder, &error.to_string()))?;
@@ -98,8 +100,10 @@ fn check_voters(
                 last_used,
             });
         }
+
         configured.contains(&replica.id)
     };
+
     if is_voter {
         Ok(())
     } else {
@@ -115,10 +119,12 @@ fn check_image(end: &KafkaMetadata) -> Result<(), AdoptionError> {
             level: *level,
         }));
     }
+
     let level = end.image.feature_level(METADATA_VERSION).unwrap_or(0);
     if level < KAFKA_3_9_LEVEL {
         return Err(AdoptionError::EarlyMetadataVersion(level));
     }
+
     let kafkas = end
         .image
         .brokers()
@@ -127,6 +133,7 @@ fn check_image(end: &KafkaMetadata) -> Result<(), AdoptionError> {
     if !kafkas.is_empty() {
         return Err(AdoptionError::KafkaBrokers(kafkas));
     }
+
     check_no_topic_is_tiered(&end.image)
 }
 
@@ -134,6 +141,7 @@ fn check_image(end: &KafkaMetadata) -> Result<(), AdoptionError> {
 /// known to work.
 fn highest_levels(end: &KafkaMetadata, id: i32) -> BTreeMap<String, i16> {
     let registered = |name: &str| Some(end.image.controller(id)?.features.get(name)?.max);
+
     let present = |name: &str| {
         if name == KRAFT_VERSION {
             Some(end.quorum.kraft_version)
@@ -141,6 +149,7 @@ fn highest_levels(end: &KafkaMetadata, id: i32) -> BTreeMap<String, i16> {
             end.image.feature_level(name)
         }
     };
+
     let highest = |name: &str| registered(name).max(present(name)).unwrap_or(0);
     features::SUPPORTED
         .iter()
@@ -160,6 +169,7 @@ fn convert(
 ) -> io::Result<ConvertedLog> {
     let mut converted = ConvertedLog::default();
     let mut next = 0;
+
     if let Some(KafkaMetadata {
         image,
         last,
@@ -180,11 +190,14 @@ fn convert(
                 last_decided_at_ms: UNKNOWN_TIME,
             },
         ));
+
         next = last.index + 1;
     }
+
     for batch in batches {
         let term = u64::try_from(batch.epoch).map_err(io::Error::other)?;
         let last = u64::try_from(batch.last_offset).map_err(io::Error::other)?;
+
         // A log begins with a control batch, which has room for the voters of the configuration.
         let membership = match &batch.voters {
             Some(voters) => Some(logged_membership(voters)?),
@@ -205,6 +218,7 @@ fn convert(
                 records,
             }),
         };
+
         let blanks = (next..last).map(|index| (index, Payload::Blank));
         for (index, payload) in blanks.chain([(last, payload)]) {
             converted.entries.push((
@@ -215,8 +229,10 @@ fn convert(
                 }),
             ));
         }
+
         next = last + 1;
     }
+
     Ok(converted)
 }
 
@@ -233,11 +249,13 @@ fn with_dynamic_quorum(image: Arc<Image>) -> io::Result<Arc<Image>> {
             .into(),
         )
         .map_err(io::Error::other)?;
+
     Ok(replay.finish().to)
 }
 
 fn logged_membership(record: &VotersRecord) -> io::Result<Membership> {
     let voters = record.voters.iter().cloned().map(snapshot::founder);
+
     let member = |(key, endpoints): (ReplicaKey, _)| {
         (
             voter_key(key.id),
@@ -247,6 +265,7 @@ fn logged_membership(record: &VotersRecord) -> io::Result<Membership> {
             },
         )
     };
+
     membership(voters.map(member).collect())
 }
 
@@ -257,6 +276,7 @@ fn configured_membership(config: &ServerConfig) -> io::Result<Option<Membership>
         .iter()
         .map(|(id, endpoints)| (voter_key(id), Member::from(endpoints.clone())))
         .collect();
+
     (!voters.is_empty())
         .then(|| membership(members))
         .transpose()

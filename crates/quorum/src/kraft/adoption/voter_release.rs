@@ -42,6 +42,7 @@ pub(super) fn find(
     if adopted.is_finalized {
         return Err(ReleaseError::Finalized(folder.to_owned()));
     }
+
     let OwnLog {
         end,
         committed,
@@ -54,11 +55,14 @@ pub(super) fn find(
     if confirmed > end.last && !is_superseded {
         return Err(ReleaseError::LostEntries);
     }
+
     if end.last == adopted.last {
         return restore(disk, folder, config, &adopted, term, 0);
     }
+
     let voters = end.contents.membership.membership().get_joint_config();
     let is_alone = voters.iter().flatten().all(|voter| *voter == voter_key(id));
+
     if is_superseded {
         let kept = committed.filter(|committed| committed.last.index >= adopted.checkpoint_end);
         let kept_end = kept
@@ -70,6 +74,7 @@ pub(super) fn find(
             None => restore(disk, folder, config, &adopted, term, dropped),
         };
     }
+
     let committed_end = committed.map_or(0, |committed| committed.last.index + 1);
     if committed_end <= end.last.index && !is_alone {
         return Err(ReleaseError::Uncommitted {
@@ -77,10 +82,12 @@ pub(super) fn find(
             to: end.last.index,
         });
     }
+
     // Apache Kafka cannot count two sets of voters.
     if voters.len() > 1 {
         return Err(ReleaseError::ChangingVoters);
     }
+
     check_no_node_is_combined(&end.contents)?;
     check_no_broker_has_a_bucket(&end.contents.image)?;
     check_others_can_follow(&end.contents, id)?;
@@ -104,12 +111,14 @@ fn check_no_node_is_combined(contents: &snapshot::SnapshotContents) -> Result<()
             .controller(*id)
             .is_some_and(|it| it.features.contains_key(COMBINED_NODE.0))
     };
+
     let combined: Vec<i32> = contents
         .membership
         .voter_ids()
         .map(|voter| voter.id)
         .filter(is_combined)
         .collect();
+
     if combined.is_empty() {
         Ok(())
     } else {
@@ -142,14 +151,17 @@ fn check_others_can_follow(
                 .controller(*id)
                 .is_some_and(|it| it.features.contains_key(name))
         };
+
         *id != own_id && has(READABLE_RECORDS.0) && !has(WAY_BACK.0)
     };
+
     let voters: Vec<i32> = contents
         .membership
         .voter_ids()
         .map(|voter| voter.id)
         .filter(is_final)
         .collect();
+
     if voters.is_empty() {
         Ok(())
     } else {
@@ -164,6 +176,7 @@ fn check_fixed_voters(config: &ServerConfig, voters: &[i32]) -> Result<(), Relea
     if configured == voters {
         return Ok(());
     }
+
     Err(ReleaseError::OtherVoters {
         configured: Vec::from_iter(configured),
         voters: Vec::from_iter(voters),
@@ -186,10 +199,12 @@ fn restore(
             AdoptionError::damaged(&kept, "the log is not the one that was adopted").into(),
         );
     }
+
     let voters = super::read_vote(&**disk, &kept)?.voters;
     if kafkas.quorum.voters.is_none() && !voters.is_empty() {
         check_fixed_voters(config, &voters)?;
     }
+
     let (epoch, vote) = if term == adopted.epoch {
         (
             term,
@@ -202,12 +217,14 @@ fn restore(
             quorum_state::without_vote(&voters, term + 1, kafkas.quorum.kraft_version).into_bytes(),
         )
     };
+
     let summary = summary(
         &kafkas.image,
         &kafkas.last,
         epoch,
         ReleasedLog::Restored { dropped },
     );
+
     Ok(ReleaseSource {
         checkpoint: None,
         vote,
@@ -236,11 +253,13 @@ fn checkpoint(
             highest: highest(name),
         });
     }
+
     // Apache Kafka takes the next broker epoch from the end offset, and the controller keeps the epochs at or below
     // their entries.
     if u64::try_from(image.next_broker_epoch()).is_ok_and(|next| next > last.index + 1) {
         return Err(ReleaseError::BrokerEpochs);
     }
+
     let quorum = if features::has_upgraded_quorum(image) {
         KafkaQuorum {
             kraft_version: 1,
@@ -249,14 +268,17 @@ fn checkpoint(
     } else {
         KafkaQuorum::default()
     };
+
     let voters: Vec<i32> = contents
         .membership
         .voter_ids()
         .map(|voter| voter.id)
         .collect();
+
     if quorum.voters.is_none() {
         check_fixed_voters(config, &voters)?;
     }
+
     // Its vote in `term` may be spent, and Apache Kafka must not take any voter for the leader of that epoch.
     let vote = quorum_state::without_vote(&voters, term + 1, quorum.kraft_version).into_bytes();
     let summary = summary(image, last, term + 1, ReleasedLog::Checkpoint { dropped });
@@ -267,6 +289,7 @@ fn checkpoint(
         last_decided_at_ms,
         quorum,
     };
+
     Ok(ReleaseSource {
         checkpoint: Some(checkpoint),
         vote,
@@ -282,11 +305,13 @@ fn voters_record(membership: &StoredMembership) -> VotersRecord {
         .first()
         .into_iter()
         .flatten();
+
     let voter = |key| {
         membership
             .get_node(key)
             .map(|member| snapshot::voter(&member.identify(*key), &member.endpoints))
     };
+
     VotersRecord {
         version: 0,
         voters: keys.filter_map(voter).collect(),

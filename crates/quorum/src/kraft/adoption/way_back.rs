@@ -91,10 +91,12 @@ impl WayBack {
     /// afterwards.
     pub(crate) async fn settle(&self, raft: &Raft, metrics: &Metrics) {
         raft.runtime_config().elect(false);
+
         let mut is_releasable = false;
         let settled = async {
             loop {
                 let mut accepted = self.accepted_entries.write().await;
+
                 // The call fails only if the replica has stopped.
                 let state = raft.with_raft_state(|state| {
                     (
@@ -102,14 +104,17 @@ impl WayBack {
                         state.vote_ref().leader_id.term,
                     )
                 });
+
                 let Ok((Some(last), term)) = state.await else {
                     return;
                 };
+
                 // The library stores how far the log is committed before it applies the entries.
                 let is_committed = raft.metrics().borrow_watched().last_applied >= Some(last);
                 let adopted = self.adopted.lock().clone();
                 is_releasable =
                     is_committed || last == adopted.last || adopted.is_superseded(&last);
+
                 // A new leader may need this voter to commit its first entry, without which it could not be released
                 // itself.
                 let is_needed = last.leader_id.term < term && metrics.live_leader().is_some();
@@ -117,11 +122,13 @@ impl WayBack {
                     *accepted = AcceptedEntries::None;
                     return;
                 }
+
                 *accepted = AcceptedEntries::NeededForCommit;
                 drop(accepted);
                 sleep(SETTLING_CHECK).await;
             }
         };
+
         if timeout(SETTLING_MAX, settled).await.is_err() && !is_releasable {
             tracing::warn!(
                 "the end of the metadata log is not known to be committed. Before `dohle storage release`, start this controller \
@@ -149,9 +156,11 @@ impl KafkaWatch {
         let mut reported = None;
         loop {
             sleep(KAFKA_CHECK).await;
+
             if self.metrics.leads() || self.metrics.live_leader().is_some() {
                 continue;
             }
+
             let others = self
                 .metrics
                 .voter_endpoints()
@@ -164,11 +173,14 @@ impl KafkaWatch {
                 .iter()
                 .map(|(id, voter)| self.committed_in(*id, voter))
                 .collect();
+
             let found = join_all(asked).await.into_iter().flatten().max();
             let Some((epoch, leader)) = found.filter(|_| found > reported) else {
                 continue;
             };
+
             reported = found;
+
             match self.record(epoch).await {
                 Ok(()) => tracing::info!(
                     leader,
@@ -198,6 +210,7 @@ impl KafkaWatch {
                 .await?;
             self.way_back.adopted.lock().kafka_committed_in = epoch;
         }
+
         Ok(())
     }
 
@@ -209,6 +222,7 @@ impl KafkaWatch {
             leader_id,
             leader_epoch,
         } = answer.current_leader;
+
         // The leader may have become a voter after the end of this log.
         let leader = if leader_id == id {
             voter.clone()
@@ -222,6 +236,7 @@ impl KafkaWatch {
                 ..voter.clone()
             }
         };
+
         let (answer, _) = self.fetch(&leader, leader_epoch).await?;
         let has_committed =
             answer.error_code == ErrorCode::None.code() && answer.high_watermark > 0;
@@ -242,6 +257,7 @@ impl KafkaWatch {
             partition_max_bytes: 1,
             ..Default::default()
         };
+
         // The replica id stays -1: with a voter's id, the request would count as its acknowledgement.
         let request = FetchRequest {
             cluster_id: Some(self.cluster_id.to_string()),
@@ -253,10 +269,12 @@ impl KafkaWatch {
             }],
             ..Default::default()
         };
+
         let response = self
             .link
             .fetch_from_kafka(voter.clone(), request, Instant::now() + ANSWER_MAX)
             .await?;
+
         Some((
             response
                 .responses

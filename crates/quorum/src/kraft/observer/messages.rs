@@ -75,11 +75,13 @@ fn fetch_request(
         high_watermark,
         ..Default::default()
     };
+
     let topic = FetchTopic {
         topic: CLUSTER_METADATA.to_owned(),
         topic_id: Uuid::ONE,
         partitions: vec![partition],
     };
+
     FetchRequest {
         cluster_id: Some(cluster_id.to_owned()),
         topics: vec![topic],
@@ -103,6 +105,7 @@ pub(super) fn fetch_snapshot(
         position: i64::try_from(position).unwrap_or(i64::MAX),
         ..Default::default()
     };
+
     let request = FetchSnapshotRequest {
         cluster_id: Some(cluster_id.to_owned()),
         max_bytes: RESPONSE_BYTES_MAX,
@@ -112,6 +115,7 @@ pub(super) fn fetch_snapshot(
         }],
         ..Default::default()
     };
+
     ControllerCall::new(request, None)
 }
 
@@ -159,6 +163,7 @@ impl Reply {
         else {
             return Self::without_partition(response.error_code);
         };
+
         let leader = partition.current_leader;
         let snapshot = partition.snapshot_id;
         let diverging = partition.diverging_epoch;
@@ -172,10 +177,12 @@ impl Reply {
         } else {
             Contents::Batches(partition.records.unwrap_or_default())
         };
+
         let endpoint = response
             .node_endpoints
             .into_iter()
             .find(|endpoint| endpoint.node_id == leader.leader_id);
+
         Ok(Self {
             error: error_of(response.error_code, partition.error_code),
             high_watermark: partition.high_watermark,
@@ -202,11 +209,13 @@ impl Reply {
         else {
             return Self::without_partition(response.error_code);
         };
+
         let leader = partition.current_leader;
         let endpoint = response
             .node_endpoints
             .into_iter()
             .find(|endpoint| endpoint.node_id == leader.leader_id);
+
         Ok(Self {
             error: error_of(response.error_code, partition.error_code),
             high_watermark: -1,
@@ -227,6 +236,7 @@ impl Reply {
 
     fn without_partition(code: i16) -> Result<Self, KafkaResponseError> {
         let contents = Contents::Batches(Bytes::new());
+
         match error_of(code, 0) {
             ErrorCode::None => Err(KafkaResponseError::NoPartition),
             error => Ok(Self {

@@ -52,6 +52,7 @@ impl<'a> Translation<'a> {
     /// Applies one of Kafka's records, other than those that begin and end a transaction.
     pub(super) fn apply(&mut self, record: MetadataRecord) -> Result<(), ReplayError> {
         let image = self.replay.image();
+
         match record {
             MetadataRecord::NoOp(_) => Ok(()),
             MetadataRecord::ZkMigrationState(state) => {
@@ -88,6 +89,7 @@ impl<'a> Translation<'a> {
                     .remove(&topic.name)
                     .unwrap_or_default();
                 self.emit(topic.into())?;
+
                 inherited
                     .into_iter()
                     .try_for_each(|config| self.emit(config.into()))
@@ -139,10 +141,12 @@ impl<'a> Translation<'a> {
             name,
             feature_level,
         } = record;
+
         // Kafka 3.9 writes this record, but only the control records count.
         if name == features::KRAFT_VERSION {
             return Ok(());
         }
+
         let lowest = features::SUPPORTED
             .iter()
             .find(|(known, _)| *known == name)
@@ -153,6 +157,7 @@ impl<'a> Translation<'a> {
         } else {
             self.remainder.lowered.insert(name.clone(), feature_level);
         }
+
         self.emit(
             FeatureLevelRecord {
                 name,
@@ -173,11 +178,13 @@ impl<'a> Translation<'a> {
                 .push(config);
             return Ok(());
         }
+
         // Kafka stores settings under names that no broker can have, such as -1, and never reads them.
         if ConfigResource::from_type_and_name(config.resource_type, &config.resource_name).is_none()
         {
             return Ok(());
         }
+
         self.emit(config.into())
     }
 
@@ -200,6 +207,7 @@ impl<'a> Translation<'a> {
                 }
                 .into(),
             ];
+
             records.extend(
                 image
                     .topic_overrides(&topic.name)
@@ -214,12 +222,14 @@ impl<'a> Translation<'a> {
                         .into()
                     }),
             );
+
             let others = topic.partitions().filter(|(index, _)| *index != replaced);
             records.extend(others.map(|(index, other)| other.to_record(topic.id, index).into()));
             records
                 .into_iter()
                 .try_for_each(|record| self.emit(record))?;
         }
+
         self.emit(partition.into())
     }
 
@@ -243,6 +253,7 @@ impl<'a> Translation<'a> {
                         .all(|id| *id == DirectoryId::MIGRATING),
                 ),
             };
+
             let replicas = change
                 .replicas
                 .as_ref()
@@ -251,6 +262,7 @@ impl<'a> Translation<'a> {
                 change.directories = Some(vec![DirectoryId::MIGRATING.0; replicas]);
             }
         }
+
         self.emit(change.into())
     }
 
@@ -263,6 +275,7 @@ impl<'a> Translation<'a> {
         } else {
             image.topic(name).into_iter().collect()
         };
+
         let mut changes = Vec::new();
         for topic in topics {
             let concerned = topic.partitions().filter(|(_, partition)| {
@@ -277,6 +290,7 @@ impl<'a> Translation<'a> {
                 ..Default::default()
             }));
         }
+
         changes
             .into_iter()
             .try_for_each(|change| self.emit(change.into()))

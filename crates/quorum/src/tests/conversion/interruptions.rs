@@ -21,6 +21,7 @@ fn owned_files(disk: &SimulatedDisk) -> BTreeMap<PathBuf, Vec<u8>> {
     files.retain(|path, _| {
         path.parent() == Some(&folder) || path.starts_with(folder.join("quorum"))
     });
+
     // What an interrupted replacement of a file leaves.
     files.retain(|path, _| path.extension().is_none_or(|extension| extension != "tmp"));
     files
@@ -34,6 +35,7 @@ fn durable_copy(disk: &SimulatedDisk, seed: u64) -> Arc<SimulatedDisk> {
             .skip(1)
             .for_each(|folder| copy.sync_directory(folder).unwrap());
     }
+
     copy
 }
 
@@ -46,6 +48,7 @@ fn interrupt(
     let first_owner = cluster.owner(1);
     cluster.machines.get_mut(&1).unwrap().disk = durable_copy(&before, 0);
     command(cluster).unwrap();
+
     let expected = owned_files(&cluster.disk(1));
     let last_owner = cluster.owner(1);
     let mut owners = Vec::new();
@@ -53,6 +56,7 @@ fn interrupt(
         let disk = durable_copy(&before, writes);
         cluster.machines.get_mut(&1).unwrap().disk = Arc::clone(&disk);
         disk.fail_after(Some(writes));
+
         let result = command(cluster);
         disk.fail_after(None);
         disk.power_loss();
@@ -65,6 +69,7 @@ fn interrupt(
             (owner == Owner::Kafka, owner == Owner::Dohle),
             "after {writes} writes"
         );
+
         if owner == first_owner && owner != last_owner {
             assert_eq!(
                 owned_files(&disk),
@@ -72,6 +77,7 @@ fn interrupt(
                 "after {writes} writes"
             );
         }
+
         if owner != last_owner || first_owner == last_owner {
             assert!(
                 result.is_err() || first_owner == last_owner,
@@ -79,12 +85,16 @@ fn interrupt(
             );
             command(cluster).unwrap();
         }
+
         assert_eq!(owned_files(&disk), expected, "after {writes} writes");
+
         owners.push(owner);
+
         if result.is_ok() {
             break;
         }
     }
+
     owners.dedup();
     owners
 }
@@ -97,10 +107,12 @@ fn adoption_and_release_of_an_unchanged_voter_survive_every_power_failure() {
         simulate(1, async {
             let mut cluster = Cluster::new(1, 3, is_dynamic, Arc::default());
             cluster.commit().await;
+
             if has_checkpoint {
                 cluster.kraft.voters.get_mut(&1).unwrap().take_checkpoint();
                 cluster.commit().await;
             }
+
             cluster.stop(1).await;
             let kafkas = files(&cluster.disk(1), &Machine::folder());
             assert_eq!(
@@ -129,15 +141,19 @@ fn release_with_a_checkpoint_survives_every_power_failure() {
         cluster.convert(2).await;
         cluster.commit().await;
         cluster.stop(1).await;
+
         let release = |cluster: &Cluster| {
             let log = cluster.release(1)?;
             assert!(
                 log.is_none_or(|log| log == ReleasedLog::Checkpoint { dropped: 0 }),
                 "{log:?}"
             );
+
             Ok(())
         };
+
         assert_eq!(interrupt(&mut cluster, &release), RELEASE);
+
         // The third voter has never left, and gets the checkpoint.
         cluster.start(1).await;
         cluster.commit().await;
@@ -161,6 +177,7 @@ fn finalization_survives_every_power_failure() {
                 .unwrap(),
             None
         );
+
         cluster.start(1).await;
         cluster.stop(2).await;
         cluster.commit().await;

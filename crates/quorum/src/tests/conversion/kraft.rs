@@ -87,6 +87,7 @@ impl KafkaVoter {
                 .map(|it| u16::try_from(it.voter_id).unwrap())
                 .collect()
         };
+
         prefix
             .quorum()
             .voters
@@ -118,6 +119,7 @@ impl KafkaVoter {
         let prefix = BatchHeader::decode(&batch)
             .unwrap()
             .patched_prefix(self.end().end_offset(), self.epoch);
+
         [&prefix[..], &batch[BatchHeader::PREFIX_BYTES..]]
             .concat()
             .into()
@@ -133,6 +135,7 @@ impl KafkaVoter {
                 &[],
             );
         }
+
         self.push(self.sealed(batch));
     }
 
@@ -146,6 +149,7 @@ impl KafkaVoter {
                 &[],
             );
         }
+
         self.push(self.sealed(batch));
     }
 
@@ -163,6 +167,7 @@ impl KafkaVoter {
             serde_json::from_slice(&disk.read_to_end(&folder.join("quorum-state")).unwrap())
                 .unwrap();
         let epoch = i32::try_from(state.get("leaderEpoch")?.as_i64()?).unwrap();
+
         let batches = |name: &str| {
             let file = SnapshotFile {
                 disk: Arc::clone(disk) as Arc<dyn Disk>,
@@ -171,12 +176,14 @@ impl KafkaVoter {
             let mut batches = file.batches().unwrap();
             std::iter::from_fn(|| Some(batches.next().unwrap()?.1)).collect::<Vec<_>>()
         };
+
         let names: Vec<String> = disk
             .list(&folder)
             .unwrap()
             .into_iter()
             .map(|entry| entry.name)
             .collect();
+
         let checkpoint = match names
             .iter()
             .filter_map(|name| Some((parse_position(name)?, name)))
@@ -190,6 +197,7 @@ impl KafkaVoter {
             .unwrap(),
             None => Translator::default(),
         };
+
         let configured = state
             .get("currentVoters")
             .and_then(Value::as_array)
@@ -207,6 +215,7 @@ impl KafkaVoter {
             leading: None,
             silent_steps: 0,
         };
+
         for batch in names
             .iter()
             .filter(|name| name.ends_with(".log"))
@@ -214,19 +223,23 @@ impl KafkaVoter {
         {
             voter.push(batch);
         }
+
         assert!(
             voter.epoch >= voter.end().epoch(),
             "the epoch has fallen behind the log"
         );
+
         Some(voter)
     }
 
     fn store(&self, disk: &SimulatedDisk) {
         let folder = Machine::folder();
         disk.create_directories(&folder).unwrap();
+
         for parent in folder.ancestors().skip(1) {
             disk.sync_directory(parent).unwrap();
         }
+
         for file in disk
             .list(&folder)
             .unwrap()
@@ -235,12 +248,14 @@ impl KafkaVoter {
         {
             disk.remove_file(&folder.join(file.name)).unwrap();
         }
+
         let start = self.checkpoint.end_offset();
         if start > 0 {
             let last = log_id(
                 self.checkpoint.epoch().try_into().unwrap(),
                 (start - 1).try_into().unwrap(),
             );
+
             let frames: Vec<Bytes> = self
                 .checkpoint
                 .image()
@@ -248,6 +263,7 @@ impl KafkaVoter {
                 .iter()
                 .map(frame)
                 .collect();
+
             snapshot::write_for_kafka(
                 disk,
                 &folder,
@@ -258,6 +274,7 @@ impl KafkaVoter {
             )
             .unwrap();
         }
+
         let segment: Vec<u8> = self
             .log
             .iter()
@@ -265,6 +282,7 @@ impl KafkaVoter {
             .collect();
         disk.replace_file(&folder.join(format!("{start:020}.log")), &segment)
             .unwrap();
+
         let voters: Vec<Value> = self
             .configured
             .iter()
@@ -298,10 +316,12 @@ fn voters_record(voters: &BTreeSet<u16>) -> (i16, Bytes) {
             port,
         }])
     };
+
     let voters = voters
         .iter()
         .map(|node| snapshot::voter(&founder(*node), &endpoints(*node)))
         .collect();
+
     (
         VotersRecord::TYPE,
         encode(&VotersRecord { version: 0, voters }, 0),
@@ -315,6 +335,7 @@ pub(super) fn dohle_broker(broker_id: i32, broker_epoch: i64) -> RegisterBrokerR
         min_supported_version: 0,
         max_supported_version: 1,
     };
+
     RegisterBrokerRecord {
         broker_id,
         broker_epoch,
@@ -356,6 +377,7 @@ impl Kraft {
                 leading: None,
                 silent_steps: PATIENCE,
             };
+
             let version = (
                 KRaftVersionRecord::TYPE,
                 encode(
@@ -366,16 +388,19 @@ impl Kraft {
                     0,
                 ),
             );
+
             voter.append_control(
                 &[leader_change(), version, voters_record(&nodes)]
                     [..if is_dynamic { 3 } else { 1 }],
             );
+
             let name = METADATA_VERSION.to_owned();
             let features = vec![ControllerFeature {
                 name: name.clone(),
                 min_supported_version: 7,
                 max_supported_version: 30,
             }];
+
             let mut records = vec![
                 FeatureLevelRecord {
                     name,
@@ -384,6 +409,7 @@ impl Kraft {
                 .into(),
                 dohle_broker(CHANGED_BROKER, 2).into(),
             ];
+
             records.extend(nodes.iter().map(|id| {
                 let controller_id = i32::from(*id);
                 let features = features.clone();
@@ -393,9 +419,11 @@ impl Kraft {
                     ..Default::default()
                 })
             }));
+
             voter.append(records);
             (*node, voter)
         };
+
         Self {
             voters: nodes.iter().map(found).collect(),
             wire,
@@ -427,6 +455,7 @@ impl Kraft {
             name,
             value,
         };
+
         for (_, leader) in self.leaders() {
             let padding = (0..random % 3).map(|_| NoOpRecord::default().into());
             leader.append(
@@ -451,6 +480,7 @@ impl Kraft {
             } else {
                 has_caught_up && voters.insert(node)
             };
+
             if is_settled && is_changed && node != *id {
                 leader.append_control(&[voters_record(&voters)]);
             }
@@ -467,11 +497,13 @@ impl Kraft {
                 .copied()
                 .filter(|other| !self.wire.is_cut(node, *other) && !self.wire.is_cut(*other, node))
                 .collect();
+
             if voter.leading.is_some() {
                 self.commit(node, &mut voter);
             } else if !randomness.next().is_multiple_of(4) {
                 voter.silent_steps += 1;
                 self.fetch(node, &mut voter, &reached);
+
                 if voter.silent_steps > PATIENCE
                     && randomness.next().is_multiple_of(3)
                     && voter.voters().contains(&node)
@@ -479,8 +511,10 @@ impl Kraft {
                     self.stand_for_election(node, &mut voter, &reached);
                 }
             }
+
             self.voters.insert(node, voter);
         }
+
         let leader = self
             .leaders()
             .max_by_key(|(_, leader)| leader.epoch)
@@ -489,6 +523,7 @@ impl Kraft {
                     .leading
                     .as_ref()
                     .is_some_and(|(start, _)| leader.high_watermark > *start);
+
                 KafkaLeader {
                     id: *id,
                     epoch: leader.epoch,
@@ -499,6 +534,7 @@ impl Kraft {
                     },
                 }
             });
+
         let informed = self.voters.iter().filter_map(|(node, voter)| {
             Some((*node, leader.filter(|it| it.epoch == voter.epoch)?))
         });
@@ -509,6 +545,7 @@ impl Kraft {
         candidate.learn(candidate.epoch + 1);
         candidate.has_voted = true;
         candidate.silent_steps = 0;
+
         let voters = candidate.voters();
         let position = |voter: &KafkaVoter| (voter.end().epoch(), voter.end().end_offset());
         let mut votes = 1;
@@ -517,13 +554,16 @@ impl Kraft {
             if voter.epoch > candidate.epoch {
                 return candidate.learn(voter.epoch);
             }
+
             voter.learn(candidate.epoch);
+
             if !voter.has_voted && position(candidate) >= position(voter) {
                 voter.has_voted = true;
                 voter.silent_steps = 0;
                 votes += 1;
             }
         }
+
         if votes > voters.len() / 2 {
             self.history
                 .lock()
@@ -543,9 +583,11 @@ impl Kraft {
         if follower.epoch > leader.epoch {
             return leader.learn(follower.epoch);
         }
+
         follower.learn(leader.epoch);
         follower.has_voted = true;
         follower.silent_steps = 0;
+
         let position = |prefix: &Translator| (prefix.epoch(), prefix.end_offset());
         let (epoch, end) = position(follower.end());
         let Some(common) = leader
@@ -558,6 +600,7 @@ impl Kraft {
                     follower.high_watermark <= start.end_offset(),
                     "voter {node} would lose committed records"
                 );
+
                 follower.checkpoint = start.clone();
                 follower.log = Vec::new();
                 follower.high_watermark = start.end_offset();
@@ -568,8 +611,10 @@ impl Kraft {
                 );
                 follower.log.pop();
             }
+
             return;
         };
+
         leader.leading.as_mut().unwrap().1.insert(node, end);
         follower
             .log
@@ -588,8 +633,10 @@ impl Kraft {
                 acknowledged.get(voter).copied().unwrap_or(0)
             }
         };
+
         let mut ends: Vec<i64> = leader.voters().iter().map(end).collect();
         ends.sort_unstable();
+
         let of_majority = ends[(ends.len() - 1) / 2];
         if of_majority > leader.high_watermark.max(*start) {
             leader.high_watermark = of_majority;

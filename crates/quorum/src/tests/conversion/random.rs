@@ -48,6 +48,7 @@ impl Cluster {
         } else {
             self.stop(node).await
         }
+
         let disk = self.disk(node);
         let was_kafkas = self.owner(node) == Owner::Kafka;
         let run = || {
@@ -57,16 +58,20 @@ impl Cluster {
                 self.release(node)
             }
         };
+
         let is_interrupted = is_rough && self.below(3) == 0;
         disk.fail_after(is_interrupted.then(|| self.below(60)));
+
         let mut result = run();
         disk.fail_after(None);
+
         if is_interrupted {
             disk.power_loss();
             if matches!(self.owner(node), Owner::Adopting | Owner::Releasing) {
                 result = Ok(run().unwrap());
             }
         }
+
         self.log(&format!(
             "{} of {node}: {result:?}",
             if was_kafkas { "adoption" } else { "release" }
@@ -76,16 +81,19 @@ impl Cluster {
     async fn change_voters(&mut self, node: u16) {
         self.log(&format!("voter {node} is added or removed"));
         self.kraft.change_voters(node);
+
         let Some(changes) = self
             .dohle_leader()
             .map(|(_, quorum)| quorum.service().changes)
         else {
             return;
         };
+
         let voter_id = node.into();
         let voter_directory_id = founder(node).directory.0;
         let voters = changes.voters();
         let limit = Duration::from_millis(10 + self.below(300));
+
         // The limit leaves some changes half done.
         if !voters.contains(&founder(node)) {
             let request = AddRaftVoterRequest {
@@ -112,6 +120,7 @@ impl Cluster {
 
     async fn fault(&mut self, is_towards_dohle: bool, is_dynamic: bool) {
         let node = self.any_node();
+
         match self.below(12) {
             0 => {
                 self.log(&format!("crash of {node}"));
@@ -131,6 +140,7 @@ impl Cluster {
                     .get_mut(&node)
                     .into_iter()
                     .for_each(|voter| voter.take_checkpoint());
+
                 if let Some((quorum, _)) = self.dohle.get(&node) {
                     quorum.raft.trigger().snapshot().await.unwrap();
                 }
@@ -143,6 +153,7 @@ impl Cluster {
                 } else {
                     Owner::Dohle
                 };
+
                 let nodes = self.nodes();
                 let mut in_turn = nodes
                     .iter()
@@ -150,6 +161,7 @@ impl Cluster {
                     .skip(node.into())
                     .take(nodes.len())
                     .copied();
+
                 if let Some(node) = in_turn.find(|node| self.owner(*node) == from) {
                     self.change_side(node, true).await;
                 }
@@ -167,6 +179,7 @@ impl Cluster {
             {
                 self.wire.mend(node, other);
             }
+
             if all || self.below(4) > 0 {
                 self.start(node).await;
             }
@@ -183,6 +196,7 @@ impl Cluster {
                     self.start(node).await;
                 }
             }
+
             for node in self.nodes() {
                 if self.owner(node) == Owner::Dohle {
                     self.pass(30).await;
@@ -191,6 +205,7 @@ impl Cluster {
                 }
             }
         }
+
         assert!(
             self.dohle.is_empty(),
             "these voters cannot be released: {:?}",
@@ -207,42 +222,51 @@ async fn run(seed: u64, history: Arc<Mutex<History>>) {
         is_dynamic,
         history,
     );
+
     cluster.wire.delay(
         seed,
         Duration::from_millis([1, 5, 30][usize::try_from(seed % 3).unwrap()]),
     );
+
     let link = Arc::new(Line {
         from: FOLLOWER,
         wire: Arc::clone(&cluster.wire),
     });
     let machine = &cluster.machines[&1];
     let broker = MetadataFollower::start(link, &machine.environment(), &machine.config, CLUSTER_ID);
+
     for fault in 0..FAULTS {
         for _ in 0..cluster.below(4) {
             cluster.pass(cluster.below(12)).await;
             cluster.change();
         }
+
         cluster
             .fault((fault / FAULTS_PER_DIRECTION).is_multiple_of(2), is_dynamic)
             .await;
         cluster.heal(false).await;
     }
+
     cluster.log("healing");
     cluster.heal(true).await;
     cluster.release_all().await;
     cluster.commit().await;
     cluster.pass(40).await;
+
     for node in cluster.nodes() {
         // One that has lost its vote is refused.
         cluster.change_side(node, false).await;
         cluster.start(node).await;
     }
+
     cluster.commit().await;
     assert!(
         cluster.dohle_leader().is_some(),
         "the last commit was not ours"
     );
+
     cluster.pass(20).await;
+
     assert_eq!(
         broker
             .failed()
@@ -254,6 +278,7 @@ async fn run(seed: u64, history: Arc<Mutex<History>>) {
         broker.controller().image().metadata_offset(),
         cluster.history.lock().end()
     );
+
     for node in cluster.nodes() {
         cluster.crash(node).await;
     }
@@ -269,14 +294,17 @@ pub(crate) fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) 
             simulate(seed, run(seed, Arc::clone(&history)))
         }));
         let history = history.lock();
+
         if shows_events || result.is_err() {
             println!("{}", history.events);
         }
+
         let changes = history
             .leaders
             .values()
             .zip(history.leaders.values().skip(1))
             .filter(|(one, next)| one.1 != next.1);
+
         match result {
             Ok(()) => println!(
                 "seed {seed} of conversions: {} leaders, {} change-overs",
@@ -285,13 +313,16 @@ pub(crate) fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) 
             ),
             Err(_) => failed.push(seed),
         }
+
         events.push_str(&history.events);
     }
+
     assert!(
         failed.is_empty(),
         "these seeds failed: {failed:?}; to replay one: make simulate-quorum SEED={}",
         failed[0]
     );
+
     events
 }
 

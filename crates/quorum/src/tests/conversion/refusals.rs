@@ -43,9 +43,11 @@ impl Cluster {
     async fn converted_quorum(seed: u64, is_dynamic: bool) -> Self {
         let mut cluster = Self::new(seed, 3, is_dynamic, Arc::default());
         cluster.commit().await;
+
         for node in 1..=3 {
             cluster.convert(node).await;
         }
+
         cluster.commit().await;
         cluster
     }
@@ -68,6 +70,7 @@ impl Cluster {
                 .unwrap()
                 .supported_features()
                 .into_iter();
+
             let features = ranges
                 .chain([READABLE_RECORDS])
                 .chain(more.iter().copied())
@@ -76,6 +79,7 @@ impl Cluster {
                     min_supported_version: range.min,
                     max_supported_version: range.max,
                 });
+
             let incarnation_id = Uuid(u128::from(self.randomness.next()).to_be_bytes());
             let controller_id = i32::from(*node);
             let features = features.collect();
@@ -85,6 +89,7 @@ impl Cluster {
                 features,
                 ..Default::default()
             };
+
             assert_eq!(
                 self.controller()
                     .ask_here(request, Requester::Node)
@@ -94,6 +99,7 @@ impl Cluster {
                 0
             );
         }
+
         self.pass(4).await;
     }
 
@@ -151,6 +157,7 @@ fn metadata_that_the_quorum_could_not_continue_is_not_adopted() {
         }
         .into(),
     ];
+
     let cases: [(Vec<MetadataRecord>, &str); 7] = [
         (
             vec![
@@ -187,6 +194,7 @@ fn metadata_that_the_quorum_could_not_continue_is_not_adopted() {
             "migration from ZooKeeper is unfinished",
         ),
     ];
+
     for (records, words) in cases {
         simulate(1, async {
             let mut cluster = Cluster::new(1, 3, false, Arc::default());
@@ -202,6 +210,7 @@ fn torn_log_is_not_adopted() {
     simulate(2, async {
         let mut cluster = Cluster::new(2, 3, false, Arc::default());
         cluster.stop(1).await;
+
         let disk = cluster.disk(1);
         let path = Machine::folder().join("00000000000000000000.log");
         disk.replace_file(
@@ -218,6 +227,7 @@ fn voter_is_adopted_only_with_the_voters_that_kafka_has() {
     simulate(3, async {
         let mut cluster = Cluster::new(3, 3, false, Arc::default());
         cluster.stop(1).await;
+
         cluster
             .machines
             .get_mut(&1)
@@ -225,6 +235,7 @@ fn voter_is_adopted_only_with_the_voters_that_kafka_has() {
             .config
             .static_voters
             .truncate(1);
+
         cluster.check_refusal(
             1,
             Cluster::adopt,
@@ -233,6 +244,7 @@ fn voter_is_adopted_only_with_the_voters_that_kafka_has() {
 
         let mut cluster = Cluster::new(3, 3, true, Arc::default());
         cluster.commit().await;
+
         let leader = cluster.history.lock().leaders.last_key_value().unwrap().1.0;
         let removed = leader % 3 + 1;
         cluster.kraft.change_voters(removed);
@@ -248,14 +260,17 @@ fn uncommitted_end_is_dropped_only_after_kafka_has_committed_in_a_later_epoch() 
         let mut cluster = Cluster::converted(4).await;
         let last = cluster.stop_leader_with_uncommitted_entry().await;
         cluster.check_refusal(last, Cluster::release, "not known to be committed");
+
         for other in (1..=3).filter(|other| *other != last) {
             cluster.stop(other).await;
             assert_eq!(
                 cluster.release(other),
                 Ok(Some(ReleasedLog::Checkpoint { dropped: 0 }))
             );
+
             cluster.start(other).await;
         }
+
         cluster.commit().await;
         cluster.check_refusal(last, Cluster::release, "not known to be committed");
 
@@ -265,10 +280,12 @@ fn uncommitted_end_is_dropped_only_after_kafka_has_committed_in_a_later_epoch() 
         cluster.crash(last).await;
         cluster.check_refusal(last, Cluster::finalize, "are not known to run Dohle");
         cluster.check_refusal(last, Cluster::may_merge, "Dohle does not lead");
+
         assert_eq!(
             cluster.release(last),
             Ok(Some(ReleasedLog::Checkpoint { dropped: 1 }))
         );
+
         cluster.start(last).await;
         cluster.commit().await;
     });
@@ -280,6 +297,7 @@ fn voter_that_stops_under_load_can_be_released() {
         simulate(seed, async {
             let mut cluster = Cluster::converted(seed).await;
             cluster.wire.delay(seed, STEP / 2);
+
             // The second is needed for every commit until it stops.
             for node in [cluster.dohle_leader().unwrap().0, 0] {
                 let node = if node == 0 {
@@ -288,16 +306,19 @@ fn voter_that_stops_under_load_can_be_released() {
                     node
                 };
                 let (quorum, watching) = cluster.dohle.remove(&node).unwrap();
+
                 let load = async {
                     loop {
                         cluster.change();
                         tokio::time::sleep(STEP / 10).await;
                     }
                 };
+
                 tokio::select! {
                     () = load => {}
                     () = async { tokio::time::sleep(STEP).await; quorum.hand_over().await } => {}
                 }
+
                 cluster.change();
                 cluster.pass(2).await;
                 cluster.dohle.insert(node, (quorum, watching));
@@ -321,12 +342,14 @@ fn voter_is_not_released_between_the_two_steps_of_a_change_of_voters() {
             .map(|(node, quorum)| (node, quorum.service().changes))
             .unwrap();
         cluster.wire.delay(5, STEP / 5);
+
         let removed = leader % 3 + 1;
         let request = RemoveRaftVoterRequest {
             cluster_id: None,
             voter_id: removed.into(),
             voter_directory_id: founder(removed).directory.0,
         };
+
         // The second step is not taken once nobody waits for the first.
         let _turn = {
             assert!(timeout(STEP / 50, changes.respond(&request)).await.is_err());
@@ -334,6 +357,7 @@ fn voter_is_not_released_between_the_two_steps_of_a_change_of_voters() {
         };
         cluster.pass(4).await;
         cluster.stop(removed).await;
+
         cluster.check_refusal(
             removed,
             Cluster::release,
@@ -347,6 +371,7 @@ fn voter_that_has_lost_entries_is_not_released() {
     simulate(6, async {
         let mut cluster = Cluster::converted(6).await;
         cluster.stop(1).await;
+
         cluster
             .disk(1)
             .replace_file(
@@ -354,6 +379,7 @@ fn voter_that_has_lost_entries_is_not_released() {
                 b"0\n1\n50 1000\n",
             )
             .unwrap();
+
         cluster.check_refusal(
             1,
             Cluster::release,
@@ -368,8 +394,10 @@ fn voter_is_released_only_with_the_voters_that_the_quorum_has() {
         let mut unchanged = Cluster::new(11, 3, false, Arc::default());
         unchanged.stop(1).await;
         unchanged.adopt(1).unwrap();
+
         for mut cluster in [unchanged, Cluster::converted(11).await] {
             cluster.stop(1).await;
+
             for (kept, words) in [
                 (
                     1,
@@ -384,6 +412,7 @@ fn voter_is_released_only_with_the_voters_that_the_quorum_has() {
                     .config
                     .static_voters
                     .truncate(kept);
+
                 cluster.check_refusal(1, Cluster::release, words);
             }
         }
@@ -402,6 +431,7 @@ fn only_an_adopted_voter_with_its_former_files_is_released() {
             "holds the metadata of an Apache Kafka already",
         );
         cluster.adopt(1).unwrap();
+
         let as_single_node = |cluster: &Cluster, node| {
             let disk = cluster.disk(node) as Arc<dyn Disk>;
             let target = ReleaseTarget::default();
@@ -412,8 +442,10 @@ fn only_an_adopted_voter_with_its_former_files_is_released() {
                 &target,
                 &open_store(&cluster.disk(node)),
             );
+
             release.map_err(|error| error.to_string())
         };
+
         cluster.check_refusal(1, as_single_node, "the nodes [1] have both roles");
 
         let disk = cluster.disk(1);
@@ -425,6 +457,7 @@ fn only_an_adopted_voter_with_its_former_files_is_released() {
             &log[..BatchHeader::decode(&log).unwrap().size_bytes()],
         )
         .unwrap();
+
         cluster.check_refusal(
             1,
             Cluster::release,
@@ -445,6 +478,7 @@ fn metadata_that_the_former_kafka_could_not_continue_is_not_released() {
             .get_mut(&1)
             .unwrap()
             .append(vec![dohle_broker(7, 1000).into()]);
+
         cluster.convert(1).await;
         cluster.commit().await;
         cluster.stop(1).await;
@@ -456,6 +490,7 @@ fn metadata_that_the_former_kafka_could_not_continue_is_not_released() {
         adopted
             .highest_levels
             .insert(METADATA_VERSION.to_owned(), 25);
+
         adopted.write(&*disk, &folder).unwrap();
         cluster.check_refusal(
             1,
@@ -492,6 +527,7 @@ fn no_voter_is_released_while_a_broker_has_a_bucket() {
                 .error_code,
             0
         );
+
         cluster.register_all(&[]).await;
         cluster.stop(1).await;
         cluster.check_refusal(1, Cluster::release, "the brokers [100] have remote storage");
@@ -522,11 +558,13 @@ fn way_back_ends_only_after_all_voters_are_converted() {
         cluster.commit().await;
         cluster.register_all(&[]).await;
         cluster.stop(1).await;
+
         cluster.check_refusal(
             1,
             Cluster::finalize,
             "the voters [3] are not known to run Dohle",
         );
+
         cluster.start(1).await;
         cluster.convert(3).await;
         cluster.commit().await;
@@ -547,6 +585,7 @@ fn last_voter_may_be_merged_although_kafka_has_reached_the_same_epoch() {
         cluster.convert(1).await;
         cluster.convert(2).await;
         cluster.commit().await;
+
         let term = cluster
             .dohle_leader()
             .unwrap()
@@ -554,12 +593,14 @@ fn last_voter_may_be_merged_although_kafka_has_reached_the_same_epoch() {
             .active_in()
             .borrow()
             .unwrap();
+
         cluster
             .kraft
             .voters
             .get_mut(&3)
             .unwrap()
             .learn(term.try_into().unwrap());
+
         cluster.convert(3).await;
         cluster.commit().await;
         cluster.pass(20).await;
@@ -568,6 +609,7 @@ fn last_voter_may_be_merged_although_kafka_has_reached_the_same_epoch() {
             *cluster.dohle_leader().unwrap().1.active_in().borrow(),
             Some(term)
         );
+
         cluster.may_merge(3).unwrap();
     });
 }
@@ -577,6 +619,7 @@ fn nothing_is_written_that_the_former_kafka_cannot_read() {
     simulate(9, async {
         let mut cluster = Cluster::converted(9).await;
         cluster.register_all(&[]).await;
+
         let controller = cluster.controller();
         let update = FeatureUpdateKey {
             feature: METADATA_VERSION.to_owned(),
@@ -584,6 +627,7 @@ fn nothing_is_written_that_the_former_kafka_cannot_read() {
             upgrade_type: 1,
             ..Default::default()
         };
+
         let request = UpdateFeaturesRequest {
             feature_updates: vec![update],
             ..Default::default()
@@ -594,6 +638,7 @@ fn nothing_is_written_that_the_former_kafka_cannot_read() {
             .unwrap()
             .error_message
             .unwrap();
+
         assert!(
             refusal.contains("Controller 1 can still return to an Apache Kafka without this level"),
             "{refusal}"
@@ -614,6 +659,7 @@ fn nothing_is_written_that_the_former_kafka_cannot_read() {
             resources: vec![resource],
             validate_only: false,
         };
+
         let refusal = controller
             .ask_here(request, Requester::Node)
             .await
@@ -622,6 +668,7 @@ fn nothing_is_written_that_the_former_kafka_cannot_read() {
             .remove(0)
             .error_message
             .unwrap();
+
         assert!(
             refusal.contains("can still return to Kafka 3.9"),
             "{refusal}"
@@ -642,12 +689,14 @@ fn broker_epochs_stay_at_or_below_the_index_of_their_entry() {
             };
             controller.ask_here(request, Requester::Node)
         };
+
         let responses = join_all((100..160).map(register)).await;
         assert!(
             responses
                 .into_iter()
                 .all(|response| response.unwrap().error_code == 0)
         );
+
         let image = controller.image();
         assert!(
             image

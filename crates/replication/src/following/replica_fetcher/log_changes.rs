@@ -48,6 +48,7 @@ impl FetcherTask {
     pub(super) fn append(&self, partition: &Arc<Partition>, fetched: FetchedRecords) -> NextStep {
         partition.begin_log_change();
         self.lane.appending.store(self.task, Ordering::SeqCst);
+
         let done = partition.try_disk(|| partition.append_as_follower(&fetched));
         let is_replaced = self
             .lane
@@ -55,6 +56,7 @@ impl FetcherTask {
             .compare_exchange(self.task, 0, Ordering::SeqCst, Ordering::SeqCst)
             .is_err();
         partition.end_log_change();
+
         match done {
             _ if is_replaced => NextStep::Replaced,
             // Setting records aside waits for the disk, so it is not for this thread either.
@@ -77,6 +79,7 @@ impl FetcherTask {
         let lane = Arc::clone(&self.lane);
         let partition = Arc::clone(partition);
         partition.begin_log_change();
+
         pool.spawn(Box::new(move || {
             let next = next_after(&partition, change(&partition));
             lane.ended_changes
@@ -84,6 +87,7 @@ impl FetcherTask {
                 .push((Arc::clone(&partition), next));
             partition.end_log_change();
         }));
+
         NextStep::Undecided
     }
 }
@@ -106,6 +110,7 @@ fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> NextSt
         Err(FollowingError::Append(error)) => {
             let topic_partition = partition.topic_partition();
             tracing::error!(%topic_partition, %error, "cannot replicate a partition from its leader");
+
             match error {
                 // The log directory is offline now, so this replica stops.
                 FollowError::Storage(_) => NextStep::Wait,

@@ -26,6 +26,7 @@ impl FetcherTask {
             skips_uploaded: self.skips_uploaded.load(Ordering::Relaxed)
                 && partition.reader().size_bytes() == 0,
         };
+
         let deadline = Instant::now() + self.settings.request_timeout;
         let response = self
             .peers
@@ -41,6 +42,7 @@ impl FetcherTask {
                 .collect(),
             producer_snapshot: response.producer_snapshot,
         };
+
         if response.error_code != ErrorCode::None.code() || !state.is_valid() {
             let error = ErrorCode::from_code(response.error_code)
                 .map_or("an unknown error", ErrorCode::name);
@@ -48,6 +50,7 @@ impl FetcherTask {
                 "the leader does not tell the state before its local records: {error}"
             )));
         }
+
         Ok(self.change_in(
             &*partition.directory().pools().upkeep,
             partition,

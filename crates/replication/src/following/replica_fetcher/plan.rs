@@ -84,6 +84,7 @@ impl Planner {
             .iter()
             .chain(&*reassigned)
             .filter_map(|key| partitions.get(key));
+
         followed
             .filter(|it| it.is_urgent)
             .map(|it| it.retry_at.unwrap_or_else(Instant::now))
@@ -95,9 +96,11 @@ impl Planner {
         let mut partitions = lane.partitions.lock();
         let reassigned = std::mem::take(&mut *lane.reassigned.lock());
         reassigned.into_iter().for_each(|key| self.activate(key));
+
         while let Some((key, _)) = self.idle.take_marked() {
             self.active.insert(key);
         }
+
         // A disk that fills up marks no partitions.
         let lacks_space = partitions
             .values()
@@ -107,21 +110,25 @@ impl Planner {
             self.idle = IdlePartitions::default();
             self.active.extend(partitions.keys());
         }
+
         let Self {
             session,
             fetched,
             active,
             idle,
         } = self;
+
         idle.check(|partition, key| {
             !partition.lags() && partition.follower_position() == session.position(*key)
         });
+
         let now = Instant::now();
         // Checked again after a while, because the limit may be changed or removed.
         let throttled_until = obstacles
             .throttle
             .blocked_until()
             .map(|until| until.min(now + obstacles.backoff));
+
         let mut plan = FetchPlan::default();
         active.retain(|key| {
             let mut followed = partitions.get_mut(key);
@@ -129,20 +136,25 @@ impl Planner {
                 .as_mut()
                 .and_then(|it| plan.position_of(it, obstacles, throttled_until, now));
             let has_changed = session.set_position(*key, position);
+
             let (Some(FollowedPartition { partition, .. }), Some(position)) =
                 (followed.as_deref(), position)
             else {
                 fetched.remove(key);
                 return followed.is_some();
             };
+
             fetched.insert(*key, Arc::clone(partition));
+
             let is_flushing = position.unflushed_offset.is_some();
             plan.reports_flush |= is_flushing;
+
             let is_busy = has_changed
                 || is_flushing
                 || lacks_space
                 || partition.lags()
                 || position.destination != Destination::Log;
+
             let is_idle = || {
                 !awaits_disk(partition)
                     && !partition.lags()
@@ -150,6 +162,7 @@ impl Planner {
             };
             is_busy || !idle.insert(partition, *key, is_idle)
         });
+
         plan
     }
 }
@@ -166,39 +179,48 @@ impl FetchPlan {
         let earliest =
             |next: Option<Instant>, at: Instant| Some(next.map_or(at, |next| next.min(at)));
         let partition = &followed.partition;
+
         // Replicas in the ISR do not wait, because producers may wait for them.
         let is_throttled = |_: &Instant| partition.lags() && obstacles.throttle.covers(partition);
         let waits_for_space = partition.waits_for_space().then(|| now + obstacles.backoff);
         if waits_for_space.is_some() {
             self.without_room.push(Arc::clone(partition));
         }
+
         let blocked = throttled_until.filter(is_throttled).max(waits_for_space);
         if let Some(at) = followed.retry_at.max(blocked).filter(|at| *at > now) {
             self.next = earliest(self.next, at);
             followed.is_urgent &= blocked.is_none_or(|until| until <= now);
+
             if followed.is_urgent {
                 self.next_urgent = earliest(self.next_urgent, at);
             }
+
             return None;
         }
+
         followed.retry_at = None;
         followed.is_urgent = false;
+
         if let Some(flush) = AwaitedFlush::new(partition, obstacles.flushed) {
             self.flushing.push(flush);
             return None;
         }
+
         let position = partition.follower_position()?;
         if position.destination == Destination::NoRoom {
             self.without_room.push(Arc::clone(partition));
             self.next = earliest(self.next, now + obstacles.backoff);
             return None;
         }
+
         if position.destination == Destination::Resync
             && let Some(until) = partition.resync_blocked_until()
         {
             self.next = earliest(self.next, until);
             return None;
         }
+
         Some(position)
     }
 }

@@ -59,6 +59,7 @@ impl GapLease {
             self.since
                 .filter(|since| round.now.duration_since(*since) < time / 2)
         };
+
         match round.retention {
             DeleteRetention::WhileFetching => {
                 let renew = |since| {
@@ -68,6 +69,7 @@ impl GapLease {
                         since
                     }
                 };
+
                 Self {
                     since: within(DELETES_RETAINED_FOR).map(renew),
                 }
@@ -135,6 +137,7 @@ impl ResyncProgress {
             end: start,
             count: 0,
         };
+
         Self {
             start,
             copied,
@@ -175,9 +178,11 @@ impl ResyncProgress {
     ) -> Outcome {
         if let (Some(reread), Some(unverified)) = (&mut self.reread, self.unverified) {
             reread.extend(records, unverified.end);
+
             if reread.end < unverified.end {
                 return Outcome::Incomplete;
             }
+
             let is_outdated = reread.count != unverified.count;
             self.has_leader_compacted |= is_outdated;
             return if is_outdated {
@@ -186,6 +191,7 @@ impl ResyncProgress {
                 Outcome::Complete
             };
         }
+
         // One response comes from one segment, which compaction replaces as a whole.
         let is_first = self.copied.count == 0;
         self.lease = if is_first {
@@ -193,20 +199,25 @@ impl ResyncProgress {
         } else {
             self.lease.after(round)
         };
+
         let is_reliable =
             self.has_leader_compacted || matches!(round.retention, DeleteRetention::WhileFetching);
         let is_covered = is_first || (is_reliable && self.lease.is_valid());
         if !is_covered && has_gap(records, self.copied.end) {
             self.unverified = Some(self.copied);
         }
+
         self.copied.extend(records, Offset(i64::MAX));
+
         if self.copied.end < required_end {
             return Outcome::Incomplete;
         }
+
         self.reread = self.unverified.map(|_| Prefix {
             end: self.start,
             count: 0,
         });
+
         if self.reread.is_some() {
             Outcome::Incomplete
         } else {

@@ -16,12 +16,14 @@ fn register_price(registry: &mut Registry, context: &str, subject: &str, size: u
     registry
         .register(&format!(":{context}:money"), &money)
         .unwrap();
+
     let answer = registry
         .send(
             &format!("POST /subjects/:{context}:{subject}/versions"),
             &price(),
         )
         .unwrap();
+
     answer["guid"].as_str().unwrap().to_owned()
 }
 
@@ -39,10 +41,12 @@ fn deserializer_finds_references_and_versions_in_the_context_of_its_schema() {
             1
         );
     }
+
     assert_eq!(
         registry.call("GET /contexts/.c/subjects/money/versions/1?deleted=true"),
         Err(40401)
     );
+
     register_price(&mut registry, ".c", "prices", 4);
     assert_eq!(registry.call(reference), Err(40401));
 }
@@ -58,6 +62,7 @@ fn reference_in(registry: &mut Registry, path: &str) -> Result<Value, u16> {
 fn references_name_their_context_unless_it_is_that_of_the_url() {
     let mut registry = Registry::default();
     register_price(&mut registry, ".", "offers", 4);
+
     let guid = register_price(&mut registry, ".a", "prices", 8);
     for (path, reference) in [
         ("/schemas/ids/2?subject=prices", ":.a:money"),
@@ -85,10 +90,12 @@ fn references_name_their_context_unless_it_is_that_of_the_url() {
             "{path}"
         );
     }
+
     assert_eq!(
         reference_in(&mut registry, "/schemas/ids/2?referenceFormat=short"),
         Err(422)
     );
+
     for (query, reference) in [("", "money"), ("&referenceFormat=qualified", ":.a:money")] {
         let listed = registry
             .call(&format!("GET /schemas?subjectPrefix=:.a:prices{query}"))
@@ -101,6 +108,7 @@ fn references_name_their_context_unless_it_is_that_of_the_url() {
 fn schema_is_found_with_the_references_that_it_was_served_with() {
     let mut registry = Registry::default();
     register_price(&mut registry, ".a", "prices", 8);
+
     let served = registry.call("GET /schemas/ids/2?subject=prices").unwrap();
     let body = json!({"schema": served["schema"], "references": served["references"]});
     for path in ["prices?deleted=true", ":.a:prices", ":.a:prices/versions"] {
@@ -119,13 +127,16 @@ fn request_without_a_context_is_refused_if_the_contexts_that_fit_it_differ() {
     let mut registry = Registry::default();
     let by_id = "/schemas/ids/2?subject=prices";
     let by_version = "/subjects/prices/versions/1?deleted=true";
+
     for context in [".a", ".b"] {
         register_price(&mut registry, context, "prices", 8);
         assert_eq!(reference_in(&mut registry, by_id), Ok(json!(":.a:money")));
     }
+
     register_price(&mut registry, ".c", "prices", 4);
     assert_eq!(reference_in(&mut registry, by_id), Err(40403));
     assert_eq!(reference_in(&mut registry, by_version), Err(40401));
+
     register_price(&mut registry, ".", "prices", 2);
     assert_eq!(reference_in(&mut registry, by_id), Ok(json!("money")));
 }
@@ -135,6 +146,7 @@ fn id_is_taken_from_the_context_to_which_an_alias_leads() {
     let mut registry = Registry::default();
     registry.register("other", "\"int\"").unwrap();
     registry.register(":.a:orders", "\"string\"").unwrap();
+
     let key = r#"{"keytype":"CONFIG","subject":"copy-value","magic":0}"#;
     registry.append_foreign(key, Some(json!({"alias": ":.a:orders"})));
     assert_eq!(
@@ -172,6 +184,7 @@ fn guid_with_different_references_is_served_only_if_the_request_tells_them_apart
     };
     register_price(&mut registry, ".b", "prices", 8);
     assert_eq!(found(&mut registry, "", ""), Ok(json!(":.a:prices")));
+
     register_price(&mut registry, ".c", "offers", 4);
     assert_eq!(found(&mut registry, "", ""), Err(40403));
     assert_eq!(
@@ -182,8 +195,10 @@ fn guid_with_different_references_is_served_only_if_the_request_tells_them_apart
         found(&mut registry, "/contexts/.c", "?subject=prices"),
         Ok(json!(":.c:offers"))
     );
+
     register_price(&mut registry, ".d", "prices", 4);
     assert_eq!(found(&mut registry, "", "?subject=prices"), Err(40403));
+
     register_price(&mut registry, ".", "prices", 2);
     assert_eq!(
         found(&mut registry, "", "?subject=prices"),
@@ -197,6 +212,7 @@ fn settings_of_the_global_context_hold_in_all_contexts() {
     registry
         .send("PUT /config/:.__GLOBAL:", &json!({"compatibility": "NONE"}))
         .unwrap();
+
     for subject in ["a", ":.b:a"] {
         registry.register(subject, "\"int\"").unwrap();
         assert!(
@@ -204,10 +220,12 @@ fn settings_of_the_global_context_hold_in_all_contexts() {
             "{subject}"
         );
     }
+
     registry
         .send("PUT /config", &json!({"compatibility": "FULL"}))
         .unwrap();
     assert_eq!(registry.register("a", &record(&[])), Err(409));
+
     registry
         .send("PUT /mode/:.__GLOBAL:", &json!({"mode": "READONLY"}))
         .unwrap();

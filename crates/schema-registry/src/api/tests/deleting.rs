@@ -44,11 +44,13 @@ fn permanent_deletion_survives_compaction_and_frees_no_id() {
     registry
         .send("PUT /config/a", &json!({"compatibility": "NONE"}))
         .unwrap();
+
     registry.call("DELETE /subjects/a").unwrap();
     assert_eq!(
         registry.call("DELETE /subjects/a?permanent=true"),
         Ok(json!([1]))
     );
+
     registry.compact();
     assert_eq!(registry.call("GET /schemas/ids/1"), Err(40403));
     assert_eq!(registry.call("GET /config/a"), Err(40408));
@@ -59,6 +61,7 @@ fn permanent_deletion_survives_compaction_and_frees_no_id() {
 fn referenced_version_stays_as_long_as_its_referrer_can_be_read() {
     let mut registry = Registry::default();
     registry.register("order", &record(&[])).unwrap();
+
     let references = json!([{"name": "Order", "subject": "order", "version": -1}]);
     let body = json!({"schema": r#"["null","Order"]"#, "references": references});
     assert_eq!(
@@ -70,6 +73,7 @@ fn referenced_version_stays_as_long_as_its_referrer_can_be_read() {
         Ok(json!([2]))
     );
     assert_eq!(registry.call("DELETE /subjects/order"), Err(42206));
+
     registry.call("DELETE /subjects/a").unwrap();
     registry.call("DELETE /subjects/order").unwrap();
     assert_eq!(
@@ -80,6 +84,7 @@ fn referenced_version_stays_as_long_as_its_referrer_can_be_read() {
         registry.call("DELETE /subjects/order?permanent=true"),
         Err(42206)
     );
+
     registry.call("DELETE /subjects/a?permanent=true").unwrap();
     assert!(
         registry
@@ -96,6 +101,7 @@ fn operator_skips_ids() {
         registry.send("PUT /dohle/next-id", &json!({"id": 1})),
         Err(42205)
     );
+
     registry
         .send("PUT /dohle/next-id", &json!({"id": 1000}))
         .unwrap();
@@ -112,13 +118,16 @@ fn topic_that_has_lost_records_gives_out_no_id_until_an_operator_chooses() {
     registry
         .send("PUT /mode/old", &json!({"mode": "IMPORT"}))
         .unwrap();
+
     registry
         .send(
             "POST /subjects/old/versions",
             &json!({"id": 1, "schema": "\"long\""}),
         )
         .unwrap();
+
     assert_eq!(registry.register("a", "\"int\""), Err(42205));
+
     registry
         .send("PUT /dohle/next-id", &json!({"id": 1000}))
         .unwrap();
@@ -130,6 +139,7 @@ fn topic_that_has_lost_records_gives_out_no_id_until_an_operator_chooses() {
 fn any_change_writes_down_the_ids_that_the_topic_has_lost() {
     let mut before = Registry::default();
     before.register(":.staging:a", "\"int\"").unwrap();
+
     let mut registry = Registry {
         state: before.state.successor(0),
         ..Registry::default()

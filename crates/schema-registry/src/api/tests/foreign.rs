@@ -15,13 +15,16 @@ const FIRST: &str = r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"
 fn foreign_write_makes_the_registry_read_only_until_a_take_over() {
     let mut registry = Registry::default();
     registry.append_foreign(FIRST, value(1, 7, r#"{"type": "int"}"#));
+
     for round in ["b", "c"] {
         registry.compact();
         assert_eq!(registry.register("a", "\"int\""), Ok((7, 1)));
         assert_eq!(registry.register(round, &record(&[round])), Err(42205));
+
         registry.call("POST /dohle/take-over").unwrap();
         registry.compact();
         assert!(registry.register(round, &record(&[round])).unwrap().0 > 7);
+
         registry.append_foreign(r#"{"keytype":"NOOP","magic":0}"#, Some(json!({})));
     }
 }
@@ -58,6 +61,7 @@ fn id_of_an_aborted_record_is_skipped() {
         .records
         .into_iter()
         .for_each(|record| registry.append(record, Origin::Aborted));
+
     assert_eq!(registry.register("a", "\"string\""), Ok((2, 1)));
 }
 
@@ -70,6 +74,7 @@ fn redpandas_record_counts_only_at_its_offset() {
         &key.replace(r#""node":0"#, r#""node":1"#),
         value(1, 1, "\"string\""),
     );
+
     assert_eq!(
         registry.call("GET /schemas/ids/1/schema"),
         Ok(json!("\"int\""))
@@ -90,12 +95,14 @@ fn permanent_deletion_covers_every_spelling_of_a_key() {
     );
     registry.call("POST /dohle/take-over").unwrap();
     registry.call("DELETE /subjects/a/versions/1").unwrap();
+
     let (_, rewritten, _) = registry.log.last().unwrap();
     assert_eq!(rewritten.key, FIRST);
     assert_eq!(
         serde_json::from_slice::<Value>(rewritten.value.as_ref().unwrap()).unwrap()["ts"],
         5
     );
+
     registry
         .call("DELETE /subjects/a/versions/1?permanent=true")
         .unwrap();
@@ -107,6 +114,7 @@ fn permanent_deletion_covers_every_spelling_of_a_key() {
 fn unreadable_schema_is_served_and_an_unknown_setting_is_not_passed_over() {
     let mut registry = Registry::default();
     registry.append_foreign(FIRST, value(1, 1, "{"));
+
     let settings = json!({"compatibilityLevel": "FULL", "compatibilityGroup": "major"});
     registry.append_foreign(
         r#"{"keytype":"CONFIG","subject":null,"magic":0}"#,
@@ -116,6 +124,7 @@ fn unreadable_schema_is_served_and_an_unknown_setting_is_not_passed_over() {
     assert_eq!(registry.call("GET /schemas/ids/1/schema"), Ok(json!("{")));
     assert_eq!(registry.call("GET /config"), Ok(settings));
     assert_eq!(registry.register("b", "\"int\""), Err(422));
+
     registry.call("DELETE /config").unwrap();
     registry.compact();
     assert_eq!(registry.register("b", "\"int\""), Ok((2, 1)));
@@ -137,6 +146,7 @@ fn json_schema_that_karapace_has_sorted_is_found() {
     let stored =
         json!({"id": 4, "schemaType": "JSON", "schema": r#"{"properties":{},"type":"object"}"#});
     registry.append_foreign(FIRST, Some(stored));
+
     let sent = json!({"schemaType": "JSON", "schema": r#"{"type":"object","properties":{}}"#});
     assert_eq!(
         registry.send("POST /subjects/a/versions", &sent).unwrap()["id"],
@@ -162,6 +172,7 @@ fn id_with_two_schemas_means_that_of_the_deserializers_subject() {
     registry.append_foreign(FIRST, value(1, 8, "\"int\""));
     registry.append_foreign(&FIRST.replace("\"a\"", "\"b\""), value(1, 8, "\"long\""));
     registry.call("POST /dohle/take-over").unwrap();
+
     for subject in ["a", "b"] {
         assert_eq!(
             registry.call("GET /schemas/ids/8/schema?subject=a"),
@@ -171,6 +182,7 @@ fn id_with_two_schemas_means_that_of_the_deserializers_subject() {
             registry.call("GET /schemas/ids/8/schema?subject=b"),
             Ok(json!("\"long\""))
         );
+
         registry
             .call(&format!("DELETE /subjects/{subject}/versions/1"))
             .unwrap();
@@ -194,6 +206,7 @@ fn ambiguity_depends_on_what_a_schema_says() {
         value["references"] = json!([{"name": "Order", "subject": "order", "version": version}]);
         value
     };
+
     let of = |schema: &str| json!({"id": 8, "schema": schema});
     for (first, second, count) in [
         (
@@ -215,6 +228,7 @@ fn ambiguity_depends_on_what_a_schema_says() {
             registry.register("order", &record(&["x"])).unwrap();
             registry.append_foreign(FIRST, Some(first.clone()));
             registry.append_foreign(key, Some(second.clone()));
+
             assert_eq!(
                 registry.state.ambiguous_ids().len(),
                 count,
@@ -231,6 +245,7 @@ fn new_version_does_not_inherit_the_number_in_confluents_metadata() {
     registry.append_foreign(FIRST, Some(stored));
     registry.call("POST /dohle/take-over").unwrap();
     registry.register("a", &record(&["b"])).unwrap();
+
     for number in [1, 2] {
         let found = registry.call(&format!(
             "GET /subjects/a/metadata?key=confluent:version&value={number}"

@@ -15,12 +15,14 @@ fn topic_without_the_note_of_the_guard_gives_no_id_until_an_operator_chooses_one
     registry
         .send("PUT /mode/a", &json!({"mode": "IMPORT"}))
         .unwrap();
+
     registry
         .send(
             "POST /subjects/a/versions",
             &json!({"id": 1, "schema": "\"int\""}),
         )
         .unwrap();
+
     let refusal = registry
         .decide("POST /subjects/b/versions", &json!({"schema": "\"long\""}))
         .unwrap_err();
@@ -29,6 +31,7 @@ fn topic_without_the_note_of_the_guard_gives_no_id_until_an_operator_chooses_one
         registry.call("GET /dohle/status").unwrap()["needs_next_id"],
         true
     );
+
     registry
         .send("PUT /dohle/next-id", &json!({"id": 50}))
         .unwrap();
@@ -54,8 +57,10 @@ fn id_that_has_changed_its_meaning_is_named_from_then_on() {
         registry.register("b", second).unwrap();
         registry.state
     });
+
     later.compare_version(&earlier, &Subject::new("a"), 1);
     assert!(later.ambiguous_ids().is_empty());
+
     later.compare_ids(&earlier);
     assert_eq!(
         Vec::from_iter(later.successor(0).ambiguous_ids()),
@@ -82,8 +87,10 @@ fn former_id_is_served_only_with_its_own_references() {
                 &json!({"type": "fixed", "name": "Money", "size": size}).to_string(),
             )
             .unwrap();
+
         registry
     };
+
     let mut former = with_money(8);
     let references = json!([{"name": "Money", "subject": "money", "version": 1}]);
     former
@@ -92,6 +99,7 @@ fn former_id_is_served_only_with_its_own_references() {
             &json!({"schema": r#"["null", "Money"]"#, "references": references}),
         )
         .unwrap();
+
     for (present, is_served) in [
         (with_money(8), true),
         (with_money(4), false),

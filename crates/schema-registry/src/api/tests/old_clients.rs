@@ -29,6 +29,7 @@ fn old_client_gets_only_the_members_that_it_knows() {
             Default::default(),
         )
         .unwrap();
+
         remove_newer_members(&request, &mut answer);
         assert_eq!(answer, expected, "{line}");
     }
@@ -50,6 +51,7 @@ fn old_serializer_gets_the_rules_and_the_metadata_of_its_schema() {
             r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#,
             Some(stored),
         );
+
         let mut answer = registry
             .send("POST /subjects/a/versions", &json!({"schema": "\"int\""}))
             .unwrap();
@@ -59,6 +61,7 @@ fn old_serializer_gets_the_rules_and_the_metadata_of_its_schema() {
             Default::default(),
         );
         remove_newer_members(&request.unwrap(), &mut answer);
+
         assert_eq!(
             answer,
             json!({"version": 1, "id": 7, "schema": "\"int\"", name: member})
@@ -71,8 +74,10 @@ fn java_client_is_old_unless_it_accepts_unknown_members() {
     let mut headers = HeaderMap::new();
     headers.insert(USER_AGENT, HeaderValue::from_static("python-httpx/0.28.1"));
     assert!(!is_old_client(&headers));
+
     headers.insert(USER_AGENT, HeaderValue::from_static("Java/11.0.2"));
     assert!(is_old_client(&headers));
+
     headers.insert(
         "confluent-accept-unknown-properties",
         HeaderValue::from_static("true"),

@@ -32,6 +32,7 @@ fn equal_schemas_share_an_id_within_a_context() {
         registry.call("GET /schemas/ids/1/schema?subject="),
         Ok(json!(record(&[])))
     );
+
     for line in [
         "GET /schemas/ids/1/schema?subject=c",
         "GET /contexts/.staging/schemas/ids/1/schema",
@@ -48,6 +49,7 @@ fn answers_have_exactly_the_members_that_are_not_empty() {
     registry
         .send("POST /subjects/a/versions?normalize=False", &body)
         .unwrap();
+
     let guid = "ef524ea1-b91e-7317-3d93-8ade36c1db32";
     let expected =
         json!({"subject": "a", "version": 1, "id": 1, "guid": guid, "schema": "\"int\""});
@@ -55,16 +57,19 @@ fn answers_have_exactly_the_members_that_are_not_empty() {
         registry.call(&format!("GET /schemas/guids/{guid}")),
         Ok(expected)
     );
+
     registry
         .send(
             "POST /subjects/b/versions",
             &json!({"schema": "{}", "schemaType": "JSON"}),
         )
         .unwrap();
+
     let references = json!([{"name": "b.json", "subject": "b", "version": 1}]);
     let body =
         json!({"schema": r#"{"$ref":"b.json"}"#, "schemaType": "JSON", "references": references});
     registry.send("POST /subjects/c/versions", &body).unwrap();
+
     let answer = registry.call("GET /schemas/ids/3").unwrap();
     assert_eq!(
         (&answer["schemaType"], &answer["references"]),
@@ -94,10 +99,12 @@ fn levels_say_which_versions_count_and_in_which_direction() {
             registry
                 .send("PUT /config", &json!({"compatibility": level}))
                 .unwrap();
+
             versions
                 .iter()
                 .all(|schema| registry.register("a", schema).is_ok())
         };
+
         let levels = super::super::compatibility::Level::NAMES
             .into_iter()
             .filter(accepts);
@@ -109,6 +116,7 @@ fn levels_say_which_versions_count_and_in_which_direction() {
 fn refusal_names_the_field_the_version_and_the_cure() {
     let mut registry = Registry::default();
     registry.register("a", &record(&[])).unwrap();
+
     let body = json!({"schema": r#"{"type":"record","name":"Order","fields":[{"name":"price","type":"int"}]}"#});
     let message = registry
         .decide("POST /subjects/a/versions", &body)
@@ -120,12 +128,14 @@ fn refusal_names_the_field_the_version_and_the_cure() {
             .all(|part| message.contains(part)),
         "{message}"
     );
+
     let tested = registry
         .send(
             "POST /compatibility/subjects/a/versions/latest?verbose=true",
             &body,
         )
         .unwrap();
+
     assert!(
         tested["is_compatible"] == false
             && message.contains(tested["messages"][0].as_str().unwrap())
@@ -146,14 +156,17 @@ fn version_inherits_metadata_and_is_found_without_it() {
             &json!({"schema": record(&[]), "metadata": metadata}),
         )
         .unwrap();
+
     assert_eq!(registry.register("a", &record(&[])), Ok((1, 1)));
     assert_eq!(registry.register("a", &record(&["x"])), Ok((2, 2)));
+
     registry
         .send(
             "POST /subjects/a/versions",
             &json!({"metadata": {"properties": {"owner": "billing"}}}),
         )
         .unwrap();
+
     assert_eq!(
         registry
             .call("GET /subjects/a/metadata?key=owner&value=sales")
@@ -181,6 +194,7 @@ fn normalizing_is_a_parameter_and_a_setting() {
             .unwrap()["schema"],
         sorted
     );
+
     registry
         .send("PUT /config", &json!({"normalize": true}))
         .unwrap();
@@ -207,10 +221,12 @@ fn import_chooses_ids_but_never_gives_one_a_second_meaning() {
         registry.send("POST /subjects/a/versions", &body(7, 3, "\"int\"")),
         Err(42205)
     );
+
     registry
         .send("PUT /mode", &json!({"mode": "IMPORT"}))
         .unwrap();
     assert_eq!(registry.register("a", "\"int\""), Err(42205));
+
     for (id, version, schema) in [(7, 3, "\"int\""), (5, 1, "\"string\""), (7, 3, "\"int\"")] {
         assert_eq!(
             registry
@@ -219,6 +235,7 @@ fn import_chooses_ids_but_never_gives_one_a_second_meaning() {
             id
         );
     }
+
     assert_eq!(
         registry.send("POST /subjects/b/versions", &body(7, 1, "\"long\"")),
         Err(42205)
@@ -227,6 +244,7 @@ fn import_chooses_ids_but_never_gives_one_a_second_meaning() {
         registry.send("POST /subjects/a/versions", &body(8, 3, "\"long\"")),
         Err(42207)
     );
+
     registry.call("DELETE /mode").unwrap();
     assert_eq!(registry.register("a", "\"long\""), Ok((8, 4)));
 }
@@ -240,6 +258,7 @@ fn imported_descriptor_is_served_as_text() {
     body["schema"] = registry
         .call("GET /schemas/ids/1/schema?format=serialized")
         .unwrap();
+
     body["id"] = json!(7);
     registry
         .send("PUT /mode/b", &json!({"mode": "IMPORT"}))
@@ -255,6 +274,7 @@ fn read_only_mode_still_answers_known_schemas() {
     registry
         .send("PUT /mode/b", &json!({"mode": "READWRITE"}))
         .unwrap();
+
     registry
         .send("PUT /mode", &json!({"mode": "READONLY"}))
         .unwrap();
@@ -262,6 +282,7 @@ fn read_only_mode_still_answers_known_schemas() {
     assert_eq!(registry.register("a", "\"long\""), Err(42205));
     assert_eq!(registry.call("DELETE /subjects/a"), Err(42205));
     assert!(registry.register("b", "\"int\"").is_ok());
+
     registry
         .send("PUT /mode", &json!({"mode": "READONLY_OVERRIDE"}))
         .unwrap();

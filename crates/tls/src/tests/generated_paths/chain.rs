@@ -96,12 +96,14 @@ impl Key {
             Self::File { path, options, .. } => {
                 let input = path.with_extension("message");
                 std::fs::write(&input, message).unwrap();
+
                 let mut command = Command::new("openssl");
                 command
                     .args(["pkeyutl", "-sign", "-rawin", "-inkey"])
                     .arg(path)
                     .arg("-in")
                     .arg(input);
+
                 super::output(command.args(options.split_whitespace()))
             }
         }
@@ -146,6 +148,7 @@ impl Certificate {
             attribute(ORGANIZATION, UTF8_STRING, "Dohle"),
             attribute(COMMON_NAME, UTF8_STRING, name),
         ];
+
         Self {
             version: 3,
             serial_number: [&[1], &key.id()[..8]].concat(),
@@ -195,8 +198,10 @@ impl Certificate {
             .iter()
             .map(|(_, encoded)| encoded.clone())
             .collect();
+
         if let Some((own, issuer)) = &self.identified_keys {
             extensions.insert(0, extension(SUBJECT_KEY_ID, false, &tagged(4, own.id())));
+
             extensions.insert(
                 0,
                 extension(
@@ -206,6 +211,7 @@ impl Certificate {
                 ),
             );
         }
+
         let mut fields = vec![
             if self.version == 1 {
                 Vec::new()
@@ -224,7 +230,9 @@ impl Certificate {
                 tagged(0xA3, sequence(&extensions))
             },
         ];
+
         (self.change_fields)(&mut fields);
+
         let content = sequence(&fields);
         let mut parts = vec![
             content.clone(),
@@ -232,6 +240,7 @@ impl Certificate {
             bit_string(&self.signer.sign(&content)),
         ];
         (self.change_signed)(&mut parts);
+
         sequence(&parts)
     }
 }
@@ -259,10 +268,12 @@ impl Chain {
             let authority = Certificate::authority(&format!("CA {number}"), Key::Numbered(number));
             path.push(authority.issued_by(path.last().unwrap()));
         }
+
         path.push(
             Certificate::new("Alice Doe", Key::Numbered(intermediate_count + 1))
                 .issued_by(path.last().unwrap()),
         );
+
         Self {
             trusted: vec![0],
             sent: (1..path.len()).rev().collect(),
@@ -299,6 +310,7 @@ impl Chain {
                 .map(|at| path[*at].clone())
                 .collect::<Vec<_>>()
         };
+
         let first = encode(&self.others_sent_first);
         let last = encode(&self.others_sent_last);
         let sent = [at(&self.sent[..1]), first, at(&self.sent[1..]), last].concat();

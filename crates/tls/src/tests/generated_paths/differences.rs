@@ -32,6 +32,7 @@ impl Difference {
                 .iter()
                 .any(|text| oddities.iter().any(|oddity| oddity.contains(text)))
         };
+
         // Where several paths fail, we name the fault of only one.
         let is_any_message = refuser == Dohle && has(&["twin", "cross-signed", "renewed"]);
         self.refusers.contains(&refuser)

@@ -79,10 +79,12 @@ pub(super) fn all(folder: &Path) -> Vec<Oddity> {
     list.structures();
     list.topic = Topic::Constraints;
     list.name_constraints();
+
     list.topic = Topic::Names;
     list.names();
     list.topic = Topic::Policies;
     list.policies();
+
     list.all
 }
 
@@ -121,6 +123,7 @@ impl List {
             (" O", "O"),
             (" other ", "other"),
         ];
+
         let is_about_names = matches!(self.topic, Topic::Constraints | Topic::Names);
         let name_kind = kinds
             .into_iter()
@@ -214,13 +217,16 @@ impl List {
                     it.extensions = Vec::new();
                 },
             );
+
             self.add(
                 &format!("version {version} with extensions"),
                 ANYWHERE,
                 move |it| it.version = version,
             );
         }
+
         self.add("version 4", ANYWHERE, |it| it.version = 4);
+
         for (name, number) in [
             ("is 0", vec![0]),
             ("is negative", vec![0x80]),
@@ -230,6 +236,7 @@ impl List {
                 it.serial_number = number.clone()
             });
         }
+
         self.add("unique ids", ANYWHERE, |it| {
             it.change_fields = |all| all.insert(7, bytes("8102000182020002"))
         });
@@ -239,6 +246,7 @@ impl List {
         self.add("a field after the signature", ISSUED, |it| {
             it.change_signed = |all| all.push(bytes("0500"))
         });
+
         // A parser that stops at the unknown field would miss the extensions.
         self.add(
             "a field before an unknown critical extension",
@@ -248,6 +256,7 @@ impl List {
                 it.change_fields = |all| all.insert(7, bytes("0500"));
             },
         );
+
         self.add("an entry that is no extension", ANYWHERE, |it| {
             it.extensions.insert(0, ("", bytes("3000")))
         });
@@ -255,11 +264,13 @@ impl List {
             it.extensions
                 .push((UNKNOWN, sequence(&[id(UNKNOWN), bytes("01010104020500")])));
         });
+
         self.add("an extension twice", ANYWHERE, |it| {
             it.extensions.extend(
                 [0, 1].map(|value| (UNKNOWN, extension(UNKNOWN, false, &tagged(2, [value])))),
             );
         });
+
         self.add("basic constraints twice", ANYWHERE, |it| {
             it.set(BASIC_CONSTRAINTS, true, &bytes("30030101ff"));
             it.extensions.push((
@@ -267,6 +278,7 @@ impl List {
                 extension(BASIC_CONSTRAINTS, true, &bytes("3000")),
             ));
         });
+
         self.extension("an unknown extension", ANYWHERE, UNKNOWN, bytes("0500"));
         self.extension(
             "an unknown critical extension",
@@ -274,12 +286,14 @@ impl List {
             UNKNOWN,
             bytes("0500"),
         );
+
         self.extension(
             "critical CRL distribution points",
             ISSUED,
             "551d1f",
             bytes("300b3009a007a0058603613a62"),
         );
+
         for (name, kind) in [
             ("basic constraints", BASIC_CONSTRAINTS),
             ("key usage", KEY_USAGE),
@@ -299,7 +313,9 @@ impl List {
                 bytes("0500"),
             );
         }
+
         self.reissued("an empty subject", ANYWHERE, |it| it.subject.clear());
+
         // A parser that stops at the odd part would give the peer a shorter name.
         self.reissued("an empty part in the subject", ISSUED, |it| {
             it.subject.extend([
@@ -307,6 +323,7 @@ impl List {
                 attribute(ORGANIZATION, UTF8_STRING, "Guests"),
             ])
         });
+
         self.reissued("a malformed attribute in the subject", ISSUED, |it| {
             it.subject.push(tagged(
                 0x31,
@@ -317,6 +334,7 @@ impl List {
                 .concat(),
             ));
         });
+
         self.reissued("a malformed part in the subject", ISSUED, |it| {
             it.subject.extend([
                 bytes("0500"),
@@ -330,6 +348,7 @@ impl List {
             it.remove(BASIC_CONSTRAINTS)
         });
         self.add("no key usage", AUTHORITIES, |it| it.remove(KEY_USAGE));
+
         for (name, kind, value) in [
             (
                 "critical basic constraints of no CA",
@@ -410,8 +429,10 @@ impl List {
     fn signatures(&mut self, folder: &Path) {
         const PSS: &str =
             "-digest sha256 -pkeyopt rsa_padding_mode:pss -pkeyopt rsa_pss_saltlen:32";
+
         const PSS_ID: &str = "304106092a864886f70d01010a3034a00f300d06096086480165030402010500a11c301a06092a864886f70d01\
                               0108300d06096086480165030402010500a203020120";
+
         for (kind, signature, options, algorithm) in [
             (
                 "P-256",
@@ -488,12 +509,14 @@ impl List {
                     }
                     None => format!("genpkey -algorithm {kind} -out"),
                 };
+
                 super::output(
                     Command::new("openssl")
                         .args(generation.split(' '))
                         .arg(&path),
                 );
             }
+
             let public = super::output(
                 Command::new("openssl")
                     .args(["pkey", "-pubout", "-outform", "DER", "-in"])
@@ -505,6 +528,7 @@ impl List {
                 options,
                 algorithm,
             };
+
             // The handshake decides about the other kinds of a peer's own key.
             let places = if kind == "RSA-1024" {
                 ANYWHERE
@@ -517,6 +541,7 @@ impl List {
                 move |it| it.key = key.clone(),
             );
         }
+
         self.of_chain("signed by another key", ANYWHERE, |chain, at| {
             chain.path[at].signer = chain.new_key()
         });
@@ -526,6 +551,7 @@ impl List {
         self.add("an empty signature", ANYWHERE, |it| {
             it.change_signed = |all| all[2] = bytes("030100")
         });
+
         // The byte belongs to the serial number.
         self.add("changed after signing", ISSUED, |it| {
             it.serial_number = vec![1; 16];
@@ -534,6 +560,7 @@ impl List {
         self.add("another algorithm outside", ANYWHERE, |it| {
             it.change_signed = |all| all[1] = bytes("300506032b6571")
         });
+
         self.add("another algorithm inside", ANYWHERE, |it| {
             it.change_fields = |all| all[2] = bytes("300506032b6571")
         });
@@ -549,6 +576,7 @@ impl List {
                 value,
             );
         }
+
         self.of_chain("the name of its issuer", ISSUED, |chain, at| {
             chain.reissue(at, |it| it.subject = it.issuer.clone());
         });
@@ -558,6 +586,7 @@ impl List {
                 .iter_mut()
                 .for_each(|it| it.identified_keys = None);
         });
+
         self.of_chain(
             "a wrong identifier of the issuer's key",
             ISSUED,
@@ -566,6 +595,7 @@ impl List {
                     Some((chain.path[at].key.clone(), chain.new_key()));
             },
         );
+
         for (name, tag, company) in [
             (
                 "issuer in other case and spacing",
@@ -588,6 +618,7 @@ impl List {
                 );
             });
         }
+
         self.add("issuer in reverse order", ISSUED, |it| it.issuer.reverse());
 
         self.of_chain("sent too", ROOT, |chain, at| chain.sent.push(at));
@@ -595,6 +626,7 @@ impl List {
         self.of_chain("not sent", INTERMEDIATE, |chain, at| {
             chain.sent.retain(|other| *other != at)
         });
+
         self.of_chain("issuers sent in reverse order", LEAF, |chain, _| {
             chain.sent[1..].reverse()
         });
@@ -602,6 +634,7 @@ impl List {
         self.of_chain("trusted alone", ISSUED, |chain, at| {
             chain.trusted = vec![at]
         });
+
         self.of_chain(
             "sent, but another key is trusted under its name",
             ROOT,
@@ -614,12 +647,14 @@ impl List {
                 chain.sent.push(at);
             },
         );
+
         self.of_chain("a stranger is sent first", LEAF, |chain, _| {
             let key = chain.new_key();
             chain
                 .others_sent_first
                 .push(Certificate::authority("Stranger", key));
         });
+
         // A twin has the same name. It is sent or trusted beside the certificate itself.
         let twins: [(&str, Twin); 4] = [
             ("an expired twin", |_, it| Certificate {
@@ -645,11 +680,13 @@ impl List {
                 it.issued_by(&Certificate::authority("Stranger", chain.new_key()))
             }),
         ];
+
         let lists: [(&str, Others); 3] = [
             ("is sent first", |chain| &mut chain.others_sent_first),
             ("is sent last", |chain| &mut chain.others_sent_last),
             ("is trusted", |chain| &mut chain.others_trusted),
         ];
+
         for (twin, make) in twins {
             for (place, list) in lists {
                 self.of_chain(&format!("{twin} {place}"), AUTHORITIES, move |chain, at| {
@@ -662,6 +699,7 @@ impl List {
                 });
             }
         }
+
         // The peer sends a certificate in which another root vouches for this one, and only the other root is trusted.
         for (name, other_name) in [
             ("cross-signed", "Other Root CA"),
@@ -681,6 +719,7 @@ impl List {
                 });
             }
         }
+
         self.of_chain(
             "in a circle of two CAs, of which none is trusted",
             ROOT,
@@ -692,6 +731,7 @@ impl List {
                 chain
                     .others_sent_last
                     .extend([chain.path[at].clone().issued_by(&other), other]);
+
                 chain
                     .others_trusted
                     .push(Certificate::authority("Stranger", stranger));
@@ -727,6 +767,7 @@ impl List {
                 );
             }
         }
+
         let subtree = |base| sequence(&[general_name(base)]);
         let permitted = tagged(
             0xA0,
@@ -739,12 +780,14 @@ impl List {
             NAME_CONSTRAINTS,
             both,
         );
+
         self.extension(
             "constraint with a minimum",
             AUTHORITIES,
             NAME_CONSTRAINTS,
             bytes("300aa1083006820161800101"),
         );
+
         self.extension(
             "constraint without subtrees",
             AUTHORITIES,
@@ -789,12 +832,14 @@ impl List {
                 value,
             );
         }
+
         self.extension(
             "named by an empty list",
             ISSUED,
             ALTERNATIVE_NAMES,
             bytes("3000"),
         );
+
         for (name, is_critical) in [
             ("named only by a critical extension", true),
             ("named only by an extension", false),
@@ -808,6 +853,7 @@ impl List {
                 );
             });
         }
+
         for (label, kind, tag, text) in [
             ("CN", COMMON_NAME, UTF8_STRING, "broker.example.com"),
             ("CN", COMMON_NAME, UTF8_STRING, "example.net"),
@@ -831,6 +877,7 @@ impl List {
                 it.subject.push(attribute(kind, tag, text));
             });
         }
+
         for (name, tag, company) in [
             ("subject of O=Other", UTF8_STRING, "Other"),
             (
@@ -942,9 +989,11 @@ impl List {
         ] {
             self.extension(name, places, kind, bytes(value));
         }
+
         self.of_chain("the name of its issuer", INTERMEDIATE, |chain, at| {
             chain.reissue(at, |it| it.subject = it.issuer.clone());
         });
+
         // Without these, hardly any chain would have a policy from end to end.
         for (name, value) in [
             ("1", "3006300406022a01"),
@@ -955,6 +1004,7 @@ impl List {
                 INTERMEDIATE,
                 move |chain, at| {
                     chain.path[at].set(POLICY_CONSTRAINTS, true, &bytes("3003800100"));
+
                     for it in chain.path[1..]
                         .iter_mut()
                         .filter(|it| it.extensions.iter().all(|(kind, _)| *kind != POLICIES))

@@ -88,6 +88,7 @@ fn metric(port: u16, words: &[&str]) -> Result<f64> {
     let samples = text
         .lines()
         .filter(|line| !line.starts_with('#') && words.iter().all(|word| line.contains(word)));
+
     Ok(samples
         .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
         .sum())
@@ -96,24 +97,29 @@ fn metric(port: u16, words: &[&str]) -> Result<f64> {
 fn full_disk() -> Result<()> {
     let (_cluster, topic) = with_orders(1, "1", &[])?;
     produce(&topic, "a\nb\n")?;
+
     let ended = consume(&format!("{topic} --max-messages 2"), ">/dev/full")?.finish(PATIENCE)?;
     ensure!(
         ended.status.code() == Some(1) && ended.text().contains("Unable to write"),
         "{ended:?}"
     );
+
     let next = consume(&format!("{topic} --max-messages 2"), "")?.succeed(PATIENCE)?;
     ensure!(next.output == ["a", "b"], "{next:?}");
+
     Ok(())
 }
 
 fn no_commit_interval() -> Result<()> {
     let (_cluster, topic) = with_orders(1, "1", &[])?;
     produce(&topic, "a\n")?;
+
     // A heartbeat would give the consumer time to fetch.
     let options = "--command-property auto.commit.interval.ms=0 --command-property heartbeat.interval.ms=600000 \
                    --command-property session.timeout.ms=900000";
     let ended = consume(&format!("{topic} --max-messages 1 {options}"), "")?.succeed(PATIENCE)?;
     ensure!(ended.output == ["a"], "{ended:?}");
+
     Ok(())
 }
 
@@ -121,13 +127,16 @@ fn blocked_output() -> Result<()> {
     let (cluster, topic) = with_orders(1, "1", &[])?;
     // The first record is more than a pipe holds.
     produce(&topic, &("a".repeat(500_000) + "\n"))?;
+
     let pipe = pipe(&cluster)?;
     let options = format!("{topic} --command-property auto.commit.interval.ms=50");
     let consumer = consume(&options, &format!("1<>{}", pipe.display()))?;
+
     // Its first byte shows that the write has begun.
     let mut head = Command::new("head");
     head.args(["-c", "1"]).arg(&pipe);
     Running::start("head", head)?.succeed(PATIENCE)?;
+
     let observer = Observer::new(&cluster.address())?;
     let committed = || committed(&observer);
     same(
@@ -135,12 +144,14 @@ fn blocked_output() -> Result<()> {
         &[0],
         &[wait_for("a commit", PATIENCE, committed)?],
     )?;
+
     consumer.terminate();
     same(
         "the status",
         &[Some(143)],
         &[consumer.finish(PATIENCE)?.status.code()],
     )?;
+
     same("the last offset", &[Some(0)], &[committed()])
 }
 
@@ -150,13 +161,16 @@ fn offline_partition() -> Result<()> {
     observer.send_numbered("orders", 0, "online", 1)?;
     observer.send_numbered("orders", 1, "offline", 1)?;
     cluster.nodes[2].stop()?;
+
     let consumer = start(&format!(
         "kafka-console-consumer {topic} --from-beginning --max-messages 2"
     ))?;
     consumer.wait_for_line("online-0", PATIENCE)?;
     cluster.nodes.start(2)?;
+
     let ended = consumer.succeed(PATIENCE)?;
     ensure!(ended.output == ["online-0", "offline-0"], "{ended:?}");
+
     Ok(())
 }
 
@@ -164,6 +178,7 @@ fn poll_interval() -> Result<()> {
     let (cluster, topic) = with_orders(1, "1", &["group.min.session.timeout.ms=100"])?;
     let lines = ["first".to_owned(), "a".repeat(500_000), "last".to_owned()];
     produce(&topic, &(lines.join("\n") + "\n"))?;
+
     let pipe = pipe(&cluster)?;
     let properties = "session.timeout.ms=2000 heartbeat.interval.ms=100 max.poll.interval.ms=3000 max.poll.records=1 \
                       auto.commit.interval.ms=600000";
@@ -176,12 +191,14 @@ fn poll_interval() -> Result<()> {
         &format!("1<>{}", pipe.display()),
     )?;
     consumer.wait_for_error(&["poll timeout has expired"], PATIENCE)?;
+
     let observer = Observer::new(&cluster.address())?;
     same(
         "the offset that a member committed after more than its session",
         &[Some(1)],
         &[committed(&observer)],
     )?;
+
     until(
         &format!(
             "kafka-consumer-groups --bootstrap-server {} --list --state Empty",
@@ -189,8 +206,10 @@ fn poll_interval() -> Result<()> {
         ),
         |lines| lines.iter().any(|line| line.contains("billing")),
     )?;
+
     let mut cat = Command::new("cat");
     cat.arg(&pipe);
+
     let read = Running::start("cat", cat)?.succeed(PATIENCE)?.output;
     consumer.succeed(PATIENCE)?;
     ensure!(
@@ -198,6 +217,7 @@ fn poll_interval() -> Result<()> {
         "lines of these lengths: {:?}",
         read.iter().map(String::len).collect::<Vec<_>>()
     );
+
     same("the last offset", &[Some(3)], &[committed(&observer)])
 }
 
@@ -206,6 +226,7 @@ fn with_blocked_errors() -> Result<(ToolCluster, Running, PathBuf)> {
     let (cluster, topic) = with_orders(1, "1", &[])?;
     // The reports of these records are more than a pipe holds.
     produce(&topic, &"no number\n".repeat(1000))?;
+
     let pipe = pipe(&cluster)?;
     let options = "--max-messages 1000 --skip-message-on-error --command-property max.poll.interval.ms=1000 \
                    --command-property session.timeout.ms=600000 \
@@ -214,6 +235,7 @@ fn with_blocked_errors() -> Result<(ToolCluster, Running, PathBuf)> {
         &format!("{topic} {options}"),
         &format!("2<>{}", pipe.display()),
     )?;
+
     // A consumer that hangs as a whole would neither commit nor leave.
     let observer = Observer::new(&cluster.address())?;
     wait_for("a commit", PATIENCE, || committed(&observer))?;
@@ -223,6 +245,7 @@ fn with_blocked_errors() -> Result<(ToolCluster, Running, PathBuf)> {
             .ok()
             .filter(|groups| groups["billing"] == "Empty")
     })?;
+
     Ok((cluster, consumer, pipe))
 }
 
@@ -240,8 +263,10 @@ fn blocked_errors() -> Result<()> {
     let (_cluster, consumer, pipe) = with_blocked_errors()?;
     let mut cat = Command::new("cat");
     cat.arg(&pipe);
+
     let errors = Running::start("cat", cat)?.succeed(PATIENCE)?.output;
     consumer.succeed(PATIENCE)?;
+
     same(
         "the reports",
         &[1000],
@@ -260,8 +285,10 @@ fn blocked_perf_test() -> Result<()> {
 fn group_properties() -> Result<()> {
     let (cluster, topic) = with_orders(1, "1", &[])?;
     produce(&topic, "a\n")?;
+
     let file = cluster.nodes.folder().join("consumer.properties");
     fs::write(&file, "group.id=billing\n")?;
+
     let console = "kafka-console-consumer --from-beginning --max-messages 1 --command-property session.timeout.ms=9000 \
                    --command-property enable.auto.commit=false";
     let of_file =
@@ -288,6 +315,7 @@ fn group_properties() -> Result<()> {
         let found: Vec<&str> = warnings.filter(|text| text.contains("no effect")).collect();
         same(&line, warning.as_slice(), &found)?;
     }
+
     Ok(())
 }
 
@@ -297,16 +325,19 @@ fn hanging_leader() -> Result<()> {
     let observer = Observer::new(&cluster.address())?;
     observer.send_numbered("orders", 1, "online", 1)?;
     cluster.nodes[2].signal(Signal::STOP)?;
+
     let options = "--from-beginning --max-messages 1 --command-property request.timeout.ms=600000";
     let read = call(&format!("kafka-console-consumer {topic} {options}"));
     cluster.nodes[2].signal(Signal::CONT)?;
     ensure!(read? == ["online-0"]);
+
     Ok(())
 }
 
 fn damaged_batches() -> Result<()> {
     let (cluster, topic) = with_orders(1, "1", &[])?;
     produce(&format!("{topic} --sync"), "pay 100\npay 200\npay 300\n")?;
+
     let path = folder_of_orders(&cluster)?.join(format!("{:020}.log", 0));
     let intact = fs::read(&path)?;
     let digit = intact
@@ -314,6 +345,7 @@ fn damaged_batches() -> Result<()> {
         .position(|bytes| bytes == b"200")
         .context("the second value")?;
     let second = dohle_integration_tests::log_file::batches(&folder_of_orders(&cluster)?)?[0].size;
+
     // In the second batch: the value, the length so that it ends in the next batch or after the log, and the format.
     for (position, byte) in [
         (digit, b'9'),
@@ -323,20 +355,24 @@ fn damaged_batches() -> Result<()> {
     ] {
         let mut damaged = intact.clone();
         damaged[position] = byte;
+
         // The broker has the file open, so it is changed in place.
         std::io::Write::write_all(
             &mut fs::OpenOptions::new().write(true).open(&path)?,
             &damaged,
         )?;
+
         let options = "--from-beginning --command-property fetch.max.wait.ms=20";
         let consumer = start(&format!("kafka-console-consumer {topic} {options}"))?;
         consumer
             .wait_for_error(&["orders-0"], PATIENCE)
             .with_context(|| format!("byte {position}"))?;
         consumer.terminate();
+
         let ended = consumer.finish(PATIENCE)?;
         ensure!(ended.output == ["pay 100"], "byte {position}: {ended:?}");
     }
+
     Ok(())
 }
 
@@ -345,6 +381,7 @@ fn truncation() -> Result<()> {
     produce(&topic, "kept\n")?;
     cluster.nodes[3].stop()?;
     produce(&topic, "lost-1\nlost-2\n")?;
+
     let consumer = start(&format!(
         "kafka-console-consumer {topic} --from-beginning --max-messages 6"
     ))?;
@@ -355,8 +392,10 @@ fn truncation() -> Result<()> {
         // Otherwise it would find the new log shorter than its position, which is the easy case.
         consumer.signal(Signal::STOP);
     }
+
     cluster.nodes[2].kill();
     cluster.nodes.start(3)?;
+
     let election = format!("kafka-leader-election {topic} --partition 0 --election-type unclean");
     until(&election, |lines| {
         lines.iter().any(|line| line.contains("Successfully"))
@@ -365,6 +404,7 @@ fn truncation() -> Result<()> {
     [&consumer, &strict]
         .into_iter()
         .for_each(|consumer| consumer.signal(Signal::CONT));
+
     let ended = consumer.succeed(PATIENCE)?;
     ensure!(
         ended.output == ["kept", "lost-1", "lost-2", "new-1", "new-2", "new-3"],
@@ -376,17 +416,20 @@ fn truncation() -> Result<()> {
         ),
         "{ended:?}"
     );
+
     let ended = strict.finish(PATIENCE)?;
     ensure!(
         ended.output.len() == 3 && ended.text().contains("LogTruncationException"),
         "{ended:?}"
     );
+
     Ok(())
 }
 
 fn recreated_topic() -> Result<()> {
     let (_cluster, topic) = with_orders(1, "1", &["auto.create.topics.enable=false"])?;
     produce(&topic, "old\n")?;
+
     let consumer = start(&format!(
         "kafka-console-consumer {topic} --from-beginning --max-messages 3"
     ))?;
@@ -394,8 +437,10 @@ fn recreated_topic() -> Result<()> {
     call(&format!("kafka-topics {topic} --delete"))?;
     call(&format!("kafka-topics {topic} --create"))?;
     produce(&topic, "new-1\nnew-2\n")?;
+
     let ended = consumer.succeed(PATIENCE)?;
     ensure!(ended.output == ["old", "new-1", "new-2"], "{ended:?}");
+
     Ok(())
 }
 
@@ -409,6 +454,7 @@ fn follower() -> Result<()> {
     until(&format!("kafka-topics {topic} --describe"), |lines| {
         lines.iter().any(|line| line.contains("Isr: 1,2"))
     })?;
+
     let consumer = start(&format!(
         "kafka-console-consumer {topic} --from-beginning --command-property client.rack=rack2"
     ))?;
@@ -421,6 +467,7 @@ fn follower() -> Result<()> {
     produce(&topic, "near\n")?;
     consumer.wait_for_line("near", PATIENCE)?;
     cluster.nodes[2].kill();
+
     produce(&topic, "far\n")?;
     consumer.wait_for_line("far", PATIENCE)?;
     ensure!(
@@ -428,6 +475,7 @@ fn follower() -> Result<()> {
         "{:?}",
         consumer.output()
     );
+
     Ok(())
 }
 
@@ -438,22 +486,27 @@ fn many_partitions() -> Result<()> {
         &["1"; 200].join(","),
         &[&format!("monitoring.listener=127.0.0.1:{port}")],
     )?;
+
     // All partitions are ready, so that no request has to be repeated.
     until(&format!("kafka-get-offsets {topic}"), |lines| {
         lines.len() == 200
     })?;
+
     let requests = || metric(port, &["requestmetrics_requests_total"]);
     let of_clients = || -> Result<f64> {
         Ok(requests()? - metric(port, &["requestmetrics_requests_total", "Broker"])?)
     };
     let before = of_clients()?;
+
     let keys: String = (0..1000)
         .map(|number| format!("{number}\tvalue\n"))
         .collect();
     produce(&format!("{topic} --reader-property parse.key=true"), &keys)?;
     consume(&format!("{topic} --max-messages 1000"), "")?.succeed(PATIENCE)?;
+
     let count = of_clients()? - before;
     ensure!((5.0..100.0).contains(&count), "{count} requests");
+
     Ok(())
 }
 
@@ -465,10 +518,12 @@ fn open_transaction() -> Result<()> {
         .create()?;
     producer.init_transactions(PATIENCE)?;
     producer.begin_transaction()?;
+
     producer
         .send(BaseRecord::<(), str>::to("orders").payload("paid"))
         .map_err(|(error, _)| error)?;
     producer.flush(PATIENCE)?;
+
     let options = "--group billing --isolation-level read_committed --command-property auto.commit.interval.ms=50";
     let consumer = start(&format!(
         "kafka-console-consumer {topic} {options} --max-messages 1"
@@ -481,12 +536,14 @@ fn open_transaction() -> Result<()> {
     )?;
     producer.commit_transaction(PATIENCE)?;
     ensure!(consumer.succeed(PATIENCE)?.output == ["paid"]);
+
     Ok(())
 }
 
 fn hangup() -> Result<()> {
     let (cluster, topic) = with_orders(1, "1,1", &["log.retention.ms=-1"])?;
     let observer = Observer::new(&cluster.address())?;
+
     // The second partition has no record that is recent enough.
     (0..2).try_for_each(|partition| {
         observer
@@ -494,21 +551,26 @@ fn hangup() -> Result<()> {
             .map(drop)
     })?;
     observer.send_numbered("orders", 0, "recent", 1)?;
+
     let options = "--command-property auto.offset.reset=by_duration:PT1H --command-property auto.commit.interval.ms=600000";
+
     // The suite may run under `nohup`.
     let mut command = Command::new("env");
     command
         .arg("--default-signal=HUP")
         .arg(dohle_integration_tests::broker::binary()?);
     command.args(format!("kafka-console-consumer {topic} --group billing {options}").split(' '));
+
     let consumer = Running::start("kafka-console-consumer", command)?;
     consumer.wait_for_line("recent-0", PATIENCE)?;
     consumer.signal(Signal::HUP);
+
     let ended = consumer.finish(PATIENCE)?;
     ensure!(
         ended.status.code() == Some(129) && ended.output == ["recent-0"],
         "{ended:?}"
     );
+
     same("the offset", &[Some(2)], &[committed(&observer)])?;
     same(
         "the state",

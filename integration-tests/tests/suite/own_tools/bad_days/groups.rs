@@ -36,6 +36,7 @@ fn member(topic: &str, assignor: &str, name: &str) -> Result<Running> {
         format!("client.id={name}"),
         "heartbeat.interval.ms=100".to_owned(),
     ];
+
     consume(
         &format!(
             "{topic} --command-property {}",
@@ -62,6 +63,7 @@ fn share(server: &str, members: usize) -> Result<BTreeSet<String>> {
                     .collect::<BTreeSet<_>>(),
             ))
         });
+
         let shares: Vec<_> = shares
             .filter(|(_, share)| share.len() == 6 / members)
             .collect();
@@ -83,9 +85,11 @@ fn keeps_partitions(assignor: &str) -> Result<()> {
                 .map(drop)
         })
     };
+
     send("before")?;
     let mut members = vec![member(&topic, assignor, "m")?];
     members[0].wait_for_lines("before", 6, PATIENCE)?;
+
     let mut former = share(&server, 1)?;
     // Members are sorted by their ids, so these change the place of `m`.
     for name in ["z", "a"] {
@@ -94,12 +98,15 @@ fn keeps_partitions(assignor: &str) -> Result<()> {
         ensure!(kept.is_subset(&former), "{former:?} became {kept:?}");
         former = kept;
     }
+
     send("after")?;
     members
         .iter()
         .try_for_each(|member| member.wait_for_lines("after", 2, PATIENCE))?;
+
     let lines: usize = members.iter().map(|member| member.output().len()).sum();
     ensure!(lines == 12, "{lines} lines for 12 records");
+
     Ok(())
 }
 
@@ -109,31 +116,40 @@ fn reads_during_rebalance() -> Result<()> {
     let observer = Observer::new(&cluster.address())?;
     let own = member(&topic, "CooperativeSticky", "m")?;
     share(&server, 1)?;
+
     let slow = member(&topic, "CooperativeSticky", "slow")?;
     let partitions = share(&server, 2)?;
+
     // The next rebalance waits for this member.
     slow.signal(Signal::STOP);
+
     let other: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", &server)
         .set("group.id", "billing")
         .set("partition.assignment.strategy", "cooperative-sticky")
         .set("heartbeat.interval.ms", "100")
         .create()?;
+
     other.subscribe(&["orders"])?;
+
     let groups = format!("kafka-consumer-groups --bootstrap-server {server} --list --state");
     let is_rebalancing =
         |lines: &[String]| lines.iter().any(|line| line.contains("PreparingRebalance"));
     until(&groups, is_rebalancing)?;
+
     // The second round leaves the member the time for the heartbeat that tells it of the rebalance.
     for (round, partition) in partitions.iter().cycle().take(6).enumerate() {
         observer.send_numbered("orders", partition.parse()?, "during", 1)?;
         own.wait_for_lines("during", round + 1, PATIENCE)?;
     }
+
     ensure!(
         is_rebalancing(&call(&groups)?),
         "the rebalance has ended too early"
     );
+
     slow.signal(Signal::CONT);
+
     wait_for("the share of librdkafka", PATIENCE, || {
         let _ = other.poll(Duration::from_millis(20));
         other
@@ -141,6 +157,8 @@ fn reads_during_rebalance() -> Result<()> {
             .ok()
             .filter(|assigned| assigned.count() == 2)
     })?;
+
     ensure!(share(&server, 3)?.is_subset(&partitions));
+
     Ok(())
 }

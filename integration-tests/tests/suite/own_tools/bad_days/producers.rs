@@ -60,6 +60,7 @@ fn bad_line() -> Result<()> {
         ended.status.code() == Some(1) && ended.text().contains("line number 3"),
         "{ended:?}"
     );
+
     same(
         "the offsets",
         &[(0, 2)],
@@ -73,6 +74,7 @@ fn no_broker() -> Result<()> {
         free_port()
     );
     let loss = "1 of the first 1 lines may not have arrived";
+
     let ended = produce(
         &format!("{options} --command-property max.block.ms=200"),
         "a\n",
@@ -81,17 +83,20 @@ fn no_broker() -> Result<()> {
         ended.status.code() == Some(1) && ended.text().contains(loss),
         "{ended:?}"
     );
+
     let mut producer = start(&format!(
         "kafka-console-producer {options} --max-block-ms 600000"
     ))?;
     producer.write("a\n")?;
     producer.wait_for_error(&["WARN"], PATIENCE)?;
     producer.terminate();
+
     let ended = producer.finish(PATIENCE)?;
     ensure!(
         ended.status.code() == Some(143) && ended.text().contains(loss),
         "{ended:?}"
     );
+
     Ok(())
 }
 
@@ -116,9 +121,11 @@ fn shares() -> Result<()> {
             .ok()
             .filter(|_| has_records(0) && has_records(1))
     })?;
+
     let options = "--metadata-expiry-ms 100 --timeout 0 --reader-property parse.key=true";
     let mut producer = start(&format!("kafka-console-producer {topic} {options}"))?;
     producer.write("key\tconnected\n")?;
+
     wait_for("its first record", PATIENCE, || {
         observer
             .records("orders")
@@ -126,7 +133,9 @@ fn shares() -> Result<()> {
             .into_iter()
             .find(|it| it.value == "connected")
     })?;
+
     call(&format!("kafka-topics {topic} --alter --partitions 3"))?;
+
     let keys: String = (0..20).map(|number| format!("{number}\tvalue\n")).collect();
     wait_for("keys in the new partition", PATIENCE, || {
         producer.write(&keys).ok().filter(|()| has_records(2))
@@ -138,8 +147,10 @@ fn offline_partition() -> Result<()> {
     let observer = Observer::new(&cluster.address())?;
     let options = "--timeout 0 --batch-size 1 --reader-property parse.key=true";
     let mut producer = start(&format!("kafka-console-producer {topic} {options}"))?;
+
     // The key `a` belongs to partition 0, and `d` to partition 1.
     producer.write("a\t0\nd\t0\n")?;
+
     let offsets = format!("kafka-get-offsets {topic}");
     until(&offsets, |lines| lines == ["orders:0:1", "orders:1:1"])?;
     cluster.nodes[2].kill();
@@ -150,10 +161,13 @@ fn offline_partition() -> Result<()> {
             .ok()
             .filter(|it| it.1 == 50)
     })?;
+
     producer.close_input();
     cluster.nodes.start(2)?;
+
     let ended = producer.succeed(PATIENCE)?;
     ensure!(!ended.text().contains("ERROR"), "{ended:?}");
+
     let read = call(&format!(
         "kafka-console-consumer {topic} --partition 1 --offset 0 --max-messages 50"
     ))?;
@@ -162,6 +176,7 @@ fn offline_partition() -> Result<()> {
         &(0..50).map(|number| number.to_string()).collect::<Vec<_>>(),
         &read,
     )?;
+
     until(&offsets, |lines| lines == ["orders:0:50", "orders:1:50"])
 }
 
@@ -173,6 +188,7 @@ fn without_acknowledgements() -> Result<()> {
             .records("orders")
             .is_ok_and(|records| records.iter().any(|it| it.value == value))
     };
+
     let described = |words: &str| {
         until(&format!("kafka-topics {topic} --describe"), |lines| {
             lines.iter().any(|line| line.contains(words))
@@ -180,15 +196,18 @@ fn without_acknowledgements() -> Result<()> {
     };
     cluster.nodes[2].stop()?;
     described("Leader: 1")?;
+
     let mut producer = start(&format!(
         "kafka-console-producer {topic} --request-required-acks 0 --timeout 0"
     ))?;
     producer.write("before\n")?;
     wait_for("the first record", PATIENCE, || has("before").then_some(()))?;
     cluster.nodes.start(2)?;
+
     let election = format!("kafka-leader-election {topic} --partition 0 --election-type preferred");
     until(&election, |_| true)?;
     described("Leader: 2")?;
+
     wait_for("a warning, and records at the new leader", PATIENCE, || {
         producer.write("after\n").ok()?;
         producer
@@ -205,6 +224,7 @@ fn hanging_leader() -> Result<()> {
     ];
     let (cluster, _) = with_orders(2, "2:1", &settings)?;
     let observer = Observer::new(&cluster.address())?;
+
     // Only requests for metadata use this name of the leader.
     let bootstrap = format!(
         "localhost:{}",
@@ -214,19 +234,23 @@ fn hanging_leader() -> Result<()> {
             .next()
             .unwrap_or_default()
     );
+
     let options = "--topic orders --timeout 0 --request-timeout-ms 3000";
     let mut producer = start(&format!(
         "kafka-console-producer --bootstrap-server {bootstrap} {options}"
     ))?;
     producer.write("before\n")?;
+
     wait_for("the first record", PATIENCE, || {
         observer.watermarks("orders", 0).ok().filter(|it| it.1 == 1)
     })?;
     cluster.nodes[2].signal(Signal::STOP)?;
     producer.write("after\n")?;
     producer.close_input();
+
     let ended = producer.succeed(PATIENCE);
     cluster.nodes[2].signal(Signal::CONT)?;
+
     let ended = ended?;
     let mut later = ended
         .errors
@@ -236,6 +260,7 @@ fn hanging_leader() -> Result<()> {
         !later.any(|line| line.contains(&bootstrap) || line.contains("ERROR")),
         "{ended:?}"
     );
+
     until(
         &format!(
             "kafka-get-offsets --bootstrap-server {} --topic orders",
@@ -253,16 +278,19 @@ fn frozen_broker() -> Result<()> {
         "kafka-console-producer {options} --command-property delivery.timeout.ms=2000"
     ))?;
     connected.write("before\n")?;
+
     wait_for("the first record", PATIENCE, || {
         observer.watermarks("orders", 0).ok().filter(|it| it.1 == 1)
     })?;
     cluster.nodes[1].signal(Signal::STOP)?;
     connected.write("after\n")?;
+
     let ended = [
         connected.finish(PATIENCE),
         produce(&format!("{options} --max-block-ms 200"), "a\n"),
     ];
     cluster.nodes[1].signal(Signal::CONT)?;
+
     for (ended, words) in ended
         .into_iter()
         .zip(["Expiring 1 record(s)", "TimeoutException"])
@@ -273,6 +301,7 @@ fn frozen_broker() -> Result<()> {
             "{ended:?}"
         );
     }
+
     Ok(())
 }
 
@@ -283,6 +312,7 @@ fn retries() -> Result<()> {
         &format!("kafka-topics {topic} --describe --under-min-isr-partitions"),
         |lines| !lines.is_empty(),
     )?;
+
     for (option, words) in [
         (
             "--message-send-max-retries 2",
@@ -300,17 +330,20 @@ fn retries() -> Result<()> {
         let is_reported = ended.errors.last().is_some_and(|line| line.contains(words));
         ensure!(ended.status.code() == Some(1) && is_reported, "{ended:?}");
     }
+
     Ok(())
 }
 
 fn refused_lines() -> Result<()> {
     let (cluster, topic) = with_orders(1, "1", &["message.max.bytes=1000"])?;
+
     // The broker refuses the first of the long lines, and the producer the second.
     let line = |number: usize| match number {
         100 => "x".repeat(1500),
         200 => "x".repeat(20_000),
         _ => number.to_string(),
     };
+
     let options = "--command-property max.request.size=10000 --command-property max.in.flight.requests.per.connection=5";
     let ended = produce(
         &format!("{topic} --batch-size 2000 {options}"),
@@ -323,11 +356,13 @@ fn refused_lines() -> Result<()> {
             && text.contains("larger than 10000, which is the value of the max.request.size"),
         "{text}"
     );
+
     let stored = Observer::new(&cluster.address())?.records("orders")?;
     let expected: Vec<String> = (0..900)
         .map(line)
         .filter(|line| !line.starts_with('x'))
         .collect();
+
     same(
         "the records",
         &expected,
@@ -352,11 +387,13 @@ fn compression_level() -> Result<()> {
             produce(&format!("{topic} {options}"), &format!("{text}\n"))?;
         }
     }
+
     let batches = dohle_integration_tests::log_file::batches(&super::folder_of_orders(&cluster)?)?;
     ensure!(
         batches.len() == 2 * cases.len()
             && batches.chunks(2).all(|pair| pair[0].size > pair[1].size),
         "{batches:?}"
     );
+
     Ok(())
 }

@@ -85,6 +85,7 @@ fn with_queue(nodes: i32, assignment: &str, settings: &[&str]) -> Result<(ToolCl
             "kafka-topics {server} --create --topic {name} --replica-assignment 1 --config cleanup.policy={policy}"
         ))?;
     }
+
     call(&format!(
         "kafka-configs {server} --alter --group workers --add-config share.auto.offset.reset=earliest"
     ))?;
@@ -133,16 +134,19 @@ fn wait_until_acknowledged(cluster: &ToolCluster) -> Result<()> {
 fn full_disk() -> Result<()> {
     let (_cluster, topic) = with_queue(1, "1", &[])?;
     produce(&topic, "a\nb\n")?;
+
     let ended = work(&format!("{topic} --max-messages 2"), ">/dev/full")?.finish(PATIENCE)?;
     ensure!(
         ended.status.code() == Some(1) && ended.text().contains("Unable to write"),
         "{ended:?}"
     );
+
     let next = work(&format!("{topic} --max-messages 2 {DELIVERIES}"), "")?.succeed(PATIENCE)?;
     ensure!(
         next.output == ["Delivery:2\ta", "Delivery:2\tb"],
         "{next:?}"
     );
+
     Ok(())
 }
 
@@ -151,6 +155,7 @@ fn record_limit() -> Result<()> {
     let observer = Observer::new(&cluster.address())?;
     observer.send_numbered("orders", 0, "a", 5)?;
     observer.send_numbered("orders", 1, "b", 2)?;
+
     let mut lines = Vec::new();
     for count in [1, 1, 3, 1, 1] {
         lines.extend(
@@ -159,7 +164,9 @@ fn record_limit() -> Result<()> {
                 .output,
         );
     }
+
     lines.sort();
+
     let expected = ["a-0", "a-1", "a-2", "a-3", "a-4", "b-0", "b-1"]
         .map(|value| format!("Delivery:1\t{value}"));
     same("the records", &expected, &lines)?;
@@ -173,28 +180,35 @@ fn blocked_output() -> Result<()> {
         "group.share.record.lock.duration.ms=3000",
         "group.share.min.record.lock.duration.ms=3000",
     ];
+
     let (cluster, topic) = with_queue(1, "1", &settings)?;
     // The record is more than a pipe holds.
     produce(&topic, &("a".repeat(500_000) + "\n"))?;
+
     let pipe = pipe(&cluster)?;
     let blocked = work(
         &format!("{topic} --max-messages 1"),
         &format!("1<>{}", pipe.display()),
     )?;
+
     // Its first byte shows that the write has begun.
     let mut head = Command::new("head");
     head.args(["-c", "1"]).arg(&pipe);
     Running::start("head", head)?.succeed(PATIENCE)?;
+
     // This one gets the record when the lock expires, which takes longer than a session.
     let options = format!(
         "{topic} --max-messages 1 --release {DELIVERIES} --formatter-property print.value=false"
     );
     let second = work(&options, "")?.succeed(PATIENCE)?;
     ensure!(second.output == ["Delivery:2"], "{second:?}");
+
     same("the number of members", &[1], &members(&cluster)?)?;
+
     let mut cat = Command::new("cat");
     cat.arg(&pipe);
     Running::start("cat", cat)?.succeed(PATIENCE)?;
+
     let text = blocked.succeed(PATIENCE)?.text();
     for words in [
         "orders-0 from offset 0 to 0",
@@ -203,12 +217,14 @@ fn blocked_output() -> Result<()> {
     ] {
         ensure!(text.contains(words), "{text}");
     }
+
     Ok(())
 }
 
 fn poll_interval() -> Result<()> {
     let (cluster, topic) = with_queue(1, "1", &[])?;
     produce(&topic, &("a".repeat(500_000) + "\n"))?;
+
     let pipe = pipe(&cluster)?;
     let options = format!("{topic} --max-messages 2 --command-property max.poll.interval.ms=200");
     let worker = work(&options, &format!("1<>{}", pipe.display()))?;
@@ -217,8 +233,10 @@ fn poll_interval() -> Result<()> {
         last_column(lines) == [0]
     })?;
     produce(&topic, "last\n")?;
+
     let mut cat = Command::new("cat");
     cat.arg(&pipe);
+
     let read = Running::start("cat", cat)?.succeed(PATIENCE)?.output;
     worker.succeed(PATIENCE)?;
     same(
@@ -226,6 +244,7 @@ fn poll_interval() -> Result<()> {
         &[500_000, 4],
         &read.iter().map(String::len).collect::<Vec<_>>(),
     )?;
+
     wait_until_acknowledged(&cluster)
 }
 
@@ -235,22 +254,26 @@ fn revoked_partition() -> Result<()> {
     let send = |name| {
         (0..2).try_for_each(|index| observer.send_numbered("orders", index, name, 1).map(drop))
     };
+
     let acknowledged = || {
         until(&describe(&cluster, "--offsets"), |lines| {
             last_column(lines) == [0, 0]
         })
     };
+
     let patient = format!(
         "{topic} --command-property fetch.max.wait.ms=300000 --command-property request.timeout.ms=600000"
     );
     let worker = work(&patient, "")?;
     send("before")?;
     acknowledged()?;
+
     // This member takes over a partition at which a fetch of the first one waits, but it never gets enough bytes.
     let _other = work(
         &format!("{patient} --command-property fetch.min.bytes=1000000"),
         "",
     )?;
+
     until(&describe(&cluster, "--members"), |lines| {
         let has = |assignment| {
             lines
@@ -259,9 +282,11 @@ fn revoked_partition() -> Result<()> {
         };
         has("orders:0") && has("orders:1")
     })?;
+
     send("after")?;
     acknowledged()?;
     worker.terminate();
+
     let ended = worker.finish(PATIENCE)?;
     ensure!(
         ended.output == ["before-0", "before-0", "after-0", "after-0"],
@@ -271,6 +296,7 @@ fn revoked_partition() -> Result<()> {
         !ended.text().contains("Acknowledgement failed"),
         "{ended:?}"
     );
+
     Ok(())
 }
 
@@ -283,11 +309,13 @@ fn new_leader() -> Result<()> {
     produce(&topic, "after\n")?;
     worker.wait_for_line("after", PATIENCE)?;
     worker.terminate();
+
     let ended = worker.finish(PATIENCE)?;
     ensure!(
         ended.status.code() == Some(143) && ended.output == ["before", "after"],
         "{ended:?}"
     );
+
     same("the lag", &[0], &lags(&cluster)?)?;
     same("the number of members", &[0], &members(&cluster)?)
 }
@@ -303,8 +331,10 @@ fn restart() -> Result<()> {
     call(&format!("kafka-topics {topic} --delete"))?;
     call(&format!("kafka-topics {topic} --create"))?;
     produce(&topic, "third\n")?;
+
     let ended = worker.succeed(PATIENCE)?;
     ensure!(ended.output == ["first", "second", "third"], "{ended:?}");
+
     Ok(())
 }
 
@@ -313,16 +343,19 @@ fn hanging_leader() -> Result<()> {
     let (cluster, topic) = with_queue(2, "2,1", &["broker.session.timeout.ms=600000"])?;
     Observer::new(&cluster.address())?.send_numbered("orders", 1, "online", 1)?;
     cluster.nodes[2].signal(Signal::STOP)?;
+
     let options = format!("{topic} --max-messages 1 --command-property request.timeout.ms=600000");
     let ended = work(&options, "").and_then(|worker| worker.succeed(PATIENCE));
     cluster.nodes[2].signal(Signal::CONT)?;
     ensure!(ended?.output == ["online-0"]);
+
     Ok(())
 }
 
 fn damaged_batch() -> Result<()> {
     let (cluster, topic) = with_queue(1, "1", &[])?;
     produce(&format!("{topic} --sync"), "pay 100\npay 200\npay 300\n")?;
+
     let path = folder_of_orders(&cluster)?.join(format!("{:020}.log", 0));
     let mut damaged = fs::read(&path)?;
     let digit = damaged
@@ -330,24 +363,29 @@ fn damaged_batch() -> Result<()> {
         .position(|bytes| bytes == b"200")
         .context("the second value")?;
     damaged[digit] = b'9';
+
     // The broker has the file open, so it is changed in place.
     std::io::Write::write_all(
         &mut fs::OpenOptions::new().write(true).open(&path)?,
         &damaged,
     )?;
+
     let ended = work(&topic, "")?.finish(PATIENCE)?;
     ensure!(
         ended.status.code() == Some(1) && ended.output == ["pay 100"],
         "{ended:?}"
     );
+
     for words in [
         "orders-0 at offset 1 is invalid",
         "from offset 1 to 1 are rejected",
     ] {
         ensure!(ended.text().contains(words), "{ended:?}");
     }
+
     let next = work(&format!("{topic} --max-messages 1"), "")?.succeed(PATIENCE)?;
     ensure!(next.output == ["pay 300"], "{next:?}");
+
     wait_until_acknowledged(&cluster)
 }
 
@@ -360,8 +398,10 @@ fn markers() -> Result<()> {
         lines == ["orders:0:2"]
     })?;
     produce(&topic, "last\n")?;
+
     let ended = work(&format!("{topic} --max-messages 2"), "")?.succeed(PATIENCE)?;
     ensure!(ended.output == ["0", "last"], "{ended:?}");
+
     same("the lag", &[0], &lags(&cluster)?)
 }
 
@@ -371,11 +411,13 @@ fn consumer_group() -> Result<()> {
     call(&format!(
         "kafka-console-consumer {topic} --group workers --from-beginning --max-messages 1"
     ))?;
+
     let ended = work(&topic, "")?.finish(PATIENCE)?;
     ensure!(
         ended.output.is_empty() && ended.text().contains("Group workers is not a share group."),
         "{ended:?}"
     );
+
     Ok(())
 }
 

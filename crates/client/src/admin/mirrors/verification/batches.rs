@@ -71,9 +71,11 @@ pub(super) fn compare(
                 });
             }
         }
+
         agreement.compacted_batches += 1;
         agreement.last_compacted = Some(last);
     }
+
     Ok(agreement)
 }
 
@@ -98,10 +100,13 @@ fn compare_records(original: &FetchedBatch, copy: &FetchedBatch) -> Result<(), M
             it.is_control(),
         )
     };
+
     let offset = copy.header.base_offset;
+
     if identity(original) != identity(copy) {
         return Err(Mismatch::Batch(offset));
     }
+
     let unpacked = |batch, side| unpack(batch).map_err(|_| Mismatch::Damaged { side, offset });
     let originals = unpacked(original, SIDES[0])?;
     let copies = unpacked(copy, SIDES[1])?;
@@ -110,6 +115,7 @@ fn compare_records(original: &FetchedBatch, copy: &FetchedBatch) -> Result<(), M
             .binary_search_by_key(&copy.offset, |it| it.offset)
             .is_ok_and(|at| originals[at] != **copy)
     };
+
     copies
         .iter()
         .find(differs)
@@ -138,6 +144,7 @@ mod tests {
         values
             .bytes()
             .for_each(|value| builder.record(7, Some(b"key"), Some(&[value]), &[]));
+
         let bytes = Bytes::from([&offset.to_be_bytes(), &builder.build()[8..]].concat());
         FetchedBatch {
             header: BatchHeader::decode(&bytes).unwrap(),
@@ -172,6 +179,7 @@ mod tests {
                 offset: 3
             })
         );
+
         let agreement = compare(sides, &(0..4), true).unwrap();
         assert_eq!(
             (agreement.compacted_batches, agreement.last_compacted),
@@ -190,6 +198,7 @@ mod tests {
             },
             batch(2, "c"),
         ];
+
         assert_eq!(
             first_skipped([&[batch(0, "ab"), batch(2, "c")], &copy]),
             Some(0..2)

@@ -22,11 +22,13 @@ impl Verification<'_> {
     pub(super) async fn survey_groups(&self) -> Result<SourceGroups, ClientError> {
         let mut listed = self.source.list_groups(&[], &[]).await?;
         listed.retain(|it| self.scope.config.includes_group(&it.group_id));
+
         let share_groups = listed
             .iter()
             .filter(|it| it.protocol_type == "share")
             .map(|it| it.group_id.clone())
             .collect();
+
         let mut offsets = BTreeMap::new();
         for (id, result) in read(
             self.source,
@@ -40,6 +42,7 @@ impl Verification<'_> {
                 Err(error) => self.observe_error(&subject(&id), &error),
             }
         }
+
         Ok(SourceGroups {
             share_groups,
             offsets,
@@ -62,6 +65,7 @@ impl Verification<'_> {
             });
             !offsets.is_empty()
         });
+
         for group in self.destination.list_groups(&[], &[]).await? {
             if !["Empty", "Dead"].contains(&group.group_state.as_str())
                 && open.remove(&group.group_id).is_some()
@@ -73,8 +77,10 @@ impl Verification<'_> {
                 );
             }
         }
+
         while !open.is_empty() {
             self.advance(|it| it.step = VerificationStep::AwaitingGroups(open.len()));
+
             let is_last_attempt = Instant::now() >= deadline;
             let copies = read(self.destination, open.keys(), &share_groups).await;
             let originals = read(self.source, open.keys(), &share_groups).await;
@@ -86,19 +92,25 @@ impl Verification<'_> {
                         return false;
                     }
                 };
+
                 if !is_last_attempt && deviations.iter().any(|it| it.may_end) {
                     return true;
                 }
+
                 self.advance(|it| it.groups += 1);
+
                 if let Some(worst) = deviations.into_iter().max_by_key(|it| it.kind) {
                     self.observe(worst.kind, &subject(id), worst.text);
                 }
+
                 false
             });
+
             if !open.is_empty() {
                 sleep(POLL).await;
             }
         }
+
         Ok(())
     }
 }
@@ -122,17 +134,20 @@ fn deviations(
         let after = *after.get(partition)?;
         let (name, index) = partition;
         let topic = mirror.topics.get(name)?;
+
         // An offset beyond the end of the source is copied as that end.
         let end = ends
             .get(partition)
             .and_then(|end| end.as_ref().ok())
             .unwrap_or(before);
         let kind = judge(*before.min(end), copied, after)?;
+
         let has_failed = topic
             .partitions
             .get(index)
             .is_some_and(|it| it.failure.is_some());
         let copied = copied.map_or_else(|| "missing".to_owned(), |offset| offset.to_string());
+
         Some(Deviation {
             kind: if topic.follows_source() { kind } else { Note },
             may_end: topic.state == Some(MirrorState::Mirroring) && !has_failed,
@@ -141,6 +156,7 @@ fn deviations(
             ),
         })
     };
+
     before.iter().filter_map(deviation).collect()
 }
 
@@ -175,6 +191,7 @@ async fn read(
             }),
         );
     }
+
     for (id, offsets) in admin.list_share_group_offsets(&sharing).await {
         let offsets = offsets.and_then(all).map(BTreeMap::into_iter);
         results.insert(
@@ -185,6 +202,7 @@ async fn read(
             }),
         );
     }
+
     results
 }
 

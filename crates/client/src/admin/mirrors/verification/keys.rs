@@ -52,15 +52,18 @@ impl LiveKeys {
         let Some(hash) = hash_of(record).filter(|hash| self.hashes.contains(hash)) else {
             return;
         };
+
         let offsets = self.offsets.entry(hash).or_insert([ABSENT; 2]);
         offsets[side] = if record.value.is_some() {
             record.offset
         } else {
             ABSENT
         };
+
         if *offsets == [ABSENT; 2] {
             self.offsets.remove(&hash);
         }
+
         if self.offsets.len() > self.keys_max
             && let Some((last, _)) = self.offsets.pop_last()
         {
@@ -81,6 +84,7 @@ impl LiveKeys {
             .values()
             .find(|[original, copy]| original != copy)?;
         let side = usize::from(offsets[1] > offsets[0]);
+
         Some(LoneRecord {
             side: SIDES[side],
             offset: offsets[side],
@@ -113,11 +117,13 @@ pub(super) async fn find_lone_record(
             })
             .await?;
         }
+
         let mut tails = [range.end; 2];
         for side in [0, 1].repeat(TAIL_READS) {
             if keys.lone_record().is_none() {
                 break;
             }
+
             let end = stable_end(&readers[side], partition)
                 .await?
                 .max(tails[side]);
@@ -128,13 +134,17 @@ pub(super) async fn find_lone_record(
                 &mut |record| keys.excuse(record),
             )
             .await?;
+
             tails[side] = end;
         }
+
         if let Some(record) = keys.lone_record() {
             return Ok(Some(record));
         }
+
         next = keys.successor();
     }
+
     Ok(None)
 }
 
@@ -163,6 +173,7 @@ async fn scan(
             size_bytes_max: FETCH_BYTES_MAX,
             isolation_level,
         };
+
         let stretch = match only(read(reader, &[position]).await?) {
             Ok(stretch) if stretch.end > range.start => stretch,
             Err(error) if !error.is_transient() => return Err(error),
@@ -174,10 +185,12 @@ async fn scan(
                 continue;
             }
         };
+
         for batch in &stretch.batches {
             if batch.header.is_control() || batch.outcome == Some(TransactionOutcome::Aborted) {
                 continue;
             }
+
             let records = unpack(batch).map_err(|error| {
                 let text = format!(
                     "The batch at offset {} is invalid: {error}.",
@@ -185,14 +198,17 @@ async fn scan(
                 );
                 ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text))
             })?;
+
             records
                 .iter()
                 .filter(|record| range.contains(&record.offset))
                 .for_each(&mut *visit);
         }
+
         range.start = stretch.end;
         advanced_at = Instant::now();
     }
+
     Ok(())
 }
 
@@ -220,11 +236,15 @@ mod tests {
             for (side, log) in logs.iter().enumerate() {
                 records(log).for_each(|record| keys.add(side, &record));
             }
+
             assert!(keys.offsets.len() <= 2);
+
             records(later).for_each(|record| keys.excuse(&record));
+
             if let Some(LoneRecord { side, offset }) = keys.lone_record() {
                 return Some((side, offset));
             }
+
             keys = keys.successor()?;
         }
     }

@@ -63,6 +63,7 @@ impl Verification<'_> {
         ranges: &Ranges,
     ) -> Result<(), ClientError> {
         self.advance(|it| it.step = VerificationStep::Batches);
+
         let resources: Vec<_> = ranges
             .keys()
             .map(|topic| ConfigResourceType::Topic.named(topic))
@@ -75,6 +76,7 @@ impl Verification<'_> {
             .destination
             .describe_configs(&resources, &options)
             .await;
+
         let topics = policies.iter().map(|(resource, policy)| async {
             let comparing = async {
                 let is_compacted = policy
@@ -82,11 +84,14 @@ impl Verification<'_> {
                     .iter()
                     .flat_map(|it| &it.value)
                     .any(|it| it.contains("compact"));
+
                 self.compare_topic(&resource.name, &ranges[&resource.name], is_compacted)
                     .await
             };
+
             self.unless_silent(&resource.name, comparing.await)
         });
+
         let compacted: Vec<Cursor<'_>> = stream::iter(topics)
             .buffer_unordered(IDLE_CONNECTIONS_MAX)
             .try_concat()
@@ -94,6 +99,7 @@ impl Verification<'_> {
 
         let partitions = compacted.iter().enumerate().map(|(begun, cursor)| {
             self.advance(|it| it.step = VerificationStep::Keys(compacted.len() - begun));
+
             let follows_source = mirror.topics[cursor.topic].follows_source();
             async move {
                 self.unless_silent(
@@ -102,6 +108,7 @@ impl Verification<'_> {
                 )
             }
         });
+
         stream::iter(partitions)
             .buffer_unordered(KEY_TABLES_MAX)
             .try_collect()
@@ -144,6 +151,7 @@ impl Verification<'_> {
             range,
             last_compacted: None,
         });
+
         let mut cursors: Vec<_> = cursors.collect();
         let mut readers = self.open(topic).await?;
         let mut advanced_at = Instant::now();
@@ -153,12 +161,14 @@ impl Verification<'_> {
                 .filter(|it| it.next < it.range.end)
                 .take(PARTITIONS_MAX)
                 .collect();
+
             if open.is_empty() {
                 return Ok(cursors
                     .into_iter()
                     .filter(|it| it.last_compacted.is_some())
                     .collect());
             }
+
             if self
                 .compare_next(&mut readers, open, advanced_at.elapsed() > PATIENCE)
                 .await?
@@ -184,12 +194,14 @@ impl Verification<'_> {
             size_bytes_max: FETCH_BYTES_MAX / cursors.len(),
             isolation_level: IsolationLevel::ReadUncommitted,
         });
+
         let positions: Vec<_> = positions.collect();
         let [originals, copies] = readers.each_mut().map(|reader| read(reader, &positions));
         let (originals, copies) = try_join!(originals, copies)?;
         let mut has_advanced = false;
         for cursor in cursors {
             let before = cursor.next;
+
             let result = match (&originals[&cursor.partition], &copies[&cursor.partition]) {
                 (Ok(original), Ok(copy)) => self.compare_stretches(cursor, original, copy),
                 (Err(error), _) | (_, Err(error))
@@ -199,6 +211,7 @@ impl Verification<'_> {
                 }
                 (Err(error), _) | (_, Err(error)) => Err(error.clone()),
             };
+
             if let Some(error) = result
                 .err()
                 .filter(|error| is_last_attempt || !error.is_transient())
@@ -206,8 +219,10 @@ impl Verification<'_> {
                 self.observe_error(&cursor.name(), &error);
                 cursor.abandon();
             }
+
             has_advanced |= cursor.next > before;
         }
+
         Ok(has_advanced)
     }
 
@@ -218,6 +233,7 @@ impl Verification<'_> {
         copy: &Stretch,
     ) -> Result<(), ClientError> {
         let mut range = cursor.next..original.end.min(copy.end).min(cursor.range.end);
+
         if let Some(skipped) = batches::first_skipped([&original.batches, &copy.batches]) {
             if skipped.contains(&cursor.next) {
                 let text = format!(
@@ -229,11 +245,14 @@ impl Verification<'_> {
                 cursor.next = skipped.end.min(cursor.range.end);
                 return Ok(());
             }
+
             range.end = range.end.min(skipped.start);
         }
+
         if range.is_empty() {
             return Err(stalled());
         }
+
         match batches::compare(
             [&original.batches, &copy.batches],
             &range,
@@ -260,6 +279,7 @@ impl Verification<'_> {
                 cursor.abandon();
             }
         }
+
         Ok(())
     }
 
@@ -276,6 +296,7 @@ impl Verification<'_> {
         if start <= cursor.next {
             return Err(error.clone());
         }
+
         let text = format!(
             "The offsets {} to {} were deleted during the comparison.",
             cursor.next,
@@ -284,6 +305,7 @@ impl Verification<'_> {
         self.observe(Note, &cursor.name(), text);
         cursor.next = start;
         cursor.last_compacted = None;
+
         Ok(())
     }
 
@@ -304,12 +326,14 @@ impl Verification<'_> {
             let text = format!("The keys from offset {end} on are hidden by an open transaction.");
             self.observe(Omission, &cursor.name(), text);
         }
+
         if let Some(LoneRecord { side, offset }) =
             find_lone_record(&mut readers, partition, start..end).await?
         {
             let text = format!(
                 "The record at offset {offset} is the current one of its key only in {side}."
             );
+
             if follows_source {
                 self.observe(Difference, &cursor.name(), text);
             } else {
@@ -320,6 +344,7 @@ impl Verification<'_> {
                 );
             }
         }
+
         Ok(())
     }
 }
@@ -351,8 +376,10 @@ pub(super) async fn read(
             // Compaction has left nothing.
             None => end_offset,
         };
+
         Stretch { batches, end }
     };
+
     Ok(fetched
         .into_iter()
         .map(|(partition, result)| (partition, result.map(|it| stretch(partition, it))))

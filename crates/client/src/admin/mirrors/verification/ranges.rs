@@ -43,11 +43,13 @@ impl Bounds {
             mirror,
             source,
         } = self;
+
         let lack = if follows_source && !has_own_retention {
             Difference
         } else {
             Note
         };
+
         let (lag, cause) = if follows_source {
             (Omission, "are not copied yet")
         } else {
@@ -71,6 +73,7 @@ impl Bounds {
                 "lie beyond the end of the source",
             ),
         ];
+
         let found = remainders
             .into_iter()
             .filter(|(range, ..)| !range.is_empty());
@@ -108,6 +111,7 @@ impl Verification<'_> {
         for partition @ (name, index) in &common {
             let topic = &mirror.topics[name];
             let subject = format!("{name}-{index}");
+
             if let Some(failure) = &topic.partitions[index].failure {
                 self.observe(
                     Omission,
@@ -115,26 +119,32 @@ impl Verification<'_> {
                     format!("It has failed. {}", failure.message),
                 );
             }
+
             let bounds = here[partition].clone().and_then(|mut mirror| {
                 if !topic.follows_source() {
                     mirror.end = topic.partitions[index].mirrored_end.ok_or_else(no_leader)?;
                 }
+
                 Ok(Bounds {
                     goal: goals[partition].clone()?,
                     mirror,
                     source: there[partition].clone()?,
                 })
             });
+
             let Ok(bounds) = bounds.inspect_err(|error| self.observe_error(&subject, error)) else {
                 continue;
             };
+
             let has_own_retention =
                 topic.has_own_retention || self.scope.config.has_own_retention();
             for (kind, text) in bounds.remainders(topic.follows_source(), has_own_retention) {
                 self.observe(kind, &subject, text);
             }
+
             let range = bounds.common();
             self.advance(|it| it.partitions += 1);
+
             if !range.is_empty() {
                 self.advance(|it| it.offsets = it.offsets.saturating_add(range.end - range.start));
                 ranges
@@ -143,6 +153,7 @@ impl Verification<'_> {
                     .insert(*index, range);
             }
         }
+
         Ok(ranges)
     }
 
@@ -152,6 +163,7 @@ impl Verification<'_> {
         let mut partitions = BTreeSet::new();
         let mut left_out = self.returning_topics().await?;
         left_out.extend(scope.mirror.moved_topics.iter().cloned());
+
         for (name, topic) in self.source.list_topics().await? {
             let is_expected = !topic.is_internal
                 && scope.config.includes_topic(&name)
@@ -162,6 +174,7 @@ impl Verification<'_> {
                 partitions.extend(topic.partitions.iter().map(|it| (name.clone(), it.index)));
             }
         }
+
         Ok(partitions)
     }
 
@@ -170,6 +183,7 @@ impl Verification<'_> {
         let Ok(mirrors) = self.source.describe_mirrors(None).await else {
             return Ok(BTreeSet::new());
         };
+
         let id = self
             .destination
             .cluster()
@@ -177,6 +191,7 @@ impl Verification<'_> {
             .metadata(Some(&[]))
             .await?
             .cluster_id;
+
         let returns = |it: &MirroredTopic| {
             Some(&it.source_cluster_id) == id.as_ref() && it.state != Some(MirrorState::Stopped)
         };
@@ -184,6 +199,7 @@ impl Verification<'_> {
             .by_name
             .into_values()
             .flat_map(|mirror| mirror.topics);
+
         Ok(topics
             .filter(|(_, topic)| returns(topic))
             .map(|(name, _)| name)
@@ -203,6 +219,7 @@ impl Verification<'_> {
                 Some("The mirror was deleted."),
             )
         };
+
         loop {
             let mirror = self
                 .destination
@@ -211,6 +228,7 @@ impl Verification<'_> {
                 .by_name
                 .remove(name)
                 .ok_or_else(deleted)?;
+
             let goals = goals
                 .iter()
                 .filter_map(|(partition, goal)| Some((partition, *goal.as_ref().ok()?)));
@@ -220,6 +238,7 @@ impl Verification<'_> {
             if awaited == 0 || Instant::now() >= deadline {
                 return Ok(mirror);
             }
+
             self.advance(|it| it.step = VerificationStep::AwaitingRecords(awaited));
             sleep(POLL).await;
         }
@@ -239,11 +258,13 @@ impl Verification<'_> {
                 Difference
             }
         };
+
         for (topic, indexes) in by_topic(originals.difference(copies)) {
             // After a stop, nothing tells whether they are newer, or were hidden from the mirror.
             let text = format!("The mirror lacks {}.", counted(indexes.len(), "partition"));
             self.observe(kind(&topic).max(Omission), &topic, text);
         }
+
         // Others may have been created at the source after its partitions were listed.
         let was_known = |(topic, index): &&PartitionName| {
             self.scope
@@ -252,11 +273,13 @@ impl Verification<'_> {
                 .get(topic)
                 .is_some_and(|it| it.partitions.contains_key(index))
         };
+
         for (topic, indexes) in by_topic(copies.difference(originals).filter(was_known)) {
             let text = format!(
                 "The source lacks {}, or hides the topic.",
                 counted(indexes.len(), "partition")
             );
+
             // A stopped topic may have grown, but nothing is compared of one that the source does not show.
             let least = if indexes.contains(&0) { Omission } else { Note };
             self.observe(kind(&topic).max(least), &topic, text);
@@ -279,6 +302,7 @@ fn is_approaching(mirror: &MirrorDescription, (topic, index): &PartitionName, go
             .any(|it| it.topic.as_ref() == Some(topic));
         return mirror.state == Some(MirrorState::Mirroring) && !is_refused;
     };
+
     // After a reversal, a log may be long enough although its truncation is still to come.
     let is_unconfirmed =
         |it: &MirroredPartition| it.mirrored_end < Some(goal) || it.contact_age.is_none();

@@ -41,12 +41,14 @@ impl ResetInput {
                 "Choose the topic that the partitions belong to.",
             ));
         }
+
         let number = || {
             fields
                 .required("value")
                 .and_then(|_| fields.number::<i64>("value"))
                 .map(Option::unwrap_or_default)
         };
+
         let (target, target_options) = match fields.required("to")? {
             "earliest" | "latest" if fields.text("value").is_some() => {
                 return Err(PageError::invalid(
@@ -86,6 +88,7 @@ impl ResetInput {
                 )));
             }
         };
+
         Ok(Self {
             topic,
             partitions,
@@ -115,6 +118,7 @@ fn parse_partitions(text: &str) -> Result<BTreeSet<i32>, PageError> {
             ))
         })
     };
+
     text.split([',', ' '])
         .filter(|word| !word.is_empty())
         .map(parse)
@@ -159,8 +163,10 @@ pub(super) fn parse_offsets(fields: &Parameters) -> Result<Offsets, PageError> {
                 );
             }
         }
+
         (!offsets.is_empty()).then_some(offsets)
     };
+
     parse().ok_or_else(|| {
         PageError::invalid(
             "The form does not have the offsets of a preview. Preview the reset again.",
@@ -195,6 +201,7 @@ mod tests {
             options("topic=-t&to=offset&value=9007199254740993").unwrap(),
             "--topic=-t --to-offset 9007199254740993"
         );
+
         for time in [
             "2026-03-01+12:00",
             "2026-03-01+12:00:00+UTC",
@@ -235,6 +242,7 @@ mod tests {
             (("a_1".into(), 7), 0),
             (("b".into(), 1), 5),
         ]);
+
         let reset = |offset| OffsetReset {
             committed: None,
             start: 0,
@@ -242,6 +250,7 @@ mod tests {
             wanted: None,
             offset,
         };
+
         let plan = offsets
             .iter()
             .map(|(partition, offset)| (partition.clone(), reset(*offset)))
@@ -253,6 +262,7 @@ mod tests {
             parse_offsets(&Parameters::parse(form.join("&").as_bytes()).unwrap()).unwrap(),
             offsets
         );
+
         for wrong in ["", "offsets=t", "offsets=t+0", "offsets=t+0_-1"] {
             assert!(
                 parse_offsets(&Parameters::parse(wrong.as_bytes()).unwrap()).is_err(),
