@@ -17,7 +17,7 @@ use crate::producers::sequence_repair;
 use crate::producers::state::ProducerStates;
 use crate::remote::{NEWEST_FILE, START_FILE};
 use crate::segment::{BatchPosition, NextBatch, PendingBatches, RELATIVE_MAX, RollReason, Segment};
-use crate::set_aside::folders::TruncationKeeper;
+use crate::set_aside::folders::SetAsideWriter;
 
 /// Why batches from a leader could not be appended. The batches before the rejected one are in the log.
 #[derive(Debug, thiserror::Error)]
@@ -309,7 +309,7 @@ impl PartitionLog {
     pub fn keep_segments(
         &mut self,
         kept_from: Offset,
-        keeper: &mut TruncationKeeper,
+        keeper: &mut SetAsideWriter,
     ) -> io::Result<()> {
         self.forget_synced_segments()?;
 

@@ -66,6 +66,6 @@ pub use replacement::ReplacementFolder;
 pub use retention::{Expiry, RemovedFiles};
 pub use segment::open_files::OpenFiles;
 pub use segment::transaction_index::AbortedTransaction;
-pub use set_aside::folders::{KeptTruncation, TruncatedFolder, TruncationCause, TruncationKeeper};
+pub use set_aside::folders::{SetAsideCause, SetAsideFolder, SetAsideOutcome, SetAsideWriter};
 pub use verification::{CheckedAmount, Finding, StoredLog, StoredLogs};
 pub use waiting::Waiting;

@@ -27,7 +27,7 @@ use crate::recovery::loading::{LoadedLog, load};
 use crate::remote::{NewestRemote, read_start, write_start};
 use crate::segment::transaction_index::AbortedTransaction;
 use crate::segment::{RollLimits, Segment};
-use crate::set_aside::folders::TruncationKeeper;
+use crate::set_aside::folders::SetAsideWriter;
 
 pub(crate) fn index_bytes(config: &TopicConfig) -> usize {
     usize::try_from(config.segment_index_bytes).unwrap_or(0)
@@ -646,7 +646,7 @@ impl PartitionLog {
     pub fn truncate_and_keep(
         &mut self,
         offset: Offset,
-        keeper: Option<&mut TruncationKeeper>,
+        keeper: Option<&mut SetAsideWriter>,
     ) -> io::Result<()> {
         if offset >= self.reader.log_end_offset() {
             // As long as such an epoch is listed, each leader sees a divergence, and this replica would truncate

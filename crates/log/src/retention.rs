@@ -14,7 +14,7 @@ use dohle_seams::Fault;
 use crate::partition_log::PartitionLog;
 use crate::remote::write_start;
 use crate::segment::Segment;
-use crate::set_aside::folders::TruncationKeeper;
+use crate::set_aside::folders::SetAsideWriter;
 
 /// Renamed files that are no longer part of the log, to be deleted after `file.delete.delay.ms`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl PartitionLog {
         high_watermark: Offset,
         expiry: Expiry,
         now_ms: i64,
-        keeper: Option<&mut TruncationKeeper>,
+        keeper: Option<&mut SetAsideWriter>,
     ) -> io::Result<RemovedFiles> {
         let segments = Arc::clone(&self.reader.segments.load());
         let mut count = self.deletable(&segments, self.retention_limits(expiry), high_watermark)?;
@@ -243,7 +243,7 @@ impl PartitionLog {
         start: Offset,
         kept_from: Offset,
         now_ms: i64,
-        keeper: &mut TruncationKeeper,
+        keeper: &mut SetAsideWriter,
     ) -> io::Result<RemovedFiles> {
         // A full disk has no room for a new segment, and would not keep the old one either.
         if self.deletable_active_end().is_some_and(|end| end <= start)
@@ -311,7 +311,7 @@ impl PartitionLog {
     fn remove_oldest(
         &mut self,
         count: usize,
-        mut keeper: Option<(&mut TruncationKeeper, Offset)>,
+        mut keeper: Option<(&mut SetAsideWriter, Offset)>,
     ) -> io::Result<RemovedFiles> {
         let segments = self.reader.segments.load_full();
         let (gone, kept) = segments.split_at(count);

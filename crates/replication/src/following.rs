@@ -678,7 +678,7 @@ impl Partition {
     fn follow_high_watermark(&self, log: &mut LockedLog<'_>, leaders: Offset) {
         let lags = leaders > self.reader().log_end_offset();
         if self.lags.swap(lags, Ordering::Relaxed) && !lags {
-            self.directory().truncated().request_review();
+            self.directory().set_aside_records().request_review();
         }
         log.follow_high_watermark(leaders);
     }

@@ -309,7 +309,7 @@ impl ReplicaManager {
         if self
             .directories()
             .iter()
-            .any(|directory| directory.truncated_bytes() > 0)
+            .any(|directory| directory.set_aside_bytes() > 0)
         {
             let deleted = delta
                 .touched
@@ -383,7 +383,9 @@ impl ReplicaManager {
     fn note_rebuild(&self, image: &Image) {
         if let Some(rebuild) = image.founding().and_then(Founding::rebuild) {
             for directory in self.directories() {
-                directory.truncated().note_rebuild(rebuild.leader_epoch);
+                directory
+                    .set_aside_records()
+                    .note_rebuild(rebuild.leader_epoch);
             }
         }
     }

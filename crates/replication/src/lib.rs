@@ -46,7 +46,7 @@ pub use partition::restoring::RestoredStart;
 pub use partition::{Partition, PartitionError};
 pub use peers::{PeerError, Peers};
 pub use removal::compaction::{CompactionFigures, CompactionSettings};
-pub use removal::set_aside::{TruncatedRetention, TruncatedSizes};
+pub use removal::set_aside::{SetAsideRetention, SetAsideSizes};
 pub use removal::{ForbiddenRemoval, Removal, RemovalError};
 pub use repair::RepairSettings;
 pub use repair::reporting::{AcceptLossError, DamageReport, Prospect};

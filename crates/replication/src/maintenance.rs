@@ -18,7 +18,7 @@ use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::CloseReason;
 use crate::partition::log_ends::SAMPLE_INTERVAL;
 use crate::removal::compaction;
-use crate::removal::set_aside::TruncatedRetention;
+use crate::removal::set_aside::SetAsideRetention;
 use crate::repair::{RepairSettings, checking, mending};
 use crate::replica_manager::ReplicaManager;
 
@@ -42,7 +42,7 @@ pub struct MaintenanceIntervals {
     /// The time after which a disk that finishes no write, or no read, counts as failed (`log.dir.stall.timeout.ms`).
     pub stall_max: Duration,
     /// What the check of the retention leaves of truncated records.
-    pub truncated_retention: TruncatedRetention,
+    pub set_aside_retention: SetAsideRetention,
     /// How often and how fast segments are checked and repaired.
     pub repair: RepairSettings,
 }
@@ -63,7 +63,7 @@ impl MaintenanceIntervals {
             retention_check: long(config.log_retention_check_interval_ms),
             producer_id_expiration_check: int(config.producer_id_expiration_check_interval_ms),
             stall_max: config.stall_timeout(),
-            truncated_retention: TruncatedRetention::of(config),
+            set_aside_retention: SetAsideRetention::of(config),
             repair: RepairSettings::of(config),
         }
     }
@@ -74,7 +74,7 @@ impl MaintenanceIntervals {
 enum Job {
     FlushCheck,
     Checkpoint(Checkpoint),
-    RetentionCheck(TruncatedRetention),
+    RetentionCheck(SetAsideRetention),
     ProducerIdExpiration,
     EarlyProducerExpiration,
     IsrShrinking,
@@ -111,7 +111,7 @@ pub(crate) fn start(
     let jobs = [
         (Job::FlushCheck, initial, intervals.flush_check),
         (
-            Job::RetentionCheck(intervals.truncated_retention),
+            Job::RetentionCheck(intervals.set_aside_retention),
             initial,
             intervals.retention_check,
         ),
@@ -319,7 +319,7 @@ impl ReplicaManager {
     async fn delete_old_segments(
         self: &Arc<Self>,
         directory: &Arc<HostedDirectory>,
-        truncated: TruncatedRetention,
+        truncated: SetAsideRetention,
     ) {
         self.compare_clocks().await;
 
@@ -330,9 +330,9 @@ impl ReplicaManager {
                 partition.apply_retention();
             }
 
-            if at.truncated_bytes() > 0 && at.failure().is_none() {
+            if at.set_aside_bytes() > 0 && at.failure().is_none() {
                 manager.delete_obsolete_copies(&at, &BTreeSet::new());
-                at.delete_truncated(manager.environment(), truncated, manager.expiry_time_ms());
+                at.delete_set_aside(manager.environment(), truncated, manager.expiry_time_ms());
             }
         };
 

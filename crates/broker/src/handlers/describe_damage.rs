@@ -77,7 +77,7 @@ pub(crate) async fn handle(
             replicas
                 .directories()
                 .iter()
-                .map(|it| it.truncated_sizes().last_copy_bytes())
+                .map(|it| it.set_aside_sizes().last_copy_bytes())
                 .sum(),
         ),
         ..DescribeDamageResponse::default()

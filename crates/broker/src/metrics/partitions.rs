@@ -231,7 +231,7 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
     );
     values.by_label(
         &DIRECTORY_TRUNCATED,
-        online().map(|it| (path(it), it.truncated_bytes())),
+        online().map(|it| (path(it), it.set_aside_bytes())),
     );
 
     let check_age =

@@ -25,7 +25,7 @@ use crate::producers::state::{LastBatch, ProducerStates};
 use crate::retention::RemovedFiles;
 use crate::segment::transaction_index::AbortedTransaction;
 use crate::segment::{ExpectedEpochs, Segment, SegmentScan};
-use crate::set_aside::folders::TruncationKeeper;
+use crate::set_aside::folders::SetAsideWriter;
 use crate::waiting::Waiting;
 
 /// A segment that has holes or corrupt bytes.
@@ -408,7 +408,7 @@ impl PartitionLog {
     pub fn replace_damaged(
         &mut self,
         repaired: RepairedSegment,
-        keeper: &mut TruncationKeeper,
+        keeper: &mut SetAsideWriter,
     ) -> io::Result<Option<RemovedFiles>> {
         let RepairedSegment {
             plan,

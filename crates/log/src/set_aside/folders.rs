@@ -26,7 +26,7 @@ const DIGITS_MASK: u64 = (1 << (4 * DIGITS)) - 1;
 
 /// Why records have left a log. Those of the first cause are less likely to be needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TruncationCause {
+pub enum SetAsideCause {
     /// The replica has given them up in the ordinary course of replication: its leader has compacted or deleted them,
     /// they were on their way when it handed over, or a repair has replaced them.
     Replacement,
@@ -36,7 +36,7 @@ pub enum TruncationCause {
     Divergence,
 }
 
-impl TruncationCause {
+impl SetAsideCause {
     const ALL: [Self; 3] = [Self::Replacement, Self::Retention, Self::Divergence];
 
     /// The unique part of a folder's name.
@@ -57,11 +57,11 @@ impl TruncationCause {
 
 /// The folder with the records of one truncation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TruncatedFolder {
+pub struct SetAsideFolder {
     /// Why the log was truncated.
-    pub cause: TruncationCause,
+    pub cause: SetAsideCause,
     /// When the log was truncated, in milliseconds since 1970.
-    pub truncated_at_ms: i64,
+    pub set_aside_at_ms: i64,
     /// Its path.
     pub path: PathBuf,
     /// The partition that the records were in, see [`Self::has_cut_name`].
@@ -70,7 +70,7 @@ pub struct TruncatedFolder {
     pub segments: SegmentFiles,
 }
 
-impl TruncatedFolder {
+impl SetAsideFolder {
     /// Whether the topic's name may be longer than that in [`Self::partition`].
     #[must_use]
     pub fn has_cut_name(&self) -> bool {
@@ -82,16 +82,16 @@ impl TruncatedFolder {
 
 /// Takes the records of one truncation.
 #[derive(Debug)]
-pub struct TruncationKeeper {
+pub struct SetAsideWriter {
     disk: Arc<dyn Disk>,
     /// The most that may be copied. Whole segments are moved, and need no room.
     room_bytes: u64,
-    kept: KeptTruncation,
+    kept: SetAsideOutcome,
 }
 
 /// What has become of the records of a truncation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptTruncation {
+pub struct SetAsideOutcome {
     /// The folder, which exists only if something was kept.
     pub path: PathBuf,
     /// The size of the records in it.
@@ -103,21 +103,21 @@ pub struct KeptTruncation {
 impl LogDirectory {
     /// Prepares to keep the records of a truncation. Changes nothing yet.
     #[must_use]
-    pub fn truncation_keeper(
+    pub fn set_aside_writer(
         &self,
         of: &TopicPartition,
-        cause: TruncationCause,
+        cause: SetAsideCause,
         now_ms: i64,
         random: u64,
-    ) -> TruncationKeeper {
+    ) -> SetAsideWriter {
         let path = self.suffixed_path(of, &cause.unique_name(now_ms, random), STRAY);
-        let kept = KeptTruncation {
+        let kept = SetAsideOutcome {
             path,
             kept_bytes: 0,
             discarded_bytes: 0,
         };
 
-        TruncationKeeper {
+        SetAsideWriter {
             disk: Arc::clone(&self.disk),
             room_bytes: 0,
             kept,
@@ -128,25 +128,25 @@ impl LogDirectory {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn truncated_folders(&self) -> io::Result<Vec<TruncatedFolder>> {
+    pub fn set_aside_folders(&self) -> io::Result<Vec<SetAsideFolder>> {
         let mut found = Vec::new();
         for folder in self.folders_with_suffix(STRAY)? {
-            let marked = TruncationCause::ALL.into_iter().find_map(|cause| {
+            let marked = SetAsideCause::ALL.into_iter().find_map(|cause| {
                 let rest = folder.unique.strip_prefix(cause.mark())?;
                 Some((cause, i64::from_str_radix(&rest[..DIGITS], 16).ok()?))
             });
 
             // The random name of a whole partition may begin with the mark, too.
-            if let Some((cause, truncated_at_ms)) = marked
+            if let Some((cause, set_aside_at_ms)) = marked
                 && self
                     .disk
                     .facts(&folder.path.join(partition_metadata::FILE_NAME))?
                     .is_none()
             {
                 let segments = SegmentFiles::of(&*self.disk, &folder.path)?;
-                found.push(TruncatedFolder {
+                found.push(SetAsideFolder {
                     cause,
-                    truncated_at_ms,
+                    set_aside_at_ms,
                     path: folder.path,
                     partition: folder.partition,
                     segments,
@@ -159,10 +159,10 @@ impl LogDirectory {
     }
 }
 
-impl TruncationKeeper {
+impl SetAsideWriter {
     /// What has been kept so far.
     #[must_use]
-    pub fn kept(&self) -> &KeptTruncation {
+    pub fn kept(&self) -> &SetAsideOutcome {
         &self.kept
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dohle_config::TopicConfig;
 use dohle_log::{
     DamageKind, IntactRecords, LogDirectory, MetaProperties, OpenOptions, PartitionLog, ReadError,
-    RebuiltFiles, RepairStep, TruncationCause, Waiting,
+    RebuiltFiles, RepairStep, SetAsideCause, Waiting,
 };
 use dohle_model::{DirectoryId, LeaderEpoch, Offset, Uuid};
 use dohle_protocol::compression::Compression;
@@ -165,7 +165,7 @@ fn repair(
         }
 
         let name = &options(disk, config()).topic_partition;
-        let mut keeper = directory.truncation_keeper(name, TruncationCause::Replacement, NOW, 0);
+        let mut keeper = directory.set_aside_writer(name, SetAsideCause::Replacement, NOW, 0);
         log.replace_damaged(repair.finish()?, &mut keeper)?.unwrap();
     }
 

@@ -248,7 +248,7 @@ pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
         let upkeep = Arc::clone(&directory.pools().upkeep);
         let counts_truncated = std::mem::take(&mut is_first_look);
         let look = move || {
-            if directory.truncated().take_review() {
+            if directory.set_aside_records().take_review() {
                 manager.delete_obsolete_copies(&directory, &BTreeSet::new());
             }
 
@@ -258,8 +258,8 @@ pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
                 return SAMPLE_INTERVAL_MAX;
             };
 
-            if counts_truncated || directory.has_truncated_in_the_way(space) {
-                directory.delete_truncated_for_room(manager.environment(), space);
+            if counts_truncated || directory.has_set_aside_in_the_way(space) {
+                directory.delete_set_aside_for_room(manager.environment(), space);
                 space = directory.read_space(disk).unwrap_or(space);
             }
 

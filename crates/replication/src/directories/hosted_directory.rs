@@ -19,7 +19,7 @@ use crate::directories::directory_pools::DirectoryPools;
 use crate::directories::disk_reserve::DiskReserve;
 use crate::leading::refused_batches::RefusedBatches;
 use crate::partition::Partition;
-use crate::removal::set_aside::TruncatedRecords;
+use crate::removal::set_aside::SetAsideRecords;
 use crate::repair::Repairs;
 
 /// While a shortage of space, open files or memory lasts, it is logged this often.
@@ -96,7 +96,7 @@ pub struct HostedDirectory {
     /// Apart from the writes, because either may still be served from memory while the other hangs.
     read_progress: DiskProgress,
     reserve: DiskReserve,
-    truncated: TruncatedRecords,
+    truncated: SetAsideRecords,
     /// The segments that were reported as unreadable.
     unreadable: Mutex<BTreeSet<PathBuf>>,
     /// See [`Self::lock_folder_name`].
@@ -131,7 +131,7 @@ impl HostedDirectory {
             progress: DiskProgress::default(),
             read_progress: DiskProgress::default(),
             reserve: DiskReserve::new(reserve_bytes_max),
-            truncated: TruncatedRecords::default(),
+            truncated: SetAsideRecords::default(),
             unreadable: Mutex::default(),
             folder_names: Default::default(),
             shared,
@@ -191,7 +191,7 @@ impl HostedDirectory {
         &self.reserve
     }
 
-    pub(crate) fn truncated(&self) -> &TruncatedRecords {
+    pub(crate) fn set_aside_records(&self) -> &SetAsideRecords {
         &self.truncated
     }
 

@@ -280,7 +280,7 @@ impl Partition {
         let mut space = self.directory().read_space(&*self.environment.disk)?;
         let required_bytes = space.resume_bytes() + new_bytes;
         let missing_bytes = required_bytes.saturating_sub(space.usable_bytes);
-        if missing_bytes > 0 && self.directory().truncated_bytes() > 0 {
+        if missing_bytes > 0 && self.directory().set_aside_bytes() > 0 {
             // Otherwise the log that the last resync has set aside could keep this replica out of sync for days.
             self.directory()
                 .delete_replaced(&self.environment, missing_bytes);

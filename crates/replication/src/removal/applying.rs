@@ -4,8 +4,8 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use dohle_log::{
-    CompactedSegment, Expiry, KeptTruncation, LogState, PartitionLog, RemovedFiles,
-    TruncationCause, TruncationKeeper,
+    CompactedSegment, Expiry, LogState, PartitionLog, RemovedFiles, SetAsideCause, SetAsideOutcome,
+    SetAsideWriter,
 };
 use dohle_model::Offset;
 use dohle_seams::RandomnessExt;
@@ -21,8 +21,8 @@ const RESTART_BYTES: u64 = 64 * 1024;
 
 /// The folder that takes the records of one removal.
 struct SetAside<'a> {
-    cause: TruncationCause,
-    keeper: TruncationKeeper,
+    cause: SetAsideCause,
+    keeper: SetAsideWriter,
     /// Keeps the limits for truncated records from deleting the folder while it is written.
     _changing: MutexGuard<'a, ()>,
 }
@@ -47,9 +47,9 @@ impl<'a> Remover<'a> {
         };
 
         let directory = partition.directory();
-        let changing = directory.truncated().lock();
+        let changing = directory.set_aside_records().lock();
         let random = partition.environment.randomness.below(u64::MAX);
-        let keeper = directory.log_directory().truncation_keeper(
+        let keeper = directory.log_directory().set_aside_writer(
             partition.topic_partition(),
             cause,
             now_ms,
@@ -68,12 +68,12 @@ impl<'a> Remover<'a> {
     }
 
     /// Returns what was set aside, also by a removal that has failed halfway.
-    pub(super) fn finish(self) -> Option<(TruncationCause, KeptTruncation)> {
+    pub(super) fn finish(self) -> Option<(SetAsideCause, SetAsideOutcome)> {
         let set_aside = self.set_aside?;
         let kept = set_aside.keeper.kept().clone();
         self.partition
             .directory()
-            .truncated()
+            .set_aside_records()
             .add(set_aside.cause, kept.kept_bytes);
 
         Some((set_aside.cause, kept))
@@ -181,14 +181,14 @@ impl<'a> Remover<'a> {
             .map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
     }
 
-    fn keeper(&mut self) -> Option<&mut TruncationKeeper> {
+    fn keeper(&mut self) -> Option<&mut SetAsideWriter> {
         self.set_aside
             .as_mut()
             .map(|set_aside| &mut set_aside.keeper)
     }
 
     /// The keeper of a removal whose records the rules always set aside.
-    fn required_keeper(&mut self) -> io::Result<&mut TruncationKeeper> {
+    fn required_keeper(&mut self) -> io::Result<&mut SetAsideWriter> {
         self.keeper().ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidData,

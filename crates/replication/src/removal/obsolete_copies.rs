@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dohle_config::TopicConfig;
-use dohle_log::{TruncatedFolder, TruncationCause};
+use dohle_log::{SetAsideCause, SetAsideFolder};
 use dohle_metadata::Image;
 use dohle_metadata::founding::Founding;
 use dohle_model::{Offset, TopicName};
@@ -26,14 +26,14 @@ struct LiveLog {
 
 /// The limit of a topic by which retention would have deleted all records in a folder, if there is one.
 fn expiry_by_topic(
-    folder: &TruncatedFolder,
+    folder: &SetAsideFolder,
     config: &TopicConfig,
     live: Option<LiveLog>,
     now_ms: Option<i64>,
 ) -> Option<Expiry> {
     // The timestamps of the records are not at hand, and are rarely later than the time at which they were set aside.
     let is_too_old = |now_ms: i64| {
-        config.retention_ms >= 0 && now_ms - folder.truncated_at_ms > config.retention_ms
+        config.retention_ms >= 0 && now_ms - folder.set_aside_at_ms > config.retention_ms
     };
     let is_followed_by_enough = |live: LiveLog| {
         let is_full =
@@ -84,7 +84,7 @@ impl ReplicaManager {
         directory: &HostedDirectory,
         deleted: &BTreeSet<TopicName>,
     ) {
-        directory.delete_truncated_where(self.environment(), |folder, _| {
+        directory.delete_set_aside_where(self.environment(), |folder, _| {
             // Read after the folders were listed, so that it has the topics of all of them.
             let image = self.newest_image();
             if is_of_deleted_topic(folder, &image, deleted) {
@@ -98,10 +98,10 @@ impl ReplicaManager {
     fn expiry_of_replaced(
         &self,
         directory: &HostedDirectory,
-        folder: &TruncatedFolder,
+        folder: &SetAsideFolder,
         image: &Image,
     ) -> Option<Expiry> {
-        if folder.cause != TruncationCause::Replacement || folder.has_cut_name() {
+        if folder.cause != SetAsideCause::Replacement || folder.has_cut_name() {
             return None;
         }
 
@@ -109,7 +109,7 @@ impl ReplicaManager {
         let hosted = self.hosted().load().partition(&folder.partition).cloned();
         let has_stale_limits = match &hosted {
             Some(partition) => partition.may_have_stale_limits(),
-            None => directory.truncated().recent_rebuild().is_some(),
+            None => directory.set_aside_records().recent_rebuild().is_some(),
         };
         if has_stale_limits {
             return None;
@@ -128,7 +128,7 @@ impl ReplicaManager {
 }
 
 fn is_of_deleted_topic(
-    folder: &TruncatedFolder,
+    folder: &SetAsideFolder,
     image: &Image,
     deleted: &BTreeSet<TopicName>,
 ) -> bool {
@@ -154,9 +154,9 @@ mod tests {
 
     #[test]
     fn replaced_log_expires_only_by_evidence() {
-        let folder = TruncatedFolder {
-            cause: TruncationCause::Replacement,
-            truncated_at_ms: 1000,
+        let folder = SetAsideFolder {
+            cause: SetAsideCause::Replacement,
+            set_aside_at_ms: 1000,
             path: "/data/folder".into(),
             partition: topic_partition(),
             segments: SegmentFiles {

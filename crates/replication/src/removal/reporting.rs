@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use dohle_log::{KeptTruncation, TruncationCause};
+use dohle_log::{SetAsideCause, SetAsideOutcome};
 use dohle_model::Offset;
 
 use super::Removal;
@@ -64,7 +64,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(super) fn end(self, is_complete: bool, kept: Option<(TruncationCause, KeptTruncation)>) {
+    pub(super) fn end(self, is_complete: bool, kept: Option<(SetAsideCause, SetAsideOutcome)>) {
         if is_complete {
             self.log_removal();
             self.log_raised_start();
@@ -147,21 +147,21 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn log_kept(&self, cause: TruncationCause, kept: &KeptTruncation) {
+    fn log_kept(&self, cause: SetAsideCause, kept: &SetAsideOutcome) {
         let topic_partition = self.partition.topic_partition();
         let reason = self.reason;
         let size_bytes = kept.kept_bytes;
         let path = kept.path.display();
 
         match cause {
-            TruncationCause::Retention => tracing::warn!(
+            SetAsideCause::Retention => tracing::warn!(
                 %topic_partition,
                 %reason,
                 size_bytes,
                 %path,
                 "set aside expired records, because the rebuilt quorum may have former limits: check the topic's retention"
             ),
-            TruncationCause::Divergence if matches!(self.part, Part::End) => tracing::warn!(
+            SetAsideCause::Divergence if matches!(self.part, Part::End) => tracing::warn!(
                 %topic_partition,
                 %reason,
                 first_offset = self.removed_offsets().start.0,
@@ -170,7 +170,7 @@ impl<'a> Report<'a> {
                 %path,
                 "set aside records that the leader does not have; after an unclean election, they may be the last copy"
             ),
-            TruncationCause::Divergence => tracing::warn!(
+            SetAsideCause::Divergence => tracing::warn!(
                 %topic_partition,
                 %reason,
                 size_bytes,
@@ -178,7 +178,7 @@ impl<'a> Report<'a> {
                 "set aside unexpired records that the leader's log no longer has; unless they were deleted just now, \
                  they may be the last copy"
             ),
-            TruncationCause::Replacement => {
+            SetAsideCause::Replacement => {
                 tracing::info!(%topic_partition, %reason, size_bytes, %path, "set aside the removed records");
             }
         }

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use dohle_config::TopicConfig;
-use dohle_log::TruncationCause;
+use dohle_log::SetAsideCause;
 use dohle_model::Offset;
 
 use super::Removal;
@@ -30,7 +30,7 @@ use crate::partition::offsets::Offsets;
 pub(super) enum Disposal {
     Delete,
     /// They stay in a folder beside the partition's, within the limits for truncated records.
-    SetAside(TruncationCause),
+    SetAside(SetAsideCause),
 }
 
 /// Why the gate refuses a removal.
@@ -129,11 +129,11 @@ impl Replica {
 
         Disposal::SetAside(if self.has_stale_limits {
             // Stale limits may have moved the leader's start past records that only this replica has.
-            TruncationCause::Retention
+            SetAsideCause::Retention
         } else if is_unexplained {
-            TruncationCause::Divergence
+            SetAsideCause::Divergence
         } else {
-            TruncationCause::Replacement
+            SetAsideCause::Replacement
         })
     }
 
@@ -145,9 +145,9 @@ impl Replica {
             Disposal::Delete
         } else if may_be_uncommitted && self.was_handed_over && !self.has_stale_limits {
             // Every leader that is restarted under load leaves some.
-            Disposal::SetAside(TruncationCause::Replacement)
+            Disposal::SetAside(SetAsideCause::Replacement)
         } else {
-            Disposal::SetAside(TruncationCause::Divergence)
+            Disposal::SetAside(SetAsideCause::Divergence)
         }
     }
 }
@@ -195,7 +195,7 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
     match *removal {
         // The log chooses the segments, and only those below the high watermark.
         Removal::Retention if replica.has_stale_limits => {
-            Ok(Disposal::SetAside(TruncationCause::Retention))
+            Ok(Disposal::SetAside(SetAsideCause::Retention))
         }
         Removal::Retention => Ok(Disposal::Delete),
         Removal::DeleteRecords { start } => {
@@ -259,22 +259,22 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             let is_last_copy =
                 *standing == Standing::Restoring && offsets.log_end > offsets.local_log_start;
             Ok(match (is_last_copy, has_later_records) {
-                (true, _) => Disposal::SetAside(TruncationCause::Divergence),
-                (false, true) => Disposal::SetAside(TruncationCause::Replacement),
+                (true, _) => Disposal::SetAside(SetAsideCause::Divergence),
+                (false, true) => Disposal::SetAside(SetAsideCause::Replacement),
                 (false, false) => Disposal::Delete,
             })
         }
         Removal::BehindBackup { start } => {
             still(*standing == Standing::Restoring)?;
             not_negative(start)?;
-            Ok(Disposal::SetAside(TruncationCause::Divergence))
+            Ok(Disposal::SetAside(SetAsideCause::Divergence))
         }
         Removal::Resync(ref copy) => {
             still(is_follower)?;
             only_forwards(copy.reader().log_end_offset())?;
-            Ok(Disposal::SetAside(TruncationCause::Replacement))
+            Ok(Disposal::SetAside(SetAsideCause::Replacement))
         }
-        Removal::Repair(_) => Ok(Disposal::SetAside(TruncationCause::Replacement)),
+        Removal::Repair(_) => Ok(Disposal::SetAside(SetAsideCause::Replacement)),
         Removal::SourceStart { start } => {
             still(*standing == Standing::MirrorLeader)?;
             only_committed(start)?;
@@ -303,12 +303,12 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
                 "the records there have replaced earlier ones",
             )?;
 
-            Ok(Disposal::SetAside(TruncationCause::Divergence))
+            Ok(Disposal::SetAside(SetAsideCause::Divergence))
         }
         Removal::MirrorRestart { start } => {
             still(*standing == Standing::Idle)?;
             not_negative(start)?;
-            Ok(Disposal::SetAside(TruncationCause::Divergence))
+            Ok(Disposal::SetAside(SetAsideCause::Divergence))
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::{TruncatedFolder, TruncationCause};
+use dohle_log::{SetAsideCause, SetAsideFolder};
 use dohle_model::LeaderEpoch;
 use dohle_seams::Environment;
 use parking_lot::{Mutex, MutexGuard};
@@ -24,14 +24,14 @@ const FREE_BESIDE_EXPIRED: u64 = 10;
 
 /// The limits for the truncated records of one log directory. `None` is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TruncatedRetention {
+pub struct SetAsideRetention {
     /// `log.truncated.retention.ms`
     pub time_ms: Option<u64>,
     /// `log.truncated.retention.bytes`
     pub size_bytes: Option<u64>,
 }
 
-impl TruncatedRetention {
+impl SetAsideRetention {
     pub(crate) fn of(config: &ServerConfig) -> Self {
         let limit = |name| u64::try_from(config.own_value(name).as_i64()?).ok();
         Self {
@@ -43,18 +43,18 @@ impl TruncatedRetention {
 
 /// The size of the truncated records in a log directory, by why they were set aside.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TruncatedSizes {
+pub struct SetAsideSizes {
     replacement_bytes: u64,
     retention_bytes: u64,
     divergence_bytes: u64,
 }
 
-impl TruncatedSizes {
-    fn of(&mut self, cause: TruncationCause) -> &mut u64 {
+impl SetAsideSizes {
+    fn of(&mut self, cause: SetAsideCause) -> &mut u64 {
         match cause {
-            TruncationCause::Replacement => &mut self.replacement_bytes,
-            TruncationCause::Retention => &mut self.retention_bytes,
-            TruncationCause::Divergence => &mut self.divergence_bytes,
+            SetAsideCause::Replacement => &mut self.replacement_bytes,
+            SetAsideCause::Retention => &mut self.retention_bytes,
+            SetAsideCause::Divergence => &mut self.divergence_bytes,
         }
     }
 
@@ -79,9 +79,9 @@ impl TruncatedSizes {
 
 /// The truncated records in one log directory.
 #[derive(Debug, Default)]
-pub(crate) struct TruncatedRecords {
+pub(crate) struct SetAsideRecords {
     /// Changed only under the lock `changing`.
-    sizes: Mutex<TruncatedSizes>,
+    sizes: Mutex<SetAsideSizes>,
     /// Whether a follower has caught up since the folders were compared with their topics.
     is_review_due: AtomicBool,
     /// Held while a folder is written or deleted, only by threads that may block.
@@ -90,14 +90,14 @@ pub(crate) struct TruncatedRecords {
     rebuild: Mutex<Option<(LeaderEpoch, Instant)>>,
 }
 
-impl TruncatedRecords {
+impl SetAsideRecords {
     /// Waits until no other thread writes or deletes a folder. Blocks.
     pub(super) fn lock(&self) -> MutexGuard<'_, ()> {
         self.changing.lock()
     }
 
     /// Counts records that were set aside. The caller holds the lock.
-    pub(super) fn add(&self, cause: TruncationCause, size_bytes: u64) {
+    pub(super) fn add(&self, cause: SetAsideCause, size_bytes: u64) {
         *self.sizes.lock().of(cause) += size_bytes;
     }
 
@@ -130,7 +130,7 @@ impl TruncatedRecords {
 impl Partition {
     /// Whether this log has records from before a rebuild, and the operator may not have checked its limits yet.
     pub fn may_have_stale_limits(&self) -> bool {
-        let Some(first_epoch) = self.directory().truncated().recent_rebuild() else {
+        let Some(first_epoch) = self.directory().set_aside_records().recent_rebuild() else {
             return false;
         };
 
@@ -168,68 +168,68 @@ impl Expiry {
 }
 
 /// The bytes that have to be freed before records with this cause may stay on a disk.
-fn missing_bytes(space: DirectorySpace, cause: TruncationCause) -> u64 {
+fn missing_bytes(space: DirectorySpace, cause: SetAsideCause) -> u64 {
     let below_share = (space.total_bytes / FREE_BESIDE_EXPIRED).saturating_sub(space.usable_bytes);
 
     match cause {
-        TruncationCause::Replacement | TruncationCause::Retention => {
+        SetAsideCause::Replacement | SetAsideCause::Retention => {
             space.missing_bytes().max(below_share)
         }
-        TruncationCause::Divergence => space.missing_bytes(),
+        SetAsideCause::Divergence => space.missing_bytes(),
     }
 }
 
 impl HostedDirectory {
     /// The size of the truncated records that are kept here.
     #[must_use]
-    pub fn truncated_sizes(&self) -> TruncatedSizes {
-        *self.truncated().sizes.lock()
+    pub fn set_aside_sizes(&self) -> SetAsideSizes {
+        *self.set_aside_records().sizes.lock()
     }
 
     /// The size of all truncated records that are kept here, in bytes.
     #[must_use]
-    pub fn truncated_bytes(&self) -> u64 {
-        self.truncated_sizes().total_bytes()
+    pub fn set_aside_bytes(&self) -> u64 {
+        self.set_aside_sizes().total_bytes()
     }
 
     /// Whether truncated records take room that the disk needs.
-    pub(crate) fn has_truncated_in_the_way(&self, space: DirectorySpace) -> bool {
-        let sizes = self.truncated_sizes();
-        (sizes.disposable_bytes() > 0 && missing_bytes(space, TruncationCause::Replacement) > 0)
-            || (sizes.divergence_bytes > 0 && missing_bytes(space, TruncationCause::Divergence) > 0)
+    pub(crate) fn has_set_aside_in_the_way(&self, space: DirectorySpace) -> bool {
+        let sizes = self.set_aside_sizes();
+        (sizes.disposable_bytes() > 0 && missing_bytes(space, SetAsideCause::Replacement) > 0)
+            || (sizes.divergence_bytes > 0 && missing_bytes(space, SetAsideCause::Divergence) > 0)
     }
 
     /// Deletes the oldest replaced logs until `missing_bytes` are free, and no other truncated records. Blocks.
     pub(crate) fn delete_replaced(&self, environment: &Environment, missing_bytes: u64) {
-        self.delete_truncated_where(environment, |folder, freed_bytes| {
-            (folder.cause == TruncationCause::Replacement && freed_bytes < missing_bytes)
+        self.delete_set_aside_where(environment, |folder, freed_bytes| {
+            (folder.cause == SetAsideCause::Replacement && freed_bytes < missing_bytes)
                 .then_some(Expiry::Resync)
         });
     }
 
     /// Deletes the oldest truncated records until the rest leaves the room that a disk with this `space` needs.
     /// Replaced logs go first, and then the records that had expired. Blocks.
-    pub(crate) fn delete_truncated_for_room(
+    pub(crate) fn delete_set_aside_for_room(
         &self,
         environment: &Environment,
         space: DirectorySpace,
     ) {
-        self.delete_truncated_where(environment, |folder, freed_bytes| {
+        self.delete_set_aside_where(environment, |folder, freed_bytes| {
             (freed_bytes < missing_bytes(space, folder.cause)).then_some(Expiry::LiveRecords)
         });
     }
 
     /// Deletes truncated records in the same order, until the rest is within `retention`. Without a time, none is too
     /// old. Blocks.
-    pub(crate) fn delete_truncated(
+    pub(crate) fn delete_set_aside(
         &self,
         environment: &Environment,
-        retention: TruncatedRetention,
+        retention: SetAsideRetention,
         now_ms: Option<i64>,
     ) {
-        self.delete_truncated_where(environment, |folder, _| {
+        self.delete_set_aside_where(environment, |folder, _| {
             let age_ms =
-                now_ms.map(|now_ms| u64::try_from(now_ms - folder.truncated_at_ms).unwrap_or(0));
+                now_ms.map(|now_ms| u64::try_from(now_ms - folder.set_aside_at_ms).unwrap_or(0));
 
             if age_ms
                 .zip(retention.time_ms)
@@ -238,7 +238,7 @@ impl HostedDirectory {
                 Some(Expiry::Age)
             } else if retention
                 .size_bytes
-                .is_some_and(|limit| self.truncated_bytes() > limit)
+                .is_some_and(|limit| self.set_aside_bytes() > limit)
             {
                 Some(Expiry::Size)
             } else {
@@ -249,24 +249,24 @@ impl HostedDirectory {
 
     /// Counts the folders anew, because an operator may have removed some, and deletes those for which `judge` has a
     /// reason. It also gets the bytes that have been freed so far. Blocks.
-    pub(super) fn delete_truncated_where(
+    pub(super) fn delete_set_aside_where(
         &self,
         environment: &Environment,
-        judge: impl Fn(&TruncatedFolder, u64) -> Option<Expiry>,
+        judge: impl Fn(&SetAsideFolder, u64) -> Option<Expiry>,
     ) {
-        let _changing = self.truncated().lock();
+        let _changing = self.set_aside_records().lock();
 
         let delete = || {
-            let folders = self.log_directory().truncated_folders()?;
-            let mut found = TruncatedSizes::default();
+            let folders = self.log_directory().set_aside_folders()?;
+            let mut found = SetAsideSizes::default();
             for folder in &folders {
                 *found.of(folder.cause) += folder.segments.size_bytes;
             }
 
-            *self.truncated().sizes.lock() = found;
+            *self.set_aside_records().sizes.lock() = found;
 
             for folder in &folders {
-                if let Some(expiry) = judge(folder, found.total_bytes() - self.truncated_bytes()) {
+                if let Some(expiry) = judge(folder, found.total_bytes() - self.set_aside_bytes()) {
                     self.delete_folder(environment, folder, expiry)?;
                 }
             }
@@ -282,18 +282,18 @@ impl HostedDirectory {
     fn delete_folder(
         &self,
         environment: &Environment,
-        folder: &TruncatedFolder,
+        folder: &SetAsideFolder,
         expiry: Expiry,
     ) -> io::Result<()> {
         environment.disk.remove_directory_all(&folder.path)?;
 
         let size_bytes = folder.segments.size_bytes;
-        *self.truncated().sizes.lock().of(folder.cause) -= size_bytes;
+        *self.set_aside_records().sizes.lock().of(folder.cause) -= size_bytes;
 
         let path = folder.path.display();
         let reason = expiry.explanation();
 
-        if folder.cause == TruncationCause::Replacement {
+        if folder.cause == SetAsideCause::Replacement {
             tracing::info!(%path, size_bytes, reason, "deleted a replaced log that was set aside");
         } else {
             tracing::warn!(%path, size_bytes, reason, "deleted truncated records that were set aside");

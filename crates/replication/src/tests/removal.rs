@@ -260,7 +260,7 @@ async fn records_beyond_those_in_the_bucket_are_set_aside() {
         assert_eq!(
             (
                 end(&fixture.partition),
-                fixture.directory.truncated_bytes() > 0
+                fixture.directory.set_aside_bytes() > 0
             ),
             (Offset(offset), is_kept)
         );
@@ -373,7 +373,7 @@ async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() 
             Offset(first),
             "{retention_ms} ms, from {start} on"
         );
-        assert_eq!(fixture.directory.truncated_bytes(), 0);
+        assert_eq!(fixture.directory.set_aside_bytes(), 0);
     }
 }
 
@@ -402,7 +402,7 @@ async fn active_segment_before_the_start_of_a_new_leader_is_set_aside() {
         .unwrap();
 
     assert_eq!(partition.reader().size_bytes(), 0);
-    assert_eq!(fixture.directory.truncated_bytes(), size_bytes);
+    assert_eq!(fixture.directory.set_aside_bytes(), size_bytes);
 }
 
 /// If it began anew at the leader's start, it would be in the ISR without the committed records.

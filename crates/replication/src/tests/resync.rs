@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_config::{CleanupPolicy, TopicConfig};
-use dohle_log::{CompactedTransactions, KeyMemory, TruncationCause, Waiting, batch_headers};
+use dohle_log::{CompactedTransactions, KeyMemory, SetAsideCause, Waiting, batch_headers};
 use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use dohle_protocol::record_batch::{BatchBuilder, records};
 use dohle_protocol::transactions::TransactionCheck;
@@ -226,13 +226,13 @@ impl Pair {
     }
 
     /// The folders with records that the follower has set aside, each with its number of batches.
-    fn set_aside(&self) -> Vec<(TruncationCause, usize)> {
+    fn set_aside(&self) -> Vec<(SetAsideCause, usize)> {
         let Fixture {
             disk, directory, ..
         } = &self.follower;
-        let folders = directory.log_directory().truncated_folders().unwrap();
+        let folders = directory.log_directory().set_aside_folders().unwrap();
         assert_eq!(
-            directory.truncated_bytes(),
+            directory.set_aside_bytes(),
             folders
                 .iter()
                 .map(|folder| folder.segments.size_bytes)
@@ -279,7 +279,7 @@ async fn follower_that_has_missed_a_tombstone_keeps_its_log_until_it_has_a_new_o
             }
         );
         assert_eq!(keys(&pair.follower.partition), "b c d z");
-        assert_eq!(pair.set_aside(), [(TruncationCause::Replacement, 3)]);
+        assert_eq!(pair.set_aside(), [(SetAsideCause::Replacement, 3)]);
     }
 }
 
@@ -445,7 +445,7 @@ async fn log_that_has_diverged_within_a_gap_of_the_leader_is_replaced() {
     let mut pair = Pair::new(&leader, Program::Dohle, follower);
     pair.answer(99).await;
     assert_eq!(keys(&pair.follower.partition), "a b z");
-    assert_eq!(pair.set_aside(), [(TruncationCause::Replacement, 2)]);
+    assert_eq!(pair.set_aside(), [(SetAsideCause::Replacement, 2)]);
 }
 
 #[tokio::test(start_paused = true)]

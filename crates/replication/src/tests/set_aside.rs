@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_config::TopicConfig;
-use dohle_log::TruncationCause;
+use dohle_log::SetAsideCause;
 use dohle_metadata::founding::{Founding, FoundingKind, Rebuild};
 use dohle_model::{BrokerId, LeaderEpoch, Offset, Uuid};
 use dohle_seams::Disk;
@@ -18,7 +18,7 @@ use crate::directories::disk_reserve::DirectorySpace;
 use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
 use crate::leading::append_queue::RequiredAcks;
 use crate::partition::Partition;
-use crate::removal::set_aside::TruncatedRetention;
+use crate::removal::set_aside::SetAsideRetention;
 
 /// A log of ten records, of which a segment has three. They are long past their retention.
 async fn ten_records() -> Fixture {
@@ -58,17 +58,17 @@ fn delete(
         environment,
         ..
     }: &Fixture,
-    retention: TruncatedRetention,
+    retention: SetAsideRetention,
     missing_bytes: u64,
 ) {
-    directory.delete_truncated(environment, retention, Some(environment.clock.now_ms()));
+    directory.delete_set_aside(environment, retention, Some(environment.clock.now_ms()));
 
     let space = DirectorySpace {
         total_bytes: 0,
         usable_bytes: 3 - missing_bytes,
         reserve_bytes: 2,
     };
-    directory.delete_truncated_for_room(environment, space);
+    directory.delete_set_aside_for_room(environment, space);
 }
 
 fn truncate(Fixture { partition, .. }: &Fixture, offset: i64) {
@@ -85,9 +85,9 @@ fn kept(
         disk, directory, ..
     }: &Fixture,
 ) -> Vec<Vec<u8>> {
-    let folders = directory.log_directory().truncated_folders().unwrap();
+    let folders = directory.log_directory().set_aside_folders().unwrap();
     assert_eq!(
-        directory.truncated_bytes(),
+        directory.set_aside_bytes(),
         folders
             .iter()
             .map(|folder| folder.segments.size_bytes)
@@ -153,7 +153,7 @@ async fn oldest_records_give_way_to_each_limit() {
     }
 
     let delete = |time_ms, size_bytes, missing_bytes| {
-        let retention = TruncatedRetention {
+        let retention = SetAsideRetention {
             time_ms,
             size_bytes,
         };
@@ -165,7 +165,7 @@ async fn oldest_records_give_way_to_each_limit() {
     assert_eq!(delete(None, None, 0), [9, 8, 7, 6]);
     assert_eq!(delete(Some(3500), None, 0), [8, 7, 6]);
     assert_eq!(
-        delete(None, Some(fixture.directory.truncated_bytes() - 1), 0),
+        delete(None, Some(fixture.directory.set_aside_bytes() - 1), 0),
         [7, 6]
     );
     assert_eq!(delete(None, None, 1), [6]);
@@ -195,13 +195,13 @@ async fn expired_records_from_before_a_rebuild_are_kept_on_the_first_day_unless_
         let fixture = ten_records().await;
         fixture
             .directory
-            .truncated()
+            .set_aside_records()
             .note_rebuild(LeaderEpoch(first_epoch));
 
         advance(Duration::from_hours(hours)).await;
         fixture
             .directory
-            .truncated()
+            .set_aside_records()
             .note_rebuild(LeaderEpoch(first_epoch));
         fixture.partition.delete_records(Some(Offset(3))).unwrap();
         fixture.partition.apply_retention();
@@ -220,13 +220,16 @@ async fn expired_records_from_before_a_rebuild_are_kept_on_the_first_day_unless_
 async fn expired_records_give_way_before_those_that_a_leader_lacks() {
     for (time_ms, missing_bytes, left) in [(None, 1, 3..10), (Some(500), 0, 0..3)] {
         let fixture = ten_records().await;
-        fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
+        fixture
+            .directory
+            .set_aside_records()
+            .note_rebuild(LeaderEpoch(1));
         truncate(&fixture, 3);
         advance(Duration::from_secs(1)).await;
         lead(&fixture.partition, &[1], &[1], 2);
         fixture.partition.apply_retention();
 
-        let retention = TruncatedRetention {
+        let retention = SetAsideRetention {
             time_ms,
             size_bytes: None,
         };
@@ -238,7 +241,10 @@ async fn expired_records_give_way_before_those_that_a_leader_lacks() {
 #[tokio::test(start_paused = true)]
 async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
     let fixture = ten_records().await;
-    fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
+    fixture
+        .directory
+        .set_aside_records()
+        .note_rebuild(LeaderEpoch(1));
     truncate(&fixture, 3);
     lead(&fixture.partition, &[1], &[1], 2);
     fixture.partition.apply_retention();
@@ -254,7 +260,7 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
         };
         fixture
             .directory
-            .delete_truncated_for_room(&fixture.environment, space);
+            .delete_set_aside_for_room(&fixture.environment, space);
         assert_eq!(kept(&fixture).concat(), Vec::from_iter(first..10));
     }
 }
@@ -262,11 +268,11 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
 #[tokio::test(start_paused = true)]
 async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_it_has_expired() {
     let cases = [
-        (1, 1000, 20, 3..10, TruncationCause::Retention),
-        (0, -1, 20, 3..10, TruncationCause::Divergence),
-        (0, -1, 7, 3..6, TruncationCause::Divergence),
-        (0, 1000, 20, 0..0, TruncationCause::Replacement),
-        (0, 1000, 7, 0..0, TruncationCause::Replacement),
+        (1, 1000, 20, 3..10, SetAsideCause::Retention),
+        (0, -1, 20, 3..10, SetAsideCause::Divergence),
+        (0, -1, 7, 3..6, SetAsideCause::Divergence),
+        (0, 1000, 20, 0..0, SetAsideCause::Replacement),
+        (0, 1000, 7, 0..0, SetAsideCause::Replacement),
     ];
 
     for (rebuilt_at, retention_ms, start, expected, cause) in cases {
@@ -275,7 +281,7 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
         let partition = &fixture.partition;
         fixture
             .directory
-            .truncated()
+            .set_aside_records()
             .note_rebuild(LeaderEpoch(rebuilt_at));
 
         partition.set_config(Arc::new(TopicConfig {
@@ -318,7 +324,7 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
             fixture
                 .directory
                 .log_directory()
-                .truncated_folders()
+                .set_aside_folders()
                 .unwrap()
                 .iter()
                 .all(|it| it.cause == cause)
@@ -369,7 +375,7 @@ async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
             .await
             .unwrap();
         partition.apply_retention();
-        assert!(partition.directory().truncated_bytes() > 0);
+        assert!(partition.directory().set_aside_bytes() > 0);
     }
 }
 
@@ -418,7 +424,7 @@ async fn truncated_records_may_be_the_last_copy_unless_they_were_on_their_way_at
             .truncate_as_follower(leader_epoch, || Offset(offset))
             .unwrap();
 
-        let sizes = fixture.directory.truncated_sizes();
+        let sizes = fixture.directory.set_aside_sizes();
         assert_eq!(
             sizes.last_copy_bytes() > 0,
             is_last_copy,
@@ -454,7 +460,7 @@ async fn records_before_the_start_of_a_new_leader_may_be_the_last_copy_if_the_re
             .restart_as_follower(leader_epoch, Offset(10))
             .unwrap();
 
-        let sizes = directory.truncated_sizes();
+        let sizes = directory.set_aside_sizes();
         assert_eq!(
             (sizes.last_copy_bytes() > 0, sizes.disposable_bytes() > 0),
             (was_in_sync, !was_in_sync)
