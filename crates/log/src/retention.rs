@@ -30,10 +30,6 @@ pub enum Expiry {
     },
     /// Only `retention.bytes`, because the clock may be wrong.
     BySize,
-    /// None, because the leader applies them. If the topic has a limit, the active segment may lie before the log start
-    /// offset, too, and goes like any other. Otherwise it stays, as at the leader: clients may delete records so often
-    /// that a new segment each time would be costly.
-    ByLeader,
 }
 
 /// The size and the age beyond which segments are deleted.
@@ -41,8 +37,6 @@ pub enum Expiry {
 struct Limits {
     size_bytes: Option<u64>,
     age: Option<AgeLimit>,
-    /// Whether the active segment goes if it lies before the log start offset.
-    includes_active: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -170,33 +164,18 @@ impl PartitionLog {
             return Limits::default();
         }
 
-        let size_bytes = u64::try_from(config.retention_bytes).ok();
+        let age = match expiry {
+            Expiry::BySizeAndAge { now_ms } => Some(AgeLimit {
+                age_ms: config.retention_ms,
+                now_ms,
+                is_local: false,
+            }),
+            Expiry::BySize => None,
+        };
 
-        match expiry {
-            Expiry::BySizeAndAge { now_ms } => {
-                let age = AgeLimit {
-                    age_ms: config.retention_ms,
-                    now_ms,
-                    is_local: false,
-                };
-
-                Limits {
-                    size_bytes,
-                    age: Some(age),
-                    ..Limits::default()
-                }
-            }
-            Expiry::BySize => Limits {
-                size_bytes,
-                ..Limits::default()
-            },
-            Expiry::ByLeader => {
-                let has_limit = size_bytes.is_some() || config.retention_ms >= 0;
-                Limits {
-                    includes_active: has_limit,
-                    ..Limits::default()
-                }
-            }
+        Limits {
+            size_bytes: u64::try_from(config.retention_bytes).ok(),
+            age,
         }
     }
 
@@ -214,27 +193,19 @@ impl PartitionLog {
         Ok(first_retained.max(self.reader.log_start_offset()))
     }
 
-    /// Whether a log start offset of `start` would let a follower delete a segment that still has readable records.
+    /// Whether a log start offset of `start` would make a sealed segment deletable that still has readable records.
     #[must_use]
     pub fn would_lose_segment_at(&self, start: Offset) -> bool {
         let present_start = self.reader.log_start_offset();
         let segments = self.reader.segments.load();
-        let sealed_ends = segments[1..].iter().map(|next| next.base_offset());
 
-        let mut ends = sealed_ends.chain(self.deletable_active_end());
+        let mut ends = segments[1..].iter().map(|next| next.base_offset());
         ends.find(|end| *end > present_start)
             .is_some_and(|end| end <= start)
     }
 
-    /// The end of the log, if a follower deletes the active segment once the log start offset is there.
-    fn deletable_active_end(&self) -> Option<Offset> {
-        self.retention_limits(Expiry::ByLeader)
-            .includes_active
-            .then(|| self.reader.log_end_offset())
-    }
-
-    /// Raises the log start offset, and removes the segments that a follower deletes below it at once. `keeper` gets
-    /// those with records from `kept_from` on. The other files are renamed; the caller must delete them. Blocks.
+    /// Raises the log start offset, and removes the sealed segments below it at once. `keeper` gets those with records
+    /// from `kept_from` on. The other files are renamed; the caller must delete them. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
@@ -242,17 +213,8 @@ impl PartitionLog {
         &mut self,
         start: Offset,
         kept_from: Offset,
-        now_ms: i64,
         keeper: &mut SetAsideWriter,
     ) -> io::Result<RemovedFiles> {
-        // A full disk has no room for a new segment, and would not keep the old one either.
-        if self.deletable_active_end().is_some_and(|end| end <= start)
-            && let Err(error) = self.roll(now_ms)
-            && Fault::of(&error) != Fault::Shortage
-        {
-            return Err(error);
-        }
-
         self.raise_log_start_offset(start)?;
 
         let count =
@@ -279,7 +241,6 @@ impl PartitionLog {
                 now_ms,
                 is_local: true,
             }),
-            includes_active: false,
         };
 
         let count = self.deletable(&segments, limits, high_watermark)?;
@@ -357,8 +318,7 @@ impl PartitionLog {
 
             total_bytes -= size_bytes;
 
-            let is_before_start =
-                (!is_active || limits.includes_active) && segment.next_offset() <= log_start_offset;
+            let is_before_start = !is_active && segment.next_offset() <= log_start_offset;
             let is_beyond_size = limits.size_bytes.is_some_and(|max| total_bytes >= max);
             if !is_before_start && !is_beyond_size {
                 // The age of records in a hole is unknown, so their segment expires with the next one.

@@ -403,6 +403,17 @@ impl Partition {
 
         clocks.expiry_time_ms(self.environment.clock.now_ms())
     }
+
+    /// The latest time by which another broker may let records expire, in milliseconds since 1970. `None` if
+    /// [`Self::expiry_time_ms`] is.
+    pub(crate) fn latest_expiry_time_ms(&self) -> Option<i64> {
+        let majority_ms = self
+            .directory()
+            .shared
+            .clocks
+            .corrected(self.expiry_time_ms()?);
+        Some(majority_ms.saturating_add(SKEW_MAX_MS))
+    }
 }
 
 #[cfg(test)]

@@ -338,11 +338,12 @@ impl Partition {
             return Ok(());
         }
 
-        // A resync sets its old log aside as a whole.
-        let frees_segment = log.would_lose_segment_at(start) && !self.is_resyncing();
+        let may_free_segment =
+            log.would_lose_segment_at(start) || start >= self.reader().log_end_offset();
         log.remove(Removal::LeaderStart { start })?;
 
-        if frees_segment {
+        // A resync sets its old log aside as a whole.
+        if may_free_segment && !self.is_resyncing() {
             self.apply_retention_in_background();
         }
 

@@ -92,17 +92,13 @@ impl<'a> Remover<'a> {
                 // need not wait for its election, which a full disk may prevent.
                 let is_sole_replica = self.partition.is_sole_replica.load(Ordering::Relaxed);
                 let decides = is_sole_replica || self.partition.leader_epoch().is_some();
-                let expiry = if decides {
-                    self.expiry()
+                let (end, expiry) = if decides {
+                    (self.partition.high_watermark(), self.expiry())
                 } else {
-                    Expiry::ByLeader
+                    (reader.log_start_offset(), self.expiry_at_leader())
                 };
-                let removed = log.remove_old_segments(
-                    self.partition.high_watermark(),
-                    expiry,
-                    self.now_ms,
-                    self.keeper(),
-                )?;
+
+                let removed = log.remove_old_segments(end, expiry, self.now_ms, self.keeper())?;
 
                 self.delete_later(removed);
             }
@@ -181,6 +177,15 @@ impl<'a> Remover<'a> {
             .map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
     }
 
+    /// What the leader may have found expired. It only decides whether a follower's active segment goes too, if all its
+    /// records are before the log start offset. After DeleteRecords it stays, as at the leader, because clients may
+    /// send that request so often that a new segment each time would be costly.
+    fn expiry_at_leader(&self) -> Expiry {
+        self.partition
+            .latest_expiry_time_ms()
+            .map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
+    }
+
     fn keeper(&mut self) -> Option<&mut SetAsideWriter> {
         self.set_aside
             .as_mut()
@@ -231,8 +236,7 @@ impl<'a> Remover<'a> {
 
     fn give_up_segments(&mut self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
         let kept_from = self.first_kept_offset(log)?;
-        let removed =
-            log.raise_start_and_keep(start, kept_from, self.now_ms, self.required_keeper()?)?;
+        let removed = log.raise_start_and_keep(start, kept_from, self.required_keeper()?)?;
         self.delete_later(removed);
         Ok(())
     }

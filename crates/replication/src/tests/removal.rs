@@ -349,8 +349,8 @@ async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() 
     for (retention_ms, start, first) in [
         (NEVER_MS, 2, 0),
         (NEVER_MS, 7, 6),
-        (NEVER_MS, 10, 10),
-        (-1, 10, 9),
+        (NEVER_MS, 10, 9),
+        (1, 10, 10),
         (1, 4, 3),
     ] {
         let fixture = follower().await;
@@ -375,34 +375,6 @@ async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() 
         );
         assert_eq!(fixture.directory.set_aside_bytes(), 0);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn active_segment_before_the_start_of_a_new_leader_is_set_aside() {
-    let fixture = follower().await;
-    let partition = &fixture.partition;
-    partition.set_config(Arc::new(TopicConfig {
-        retention_ms: i64::MAX,
-        ..TopicConfig::clone(&partition.config())
-    }));
-
-    partition
-        .append_as_follower(&no_records(2, 10, 0..10))
-        .unwrap();
-    partition
-        .append_as_follower(&no_records(2, 10, 9..10))
-        .unwrap();
-    partition.apply_retention();
-
-    let size_bytes = partition.reader().size_bytes();
-
-    follow(partition, 3);
-    partition
-        .append_or_adopt_start(&no_records(3, 10, 10..10))
-        .unwrap();
-
-    assert_eq!(partition.reader().size_bytes(), 0);
-    assert_eq!(fixture.directory.set_aside_bytes(), size_bytes);
 }
 
 /// If it began anew at the leader's start, it would be in the ISR without the committed records.
