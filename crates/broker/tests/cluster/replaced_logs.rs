@@ -1,6 +1,10 @@
 //! What a follower gives up when it returns, and what plans for moves make of it.
 
+use std::path::Path;
+use std::sync::Arc;
+
 use dohle_protocol::messages::DescribeLogDirsRequest;
+use dohle_seams::Disk;
 
 use crate::site::{Partition, Site, THREE, simulate_one, until, wait_for};
 
@@ -44,6 +48,17 @@ fn routine_copy_counts_as_free_room_and_causes_no_finding() {
         assert!(disposable_bytes(site, true).await > 0);
         assert_eq!(disposable_bytes(site, false).await, 0);
         assert_eq!(site.damage_of(3).await.set_aside_bytes, 0);
+
+        // An operator may remove the folder, whose room must not count twice then.
+        let disk = Arc::clone(site.world().disk(3));
+        let entries = disk.list(Path::new("/data")).unwrap();
+        let copy = entries
+            .iter()
+            .find(|entry| entry.name.ends_with("-stray"))
+            .unwrap();
+        disk.remove_directory_all(&Path::new("/data").join(&copy.name))
+            .unwrap();
+        assert_eq!(disposable_bytes(site, true).await, 0);
     });
 }
 

@@ -162,7 +162,7 @@ impl ReplicaManager {
 
         Ok(DirectoryContent {
             space: space?,
-            disposable_bytes: directory.set_aside_sizes().disposable_bytes(),
+            disposable_bytes: directory.read_disposable_bytes(),
             replicas,
         })
     }

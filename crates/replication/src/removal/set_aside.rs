@@ -50,6 +50,14 @@ pub struct SetAsideSizes {
 }
 
 impl SetAsideSizes {
+    fn of_folders(folders: &[SetAsideFolder]) -> Self {
+        let mut sizes = Self::default();
+        for folder in folders {
+            *sizes.of(folder.cause) += folder.segments.size_bytes;
+        }
+        sizes
+    }
+
     fn of(&mut self, cause: SetAsideCause) -> &mut u64 {
         match cause {
             SetAsideCause::Replacement => &mut self.replacement_bytes,
@@ -192,6 +200,18 @@ impl HostedDirectory {
         self.set_aside_sizes().total_bytes()
     }
 
+    /// Reads the size of the disposable folders from the disk. The last count would include those that an operator has
+    /// removed since, whose room is already free. Blocks.
+    pub(crate) fn read_disposable_bytes(&self) -> u64 {
+        if self.set_aside_sizes().disposable_bytes() == 0 {
+            return 0;
+        }
+
+        // If a folder is being deleted, a plan counts too little room, which is safe.
+        let folders = self.log_directory().set_aside_folders().unwrap_or_default();
+        SetAsideSizes::of_folders(&folders).disposable_bytes()
+    }
+
     /// Whether truncated records take room that the disk needs.
     pub(crate) fn has_set_aside_in_the_way(&self, space: DirectorySpace) -> bool {
         let sizes = self.set_aside_sizes();
@@ -258,11 +278,7 @@ impl HostedDirectory {
 
         let delete = || {
             let folders = self.log_directory().set_aside_folders()?;
-            let mut found = SetAsideSizes::default();
-            for folder in &folders {
-                *found.of(folder.cause) += folder.segments.size_bytes;
-            }
-
+            let found = SetAsideSizes::of_folders(&folders);
             *self.set_aside_records().sizes.lock() = found;
 
             for folder in &folders {
