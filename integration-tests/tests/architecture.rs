@@ -9,7 +9,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 45] = [
+const ALLOWED: [(&str, &[&str]); 46] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -111,7 +111,8 @@ const ALLOWED: [(&str, &[&str]); 45] = [
     ("kerberos", &["java-regex", "seams", "security"]),
     // Tries what it has written with the code of nodes and clients.
     ("certificates", &["seams", "tls"]),
-    ("schemas", &[]),
+    ("protobuf-wire", &[]),
+    ("schemas", &["protobuf-wire"]),
     ("record-formats", &["protocol", "schemas"]),
     (
         "telemetry",
@@ -120,8 +121,8 @@ const ALLOWED: [(&str, &[&str]); 45] = [
             "http",
             "model",
             "network",
+            "protobuf-wire",
             "protocol",
-            "record-formats",
             "seams",
         ],
     ),

@@ -32,7 +32,4 @@ pub use error::{EncodeError, FormatError};
 pub use format::Format;
 pub use framing::SchemaId;
 pub use payload::{Header, Part, Payload};
-pub use protobuf::wire::{
-    Entry as ProtobufField, Value as ProtobufValue, entries as protobuf_fields,
-};
 pub use schema::{Schema, SchemaLookup};

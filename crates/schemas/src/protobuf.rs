@@ -20,7 +20,8 @@ mod source;
 mod tokens;
 mod types;
 mod validation;
-pub mod wire;
+
+pub use dohle_protobuf_wire as wire;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -3,7 +3,7 @@
 //! Clients push a `MetricsData`, which has the layout of an `ExportMetricsServiceRequest`. Both are a list of
 //! `ResourceMetrics`, so the concatenation of several is a valid request.
 
-use dohle_record_formats::{FormatError, ProtobufValue, protobuf_fields};
+use dohle_protobuf_wire::{self as wire, Value, WireError};
 
 // The numbers of fields, by message.
 const METRICS_DATA_RESOURCE_METRICS: u64 = 1;
@@ -19,14 +19,12 @@ const PARTIAL_SUCCESS_REJECTED_DATA_POINTS: u64 = 1;
 const PARTIAL_SUCCESS_ERROR_MESSAGE: u64 = 2;
 const STATUS_MESSAGE: u64 = 2;
 
-const LENGTH_DELIMITED: u64 = 2;
-
 /// Why metrics cannot be labelled.
 #[derive(Debug, thiserror::Error)]
 pub enum LabelError {
     /// The bytes are no `MetricsData`.
     #[error(transparent)]
-    Malformed(#[from] FormatError),
+    Malformed(#[from] WireError),
     /// The result would exceed its limit.
     #[error("the metrics are too large with their labels")]
     TooLarge,
@@ -87,7 +85,7 @@ struct ResourceMetrics<'a> {
 }
 
 impl<'a> ResourceMetrics<'a> {
-    fn decode(bytes: &'a [u8]) -> Result<Self, FormatError> {
+    fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         Ok(Self {
             resource: values_of(bytes, RESOURCE_METRICS_RESOURCE)?,
             scope_metrics: values_of(bytes, RESOURCE_METRICS_SCOPE_METRICS)?,
@@ -95,7 +93,7 @@ impl<'a> ResourceMetrics<'a> {
         })
     }
 
-    fn encode(&self, labels: &[(&str, String)]) -> Result<Vec<u8>, FormatError> {
+    fn encode(&self, labels: &[(&str, String)]) -> Result<Vec<u8>, WireError> {
         let mut resource = Vec::new();
         for part in &self.resource {
             copy_without_labels(part, labels, &mut resource)?;
@@ -118,26 +116,23 @@ impl<'a> ResourceMetrics<'a> {
     }
 }
 
-/// Copies a `Resource` without the attributes by which a client could pass for another one.
+/// Copies a `Resource` without the attributes by which a client could be mistaken for another one.
 fn copy_without_labels(
     resource: &[u8],
     labels: &[(&str, String)],
     out: &mut Vec<u8>,
-) -> Result<(), FormatError> {
+) -> Result<(), WireError> {
     let is_label = |key: &&[u8]| labels.iter().any(|(name, _)| name.as_bytes() == *key);
-    for (number, value) in protobuf_fields(resource)? {
+    for (number, value) in wire::fields(resource)? {
         match value {
-            ProtobufValue::Bytes(bytes) => {
+            Value::Bytes(bytes) => {
                 if number != RESOURCE_ATTRIBUTES
                     || !values_of(bytes, KEY_VALUE_KEY)?.iter().any(is_label)
                 {
                     put(out, number, bytes);
                 }
             }
-            ProtobufValue::Varint(value) => {
-                put_varint(out, number << 3);
-                put_varint(out, value);
-            }
+            Value::Varint(_) => wire::put(out, number, value),
             _ => return Err(WRONG_TYPE),
         }
     }
@@ -149,11 +144,11 @@ fn copy_without_labels(
 /// and why.
 pub(crate) fn partial_success(response: &[u8]) -> Option<(u64, String)> {
     let partial = values_of(response, RESPONSE_PARTIAL_SUCCESS).ok()?.pop()?;
-    let rejected = protobuf_fields(partial)
+    let rejected = wire::fields(partial)
         .ok()?
         .into_iter()
         .find_map(|field| match field {
-            (PARTIAL_SUCCESS_REJECTED_DATA_POINTS, ProtobufValue::Varint(count)) => Some(count),
+            (PARTIAL_SUCCESS_REJECTED_DATA_POINTS, Value::Varint(count)) => Some(count),
             _ => None,
         });
 
@@ -186,17 +181,17 @@ pub(crate) fn excerpt(text: &[u8]) -> String {
     String::from_utf8_lossy(text).chars().take(200).collect()
 }
 
-const WRONG_TYPE: FormatError =
-    FormatError::Malformed("a field has another type than in OpenTelemetry's schema");
+const WRONG_TYPE: WireError =
+    WireError::Malformed("a field has another type than in OpenTelemetry's schema");
 
 /// All values of a field that holds strings or messages.
-fn values_of(message: &[u8], number: u64) -> Result<Vec<&[u8]>, FormatError> {
-    let fields = protobuf_fields(message)?
+fn values_of(message: &[u8], number: u64) -> Result<Vec<&[u8]>, WireError> {
+    let fields = wire::fields(message)?
         .into_iter()
         .filter(|(found, _)| *found == number);
     fields
         .map(|(_, value)| {
-            if let ProtobufValue::Bytes(bytes) = value {
+            if let Value::Bytes(bytes) = value {
                 Ok(bytes)
             } else {
                 Err(WRONG_TYPE)
@@ -224,17 +219,7 @@ pub(crate) fn field(number: u64, content: &[u8]) -> Vec<u8> {
 }
 
 fn put(out: &mut Vec<u8>, number: u64, content: &[u8]) {
-    put_varint(out, (number << 3) | LENGTH_DELIMITED);
-    put_varint(out, content.len() as u64);
-    out.extend_from_slice(content);
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.push(value.to_le_bytes()[0]);
+    wire::put(out, number, Value::Bytes(content));
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use dohle_record_formats::{ProtobufValue, protobuf_fields};
+use dohle_protobuf_wire::{self as wire, Value};
 
 use self::Type::{Bytes, Fixed64, Message, Text, Time, Varint};
 
@@ -109,21 +109,19 @@ fn fits(message: &[u8], fields: &Fields, times_ms: &RangeInclusive<i64>, depth: 
         };
 
         match (kind, value) {
-            (Message(fields), ProtobufValue::Bytes(bytes)) => {
-                fits(bytes, fields, times_ms, depth + 1)
-            }
-            (Time, ProtobufValue::Fixed64(bytes)) => {
+            (Message(fields), Value::Bytes(bytes)) => fits(bytes, fields, times_ms, depth + 1),
+            (Time, Value::Fixed64(bytes)) => {
                 times_ms.contains(&(i64::from_le_bytes(bytes) / 1_000_000))
             }
-            (Text, ProtobufValue::Bytes(bytes)) => str::from_utf8(bytes).is_ok(),
-            (Bytes, ProtobufValue::Bytes(_))
-            | (Varint, ProtobufValue::Varint(_))
-            | (Fixed64, ProtobufValue::Fixed64(_)) => true,
+            (Text, Value::Bytes(bytes)) => str::from_utf8(bytes).is_ok(),
+            (Bytes, Value::Bytes(_))
+            | (Varint, Value::Varint(_))
+            | (Fixed64, Value::Fixed64(_)) => true,
             _ => false,
         }
     };
 
-    depth < DEPTH_MAX && protobuf_fields(message).is_ok_and(|found| found.into_iter().all(is_valid))
+    depth < DEPTH_MAX && wire::fields(message).is_ok_and(|found| found.into_iter().all(is_valid))
 }
 
 #[cfg(test)]

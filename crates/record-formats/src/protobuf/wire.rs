@@ -1,7 +1,6 @@
 //! Splits a message into its fields.
 
-use dohle_schemas::protobuf::wire::{self, FieldCount, WireError};
-pub use dohle_schemas::protobuf::wire::{Entry, Value};
+use dohle_schemas::protobuf::wire::{self, Entry, Value, WireError};
 
 use crate::error::FormatError;
 
@@ -22,8 +21,8 @@ impl From<WireError> for FormatError {
 ///
 /// # Errors
 /// If the bytes are no message, or one with more than a million fields.
-pub fn entries(input: &[u8]) -> Result<Vec<Entry<'_>>, FormatError> {
-    Ok(wire::entries(input, &mut FieldCount::default())?)
+pub(crate) fn entries(input: &[u8]) -> Result<Vec<Entry<'_>>, FormatError> {
+    Ok(wire::fields(input)?)
 }
 
 /// Whether the bytes look like the work of a serializer: it writes fields in ascending order, and hardly ever groups.

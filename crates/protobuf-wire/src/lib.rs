@@ -1,4 +1,10 @@
-//! The binary format of messages, as far as it is known without a schema.
+//! The binary format of Protobuf's messages, as far as it is known without a schema.
+//!
+//! [`entries`] splits a message into the numbers and [`Value`]s of its fields, and [`put`] appends a field to one. The
+//! input is hostile: nothing here panics, and the number of fields and their depth are limited.
+//!
+//! The crate depends on no other one of Dohle. So the broker can read the metrics of clients without the parsers of
+//! schemas, which `make run` does not optimise.
 
 /// The highest number of a field.
 pub const FIELD_NUMBER_MAX: u64 = (1 << 29) - 1;
@@ -70,6 +76,14 @@ pub fn entries<'a>(
         entries.push((tag >> 3, value(tag, &mut input, 0, count)?));
     }
     Ok(entries)
+}
+
+/// Like [`entries`], for a message whose fields are counted apart from those of others.
+///
+/// # Errors
+/// If the bytes are no message, or one with more than a million fields.
+pub fn fields(input: &[u8]) -> Result<Vec<Entry<'_>>, WireError> {
+    entries(input, &mut FieldCount::default())
 }
 
 /// Reads the next number of a packed field. It has the same wire type as `like`.
@@ -156,7 +170,7 @@ pub fn varint(input: &mut &[u8]) -> Result<u64, WireError> {
     Err(WireError::Malformed("an integer has more than 64 bits"))
 }
 
-/// Reads so many bytes, and advances the input.
+/// Reads `SIZE` bytes, and advances the input.
 ///
 /// # Errors
 /// If there are fewer.
