@@ -146,16 +146,18 @@ fn compare_with(
 
     let kafka = pair.kafka.advertised(schema)?;
     let dohle = pair.dohle.advertised(schema)?;
-    for (key, versions) in kafka.iter().filter(|_| part == Part::General) {
-        let name = schema
-            .requests
-            .get(key)
-            .map_or_else(|| key.to_string(), |message| message.name.clone());
+    if part == Part::General {
+        for (key, versions) in &kafka {
+            let name = schema
+                .requests
+                .get(key)
+                .map_or_else(|| key.to_string(), |message| message.name.clone());
 
-        match dohle.get(key) {
-            None => report.not_served(name),
-            Some(own) if own != versions => report.other_versions(name, *versions, *own),
-            Some(_) => {}
+            match dohle.get(key) {
+                None => report.not_served(name),
+                Some(own) if own != versions => report.other_versions(name, *versions, *own),
+                Some(_) => {}
+            }
         }
     }
 

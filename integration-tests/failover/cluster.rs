@@ -43,7 +43,7 @@ log.cleaner.backoff.ms=500";
 /// The nodes of a cluster.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Layout {
-    /// So many controllers, and three brokers. `with_machines` gives each controller a network interface and a disk of
+    /// This number of controllers, and three brokers. `with_machines` gives each controller a network interface and a disk of
     /// its own.
     Separate {
         controllers: usize,

@@ -8,7 +8,7 @@ use rdkafka::producer::{BaseProducer, Producer};
 
 use crate::topics::{PLAIN, TIERING};
 
-/// A topic lives for so many rounds, in which its records reach the bucket.
+/// The number of rounds for which a topic lives. Its records reach the bucket in that time.
 const TOPIC_ROUNDS: usize = 2;
 /// The number of groups and of transactional ids in each round. It lets those that never expire stand out.
 const IDS: usize = 3;

@@ -56,7 +56,7 @@ pub(crate) fn install(node: &mut Node, library: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Sets the clock of a running node so many seconds ahead of the machine's. The node sees that within two seconds.
+/// Sets the clock of a running node `seconds` ahead of the machine's. The node sees that within two seconds.
 pub(crate) fn set(node: &Node, seconds: i64) -> Result<()> {
     let maps = fs::read_to_string(format!("/proc/{}/maps", node.process()?.id()))?;
     ensure!(

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 
-/// So many records lie between two updates of a key. It is a multiple of three.
+/// The number of records between two updates of a key. It is a multiple of three.
 const BETWEEN_UPDATES: u64 = 150;
-/// So many records follow a key's value until its tombstone. It is one more than a multiple of three.
+/// The number of records between a key's value and its tombstone. It is one more than a multiple of three.
 const LIFE: u64 = 31;
 
 /// The key of a record, and the number in its value unless it is a tombstone.

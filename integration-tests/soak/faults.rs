@@ -134,7 +134,7 @@ impl Run {
         }
     }
 
-    /// Lets a fault last for so many seconds.
+    /// Lets a fault last for `seconds`.
     pub(crate) fn last(&mut self, seconds: u64) -> Result<()> {
         self.watch_for(Duration::from_secs(seconds))
     }

@@ -129,7 +129,7 @@ impl Gauges {
         Ok(())
     }
 
-    /// The values of a node that restarts begin anew each time, so only those of a lasting one are judged.
+    /// The values of a node start from zero at each restart, so only those of a lasting node are judged.
     fn sample_process(&mut self, subject: &str, node: &Node, is_lasting: bool) -> Result<()> {
         let measure = || -> Result<[f64; 3]> {
             let process = node.process()?.id();

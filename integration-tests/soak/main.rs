@@ -48,7 +48,7 @@ use crate::run::Run;
 /// or a client does not recover from a fault, if a log has an unexplained error, or if a resource keeps growing.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// No round begins after so many minutes.
+    /// The number of minutes after which no round begins.
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
     /// Chooses the order of the faults, their nodes and their lengths. The default comes from the clock.

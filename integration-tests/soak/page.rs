@@ -51,7 +51,7 @@ impl Page {
         self.notes.push(note);
     }
 
-    /// Writes the page anew.
+    /// Writes the page again.
     pub(crate) fn write(&self, series: &[Series]) -> Result<()> {
         let mut measures: Vec<&str> = series.iter().map(|it| it.measure).collect();
         measures.sort_unstable();

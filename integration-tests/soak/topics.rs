@@ -109,7 +109,9 @@ pub(crate) fn create(observer: &Observer) -> Result<()> {
                 .original
                 .map(|_| ("message.timestamp.type", "LogAppendTime")),
         );
-        settings.extend(TIERING.into_iter().filter(|_| topic.is_tiered));
+        if topic.is_tiered {
+            settings.extend(TIERING);
+        }
         observer.create_topic(topic.name, topic.partitions, &settings)?;
     }
 

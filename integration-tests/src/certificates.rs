@@ -15,8 +15,8 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Makes them in the folder `certificates` below `parent`. That of the nodes is for localhost, 127.0.0.1 and
-    /// `more_hosts`.
+    /// Makes the certificates in the folder `certificates` below `parent`. The nodes' certificate is for localhost,
+    /// 127.0.0.1 and `more_hosts`.
     ///
     /// # Errors
     /// The command fails.

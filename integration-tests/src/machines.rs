@@ -52,7 +52,7 @@ impl Network {
         Ok(Self(network))
     }
 
-    /// Creates a machine with a disk of so many MiB in `folder`.
+    /// Creates a machine in `folder`, with a disk of the given size in MiB.
     ///
     /// # Errors
     /// The system refuses it, or `mkfs.ext4` is missing.

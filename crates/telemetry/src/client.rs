@@ -9,7 +9,7 @@ use dohle_model::Uuid;
 pub struct Client {
     /// The id of its connection, which is never reused.
     pub connection: u64,
-    /// Its `client.id`.
+    /// The `client.id` of the request.
     pub id: String,
     /// The name of its library (KIP-511).
     pub software_name: String,
@@ -17,7 +17,7 @@ pub struct Client {
     pub software_version: String,
     /// The address that it has connected from.
     pub address: SocketAddr,
-    /// Its principal, such as `User:alice`.
+    /// The client's principal, such as `User:alice`.
     pub principal: String,
 }
 

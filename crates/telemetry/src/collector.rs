@@ -20,7 +20,7 @@ use crate::otlp;
 use crate::settings::{Settings, SettingsError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// For the connection, the request and its response.
+/// The time limit for the connection, the request and its response together.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(40);
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 /// The names of metrics repeat so often that the fastest level is enough.
@@ -29,7 +29,7 @@ const GZIP_LEVEL: i32 = 1;
 /// Why a collector has not taken all of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ExportError {
-    /// It has taken the request, but objects to some of its metrics. These must not be sent again.
+    /// The collector has taken the request, but objects to some of its metrics. These must not be sent again.
     Partial {
         rejected_data_points: u64,
         reason: String,
@@ -54,7 +54,7 @@ pub(crate) trait Collector {
 
 pub(crate) struct HttpCollector {
     client: HttpClient,
-    /// Everything of a request but its body.
+    /// The method, URL and headers of every request.
     head: Request<()>,
     environment: Environment,
 }

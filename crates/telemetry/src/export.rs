@@ -21,7 +21,7 @@ const LINGER: Duration = Duration::from_millis(200);
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// A collector cannot ask for a longer pause.
+/// The longest delay that a collector can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 /// How often a request may be answered with 429. Mimir also gives that answer to a request that will never be within
 /// its limits, such as one with only new series, which would hold up all others for ever.
@@ -39,11 +39,11 @@ struct QueuedPush {
 pub(crate) struct Outcomes {
     pub(crate) exported: AtomicU64,
     pub(crate) dropped: AtomicU64,
-    /// Since the exporter has last warned of them.
+    /// The number of pushes that have not fitted since the exporter last warned of them.
     overflowed: AtomicU64,
 }
 
-/// Each of these has its own warning, so that a frequent one does not hide the others.
+/// A kind of problem. Each has its own warning, so that a frequent one does not hide the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Problem {
     Outage,
@@ -54,9 +54,9 @@ enum Problem {
 
 #[derive(Debug)]
 pub(crate) struct ExportQueue {
-    /// Bounded by `room`.
+    /// The queue of pushes, which `room` bounds.
     sender: mpsc::UnboundedSender<QueuedPush>,
-    /// One permit for each free byte.
+    /// The room in the queue, with one permit for each free byte.
     room: Arc<Semaphore>,
     bytes_max: u32,
     pub(crate) outcomes: Arc<Outcomes>,
@@ -133,7 +133,7 @@ pub(crate) struct Exporter<C> {
     randomness: Arc<dyn Randomness>,
     batch_bytes: usize,
     outcomes: Arc<Outcomes>,
-    /// Empty while exports succeed.
+    /// The time of the last warning about each problem. It is empty while exports succeed.
     last_warnings: BTreeMap<Problem, Instant>,
 }
 
@@ -196,7 +196,7 @@ impl<C: Collector> Exporter<C> {
             sleep(retry_after.clamp(pause, RETRY_AFTER_MAX) + jitter(pause / 2, &*self.randomness))
                 .await;
 
-            // After the pause, because the collector has asked it of the next request, too.
+            // This follows the delay, because the collector has asked it of the next request, too.
             over_limit += usize::from(is_over_limit);
 
             if over_limit == OVER_LIMIT_MAX {

@@ -14,7 +14,7 @@ const DEPTH_MAX: usize = 64;
 const CLOCK_SKEW_MAX_MS: i64 = 5 * 60 * 1000;
 
 enum Type {
-    /// Of a data point, in nanoseconds since 1970.
+    /// The time of a data point, in nanoseconds since 1970.
     Time,
     Varint,
     Fixed64,

@@ -27,7 +27,7 @@ use crate::schema::{has_clock_skew, is_metrics_data};
 use crate::settings::{Settings, SettingsError, Temporality};
 use crate::subscriptions::{ClientSubscription, Subscription};
 
-/// In the order of preference.
+/// The codecs that clients may use, in the order of preference.
 const CODECS: [Compression; 4] = [
     Compression::Zstd,
     Compression::Lz4,
@@ -42,8 +42,8 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct ClientTelemetry {
     subscriptions: ArcSwap<Vec<Subscription>>,
-    /// By connection. So the limits on connections bound this, and no client can end or throttle the pushes of
-    /// another.
+    /// The client instances by connection. So the limits on connections bound this map, and no client can end or
+    /// throttle the pushes of another.
     instances: Mutex<HashMap<u64, Option<Instance>>>,
     queue: ExportQueue,
     refused: AtomicU64,
@@ -266,7 +266,7 @@ impl ClientTelemetry {
         }
     }
 
-    /// An instance whose subscription has changed starts anew, so that it can ask for the new one at once.
+    /// Runs work on a client instance. One whose subscription has changed starts again, so that it can ask for the new one.
     fn with_instance<T>(
         &self,
         client: &Client,

@@ -44,7 +44,7 @@ pub(crate) struct Settings<'a> {
     pub(crate) headers: HeaderMap,
     pub(crate) queue_bytes_max: u32,
     pub(crate) temporality: Temporality,
-    /// All that are set, without their prefix.
+    /// The properties that are set, without their prefix.
     values: BTreeMap<&'a str, &'a str>,
 }
 

@@ -29,7 +29,7 @@ pub(crate) enum SubscriptionError {
 pub(crate) struct Subscription {
     prefixes: Vec<String>,
     interval_ms: i32,
-    /// By selector. A client must match all of them.
+    /// The pattern of each selector. A client must match all of them.
     patterns: BTreeMap<String, Regex>,
 }
 
@@ -95,10 +95,10 @@ fn parse_pattern(text: &str) -> Option<(String, Regex)> {
 /// The union of the subscriptions that match a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClientSubscription {
-    /// Depends only on the client instance id, the temporality and the other fields, so that a client can push to any
-    /// broker.
+    /// The id of the subscription. It depends only on the client instance id, the temporality and the other fields, so
+    /// that a client can push to any broker.
     pub(crate) id: i32,
-    /// In ascending order. `*` alone stands for all metrics.
+    /// The prefixes of the wanted metrics, in ascending order. `*` alone stands for all metrics.
     pub(crate) prefixes: Vec<String>,
     pub(crate) interval_ms: i32,
 }

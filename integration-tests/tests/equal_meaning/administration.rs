@@ -278,9 +278,12 @@ impl Administration {
     fn act_as_administrator(&self, kafka: &mut Connection) -> Result<()> {
         let value = (self.below(4) > 0).then(|| (1 + self.below(3)).to_string());
         let choice = self.below(24);
-        let Some((topic, partition_index, _)) = self.partition().filter(|_| choice > 3) else {
+        let Some((topic, partition_index, _)) = self.partition() else {
             return self.create_topic(kafka);
         };
+        if choice <= 3 {
+            return self.create_topic(kafka);
+        }
 
         let name = topic.name.as_str().to_owned();
 

@@ -84,7 +84,7 @@ fn play(broker: &Broker, family: &Family) -> Result<()> {
         &by_partition(acknowledged),
     )?;
 
-    // A client without idempotence, or one that began anew by itself, would pass without meeting the case.
+    // A client without idempotence, or one that started again by itself, would pass without meeting the case.
     let batches = batches(&broker.data().join(format!("{TOPIC}-{QUIET}")))?;
     let sequences: Vec<i32> = batches.iter().map(|batch| batch.base_sequence).collect();
     same(

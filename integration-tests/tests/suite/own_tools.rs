@@ -110,11 +110,11 @@ fn script(name: &str) -> Result<String> {
 /// The result that a call must have.
 #[derive(Clone, Copy)]
 enum Expectation<'a> {
-    /// That of Kafka's tool.
+    /// The output of Kafka's tool.
     Same,
-    /// That of Kafka's tool on our side, to the letter.
+    /// The output of Kafka's tool on our side, to the letter.
     Identical,
-    /// That of Kafka's tool, apart from all numbers.
+    /// The output of Kafka's tool, apart from all numbers.
     SameShape,
     /// Its status and its options.
     SameOptions,

@@ -103,7 +103,7 @@ fn answered(answer: &[u8], rest: usize) -> Result<u32> {
     Ok(count)
 }
 
-/// Waits until there are so many partition folders. On a slow disk, the answers to requests come first.
+/// Waits until there are `count` partition folders. On a slow disk, the answers to requests come first.
 fn wait_for_folders(broker: &Broker, count: u32) -> Result<()> {
     let data = broker.data();
     wait_for(&format!("{count} partition folders"), PATIENCE, || {

@@ -121,11 +121,9 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
         )
     };
 
-    let (admin, alice, wrong) = (
-        scram("admin", "admin-secret")?,
-        scram("alice", "alice-secret")?,
-        scram("alice", "guess")?,
-    );
+    let admin = scram("admin", "admin-secret")?;
+    let alice = scram("alice", "alice-secret")?;
+    let wrong = scram("alice", "guess")?;
 
     let bob = secured.client(
         "bob",

@@ -117,8 +117,8 @@ impl Drop for Frozen<'_> {
     }
 }
 
-/// Creates topics with one partition and so many replicas until `count` of them have this leader, and are in this log
-/// directory.
+/// Creates topics with one partition and the given number of replicas until `count` of them have this leader, and are
+/// in this log directory.
 fn topics_in(
     observer: &Observer,
     directory: &Path,

@@ -185,9 +185,8 @@ impl Pod<'_> {
             });
         }
 
-        if let Some(node) = containers
-            .last_mut()
-            .filter(|_| self.owner["kind"] != "Job")
+        if self.owner["kind"] != "Job"
+            && let Some(node) = containers.last_mut()
         {
             node.is_node = true;
             node.addresses = self.addresses();
@@ -211,11 +210,9 @@ impl Pod<'_> {
             .manifest
             .of_kind("Service")
             .filter(|service| service["spec"]["selector"] == *labels);
-        names.extend(
-            services
-                .filter(|_| self.index == 0)
-                .map(|service| text(&service["metadata"]["name"])),
-        );
+        if self.index == 0 {
+            names.extend(services.map(|service| text(&service["metadata"]["name"])));
+        }
 
         names
             .into_iter()

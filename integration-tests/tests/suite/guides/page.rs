@@ -30,7 +30,9 @@ pub(crate) fn steps(page: &str, section: Option<&str>) -> Result<Vec<Step>> {
     let mut is_wanted = section.is_none();
     let mut lines = (1..).zip(page.lines());
     while let Some((line, text)) = lines.next() {
-        if let Some(section) = section.filter(|_| text.starts_with('#')) {
+        if text.starts_with('#')
+            && let Some(section) = section
+        {
             is_wanted = text.trim_start_matches('#').trim() == section;
         }
 

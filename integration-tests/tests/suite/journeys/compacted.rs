@@ -41,11 +41,10 @@ pub(super) fn live_records(mut log: &[u8]) -> Result<Vec<Record<'_>>> {
             .context("a record is malformed")?
         {
             if attributes & CONTROL != 0 {
-                committed.extend(
-                    open.remove(&producer_id)
-                        .filter(|_| record.key == COMMIT)
-                        .unwrap_or_default(),
-                );
+                let ended = open.remove(&producer_id).unwrap_or_default();
+                if record.key == COMMIT {
+                    committed.extend(ended);
+                }
             } else if attributes & TRANSACTIONAL != 0 {
                 open.entry(producer_id).or_default().push(record);
             } else {

@@ -85,11 +85,11 @@ impl Companions {
 
     /// Every broker accepts the token, and forwards a guest's request with the guest's rights.
     fn check_rights(&self) -> Result<()> {
-        for broker in self
-            .entrance
-            .single_brokers()
-            .filter(|_| self.entrance.is_secured)
-        {
+        if !self.entrance.is_secured {
+            return Ok(());
+        }
+
+        for broker in self.entrance.single_brokers() {
             let address = &broker.bootstrap;
             let listed = broker.run_as(HOLDER, "kafka-topics --list")?;
             ensure!(

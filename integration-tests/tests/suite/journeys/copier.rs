@@ -14,10 +14,10 @@ use super::load::{Quiet, Shared, entry, poll};
 
 /// Each has a transactional id and a group of its own, and a share of the partitions.
 pub(super) const COPIERS: usize = 2;
-/// One of so many transactions is aborted on purpose.
+/// One in this number of transactions is aborted on purpose.
 const ABORT_PERIOD: usize = 3;
-/// One of so many commits includes an offset that the next ones do not replace. A cleaner then keeps a part of its
-/// batch.
+/// One in this number of commits includes an offset that the next ones do not replace. A cleaner then keeps a part of
+/// its batch.
 const EXTRA_OFFSET_PERIOD: usize = 10;
 /// How long a copier collects records for a transaction.
 const COLLECTING: Duration = Duration::from_millis(200);

@@ -149,10 +149,13 @@ impl Entrance {
             ))
         };
 
-        RIGHTS
-            .iter()
-            .filter(|_| self.is_secured)
-            .try_for_each(|rights| allow(rights).map(drop))
+        if self.is_secured {
+            for rights in RIGHTS {
+                allow(rights)?;
+            }
+        }
+
+        Ok(())
     }
 
     /// The settings that all clients of the load have.

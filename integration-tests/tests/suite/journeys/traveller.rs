@@ -291,8 +291,13 @@ impl Traveller<'_> {
         }?;
         self.cluster.follow(id, block)?;
 
-        let to_kill = of_dohle.filter(|_| self.plan.ending == Ending::Kill);
-        to_kill.map_or(Ok(()), |file| self.cluster.restart(id, file, Ending::Kill))
+        if self.plan.ending == Ending::Kill
+            && let Some(file) = of_dohle
+        {
+            self.cluster.restart(id, file, Ending::Kill)?;
+        }
+
+        Ok(())
     }
 
     /// Waits until `dohle status` calls a step safe whose title has these words. Returns the title, and the node that

@@ -14,7 +14,7 @@ use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedPr
 use crate::journeys::retried;
 
 pub(super) const CODECS: [&str; 5] = ["gzip", "lz4", "none", "snappy", "zstd"];
-/// One of so many transactions is aborted on purpose.
+/// One in this number of transactions is aborted on purpose.
 const ABORT_PERIOD: usize = 3;
 /// How long a transaction stays open, so that those of the producers overlap.
 const OPEN_TIME: Duration = Duration::from_millis(300);

@@ -65,7 +65,8 @@ pub(super) fn trials() -> Vec<Trial> {
         "own_tools::number_of_requests_does_not_grow",
         || {
             const MANY: usize = 4;
-            let (few, many) = (requests_of_calls(1)?, requests_of_calls(MANY)?);
+            let few = requests_of_calls(1)?;
+            let many = requests_of_calls(MANY)?;
             for ((line, mut expected), counted) in CALLS.into_iter().zip(few).zip(many) {
                 // A commit has room for one group.
                 if line.contains("--all-groups") {

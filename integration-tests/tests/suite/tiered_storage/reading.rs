@@ -164,7 +164,7 @@ fn all_partitions_at(offset_or_time: i64) -> Result<TopicPartitionList> {
     Ok(list)
 }
 
-/// Waits for so many records, and groups them by partition. Any error that a broker causes is a failure.
+/// Waits for `count` records, and groups them by partition. Any error that a broker causes is a failure.
 fn receive(consumer: &BaseConsumer, count: usize) -> Result<Vec<Record>> {
     let mut records = Vec::new();
     wait_for(&format!("{count} records"), PATIENCE, || {

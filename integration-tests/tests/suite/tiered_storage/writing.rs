@@ -19,7 +19,7 @@ use super::{PARTITIONS, Site, TOPIC};
 const JAVA_SETTINGS: &str =
     "enable.idempotence=true\nretries=1000000\nreconnect.backoff.max.ms=200\n";
 const JAVA_ACKNOWLEDGED: &str = "producer_send_success";
-/// Each half of a transaction has so many records of 1 kB for a partition.
+/// The number of records of 1 kB that each half of a transaction has for a partition.
 const RECORDS: i32 = 20;
 
 /// The acknowledged records.

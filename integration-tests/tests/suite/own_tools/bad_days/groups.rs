@@ -46,7 +46,7 @@ fn member(topic: &str, assignor: &str, name: &str) -> Result<Running> {
     )
 }
 
-/// Waits until so many members have equal shares of the six partitions, and returns those of the member `m`.
+/// Waits until this number of members have equal shares of the six partitions, and returns the share of the member `m`.
 fn share(server: &str, members: usize) -> Result<BTreeSet<String>> {
     let line = format!(
         "kafka-consumer-groups --bootstrap-server {server} --describe --group billing --members --verbose"

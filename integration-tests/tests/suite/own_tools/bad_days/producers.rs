@@ -117,9 +117,8 @@ fn shares() -> Result<()> {
             .is_ok_and(|(_, end)| end > 0)
     };
     wait_for("runs of one line in both partitions", PATIENCE, || {
-        produce(&topic, "a\n")
-            .ok()
-            .filter(|_| has_records(0) && has_records(1))
+        produce(&topic, "a\n").ok()?;
+        (has_records(0) && has_records(1)).then_some(())
     })?;
 
     let options = "--metadata-expiry-ms 100 --timeout 0 --reader-property parse.key=true";
