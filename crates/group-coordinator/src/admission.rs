@@ -32,20 +32,20 @@ use crate::streams::group::StreamsGroup;
 use crate::streams::manager::{StreamsGroupManager, StreamsRequest};
 use crate::{consumer, share, streams};
 
-/// A member without its ids and details: its session, its timers, and its cause in the history of rebalances.
+/// The size of a member without its ids and details: its session, its timers, and its cause of a rebalance.
 const MEMBER_BYTES: usize = 1536;
-/// The maps of a group, which take whole nodes for their first member.
+/// The size of a group's maps, which take whole nodes for their first member.
 const FIRST_MEMBER_BYTES: usize = 4096;
-/// Stands for the topics that a new regular expression will match. Their records correct this.
+/// An estimate for the topics that a new regular expression will match. Their records correct it.
 const MATCHES_BYTES: usize = 4096;
-/// A topic that a group takes from the subscription of a classic member.
+/// The size of a topic that a group takes from the subscription of a classic member.
 const SUBSCRIBED_TOPIC_BYTES: usize = 100;
 
 /// The kind of growth that a request asks for, and an estimate of its bytes. `None` if it adds nothing, or fails
 /// anyway.
 type Need = Option<(Growth, usize)>;
 
-/// The state that tells what a request would add.
+/// The state that determines what a request would add.
 pub(crate) struct Admission<'a> {
     pub(crate) groups: &'a Groups,
     pub(crate) offsets: &'a OffsetManager,
@@ -71,7 +71,7 @@ impl Admission<'_> {
                     join_error(&join.member_id, ErrorCode::CoordinatorLoadInProgress),
                 );
             }
-            // The Java consumer takes `COORDINATOR_LOAD_IN_PROGRESS` for fatal in this response.
+            // The Java consumer treats `COORDINATOR_LOAD_IN_PROGRESS` as fatal in this response.
             GroupRequest::Sync(sync, responder) if lacks(self.sync(&sync)) => {
                 effects.reply_at_once(responder, sync_error(ErrorCode::CoordinatorNotAvailable));
             }
@@ -143,19 +143,13 @@ impl Admission<'_> {
             {
                 (Growth::New, FIRST_MEMBER_BYTES + bytes)
             }
-            Some(group) => (
-                Growth::Joining,
-                if group.is_empty() {
-                    FIRST_MEMBER_BYTES + bytes
-                } else {
-                    bytes
-                },
-            ),
+            Some(group) if group.is_empty() => (Growth::Joining, FIRST_MEMBER_BYTES + bytes),
+            Some(_) => (Growth::Joining, bytes),
         }
     }
 
-    /// The need of a member of a modern group whose details take `known_bytes` so far, if the group has it.
-    /// `shared_bytes` is what it adds to the group besides its details.
+    /// The need of a member of a modern group. If the group has the member, its details take `known_bytes` so far.
+    /// `shared_bytes` is what the member adds to the group besides its details.
     fn modern_member(
         &self,
         group_id: &str,
@@ -194,6 +188,7 @@ impl Admission<'_> {
             join.protocols.iter().map(|it| (&it.name, &it.metadata)),
         );
         let instance_id = join.instance_id.as_deref();
+
         let (known_bytes, may_join) = match self.groups.get(&join.group_id) {
             Some(Group::Classic(group)) => {
                 let holder =
@@ -203,7 +198,6 @@ impl Admission<'_> {
                     .get(holder.map_or(join.member_id.as_str(), |id| &**id));
                 let known =
                     member.map(|member| member.protocols.iter().map(|it| (&it.name, &it.metadata)));
-
                 (
                     known.map(|known| protocols_bytes(join, known)),
                     group.pending_joins.contains(join.member_id.as_str()),
@@ -218,7 +212,6 @@ impl Admission<'_> {
                         .iter()
                         .flat_map(|it| &it.supported_protocols)
                 });
-
                 (
                     known.map(|known| {
                         protocols_bytes(join, known.map(|it| (&it.name, &it.metadata)))
@@ -256,7 +249,6 @@ impl Admission<'_> {
             .values()
             .map(|member| block_bytes(member.assignment.len()))
             .sum();
-
         let bytes: usize = sync
             .assignments
             .iter()
@@ -310,6 +302,7 @@ impl Admission<'_> {
         let partitions = self.further_partitions(group, names.iter().map(String::as_str));
         let known_bytes = member.map(|member| consumer::group::details_bytes(member));
         let shared_bytes = matches_bytes + partitions * PARTITION_BYTES;
+
         self.modern_member(
             &request.group_id,
             joins,
@@ -402,9 +395,7 @@ impl Admission<'_> {
             + tags
                 .map(|tag| streams::group::tag_bytes(&tag.key, &tag.value))
                 .sum::<usize>();
-
         let mut shared_bytes = 0;
-
         if let Some(topology) = &heartbeat.topology
             && group.is_none_or(|group| group.topology.is_none())
         {
@@ -449,7 +440,6 @@ fn protocols_bytes<'a>(
     let mut topics = 0;
     for (name, metadata) in protocols {
         bytes += protocol_bytes(name, metadata);
-
         if join.protocol_type == CONSUMER_PROTOCOL_TYPE {
             // The number of topics follows the version, and each name takes at least two bytes.
             let mut reader = Reader::new(metadata);

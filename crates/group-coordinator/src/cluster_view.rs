@@ -11,16 +11,16 @@ use crate::config::{GroupSettings, StreamsSettings};
 /// A topic of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownTopic {
-    /// Its name.
+    /// The name of the topic.
     pub name: TopicName,
-    /// Its id.
+    /// The id of the topic.
     pub id: TopicId,
     /// The number of partitions.
     pub partition_count: i32,
 }
 
 impl KnownTopic {
-    /// All its partitions, in ascending order.
+    /// All partitions of the topic, in ascending order.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = (TopicId, PartitionIndex)> + use<> {
         let id = self.id;
         (0..self.partition_count).map(move |index| (id, PartitionIndex(index)))
@@ -42,9 +42,9 @@ pub struct MetadataChange {
 /// How a topic relates to the source of a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mirroring {
-    /// Its offsets come from the source.
+    /// The topic's offsets come from the source.
     Following,
-    /// They did so until this time, in milliseconds since 1970.
+    /// The topic's offsets came from the source until this time, in milliseconds since 1970.
     StoppedAt(i64),
 }
 
@@ -53,23 +53,31 @@ pub enum Mirroring {
 pub trait ClusterView: Send + Sync + 'static {
     /// Returns a topic by name, or `None` if it does not exist.
     fn topic(&self, name: &str) -> Option<KnownTopic>;
+
     /// Returns a topic by id, or `None` if it does not exist.
     fn topic_by_id(&self, id: TopicId) -> Option<KnownTopic>;
-    /// Returns the wanted names of topics, internal ones included, in any order.
+
+    /// Returns the names of topics for which `is_wanted` holds, internal ones included, in any order.
     fn topic_names(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<String>;
+
     /// Returns for each partition of a topic the racks of those replicas that have one.
     fn racks(&self, id: TopicId) -> Vec<Vec<String>>;
+
     /// Returns the effective settings of a consumer group.
     fn group_settings(&self, group_id: &str) -> GroupSettings;
+
     /// Returns the effective settings of a share group.
     fn share_group_settings(&self, group_id: &str) -> GroupSettings;
+
     /// Returns the effective settings of a streams group.
     fn streams_group_settings(&self, group_id: &str) -> StreamsSettings;
+
     /// Returns where and when mirrors have truncated partitions.
     fn truncations(&self) -> Truncations {
         Truncations::new()
     }
-    /// Returns `None` for a topic that was never mirrored.
+
+    /// Returns how a topic relates to its source, or `None` if it was never mirrored.
     fn mirroring(&self, _id: TopicId) -> Option<Mirroring> {
         None
     }

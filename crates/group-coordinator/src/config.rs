@@ -95,7 +95,7 @@ pub struct GroupCoordinatorConfig {
     pub share_initialize_retry_interval: Duration,
     /// The assignors that members may ask for; the first is the default (`group.consumer.assignors`).
     pub assignors: Vec<Assignor>,
-    /// `group.consumer.migration.policy`.
+    /// The conversions that groups with members may undergo (`group.consumer.migration.policy`).
     pub migration: MigrationPolicy,
     /// Whether responses to heartbeats wait for a change of the assignment, and waiting members get short intervals
     /// (`group.consumer.heartbeat.hold.enable`).

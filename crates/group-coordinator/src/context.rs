@@ -20,7 +20,7 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Tells a client about its membership, with a reply that has this error code.
+    /// Sends a client a reply about its membership. `error_code` is the one in the reply.
     ///
     /// Such a reply need not wait for the log: members join, and generations begin, before any record names them, and
     /// assignments are committed before they are handed out. Only `FENCED_INSTANCE_ID` waits. It ends a client for

@@ -21,7 +21,7 @@ impl GroupError {
     }
 
     /// Adds Kafka's default message for the code, unless the error has a message. The APIs that administer share groups
-    /// send these.
+    /// send these messages.
     #[must_use]
     pub fn with_default_message(self) -> Self {
         let default = match self.code {

@@ -11,30 +11,30 @@ use crate::cluster_view::ClusterView;
 use crate::group::Group;
 use crate::modern::partitions::Partition;
 
-/// An entry of a persistent map, which has a block for its node and one for its key and value.
+/// The size of an entry of a persistent map, which has a block for its node and one for its key and value.
 pub(crate) const SHARED_ENTRY_BYTES: usize = 112;
-/// A partition in the target and in the assignment of a consumer or share group, with its owner.
+/// The size of a partition in the target and in the assignment of a consumer or share group, with its owner.
 pub(crate) const PARTITION_BYTES: usize = 208;
-/// A task in the target and in the assignment of a streams group, with its holder.
+/// The size of a task in the target and in the assignment of a streams group, with its holder.
 pub(crate) const TASK_BYTES: usize = 480;
 
-/// The place of a group among the others, and its id.
+/// The size of a group's entry among the groups, and of its id.
 pub(crate) fn group_bytes(id: &str) -> usize {
     entry_bytes::<Arc<str>, Group>() + text_bytes(id)
 }
 
-/// The entry for a member in a persistent map whose values are `Arc<T>`, without what `T` points to. After a load, each
-/// map has its own copy of the id.
+/// The size of a member's entry in a persistent map whose values are `Arc<T>`, without what `T` points to. After a
+/// load, each map has its own copy of the id.
 pub(crate) fn member_entry_bytes<T>(member_id: &str) -> usize {
     SHARED_ENTRY_BYTES + shared_bytes::<T>() + text_bytes(member_id)
 }
 
-/// A set of so many partitions, each with a `V`.
+/// The size of a set of `count` partitions, each with a `V`.
 pub(crate) fn partitions_bytes<V>(count: usize) -> usize {
     tree_bytes::<Partition, V>(count)
 }
 
-/// The number of partitions of those of the topics that exist.
+/// The total number of partitions of the named topics that exist.
 pub(crate) fn partition_count<'n>(
     cluster: &dyn ClusterView,
     names: impl Iterator<Item = &'n str>,
@@ -45,7 +45,7 @@ pub(crate) fn partition_count<'n>(
         .sum()
 }
 
-/// Those of the texts that are present.
+/// The total size of the texts that are present.
 pub(crate) fn optional_texts_bytes<const N: usize>(texts: [&Option<String>; N]) -> usize {
     texts
         .into_iter()
@@ -54,7 +54,7 @@ pub(crate) fn optional_texts_bytes<const N: usize>(texts: [&Option<String>; N]) 
         .sum()
 }
 
-/// A protocol of a classic member, whose name the group counts as well.
+/// The size of a classic member's protocol, whose name the group counts as well.
 pub(crate) fn protocol_bytes(name: &str, metadata: &Bytes) -> usize {
     size_of::<(String, Bytes)>() + 2 * text_bytes(name) + block_bytes(metadata.len())
 }

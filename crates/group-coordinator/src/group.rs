@@ -208,7 +208,7 @@ impl Group {
         }
     }
 
-    /// Whether the coordinator can tell which topics the members read.
+    /// Whether the coordinator knows which topics the members read.
     pub(crate) fn has_known_subscriptions(&self) -> bool {
         match self {
             Self::Classic(group) => group.uses_consumer_protocol(),

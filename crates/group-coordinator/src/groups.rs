@@ -139,14 +139,12 @@ impl Groups {
         };
         let is_listed =
             |group: &&Group| names(types, group.group_type()) && has_state(&group.state());
-
         let listed = |group: &Group| ListedGroup {
             group_id: group.id().as_ref().to_owned(),
             protocol_type: group.protocol_type().to_owned(),
             group_state: group.state(),
             group_type: group.group_type().to_owned(),
         };
-
         self.iter().filter(is_listed).map(listed).collect()
     }
 }

@@ -68,7 +68,7 @@ pub(crate) enum GroupRequest {
     OwnOffsets(Arc<BTreeMap<TopicId, i64>>, Responder<Vec<OwnOffset>>),
     /// Checks for offsets that have expired at this time, including those of these mirror topics.
     ExpireCopies(Arc<BTreeSet<TopicId>>, i64, Responder<()>),
-    /// The cluster has these further truncations.
+    /// Reports new truncations of partitions by mirrors.
     Truncated(Arc<Truncations>, Responder<()>),
     Fetch(Fetch, Responder<OffsetFetchResponseGroup>),
     BackUpOffsets(Responder<Bytes>),
@@ -111,9 +111,9 @@ pub(crate) enum GroupTimer {
     AssignmentInterval { group_id: Arc<str> },
     /// A streams group has waited long enough for its first members.
     InitialRebalanceDelay { group_id: Arc<str> },
-    /// Time to check for expired offsets.
+    /// It is time to check for expired offsets.
     Expiry,
-    /// Time to check that no offset is left beyond a truncation.
+    /// It is time to check that no offset is left beyond a truncation.
     Truncations,
 }
 

@@ -76,12 +76,10 @@ impl OffsetManager {
         for pending in self.pending.iter() {
             let group_id = &*pending.group_id;
             let topic = pending.topic.as_str();
-
             let offsets = self.committed.of_group(group_id);
             if offsets.is_none() && groups.insert(group_id) {
                 bytes += first_of_group_bytes(group_id);
             }
-
             if offsets.is_none_or(|offsets| offsets.topic(topic).is_none())
                 && topics.insert((group_id, topic))
             {

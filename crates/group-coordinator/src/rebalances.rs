@@ -17,7 +17,7 @@ const REBALANCES_MAX: usize = 32;
 const CAUSES_MAX: usize = 8;
 /// The number of topics that a cause names.
 const TOPICS_MAX: usize = 5;
-/// Ids and reasons come from clients, and may have 32 KiB each. A topic's name fits.
+/// The length to which ids and reasons are cut. They come from clients, and may have 32 KiB each. A topic's name fits.
 const TEXT_BYTES_MAX: usize = 255;
 
 /// What has started a rebalance, or has happened during one. Its size is bounded.
@@ -110,7 +110,6 @@ impl Cause {
                 .filter(move |change| change.0 == reason)
                 .map(|change| change.1)
         };
-
         reasons
             .into_iter()
             .map(|reason| Self::new(reason).with_topics(topics(reason)))
@@ -119,15 +118,16 @@ impl Cause {
 
     /// Warns if the member has polled too rarely.
     pub(crate) fn warn_of_slow_poll(&self, group_id: &str) {
-        /// All groups share the log.
+        /// All groups share one limit, because they share the log.
         static LINES: LogRateLimiter = LogRateLimiter::new();
 
         let is_slow = self.reason.is_slow_poll(self.client_reason.as_deref());
-        if let Some(MemberIdentity {
-            client_id,
-            client_host,
-            ..
-        }) = self.member.as_deref().filter(|_| is_slow)
+        if is_slow
+            && let Some(MemberIdentity {
+                client_id,
+                client_host,
+                ..
+            }) = self.member.as_deref()
         {
             LINES.line(|held_back| {
                 tracing::warn!(
@@ -158,20 +158,13 @@ impl Cause {
     }
 
     fn memory_bytes(&self) -> usize {
-        let member_bytes = self.member.as_deref().map_or(
-            0,
-            |MemberIdentity {
-                 id,
-                 instance_id,
-                 client_id,
-                 client_host,
-             }| {
-                let names_bytes = text_bytes(id) + text_bytes(client_id) + text_bytes(client_host);
-                block_bytes(size_of::<MemberIdentity>())
-                    + names_bytes
-                    + optional_texts_bytes([instance_id])
-            },
-        );
+        let member_bytes = self.member.as_deref().map_or(0, |member| {
+            block_bytes(size_of::<MemberIdentity>())
+                + text_bytes(&member.id)
+                + text_bytes(&member.client_id)
+                + text_bytes(&member.client_host)
+                + optional_texts_bytes([&member.instance_id])
+        });
 
         block_bytes(size_of::<Self>())
             + member_bytes
@@ -187,7 +180,7 @@ fn shortened(text: &str) -> String {
 #[derive(Clone, Debug, PartialEq)]
 struct Rebalance {
     started_at_ms: i64,
-    /// Only classic groups have an end.
+    /// When the rebalance ended. Only those of classic groups have an end.
     ended_at_ms: Option<i64>,
     epoch: i32,
     causes: Vec<Cause>,
@@ -207,7 +200,9 @@ impl Rebalance {
         if self.causes.len() == CAUSES_MAX {
             self.omitted_cause_count = self.omitted_cause_count.saturating_add(1);
             match self.causes.iter().rposition(is_routine) {
-                Some(index @ 1..) if !is_routine(&cause) => drop(self.causes.remove(index)),
+                Some(index @ 1..) if !is_routine(&cause) => {
+                    self.causes.remove(index);
+                }
                 _ => return,
             }
         }
@@ -252,15 +247,15 @@ impl RebalanceHistory {
             causes: Vec::new(),
             omitted_cause_count: 0,
         };
-
-        causes.into_iter().for_each(|cause| rebalance.add(cause));
+        for cause in causes {
+            rebalance.add(cause);
+        }
         rebalance.causes.shrink_to_fit();
 
         let rebalances = Arc::make_mut(self.0.get_or_insert_default());
         if rebalances.len() == REBALANCES_MAX {
             rebalances.remove(0);
         }
-
         rebalances.push(Arc::new(rebalance));
     }
 
@@ -269,7 +264,7 @@ impl RebalanceHistory {
         self.0 = None;
     }
 
-    /// An estimate of its memory in bytes.
+    /// An estimate of the memory of the history, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let Some(rebalances) = &self.0 else { return 0 };
         let causes = rebalances.iter().flat_map(|rebalance| &rebalance.causes);
@@ -321,7 +316,6 @@ impl RebalanceHistory {
             omitted_cause_count: it.omitted_cause_count,
             causes: it.causes.iter().map(Cause::describe).collect(),
         });
-
         described.collect()
     }
 }

@@ -110,7 +110,6 @@ impl GroupRecord {
                 };
                 value.int16(version);
                 committed.to_value().encode(value, version);
-
                 true
             }
             Self::Group {
@@ -139,13 +138,10 @@ impl GroupRecord {
             // Both types have the same fields.
             LegacyOffsetCommitKey::TYPE | OffsetCommitKey::TYPE => {
                 let key = OffsetCommitKey::decode(&mut reader, 0)?;
-                let committed = match value {
-                    Some(value) => Some(CommittedOffset::from_value(decode_versioned::<
-                        OffsetCommitValue,
-                    >(value)?)),
-                    None => None,
-                };
-
+                let committed = value
+                    .map(decode_versioned::<OffsetCommitValue>)
+                    .transpose()?
+                    .map(CommittedOffset::from_value);
                 Ok(Self::Offset(OffsetRecord {
                     group_id: key.group.into(),
                     topic: key.topic.into(),
@@ -158,7 +154,6 @@ impl GroupRecord {
                 let value = value
                     .map(decode_versioned::<GroupMetadataValue>)
                     .transpose()?;
-
                 Ok(Self::Group {
                     group_id: key.group.into(),
                     value,

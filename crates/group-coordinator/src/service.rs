@@ -54,7 +54,8 @@ struct Shared {
     randomness: Arc<dyn Randomness>,
     /// Runs the changes of share groups' state, which outlast the requests that start them.
     tasks: Handle,
-    /// Set once the topic exists and fixed from then on: a different count would map groups to other partitions.
+    /// The number of partitions of `__consumer_offsets`. It is set once the topic exists, and fixed from then on: a
+    /// different count would map groups to other partitions.
     partition_count: OnceLock<i32>,
 }
 
@@ -136,14 +137,10 @@ impl GroupCoordinator {
         let count = match shared.partition_count.get() {
             Some(count) => *count,
             None => {
-                match shared
-                    .cluster
-                    .topic(OFFSETS_TOPIC)
-                    .map(|topic| topic.partition_count)
-                    .filter(|count| *count > 0)
-                {
-                    Some(count) => *shared.partition_count.get_or_init(|| count),
-                    None => shared.config.offsets_topic_partitions.max(1),
+                let topic = shared.cluster.topic(OFFSETS_TOPIC);
+                match topic.map(|topic| topic.partition_count) {
+                    Some(count @ 1..) => *shared.partition_count.get_or_init(|| count),
+                    _ => shared.config.offsets_topic_partitions.max(1),
                 }
             }
         };

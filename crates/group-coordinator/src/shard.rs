@@ -51,7 +51,7 @@ struct ShardState {
     consumer_groups: ModernGroupManager<ConsumerGroup>,
     share_groups: ShareGroupManager,
     streams_groups: StreamsGroupManager,
-    /// Only filled while the log is loaded.
+    /// The stale records found so far. Only filled while the log is loaded.
     stale_records: StaleRecords,
 }
 
@@ -133,7 +133,6 @@ impl Coordinator for GroupShard {
             now,
             effects,
         };
-
         match input {
             Input::Loaded => self.state.loaded(context),
             Input::Request(request) => {
@@ -152,7 +151,6 @@ impl Coordinator for GroupShard {
         let ShardState {
             groups, offsets, ..
         } = &mut self.state;
-
         match record {
             GroupRecord::Offset(record) => offsets.apply(groups, record, position),
             // A classic group has already changed when its record was decided. The record is only for the log.
@@ -189,7 +187,6 @@ impl Coordinator for GroupShard {
             streams_groups,
             ..
         } = &self.state;
-
         groups.iter().map(Group::memory_bytes).sum::<usize>()
             + offsets.memory_bytes()
             + consumer_groups.memory_bytes()
@@ -199,7 +196,7 @@ impl Coordinator for GroupShard {
 
     fn growth_bytes(record: &GroupRecord, encoded_bytes: usize) -> usize {
         match record {
-            // The coordinator computes their assignments, so no request tells how large these are.
+            // The coordinator computes their assignments, so no request shows how large these are.
             GroupRecord::Consumer { .. }
             | GroupRecord::Share { .. }
             | GroupRecord::Streams { .. } => encoded_bytes * RECORD_EXPANSION_MAX,
@@ -224,7 +221,6 @@ impl ShardState {
             streams_groups,
             ..
         } = self;
-
         Admission {
             groups,
             offsets,
@@ -249,12 +245,12 @@ impl ShardState {
             context.effects.allow_split();
         }
 
-        for id in self
+        let ids: Vec<_> = self
             .groups
             .iter()
             .map(|group| Arc::clone(group.id()))
-            .collect::<Vec<_>>()
-        {
+            .collect();
+        for id in ids {
             match self.groups.get_mut(&id) {
                 Some(Group::Classic(group)) => group.resume(context),
                 // Releases without share groups accepted commits under their ids. The consumers that rely on these keep
@@ -339,7 +335,6 @@ impl ShardState {
                 } else {
                     classic::heartbeat::heartbeat(groups, context, &request)
                 };
-
                 context.reply_to_member(responder, code.code(), code);
             }
             GroupRequest::Leave {
@@ -356,7 +351,6 @@ impl ShardState {
                 } else {
                     classic::leave::leave(groups, context, &group_id, members)
                 };
-
                 context.effects.reply(responder, result);
             }
             GroupRequest::Describe {
@@ -557,9 +551,8 @@ impl ShardState {
             } => {
                 // A group that was converted or deleted in the meantime may have a successor, whose generations begin
                 // again.
-                if let Some(group) = groups
-                    .classic_mut(&group_id)
-                    .filter(|group| group.is_leader(&leader))
+                if let Some(group) = groups.classic_mut(&group_id)
+                    && group.is_leader(&leader)
                 {
                     // A measurement since the SyncGroup has not seen the assignments, which were waiting for the log.
                     context
@@ -569,7 +562,7 @@ impl ShardState {
                     group.assignment_stored(context, generation_id, &assignments, result);
                 }
             }
-            // The others only undo what a failed write has left behind.
+            // The other completions only undo what a failed write has left behind.
             _ if result.is_ok() => {}
             GroupCompletion::Created { group_id } => {
                 if !offsets.has_offsets(&group_id)
@@ -628,7 +621,7 @@ impl GroupShard {
         &mut self.cluster
     }
 
-    /// A shard without state, in the same surroundings.
+    /// A shard without state, with the same settings and the same cluster.
     pub(crate) fn successor(&self) -> Self {
         Self::new(Arc::clone(&self.config), Arc::clone(&self.cluster))
     }

@@ -1,7 +1,7 @@
 //! Records of consumer, share and streams groups whose id another group has taken over without writing their
 //! tombstones.
 //!
-//! Earlier releases left such records in adopted logs. They stay hidden behind the successor's record until compaction
+//! Earlier releases left such records in adopted logs. They stay hidden by the successor's record until compaction
 //! removes that. Then Apache Kafka finds two owners of a partition, or a group of two kinds, and cannot load the log
 //! any more.
 
@@ -17,9 +17,9 @@ pub type RawRecord = (Bytes, Option<Bytes>);
 /// The record types of one kind of group.
 #[derive(Debug, PartialEq, Eq)]
 struct RecordTypes {
-    /// In the order in which Kafka expects tombstones.
+    /// All types, in the order in which Kafka expects tombstones.
     types: &'static [i16],
-    /// The epochs of the target and of the group. Kafka only ends a group with both tombstones.
+    /// The types with the epochs of the target and of the group. Kafka only ends a group with both tombstones.
     epochs: &'static [i16],
 }
 
@@ -60,7 +60,7 @@ fn key_of(record_type: i16, group_id: &str) -> Bytes {
 struct Records {
     /// The keys and values of the group that has the id now.
     current: BTreeMap<Bytes, Bytes>,
-    /// The keys of its predecessors.
+    /// The keys of earlier groups with this id.
     stale: BTreeSet<Bytes>,
 }
 
@@ -124,14 +124,13 @@ impl StaleRecords {
                         .iter()
                         .map(|(key, value)| (key.clone(), Some(value.clone()))),
                 );
-
                 (group_id.as_str(), repair)
             })
     }
 }
 
-/// Kafka fails at a tombstone for another kind of group than the current one. So the first record ends that group,
-/// whatever it is.
+/// The tombstones for `keys`. Kafka fails at a tombstone for another kind of group than the current one. So the first
+/// record ends that group, whatever it is.
 fn tombstones(group_id: &str, mut keys: BTreeSet<Bytes>) -> Vec<RawRecord> {
     keys.insert(key_of(GroupMetadataKey::TYPE, group_id));
 

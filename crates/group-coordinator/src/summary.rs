@@ -13,17 +13,18 @@ use crate::share::describe::initialized_partitions;
 /// A group at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSummary {
-    /// Its id.
+    /// The id of the group.
     pub group_id: String,
-    /// Its type: `classic`, `consumer`, `share` or `streams`.
+    /// The type of the group: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
-    /// The protocol of its members, such as `consumer` or `connect`. Empty if the group only has offsets.
+    /// The protocol of the members, such as `consumer` or `connect`. Empty if the group only has offsets.
     pub protocol_type: String,
-    /// Kafka's name of its state.
+    /// Kafka's name of the group's state.
     pub state: String,
     /// The number of members.
     pub members: usize,
-    /// Why it has rebalanced last, and when, in milliseconds since 1970. `None` if it has not since it was loaded.
+    /// Why the group has rebalanced last, and when, in milliseconds since 1970. `None` if it has not since it was
+    /// loaded.
     pub last_rebalance: Option<(&'static str, i64)>,
     /// The committed offsets, by topic and partition.
     pub offsets: Vec<(TopicName, i32, i64)>,
@@ -39,7 +40,7 @@ pub struct GroupSummary {
 pub struct UncommittedPartitions {
     /// The topic.
     pub topic: TopicName,
-    /// Their number, at least 1.
+    /// The number of partitions without an offset, at least 1.
     pub count: usize,
 }
 
@@ -72,7 +73,6 @@ fn uncommitted(
         let count = usize::try_from(topic.partition_count)
             .ok()?
             .checked_sub(committed.get(name).copied().unwrap_or(0))?;
-
         (count > 0).then_some(UncommittedPartitions {
             topic: topic.name,
             count,
@@ -101,6 +101,7 @@ pub(crate) fn summarize(
 
     // A client may commit a negative offset, which stands for none.
     let offsets: Vec<_> = offsets.filter(|(.., offset)| *offset >= 0).collect();
+
     GroupSummary {
         group_id: group.id().as_ref().to_owned(),
         kind: group.group_type(),
@@ -145,8 +146,8 @@ pub(crate) fn summarize_readers(
         summary
             .uncommitted
             .retain(|it| topics.contains(it.topic.as_str()));
-
         summary.share_partitions.retain(|(id, _)| ids.contains(id));
+
         (is_subscribed || !summary.offsets.is_empty() || !summary.share_partitions.is_empty())
             .then_some(summary)
     };

@@ -13,7 +13,7 @@ use crate::consumer::consumer_protocol;
 use crate::rebalances::Cause;
 
 impl Join {
-    /// A cause for which the sender is responsible. It has or gets this id.
+    /// A cause for which the sender of the join is responsible. It has or gets the id `member_id`.
     pub(crate) fn cause(&self, reason: RebalanceReason, member_id: &str) -> Cause {
         Cause::new(reason)
             .by_member(
@@ -27,7 +27,7 @@ impl Join {
 }
 
 impl ClassicGroup {
-    /// A cause for which a member is responsible. Of one that has not joined yet, only the id is known.
+    /// A cause for which a member is responsible. If the member has not joined yet, only its id is known.
     pub(super) fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause {
         match self.members.get(member_id) {
             Some(it) => Cause::new(reason).by_member(
@@ -49,6 +49,7 @@ impl ClassicGroup {
             .get(join.member_id.as_str())
             .map_or(&[][..], |member| &member.protocols);
         let is_changed = former != join.protocols.as_slice();
+
         if is_changed
             && self.uses_consumer_protocol()
             && let (Some(former), Some(topics)) =
@@ -99,7 +100,6 @@ impl ClassicGroup {
                     (before, now) if before < now => RebalanceReason::TopicsGrew,
                     _ => RebalanceReason::TopicsChanged,
                 };
-
                 Some((reason, name.as_str()))
             });
 

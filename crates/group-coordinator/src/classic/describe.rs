@@ -35,10 +35,11 @@ impl ClassicGroup {
     fn describe(&self) -> DescribedGroup {
         // Until every member can have its assignment, the members' metadata may not belong together, so it is withheld.
         // The last assignments are still reported, as in Kafka.
-        let protocol = self
-            .protocol_name
-            .as_deref()
-            .filter(|_| self.state == GroupState::Stable);
+        let protocol = if self.state == GroupState::Stable {
+            self.protocol_name.as_deref()
+        } else {
+            None
+        };
 
         DescribedGroup {
             group_id: self.id.as_ref().to_owned(),

@@ -82,10 +82,10 @@ pub(crate) struct ClassicGroup {
     /// Set while a previously empty group waits for more members before ending its first join phase.
     pub(crate) initial_delay: Option<InitialDelay>,
     pub(crate) rebalances: RebalanceHistory,
-    /// The topics that the group's consumers subscribe to; `None` if their metadata does not tell.
+    /// The topics that the group's consumers subscribe to; `None` if their metadata does not say.
     pub(crate) subscribed_topics: Option<BTreeSet<String>>,
-    /// The number of partitions of each of these topics when the generation began. Only the history of rebalances uses
-    /// it.
+    /// The number of partitions of each subscribed topic when the generation began. Only the history of rebalances
+    /// uses it.
     pub(crate) partition_counts: Vec<i32>,
     /// The number of members that support each protocol.
     protocol_counts: BTreeMap<String, usize>,
@@ -127,7 +127,6 @@ impl ClassicGroup {
         } else {
             GroupState::Stable
         };
-
         group.protocol_type = (!value.protocol_type.is_empty()).then_some(value.protocol_type);
         group.protocol_name = value.protocol;
         group.generation_id = value.generation;
@@ -282,7 +281,6 @@ impl ClassicGroup {
             self.static_members
                 .insert(instance_id.clone(), Arc::clone(&member.id));
         }
-
         if self.leader.is_none() {
             self.leader = Some(Arc::clone(&member.id));
         }
@@ -311,7 +309,9 @@ impl ClassicGroup {
 
         if self.members.is_empty() {
             // A map keeps its last node, which takes several KB, and an empty group stays for as long as its offsets.
-            (self.members, self.static_members, self.protocol_counts) = Default::default();
+            self.members = BTreeMap::new();
+            self.static_members = BTreeMap::new();
+            self.protocol_counts = BTreeMap::new();
         }
 
         removed
@@ -384,14 +384,11 @@ impl ClassicGroup {
         if self.pending_syncs.remove(old_id) {
             self.pending_syncs.insert(Arc::clone(new_id));
         }
-
         self.count_in(&new);
-
         if let Some(instance_id) = &new.instance_id {
             self.static_members
                 .insert(instance_id.clone(), Arc::clone(new_id));
         }
-
         if self.is_leader(old_id) {
             self.leader = Some(Arc::clone(new_id));
         }
@@ -431,7 +428,6 @@ impl ClassicGroup {
                 .get(id)
                 .is_some_and(|member| member.awaiting_join.is_some())
         };
-
         if self.leader.as_ref().is_some_and(joined) {
             return true;
         }
@@ -490,7 +486,6 @@ impl ClassicGroup {
         for member in self.members.values() {
             let metadata = member.metadata(protocol);
             let mut reader = Reader::new(&metadata);
-
             // All versions start with the fields of version 0.
             let subscription = reader
                 .int16()
@@ -520,7 +515,7 @@ impl ClassicGroup {
             .collect()
     }
 
-    /// An estimate of the memory that it points to, in bytes, without its id and its history.
+    /// An estimate of the group's heap memory in bytes, without its id and its history.
     pub(crate) fn memory_bytes(&self) -> usize {
         let topics = self.subscribed_topics.iter().flatten();
 
@@ -529,7 +524,6 @@ impl ClassicGroup {
             .pending_joins
             .len()
             .max(usize::from(self.protocol_type.is_some()));
-
         tree_bytes::<Arc<str>, Member>(self.members.len())
             + self
                 .members

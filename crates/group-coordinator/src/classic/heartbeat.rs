@@ -22,7 +22,6 @@ pub(crate) fn heartbeat(
     {
         return code;
     }
-
     if heartbeat.generation_id != group.generation_id {
         return ErrorCode::IllegalGeneration;
     }

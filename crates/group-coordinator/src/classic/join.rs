@@ -19,8 +19,8 @@ use crate::inputs::{GroupCompletion, GroupTimer};
 use crate::rebalances::Cause;
 use crate::records::GroupRecord;
 
-/// Minimum pause before the next attempt when no member has rejoined, whatever rebalance timeout the members request.
-const REJOIN_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Minimum delay before the next attempt when no member has rejoined, whatever rebalance timeout the members request.
+const REJOIN_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// A JoinGroup request.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Join {
     pub(crate) supports_skipping_assignment: bool,
     /// Makes the id of a new member unique.
     pub(crate) unique_suffix: String,
-    /// For the regular expressions of other members, in a consumer group.
+    /// The topics that the sender may see. In a consumer group, the regular expressions of other members match them.
     pub(crate) visible: TopicFilter,
 }
 
@@ -94,6 +94,7 @@ pub(crate) fn join(
         return group.join(context, responder, join);
     }
 
+    // A classic group may only replace an empty consumer group or streams group.
     if groups
         .get(&join.group_id)
         .is_some_and(|group| matches!(group, Group::Share(_)) || !group.is_empty())
@@ -123,13 +124,9 @@ pub(crate) fn join(
     }
 
     // The new group replaces an empty consumer group or streams group.
-    context.effects.records.extend(
-        groups
-            .get(&group_id)
-            .into_iter()
-            .flat_map(Group::tombstones),
-    );
-
+    if let Some(former) = groups.get(&group_id) {
+        context.effects.records.extend(former.tombstones());
+    }
     groups.insert(Group::Classic(group));
 
     // The log records a group from the start, so that the next coordinator lists it as well.
@@ -212,6 +209,7 @@ impl ClassicGroup {
 
     fn join_existing(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join) {
         let member_id = join.member_id.as_str();
+
         // Only dynamic members are given an id before they join.
         if join.instance_id.is_none()
             && let Some(pending) = self.pending_joins.get(member_id)
@@ -230,7 +228,6 @@ impl ClassicGroup {
             .members
             .get(member_id)
             .is_some_and(|member| member.protocols == join.protocols);
-
         match self.state {
             GroupState::PreparingRebalance => self.rejoin(context, responder, join),
             // The member may have missed the response.
@@ -290,6 +287,7 @@ impl ClassicGroup {
         // The member cannot send heartbeats while its join waits, and nothing watches its connection. This timeout
         // removes it if the client is gone.
         self.restart_session_with(context, &member_id, context.config.new_member_join_timeout);
+
         self.rebalance_or_complete_join(
             context,
             vec![join.cause(RebalanceReason::Joined, &member_id)],
@@ -350,6 +348,7 @@ impl ClassicGroup {
                 };
                 self.update(new_id, offered);
 
+                // The group needs a rebalance only if the new member's protocols change the choice.
                 if self.select_protocol() != self.protocol_name {
                     self.update_from(context, new_id, responder, join);
                     self.prepare_rebalance(
@@ -364,7 +363,6 @@ impl ClassicGroup {
                     group_id: Arc::clone(&self.id),
                     value,
                 });
-
                 context
                     .effects
                     .when_committed(GroupCompletion::StaticMemberReplaced {
@@ -375,7 +373,6 @@ impl ClassicGroup {
 
                 let is_leader = self.is_leader(new_id);
                 let mut response = self.generation_response(new_id);
-
                 if join.supports_skipping_assignment {
                     response.skip_assignment = is_leader;
                 } else {
@@ -410,7 +407,6 @@ impl ClassicGroup {
         if let Some(responder) = former.awaiting_join.take() {
             refuse_join(context, responder, &former.id, ErrorCode::FencedInstanceId);
         }
-
         if let Some(responder) = former.awaiting_sync.take() {
             answer_sync(context, responder, sync_error(ErrorCode::FencedInstanceId));
         }
@@ -434,7 +430,6 @@ impl ClassicGroup {
         };
 
         self.fence(context, &mut replaced);
-
         self.update(&former_id, |member| {
             *member = Member {
                 assignment: member.assignment.clone(),
@@ -442,7 +437,6 @@ impl ClassicGroup {
                 ..former
             };
         });
-
         self.restart_session(context, &former_id);
     }
 
@@ -483,9 +477,9 @@ impl ClassicGroup {
         causes: Vec<Cause>,
     ) {
         if self.state == GroupState::PreparingRebalance {
-            causes
-                .into_iter()
-                .for_each(|cause| self.rebalances.add(cause));
+            for cause in causes {
+                self.rebalances.add(cause);
+            }
             self.maybe_complete_join(context);
         } else {
             self.prepare_rebalance(context, causes);
@@ -534,7 +528,6 @@ impl ClassicGroup {
                 remaining,
                 new_member_added: false,
             });
-
             context
                 .effects
                 .set_timer(self.join_timer(), context.now.instant + delay);
@@ -565,6 +558,7 @@ impl ClassicGroup {
             return;
         }
 
+        // The initial delay is extended for as long as new members keep arriving.
         if let Some(delay) = &mut self.initial_delay
             && delay.new_member_added
             && !delay.remaining.is_zero()
@@ -575,7 +569,6 @@ impl ClassicGroup {
                 remaining: delay.remaining.saturating_sub(delay.delay),
                 new_member_added: false,
             };
-
             context
                 .effects
                 .set_timer(self.join_timer(), context.now.instant + next);
@@ -589,18 +582,17 @@ impl ClassicGroup {
     pub(crate) fn complete_join(&mut self, context: &mut Context<'_>) {
         context.effects.cancel_timer(self.join_timer());
 
-        let late: Vec<Cause> = (self
+        let late: Vec<Cause> = self
             .members
             .values()
-            .filter(|member| member.awaiting_join.is_none()))
-        .map(|member| self.cause_of(RebalanceReason::MissedJoin, &member.id))
-        .collect();
-
+            .filter(|member| member.awaiting_join.is_none())
+            .map(|member| self.cause_of(RebalanceReason::MissedJoin, &member.id))
+            .collect();
         let timeout = self.rebalance_timeout();
-        late.iter()
-            .for_each(|cause| cause.warn_of_slow_poll(&self.id));
-        late.into_iter()
-            .for_each(|cause| self.rebalances.add(cause.with_timeout(timeout)));
+        for cause in late {
+            cause.warn_of_slow_poll(&self.id);
+            self.rebalances.add(cause.with_timeout(timeout));
+        }
 
         let gone: Vec<Arc<str>> = self
             .members
@@ -608,7 +600,6 @@ impl ClassicGroup {
             .filter(|member| member.awaiting_join.is_none() && member.instance_id.is_none())
             .map(|member| Arc::clone(&member.id))
             .collect();
-
         for member_id in gone {
             tracing::info!(group_id = %self.id, %member_id, "removing a member that did not rejoin");
             self.remove_member(context, &member_id);
@@ -618,10 +609,10 @@ impl ClassicGroup {
             // All remaining members are static and absent: either their sessions expire or one of them comes back.
             tracing::warn!(group_id = %self.id, "no member rejoined the group");
 
-            let pause = self.rebalance_timeout().max(REJOIN_PAUSE_MIN);
+            let delay = self.rebalance_timeout().max(REJOIN_DELAY_MIN);
             context
                 .effects
-                .set_timer(self.join_timer(), context.now.instant + pause);
+                .set_timer(self.join_timer(), context.now.instant + delay);
             return;
         }
 
@@ -648,11 +639,9 @@ impl ClassicGroup {
             if let Some(responder) = self.take_awaiting_join(&id) {
                 answer_join(context, responder, self.generation_response(&id));
             }
-
             if let Some(member) = self.members.get_mut(&id) {
                 member.is_new = false;
             }
-
             self.restart_session(context, &id);
             self.pending_syncs.insert(id);
         }

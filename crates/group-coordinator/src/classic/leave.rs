@@ -24,6 +24,7 @@ pub(crate) fn leave(
     let group = groups
         .classic_mut(group_id)
         .ok_or(ErrorCode::UnknownMemberId)?;
+
     let mut responses = Vec::with_capacity(members.len());
     let mut causes = Vec::new();
     for identity in members {
@@ -37,7 +38,6 @@ pub(crate) fn leave(
                 cause.warn_of_slow_poll(group_id);
                 causes.push(cause);
                 group.remove_member(context, &member_id);
-
                 ErrorCode::None
             }
             Err(code) => code,

@@ -35,13 +35,13 @@ pub(crate) struct SessionDeadline {
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) id: Arc<str>,
-    /// Set if the member is static (KIP-345).
+    /// The group instance id, if the member is static (KIP-345).
     pub(crate) instance_id: Option<String>,
     pub(crate) client_id: String,
     pub(crate) client_host: String,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) session_timeout_ms: i32,
-    /// In the member's order of preference.
+    /// The supported protocols, in the member's order of preference.
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
     /// The JoinGroup that is waiting for the join phase to end.
@@ -72,7 +72,7 @@ impl Member {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 
-    /// An estimate of the memory of its protocols, in bytes.
+    /// An estimate of the memory of the member's protocols, in bytes.
     fn protocols_bytes(&self) -> usize {
         self.protocols
             .iter()
@@ -80,7 +80,7 @@ impl Member {
             .sum()
     }
 
-    /// An estimate of the memory that it points to, in bytes. The group has a copy of the instance id.
+    /// An estimate of the member's heap memory in bytes. The group has a copy of the instance id.
     pub(crate) fn memory_bytes(&self) -> usize {
         let names_bytes =
             text_bytes(&self.id) + text_bytes(&self.client_id) + text_bytes(&self.client_host);

@@ -45,13 +45,11 @@ impl ClassicGroup {
             .session
             .and_then(|session| session.timer_at)
             .filter(|timer_at| *timer_at <= at);
-
         let id = Arc::clone(&member.id);
         member.session = Some(SessionDeadline {
             at,
             timer_at: Some(armed.unwrap_or(at)),
         });
-
         if armed.is_none() {
             context.effects.set_timer(self.session_timer(&id), at);
         }
@@ -104,9 +102,9 @@ impl ClassicGroup {
             return;
         };
 
+        // If the session was extended after its timer was set, the timer has fired too early.
         if let Some(session) = &mut member.session {
             session.timer_at = None;
-
             if session.at > context.now.instant {
                 session.timer_at = Some(session.at);
                 context.effects.set_timer(timer, session.at);
@@ -126,6 +124,7 @@ impl ClassicGroup {
         let cause = self
             .cause_of(RebalanceReason::SessionExpired, member_id)
             .with_timeout(timeout);
+
         tracing::info!(group_id = %self.id, %member_id, "removing a member whose session expired");
         self.remove_member(context, member_id);
 
@@ -145,7 +144,6 @@ impl ClassicGroup {
         }
 
         self.rebalances.add(cause);
-
         if self.all_members_joined() {
             self.complete_join(context);
         }

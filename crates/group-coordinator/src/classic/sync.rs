@@ -114,7 +114,6 @@ impl ClassicGroup {
                 assignments.insert(Arc::clone(id), assignment);
             }
         }
-
         if assignments.len() < self.members.len() {
             tracing::warn!(group_id = %self.id, generation_id = self.generation_id, "the leader assigned nothing to some members");
         }
@@ -125,7 +124,6 @@ impl ClassicGroup {
             group_id: Arc::clone(&self.id),
             value,
         });
-
         context.effects.when_committed(GroupCompletion::Assigned {
             group_id: Arc::clone(&self.id),
             generation_id: self.generation_id,

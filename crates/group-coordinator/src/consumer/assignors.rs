@@ -30,14 +30,14 @@ struct MemberSpec<'a> {
 
 /// Topics with the same subscribers. Most groups have one pool.
 struct TopicPool {
-    /// Ids and numbers of partitions.
+    /// The id and the number of partitions of each topic.
     topics: Vec<(TopicId, i32)>,
-    /// Indexes of members, ascending. Never empty.
+    /// The indexes of the subscribing members, ascending. Never empty.
     subscribers: Vec<usize>,
 }
 
 impl Assignor {
-    /// The name by which members ask for it.
+    /// The name by which members ask for the assignor.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -64,6 +64,7 @@ impl Assignor {
                 .count()
         };
 
+        // `max_by_key` returns the last of several maximums.
         configured
             .iter()
             .copied()
@@ -86,7 +87,6 @@ impl Assignor {
             .collect();
 
         let pools = pools(group, cluster);
-
         match self {
             Self::Uniform => uniform::assign(&members, &pools),
             Self::Range => range::assign(&members, &pools),
@@ -94,6 +94,8 @@ impl Assignor {
     }
 }
 
+/// Groups the subscribed topics into pools.
+///
 /// Members with equal subscriptions form a cohort, so that each subscription is looked at once.
 fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<TopicPool> {
     let mut cohorts = BTreeMap::<_, Vec<usize>>::new();
@@ -129,12 +131,10 @@ fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<TopicPool> {
             .copied()
             .collect();
         subscribers.sort_unstable();
-
         TopicPool {
             topics,
             subscribers,
         }
     });
-
     pools.collect()
 }

@@ -35,18 +35,21 @@ pub(crate) fn join(
     } else {
         join.member_id.as_str().into()
     };
-    let mut replaced_modern = None;
 
+    let mut replaced_modern = None;
     match &join.instance_id {
         None if is_new && join.requires_known_member_id => {
             return Ok(join_error(&id, ErrorCode::MemberIdRequired));
         }
         None => {}
-        Some(instance_id) if !is_new => drop(draft.group.find_member(&id, Some(instance_id))?),
+        Some(instance_id) if !is_new => {
+            draft.group.find_member(&id, Some(instance_id))?;
+        }
         Some(instance_id) => {
             if let Some(holder) = draft.group.static_member(instance_id).cloned() {
-                replaced_modern =
-                    Some(Arc::clone(&holder)).filter(|holder| !draft.group.is_classic(holder));
+                if !draft.group.is_classic(&holder) {
+                    replaced_modern = Some(Arc::clone(&holder));
+                }
                 draft.replace_member(&holder, &id);
             }
         }
@@ -61,7 +64,6 @@ pub(crate) fn join(
         &join.protocols,
         join.session_timeout_ms,
     );
-
     let member = Member {
         instance_id: join.instance_id.clone().or(member.instance_id),
         client_id: join.client_id.clone(),
@@ -69,12 +71,13 @@ pub(crate) fn join(
         rebalance_timeout_ms: join.rebalance_timeout_ms,
         ..member
     };
-
     draft.put_member(&id, member)?;
     draft.refresh_metadata();
     draft.update_epoch();
 
-    if let Some(gone) = replaced_modern.filter(|_| draft.may_downgrade()) {
+    if let Some(gone) = replaced_modern
+        && draft.may_downgrade()
+    {
         if !draft.group.needs_target() {
             draft.reconcile(&id, Some(&reported));
         }
@@ -197,7 +200,6 @@ pub(crate) fn heartbeat(
             .or(can_move.then_some(RebalanceStep::Join)),
         effects,
     );
-
     draft.submit(effects);
 
     if can_move {
@@ -208,7 +210,7 @@ pub(crate) fn heartbeat(
 }
 
 impl ConsumerDraft<'_> {
-    /// Returns the protocol that the member prefers.
+    /// Checks that a classic member may join, and returns the protocol that it prefers.
     fn check_join<'j>(&self, join: &'j Join) -> Result<&'j Protocol, ErrorCode> {
         if !self.config.migration.upgrades && !self.config.migration.downgrades {
             return Err(ErrorCode::InconsistentGroupProtocol);
@@ -222,10 +224,12 @@ impl ConsumerDraft<'_> {
         };
         let fits =
             join.protocol_type == CONSUMER_PROTOCOL_TYPE && join.protocols.iter().any(is_common);
+        if !fits {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
 
         join.protocols
             .first()
-            .filter(|_| fits)
             .ok_or(ErrorCode::InconsistentGroupProtocol)
     }
 

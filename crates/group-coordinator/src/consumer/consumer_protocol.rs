@@ -15,7 +15,7 @@ use crate::cluster_view::ClusterView;
 use crate::modern::partitions::{Partition, Partitions, by_topic, of_topic};
 use crate::modern::subscriptions::sorted;
 
-/// Returns `None` if the bytes are malformed. Newer versions only add fields at the end.
+/// Decodes a subscription or an assignment; `None` if it is malformed. Newer versions only add fields at the end.
 pub(crate) fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
     let mut reader = Reader::new(bytes);
     let version = reader.int16().ok().filter(|version| *version >= 0)?;

@@ -55,7 +55,6 @@ impl ConsumerDraft<'_> {
         ));
 
         let mut is_other = member.subscribed_topic_names != former.subscribed_topic_names;
-
         if regex_of(&member) != regex_of(&former) {
             match regex_of(&member)
                 .filter(|pattern| !self.group.resolved_regexes.contains_key(*pattern))
@@ -74,15 +73,13 @@ impl ConsumerDraft<'_> {
 
         if is_other {
             self.has_other_subscription = true;
-
-            let cause = match is_new {
-                true => self.group.cause_of(RebalanceReason::Joined, id),
-                false => (self
-                    .group
-                    .cause_of(RebalanceReason::SubscriptionChanged, id))
-                .with_topics(self.group.subscription(&member).into_iter().flatten()),
+            let cause = if is_new {
+                self.group.cause_of(RebalanceReason::Joined, id)
+            } else {
+                self.group
+                    .cause_of(RebalanceReason::SubscriptionChanged, id)
+                    .with_topics(self.group.subscription(&member).into_iter().flatten())
             };
-
             self.causes.push(cause);
         }
 
@@ -114,6 +111,7 @@ impl ConsumerDraft<'_> {
             previous_epoch: JOIN_EPOCH,
             ..self.group.current_assignment(former).clone()
         };
+
         self.erase_member(former);
         self.write_member(successor, member, target, current);
     }
@@ -234,7 +232,7 @@ impl ConsumerDraft<'_> {
         self.restart_session_with(id, self.session_timeout(id), pending_step, effects);
     }
 
-    /// Classic members choose their own session timeout.
+    /// The session timeout of a member. Classic members choose their own.
     pub(super) fn session_timeout(&self, id: &str) -> Duration {
         let classic = self.group.members[id].classic_member_metadata.as_ref();
         classic.map_or(self.settings.session_timeout, |it| {

@@ -61,7 +61,7 @@ pub(crate) fn regex_of(member: &Member) -> Option<&str> {
         .filter(|pattern| !pattern.is_empty())
 }
 
-/// An estimate of the memory of what a member has told about itself, in bytes.
+/// An estimate of the memory of what a member has reported about itself, in bytes.
 pub(crate) fn details_bytes(member: &Member) -> usize {
     let protocols = member
         .classic_member_metadata
@@ -255,7 +255,9 @@ impl ModernGroup for ConsumerGroup {
                         .current_assignment(id)
                         .partitions()
                         .filter(|it| self.owner(it).is_none());
-                    released.for_each(|partition| sessions.released(partition));
+                    for partition in released {
+                        sessions.released(partition);
+                    }
                 }
                 _ => {}
             }
@@ -310,7 +312,6 @@ impl ConsumerGroup {
         if let Some(former) = &former {
             self.count(former, -1);
         }
-
         if let Some(member) = member {
             self.count(member, 1);
         }
@@ -332,13 +333,12 @@ impl ConsumerGroup {
                     .map(|protocol| &protocol.name),
                 change,
             );
-
             self.classic_member_count = self.classic_member_count.saturating_add_signed(change);
         }
     }
 
-    /// In a compacted log, a partition's new owner may appear before the old one has released it. The later record
-    /// wins.
+    /// Stores a member's current assignment, and updates the owners of partitions. In a compacted log, a partition's
+    /// new owner may appear before the old one has released it. The later record wins.
     fn set_current_assignment(&mut self, id: &Arc<str>, current: Option<&Arc<CurrentAssignment>>) {
         let former = replace(&mut self.current_assignments, id, current);
         for partition in former.iter().flat_map(|former| former.partitions()) {
@@ -368,26 +368,23 @@ impl ConsumerGroup {
         let member_ids = self.current_assignments.keys().chain(unassigned);
         records
             .extend(member_ids.map(|id| ConsumerRecord::CurrentAssignment(Arc::clone(id), None)));
-
         records.extend(
             self.targets
                 .member_ids()
                 .map(|id| ConsumerRecord::TargetAssignment(Arc::clone(id), None)),
         );
-
         records.push(ConsumerRecord::TargetAssignmentMetadata(None));
+
         records.extend(
             self.members
                 .keys()
                 .map(|id| ConsumerRecord::Member(Arc::clone(id), None)),
         );
-
         records.extend(
             self.resolved_regexes
                 .keys()
                 .map(|pattern| ConsumerRecord::RegularExpression(Arc::clone(pattern), None)),
         );
-
         records.extend([
             ConsumerRecord::PartitionMetadata,
             ConsumerRecord::Epoch(None),
@@ -448,7 +445,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// An estimate of the memory that it points to, in bytes, without its id and its history.
+    /// An estimate of the group's heap memory in bytes, without its id and its history.
     pub(crate) fn memory_bytes(&self) -> usize {
         let members = self
             .members
@@ -459,7 +456,6 @@ impl ConsumerGroup {
                 + partitions_bytes::<i32>(current.assigned.len())
                 + partitions_bytes::<i32>(current.pending_revocation.len())
         });
-
         let regexes = (self.resolved_regexes.iter()).map(|(pattern, matches)| {
             member_entry_bytes::<ResolvedRegex>(pattern) + texts_bytes(&matches.topics)
         });

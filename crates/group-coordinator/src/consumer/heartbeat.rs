@@ -39,11 +39,11 @@ pub(crate) struct Heartbeat {
     pub(crate) client_id: String,
     pub(crate) client_address: IpAddr,
     pub(crate) visible: TopicFilter,
-    /// Set if this stands for a held heartbeat: when that arrived, and when its hold ends.
+    /// If this request resumes a held heartbeat: when that one arrived, and when its hold ends.
     pub(crate) resumes: Option<(HeartbeatArrival, Instant)>,
 }
 
-/// Tells the connection's task to hold a response back.
+/// Asks the connection's task to hold a response back.
 #[derive(Debug)]
 pub(crate) struct Hold {
     pub(crate) until: Instant,
@@ -140,11 +140,10 @@ fn leave(
             ..group.current_assignment(id).clone()
         };
         current.pending_revocation.clear();
+        for since in current.assigned.values_mut() {
+            *since = JOIN_EPOCH;
+        }
 
-        current
-            .assigned
-            .values_mut()
-            .for_each(|since| *since = JOIN_EPOCH);
         draft.write_current_assignment(id, current);
         draft.submit(effects);
     } else {
@@ -192,7 +191,7 @@ fn join_or_reconcile(
 }
 
 impl ConsumerDraft<'_> {
-    /// Takes the optional fields out of the request.
+    /// Applies a heartbeat to the draft. This takes the optional fields out of the request.
     fn decide(
         &mut self,
         heartbeat: &mut Heartbeat,
@@ -210,6 +209,7 @@ impl ConsumerDraft<'_> {
         let has_subscription =
             request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
         let has_details = has_details(request);
+
         let id = match request.member_epoch {
             JOIN_EPOCH => self.admit_member(request)?,
             _ => self.validate_member(heartbeat, reported.as_ref())?,
@@ -223,8 +223,8 @@ impl ConsumerDraft<'_> {
         self.refresh_metadata();
         self.update_epoch();
         self.update_target(memory);
-
         let has_other_assignment = self.reconcile(&id, reported.as_ref());
+
         Ok(HeartbeatOutcome {
             id,
             is_complete: has_timeout && has_subscription && reported.is_some(),
@@ -248,7 +248,6 @@ impl ConsumerDraft<'_> {
         self.check_group_size(&request.member_id, request.instance_id.as_deref())?;
 
         let id: Arc<str> = request.member_id.as_str().into();
-
         if let Some(instance_id) = &request.instance_id
             && let Some(holder) = self.group.static_member(instance_id).cloned()
         {
@@ -271,7 +270,6 @@ impl ConsumerDraft<'_> {
         reported: Option<&Partitions>,
     ) -> Result<Arc<str>, GroupError> {
         let request = &heartbeat.request;
-
         if self.former.is_none() {
             let message = format!("Consumer group {} not found.", request.group_id);
             return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
@@ -279,7 +277,6 @@ impl ConsumerDraft<'_> {
 
         let group = ConsumerGroup::require(&request.group_id, self.former)?;
         self.check_group_size(&request.member_id, request.instance_id.as_deref())?;
-
         let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
 
         if let Some((arrival, _)) = heartbeat.resumes {
@@ -298,6 +295,7 @@ impl ConsumerDraft<'_> {
                 |reported: &Partitions| reported.iter().all(|it| current.assigned.contains_key(it));
             sent == current.previous_epoch && reported.is_some_and(is_assigned)
         };
+
         validate_member_epoch(
             ConsumerGroup::TYPE,
             sent,
@@ -323,6 +321,7 @@ impl ConsumerDraft<'_> {
             request.server_assignor.is_some() && request.server_assignor != member.server_assignor;
         let elected =
             has_other_vote.then(|| Assignor::elected(&self.config.assignors, &self.group));
+
         member.server_assignor = request.server_assignor.take().or(member.server_assignor);
         member.subscribed_topic_regex = request
             .subscribed_topic_regex
@@ -341,6 +340,7 @@ impl ConsumerDraft<'_> {
         member.client_id.clone_from(&heartbeat.client_id);
         member.client_host = format!("/{}", heartbeat.client_address);
         member.classic_member_metadata = None;
+
         self.put_member(id, member)?;
 
         let is_replaced = |former| former != Assignor::elected(&self.config.assignors, &self.group);
@@ -352,6 +352,7 @@ impl ConsumerDraft<'_> {
         Ok(())
     }
 
+    /// Updates the member's session and builds the response, with a hold if the response should wait.
     fn respond(
         &mut self,
         arrival: HeartbeatArrival,
@@ -366,7 +367,6 @@ impl ConsumerDraft<'_> {
         let holds_heartbeats = settings
             .holds_heartbeats
             .unwrap_or(self.config.holds_heartbeats);
-
         let sent_epoch = heartbeat.request.member_epoch;
         let (group, sessions) = self.group_and_sessions();
         let current = group.current_assignment(id);
@@ -374,13 +374,11 @@ impl ConsumerDraft<'_> {
         let session = sessions.of(id, now);
 
         session.expires_at = arrival.at + settings.session_timeout;
-
         if current.state != MemberState::UnrevokedPartitions {
             session.pending_step = None;
         } else if outcome.has_other_assignment || session.pending_step.is_none() {
             session.pending_step = Some((RebalanceStep::Revoke, now + group.rebalance_timeout(id)));
         }
-
         session.schedule_timer(&group.id, id, effects);
 
         let is_assignment = |reported: &Partitions| reported.iter().eq(current.assigned.keys());
@@ -414,6 +412,7 @@ impl ConsumerDraft<'_> {
         session.latest = Some((arrival, timing.interval()));
         session.hold = None;
 
+        // The next heartbeat of a settled member needs no draft: see `extend_session`.
         let is_settled = session.has_acknowledged
             && next_target.is_none()
             && current.has_reached(group.assignment_epoch());
@@ -434,16 +433,18 @@ impl ConsumerDraft<'_> {
         let needs_epoch =
             current.epoch != sent_epoch && !(timing.is_waiting() && current.assigned.is_empty());
         let may_wait = session.has_acknowledged && !needs_epoch;
-        let Some(until) = timing.hold().filter(|_| may_wait).map(|hold| now + hold) else {
-            return HeartbeatReply {
-                response,
-                hold: None,
-            };
+        let until = match timing.hold() {
+            Some(hold) if may_wait => now + hold,
+            _ => {
+                return HeartbeatReply {
+                    response,
+                    hold: None,
+                };
+            }
         };
 
         let (signal, wakeup) = oneshot::channel();
         session.hold = Some((until, signal));
-
         if timing.awaits_partitions {
             sessions.await_partitions(id, group.missing(id));
         }

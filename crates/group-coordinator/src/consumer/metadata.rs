@@ -39,11 +39,12 @@ impl ConsumerDraft<'_> {
             .iter()
             .flat_map(|resolved| resolved.values())
             .flat_map(|regex| &regex.topics);
+
         let names: BTreeSet<&str> = topics.chain(matched.map(String::as_str)).collect();
         !names.is_empty() && self.resolve_all_regexes(Some(&names))
     }
 
-    /// Does [`Self::resolve_regex`] for all expressions of the group.
+    /// Calls [`Self::resolve_regex`] for all expressions of the group.
     fn resolve_all_regexes(&mut self, changed: Option<&BTreeSet<&str>>) -> bool {
         let mut is_other = false;
         for pattern in self.group.regexes.clone().names() {
@@ -87,6 +88,7 @@ impl ConsumerDraft<'_> {
         topics.retain(|name| self.visible.includes(name));
         self.has_hidden_matches |= topics.len() < count;
 
+        // Only the changed topics were matched. All other known matches stay.
         if let Some((known, changed)) = scope {
             let was_matched =
                 |name: &&str| known.binary_search_by(|it| it.as_str().cmp(name)).is_ok();
@@ -105,7 +107,6 @@ impl ConsumerDraft<'_> {
                     .filter(|name| !changed.contains(name.as_str()))
                     .cloned(),
             );
-
             topics.sort_unstable();
         }
 

@@ -63,9 +63,11 @@ impl ConsumerDraft<'_> {
         });
         self.may_be_split = classic.members.is_empty();
 
-        let converted = if classic.state == GroupState::Empty {
+        if classic.state == GroupState::Empty {
             return Ok(());
-        } else if !self.config.migration.upgrades {
+        }
+
+        let converted = if !self.config.migration.upgrades {
             Err(UpgradeError::Disabled)
         } else if !classic.uses_consumer_protocol() {
             Err(UpgradeError::OtherProtocol)
@@ -74,7 +76,6 @@ impl ConsumerDraft<'_> {
         } else {
             self.take_over_members(classic)
         };
-
         converted.map_err(|obstacle| {
             let message = format!(
                 "Cannot upgrade classic group {} to consumer group because {obstacle}.",
@@ -91,7 +92,6 @@ impl ConsumerDraft<'_> {
             metadata_hash,
             rebalances,
         })));
-
         self.write(ConsumerRecord::TargetAssignmentMetadata(Some(
             AssignmentEpoch {
                 number,
@@ -117,7 +117,6 @@ impl ConsumerDraft<'_> {
             } else {
                 consumer_protocol::decode(&old.assignment).ok_or(UpgradeError::MalformedProtocol)?
             };
-
             if assignment
                 .user_data
                 .as_ref()
@@ -213,7 +212,6 @@ impl ConsumerDraft<'_> {
             now: self.now,
             effects,
         };
-
         classic.resume(&mut context);
 
         let has_target = |id: &Arc<str>| {
@@ -254,7 +252,6 @@ impl ConsumerDraft<'_> {
             .first()
             .map(|first| first.metadata.clone())
             .unwrap_or_default();
-
         let protocols = classic.supported_protocols.into_iter();
         let held: Partitions = self
             .group

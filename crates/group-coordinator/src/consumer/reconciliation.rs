@@ -11,11 +11,11 @@ use crate::modern::partitions::{Partition, Partitions};
 /// How far a member is on the way to its target. The numbers are those of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
-    /// It has the whole target of its epoch.
+    /// The member has the whole target of its epoch.
     Stable = 0,
-    /// It has to release partitions before it gets a new epoch.
+    /// The member has to release partitions before it gets a new epoch.
     UnrevokedPartitions = 1,
-    /// Other members still have partitions of its target.
+    /// Other members still have partitions of the member's target.
     UnreleasedPartitions = 2,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct ReconciliationInput<'a> {
     pub(crate) target: &'a Partitions,
     /// The partitions that the member reports as its own. `None` stands for no change.
     pub(crate) reported: Option<&'a Partitions>,
-    /// The target may be older than the member's subscription.
+    /// Whether the member subscribes to a topic. The target may be older than its subscription.
     pub(crate) is_subscribed: &'a dyn Fn(TopicId) -> bool,
     /// Whether no other member has the partition.
     pub(crate) is_free: &'a dyn Fn(&Partition) -> bool,
@@ -83,6 +83,7 @@ impl CurrentAssignment {
         let is_wanted = |partition: &Partition| (input.is_subscribed)(partition.0);
         let mut next = self.clone();
 
+        // While a revocation is pending, only the partitions of unsubscribed topics are added to it.
         if input.may_still_read(&self.pending_revocation) {
             next.pending_revocation.extend(
                 next.assigned

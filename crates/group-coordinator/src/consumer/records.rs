@@ -36,7 +36,7 @@ pub(crate) type ResolvedRegex = ConsumerGroupRegularExpressionValue;
 /// A record without the id of its group. `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ConsumerRecord {
-    /// Its tombstone ends the group.
+    /// The epoch of the group. Its tombstone ends the group.
     Epoch(Option<GroupEpoch>),
     /// Kafka 4.0 stored the topics instead of their hash. The value is never read, and only the tombstone is written.
     PartitionMetadata,
@@ -104,7 +104,6 @@ impl ConsumerRecord {
 
         key.int16(kind);
         key.string(group_id, false);
-
         if let Some(name) = name {
             key.string(name, false);
         }
@@ -125,7 +124,6 @@ impl ConsumerRecord {
                     metadata_hash: value.metadata_hash,
                     ..GroupEpoch::INITIAL
                 };
-
                 (
                     EpochKey::decode(key, 0)?.group_id,
                     Self::Epoch(read(value)?.map(epoch)),
@@ -147,7 +145,6 @@ impl ConsumerRecord {
                     number: value.assignment_epoch,
                     timestamp_ms: value.assignment_timestamp,
                 };
-
                 (
                     TargetMetadataKey::decode(key, 0)?.group_id,
                     Self::TargetAssignmentMetadata(read(value)?.map(epoch)),
@@ -178,7 +175,6 @@ impl ConsumerRecord {
                         ..value
                     })
                 };
-
                 (
                     key.group_id,
                     Self::RegularExpression(

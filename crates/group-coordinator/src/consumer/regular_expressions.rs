@@ -103,7 +103,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
     loop {
         out.push_str(repetition(&mut rest)?);
 
-        let Some(next) = take(&mut rest) else {
+        let Some(next) = next_char(&mut rest) else {
             return if depth == 0 {
                 Ok(out)
             } else {
@@ -118,7 +118,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
                 rest = after;
             }
             '\\' if rest.starts_with(['A', 'z', 'b', 'B']) => {
-                out.extend(['\\'].into_iter().chain(take(&mut rest)))
+                out.extend(['\\'].into_iter().chain(next_char(&mut rest)))
             }
             '\\' => match escaped_class(&mut rest)? {
                 Some(class) => out.push_str(&format!("[{class}&&[:ascii:]]")),
@@ -149,7 +149,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
     }
 }
 
-fn take(rest: &mut &str) -> Option<char> {
+fn next_char(rest: &mut &str) -> Option<char> {
     let next = rest.chars().next()?;
     *rest = &rest[next.len_utf8()..];
     Some(next)
@@ -161,7 +161,7 @@ fn skip(rest: &mut &str, prefix: &str) -> bool {
         .is_some()
 }
 
-/// Takes the text up to `end`, and that, too.
+/// Consumes the text up to and including `end`, and returns the part before `end`.
 fn take_until<'a>(rest: &mut &'a str, end: &str) -> Option<&'a str> {
     let (taken, after) = rest.split_once(end)?;
     *rest = after;
@@ -201,11 +201,13 @@ fn operator_length(text: &str) -> Result<usize, PatternError> {
         is_number.then(|| digits.parse().unwrap_or(u32::MAX))
     };
 
+    if !after.starts_with('}') {
+        return Ok(0);
+    }
+
     let (least, most) = counts.split_once(',').unwrap_or((counts, ""));
-    match count(least)
-        .zip(count(if most.is_empty() { least } else { most }))
-        .filter(|_| after.starts_with('}'))
-    {
+    let most = if most.is_empty() { least } else { most };
+    match count(least).zip(count(most)) {
         Some((least, most)) if least <= most && most <= COUNT_MAX => Ok(counts.len() + "{}".len()),
         Some(_) => Err(PatternError::InvalidRepeatCount),
         None => Ok(0),
@@ -222,7 +224,6 @@ fn group<'a>(rest: &mut &'a str, names: &mut Vec<&'a str>) -> Result<&'static st
                     .chars()
                     .all(|it| it.is_ascii_alphanumeric() || it == '_')
         };
-
         let name = take_until(rest, ">")
             .filter(is_valid)
             .ok_or(PatternError::InvalidCaptureName)?;
@@ -252,7 +253,7 @@ fn group<'a>(rest: &mut &'a str, names: &mut Vec<&'a str>) -> Result<&'static st
     }
 
     match (
-        take(rest),
+        next_char(rest),
         set.contains('i'),
         cleared.is_some_and(|cleared| cleared.contains('i')),
     ) {
@@ -276,7 +277,7 @@ fn escaped_class(rest: &mut &str) -> Result<Option<String>, PatternError> {
         return Ok(None);
     };
 
-    take(rest);
+    next_char(rest);
     let mut is_negated = letter.is_ascii_uppercase();
     let class = match letter.to_ascii_lowercase() {
         'd' => "[:digit:]".to_owned(),
@@ -285,10 +286,9 @@ fn escaped_class(rest: &mut &str) -> Result<Option<String>, PatternError> {
         _ => {
             let braced = skip(rest, "{").then(|| take_until(rest, "}").map(str::to_owned));
             let name = braced
-                .unwrap_or_else(|| take(rest).map(String::from))
+                .unwrap_or_else(|| next_char(rest).map(String::from))
                 .ok_or(PatternError::InvalidRange)?;
             is_negated ^= name.starts_with('^');
-
             unicode_class(name.strip_prefix('^').unwrap_or(&name))?
         }
     };
@@ -299,8 +299,8 @@ fn escaped_class(rest: &mut &str) -> Result<Option<String>, PatternError> {
     )))
 }
 
-/// RE2 knows general categories by their short names, and scripts. `regex` would also take other properties, in any
-/// spelling.
+/// Translates the name of a Unicode class. RE2 knows general categories by their short names, and scripts. `regex`
+/// would also accept other properties, in any spelling.
 fn unicode_class(name: &str) -> Result<String, PatternError> {
     match name.as_bytes() {
         b"Any" => Ok(r"\p{Any}".to_owned()),
@@ -324,11 +324,11 @@ fn unicode_class(name: &str) -> Result<String, PatternError> {
 /// The character that the text after a backslash stands for.
 fn escaped_character(rest: &mut &str) -> Result<char, PatternError> {
     let is_octal = |text: &str| text.starts_with(|next: char| next.is_digit(8));
-    let (digits, radix) = match take(rest).ok_or(PatternError::TrailingBackslash)? {
-        // A back reference must not pass for an octal number.
+    let (digits, radix) = match next_char(rest).ok_or(PatternError::TrailingBackslash)? {
+        // A back reference must not be mistaken for an octal number.
         first @ '0'..='7' if first == '0' || is_octal(rest) => {
             let further =
-                std::iter::from_fn(|| is_octal(rest).then(|| take(rest)).flatten()).take(2);
+                std::iter::from_fn(|| is_octal(rest).then(|| next_char(rest)).flatten()).take(2);
             (std::iter::once(first).chain(further).collect(), 8)
         }
         'x' if skip(rest, "{") => (
@@ -338,7 +338,7 @@ fn escaped_character(rest: &mut &str) -> Result<char, PatternError> {
             16,
         ),
         'x' => (
-            [take(rest), take(rest)]
+            [next_char(rest), next_char(rest)]
                 .into_iter()
                 .collect::<Option<String>>()
                 .ok_or(PatternError::InvalidEscape)?,
@@ -390,7 +390,6 @@ fn class(rest: &mut &str) -> Result<String, PatternError> {
             } else {
                 first
             };
-
             if last < first {
                 return Err(PatternError::InvalidRange);
             }
@@ -405,7 +404,7 @@ fn class(rest: &mut &str) -> Result<String, PatternError> {
 }
 
 fn class_character(rest: &mut &str) -> Result<char, PatternError> {
-    match take(rest).ok_or(PatternError::MissingBracket)? {
+    match next_char(rest).ok_or(PatternError::MissingBracket)? {
         '\\' => escaped_character(rest),
         other => Ok(other),
     }

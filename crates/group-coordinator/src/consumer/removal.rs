@@ -22,40 +22,38 @@ pub(crate) fn leave(
     effects: &mut GroupEffects,
 ) -> Vec<MemberResponse> {
     let mut leaving = Vec::new();
-    let responses = members.into_iter().map(
-        |MemberIdentity {
-             member_id,
-             group_instance_id,
-             reason,
-         }| {
-            let found = match group_instance_id.as_deref() {
-                Some(instance_id) if member_id.is_empty() => draft
-                    .group
-                    .static_member(instance_id)
-                    .ok_or(ErrorCode::UnknownMemberId),
-                instance_id => draft
-                    .group
-                    .find_member(&member_id, instance_id)
-                    .map_err(ErrorCode::from),
-            };
+    let mut responses = Vec::with_capacity(members.len());
+    for MemberIdentity {
+        member_id,
+        group_instance_id,
+        reason,
+    } in members
+    {
+        let found = match group_instance_id.as_deref() {
+            Some(instance_id) if member_id.is_empty() => draft
+                .group
+                .static_member(instance_id)
+                .ok_or(ErrorCode::UnknownMemberId),
+            instance_id => draft
+                .group
+                .find_member(&member_id, instance_id)
+                .map_err(ErrorCode::from),
+        };
+        if let Ok(id) = found {
+            let cause = draft
+                .group
+                .cause_of(RebalanceReason::Left, id)
+                .with_client_reason(reason.as_deref());
+            leaving.push((Arc::clone(id), cause));
+        }
 
-            if let Ok(id) = found {
-                let cause = draft
-                    .group
-                    .cause_of(RebalanceReason::Left, id)
-                    .with_client_reason(reason.as_deref());
-                leaving.push((Arc::clone(id), cause));
-            }
+        responses.push(MemberResponse {
+            member_id,
+            group_instance_id,
+            error_code: found.err().unwrap_or(ErrorCode::None).code(),
+        });
+    }
 
-            MemberResponse {
-                member_id,
-                group_instance_id,
-                error_code: found.err().unwrap_or(ErrorCode::None).code(),
-            }
-        },
-    );
-
-    let responses = responses.collect();
     draft.remove_members(leaving, effects);
     responses
 }

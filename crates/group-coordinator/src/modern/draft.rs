@@ -83,6 +83,7 @@ impl<G: ModernGroup> Draft<'_, G> {
 
     /// Writes the tombstones of a member.
     pub(crate) fn erase_member(&mut self, id: &Arc<str>) {
+        // Remember how large the target was, so that `admit_target` does not charge for the same partitions again.
         if self.memory.is_limited()
             && let Some(sessions) = self.sessions.get_mut(self.group.id())
         {
@@ -109,15 +110,13 @@ impl<G: ModernGroup> Draft<'_, G> {
 
         let number = self.group.epoch().number.saturating_add(1);
         let metadata_hash = self.metadata_hash();
-        let own = &self.group.epoch().rebalances;
 
         // A new group continues the history of the one that it replaces.
-        let mut rebalances = self
-            .former
-            .filter(|_| own.is_empty())
-            .map_or(own, Group::rebalances)
-            .clone();
-
+        let own = &self.group.epoch().rebalances;
+        let mut rebalances = match self.former {
+            Some(former) if own.is_empty() => former.rebalances().clone(),
+            _ => own.clone(),
+        };
         if self.memory.is_scarce() {
             rebalances.clear();
         }
@@ -132,7 +131,6 @@ impl<G: ModernGroup> Draft<'_, G> {
                 rebalances,
             },
         );
-
         self.write(record);
     }
 
@@ -223,7 +221,7 @@ impl<G: ModernGroup> Draft<'_, G> {
         self.sessions.get(self.group.id())?.members.get(member_id)
     }
 
-    /// The group, and its sessions for a change.
+    /// The group, and mutable access to its sessions.
     pub(crate) fn group_and_sessions(&mut self) -> (&G, &mut GroupSessions) {
         (
             &self.group,
@@ -245,7 +243,6 @@ impl<G: ModernGroup> Draft<'_, G> {
         let (group, sessions) = self.group_and_sessions();
         let session = sessions.of(id, now);
         session.expires_at = now + timeout;
-
         if session.pending_step.map(|(step, _)| step) != step {
             session.pending_step = step.map(|step| (step, now + group.rebalance_timeout(id)));
         }
@@ -274,7 +271,6 @@ impl<G: ModernGroup> Draft<'_, G> {
                 if let Some(wait) = next_target {
                     // The wall clock counts whole milliseconds.
                     let due = self.now.instant + wait + Duration::from_millis(1);
-
                     if !former.needs_target() {
                         sessions.wake_ending_before(due + TARGET_DELAY_MAX);
                     }
@@ -293,7 +289,6 @@ impl<G: ModernGroup> Draft<'_, G> {
             if self.metadata == MetadataRefresh::Done {
                 effects.when_committed(GroupCompletion::MetadataRefreshed { group_id });
             }
-
             if self.may_be_split {
                 effects.allow_split();
             }

@@ -20,8 +20,8 @@ pub(crate) struct GroupEpoch {
     pub(crate) number: i32,
     /// The hash of the subscribed topics at the start of the epoch.
     pub(crate) metadata_hash: i64,
-    /// Why this epoch and the ones before it began. It is not stored in the log, but it travels with the record, so
-    /// that it lacks the epochs that could not be written.
+    /// Why this epoch and the ones before it began. The history is not stored in the log, but it travels with the
+    /// record, so that it lacks the epochs that could not be written.
     pub(crate) rebalances: RebalanceHistory,
 }
 
@@ -38,7 +38,7 @@ impl GroupEpoch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AssignmentEpoch {
     pub(crate) number: i32,
-    /// When it was computed, in milliseconds since 1970. With 0, the next target may be computed at once.
+    /// When the target was computed, in milliseconds since 1970. With 0, the next one may be computed at once.
     pub(crate) timestamp_ms: i64,
 }
 

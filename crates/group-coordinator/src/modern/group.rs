@@ -22,53 +22,75 @@ use crate::records::GroupRecord;
 pub(crate) trait ModernGroup: Clone + 'static {
     /// The name of the type, as ListGroups and error messages have it.
     const TYPE: &'static str;
+
     /// A record of this type of group, without the group's id.
     type Record;
+
     /// The target of one member.
     type Assignment: PartialEq;
+
     /// An estimate of the memory of one assigned partition or task, in bytes.
     const ASSIGNED_BYTES: usize;
 
     /// A group without records.
     fn new(id: Arc<str>) -> Self;
-    /// The group, if it is of this type.
+
+    /// Returns `group` if it is of this type.
     fn of(group: &Group) -> Option<&Self>;
+
     /// The effective settings of a group of this type.
     fn settings(cluster: &dyn ClusterView, id: &str) -> GroupSettings;
+
     /// The maximum number of members.
     fn size_max(config: &GroupCoordinatorConfig) -> usize;
+
     /// The number of partitions or tasks in the target of one member.
     fn assigned_count(target: &Self::Assignment) -> usize;
 
     fn id(&self) -> &Arc<str>;
+
     fn epoch(&self) -> &GroupEpoch;
+
     fn target_assignment(&self) -> &TargetAssignment<Self::Assignment>;
+
     /// The topics whose metadata the group follows.
     fn subscribed_topics(&self) -> &NameCounts;
+
     fn member_count(&self) -> usize;
+
     /// The group's own copy of a member's id, if it has the member.
     fn member_id(&self, member_id: &str) -> Option<&Arc<str>>;
+
     /// The id of the member that has an instance id.
     fn static_member(&self, instance_id: &str) -> Option<&Arc<str>>;
+
     /// Whether a member still has to give up a part of its assignment.
     fn has_pending_revocation(&self, member_id: &str) -> bool;
+
     /// The number of partitions that a topic has according to the target assignment.
     fn assigned_partition_count(&self, topic: &KnownTopic) -> i32;
+
     /// A cause of a rebalance for which a member is responsible.
     fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause;
 
     fn epoch_record(&self, epoch: GroupEpoch) -> Self::Record;
+
     fn assignment_epoch_record(epoch: AssignmentEpoch) -> Self::Record;
+
     fn target_record(member_id: Arc<str>, target: Self::Assignment) -> Self::Record;
+
     /// The tombstones of a member's current assignment, target and metadata, in this order, which Kafka's loader
     /// expects.
     fn member_tombstones(member_id: &Arc<str>) -> [Self::Record; 3];
+
     /// Adds the group's id to a record.
     fn log_record(&self, record: Self::Record) -> GroupRecord;
+
     fn apply(&mut self, record: &Self::Record);
 
     /// The time within which a member has to take a step of a rebalance.
     fn rebalance_timeout(&self, member_id: &str) -> Duration;
+
     /// Wakes the held heartbeats of the members that `records` concern, which have turned `former` into this group.
     fn wake_affected_members(
         &self,

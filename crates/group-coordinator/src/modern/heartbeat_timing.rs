@@ -33,7 +33,7 @@ pub(crate) enum HeartbeatKind {
     /// A complete request, as clients send after an error, or the first one at this coordinator. The interval that the
     /// client knows is uncertain, and a repetition must get an equal response.
     Recovery,
-    /// The time since the previous heartbeat, and the interval in its response.
+    /// A routine heartbeat, with the time since the previous one and the interval in that one's response.
     Regular {
         elapsed: Duration,
         announced: Duration,
@@ -70,7 +70,6 @@ impl HeartbeatTiming {
     /// The interval for the response. Never longer than the configured one.
     pub(crate) fn interval(&self) -> Duration {
         let configured = self.settings.heartbeat_interval;
-
         if !self.holds_heartbeats || !self.is_waiting() || self.joins_classic_members() {
             return configured;
         }
@@ -109,12 +108,16 @@ impl HeartbeatTiming {
                 / 2,
         );
 
-        let until_change = self.next_target.filter(|_| !self.awaits_partitions);
-
+        let until_change = if self.awaits_partitions {
+            None
+        } else {
+            self.next_target
+        };
         if self.is_waiting() {
             hold = hold.min(until_change.unwrap_or_default() + WAITING_INTERVAL - MARGIN_MIN);
         }
 
-        (hold > until_change.map_or(Duration::ZERO, |wait| wait + TARGET_DELAY_MAX)).then_some(hold)
+        let shortest = until_change.map_or(Duration::ZERO, |wait| wait + TARGET_DELAY_MAX);
+        (hold > shortest).then_some(hold)
     }
 }

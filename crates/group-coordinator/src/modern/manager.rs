@@ -20,15 +20,15 @@ use crate::context::Context;
 use crate::groups::Groups;
 use crate::inputs::GroupTimer;
 
-/// The pause before a removal is repeated, in case its records could not be written.
+/// The delay before a removal is repeated, in case its records could not be written.
 const REMOVAL_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A deadline that a member has missed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum MissedDeadline {
-    /// The end of its session.
+    /// The end of the member's session.
     Session,
-    /// The end of its rebalance timeout.
+    /// The end of the member's rebalance timeout.
     Step(RebalanceReason),
 }
 
@@ -36,7 +36,7 @@ pub(crate) enum MissedDeadline {
 /// them.
 #[derive(Debug)]
 pub(crate) struct ModernGroupManager<G> {
-    /// By group id.
+    /// The sessions of each group, by group id.
     sessions: BTreeMap<Arc<str>, GroupSessions>,
     topic_hashes: TopicHashes,
     heartbeat_count: u64,
@@ -114,7 +114,6 @@ impl<G: ModernGroup> ModernGroupManager<G> {
     ) -> Option<Duration> {
         let sessions = self.sessions.get_mut(group_id)?;
         let settings = sessions.metadata.as_ref()?.current_settings()?;
-
         let session = sessions.members.get_mut(member_id)?;
         if session.settled != Some((member_epoch, sessions.revision)) {
             return None;
@@ -135,6 +134,7 @@ impl<G: ModernGroup> ModernGroupManager<G> {
     ) -> Option<MissedDeadline> {
         let sessions = self.sessions.get_mut(group_id)?;
         let now = context.now.instant;
+
         let group = groups.get(group_id).and_then(G::of);
         let Some(group) = group.filter(|group| group.has_member(member_id)) else {
             sessions.members.remove(member_id);
@@ -163,6 +163,7 @@ impl<G: ModernGroup> ModernGroupManager<G> {
             }
         };
 
+        // The timer fires again in case the records of the removal are not written.
         let timer = GroupTimer::MemberDeadline {
             group_id: Arc::clone(group_id),
             member_id: Arc::clone(member_id),
@@ -176,10 +177,8 @@ impl<G: ModernGroup> ModernGroupManager<G> {
 
     /// Wakes a held heartbeat to compute the target assignment that a group has been waiting for.
     pub(crate) fn assignment_interval_ended(&mut self, groups: &Groups, group_id: &str) {
-        if groups
-            .get(group_id)
-            .and_then(G::of)
-            .is_some_and(G::needs_target)
+        let group = groups.get(group_id).and_then(G::of);
+        if group.is_some_and(G::needs_target)
             && let Some(sessions) = self.sessions.get_mut(group_id)
         {
             sessions.wake_any();

@@ -13,7 +13,7 @@ use crate::cluster_view::{ClusterView, KnownTopic, MetadataChange};
 pub(crate) struct TopicHashes(BTreeMap<TopicName, u64>);
 
 impl TopicHashes {
-    /// The hash of those of the sorted `names` that exist, or 0 if none does.
+    /// The hash of the topics with the sorted `names` that exist, or 0 if none does.
     pub(crate) fn of_all<'a>(
         &mut self,
         names: impl Iterator<Item = &'a str>,

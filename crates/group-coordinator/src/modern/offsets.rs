@@ -9,8 +9,10 @@ use crate::offsets::fetch::Fetch;
 /// A modern group whose members commit offsets.
 pub(crate) trait CommittingGroup: ModernGroup {
     fn member_epoch(&self, member_id: &str) -> i32;
+
     /// Whether a member uses the classic protocol, in which its epoch is a generation.
     fn is_classic(&self, member_id: &str) -> bool;
+
     /// The epoch in which a partition was assigned to a member, if the member still has it.
     fn assigned_since(&self, member_id: &str, topic: &CommitTopic, partition: i32) -> Option<i32>;
 
@@ -41,7 +43,6 @@ pub(crate) trait CommittingGroup: ModernGroup {
                     .is_some_and(|since| since <= epoch)
             })
         };
-
         let known = self.member_epoch(id);
         if epoch == known || (epoch < known && commit.topics.iter().all(has_kept)) {
             return Ok(());
@@ -55,7 +56,7 @@ pub(crate) trait CommittingGroup: ModernGroup {
         })
     }
 
-    /// A fetch that names a member needs its exact epoch.
+    /// Whether the sender of a fetch may read the offsets. A fetch that names a member needs its exact epoch.
     fn validate_fetch(&self, fetch: &Fetch) -> Result<(), ErrorCode> {
         let id = match &fetch.member_id {
             None if fetch.member_epoch < 0 => return Ok(()),

@@ -29,7 +29,9 @@ pub(crate) fn replace<V>(
     let former = map.get(key).cloned();
     match value {
         Some(value) => map.insert_mut(Arc::clone(key), Arc::clone(value)),
-        None => drop(map.remove_mut(key)),
+        None => {
+            map.remove_mut(key);
+        }
     }
     former
 }

@@ -1,7 +1,7 @@
 //! The sessions of the members of a group: their deadlines, and their held heartbeats.
 //!
-//! Sessions change with a decision, whose records may then fail to be written. So there may be some of members that the
-//! group lacks; their timers remove them.
+//! Sessions change with a decision, whose records may then fail to be written. So there may be sessions of members that
+//! the group lacks; their timers remove them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +19,11 @@ use crate::inputs::GroupTimer;
 /// Something that a member has to do within its rebalance timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RebalanceStep {
+    /// Give up the partitions or tasks that are being revoked.
     Revoke,
-    /// For the classic members of a consumer group.
+    /// Send a JoinGroup. Only the classic members of a consumer group have this step.
     Join,
-    /// For the classic members of a consumer group.
+    /// Send a SyncGroup. Only the classic members of a consumer group have this step.
     Sync,
 }
 
@@ -67,7 +68,6 @@ impl Session {
             .map_or(self.expires_at, |(_, at)| at.min(self.expires_at));
         if self.timer_at.is_none_or(|at| at > due) {
             self.timer_at = Some(due);
-
             let timer = GroupTimer::MemberDeadline {
                 group_id: Arc::clone(group_id),
                 member_id: Arc::clone(member_id),
@@ -138,13 +138,19 @@ impl GroupSessions {
     }
 
     pub(crate) fn wake(&mut self, member_id: &str) {
-        self.members.get_mut(member_id).map(Session::wake);
+        if let Some(session) = self.members.get_mut(member_id) {
+            session.wake();
+        }
     }
 
-    /// As in Kafka, only a heartbeat refreshes the metadata and computes a target. A held one serves as well as a new
-    /// one.
+    /// Wakes one held heartbeat, if there is any. As in Kafka, only a heartbeat refreshes the metadata and computes a
+    /// target, and a held one serves as well as a new one.
     pub(crate) fn wake_any(&mut self) {
-        self.members.values_mut().any(Session::wake);
+        for session in self.members.values_mut() {
+            if session.wake() {
+                break;
+            }
+        }
     }
 
     /// Wakes the heartbeats whose hold ends before a time, so that their members learn when to come back.
@@ -182,7 +188,7 @@ impl GroupSessions {
             .collect()
     }
 
-    /// An estimate of their memory in bytes. The id of a member that has left is only here.
+    /// An estimate of the memory of the sessions, in bytes. The id of a member that has left is only here.
     pub(crate) fn memory_bytes(&self) -> usize {
         tree_bytes::<Arc<str>, Session>(self.members.len())
             + self.members.keys().map(|id| text_bytes(id)).sum::<usize>()

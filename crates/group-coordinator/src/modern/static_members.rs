@@ -38,7 +38,7 @@ impl StaticMembers {
         }
     }
 
-    /// An estimate of their memory in bytes.
+    /// An estimate of the memory of the map, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.0
             .keys()

@@ -23,18 +23,20 @@ impl NameCounts {
     pub(crate) fn add(&mut self, names: impl IntoIterator<Item = impl AsRef<str>>, change: isize) {
         for name in names {
             let name = name.as_ref();
-            match self
+            let count = self
                 .of(name)
                 .checked_add_signed(change)
-                .expect("only counted names are taken out")
-            {
-                0 => drop(self.0.remove_mut(name)),
+                .expect("only counted names are taken out");
+            match count {
+                0 => {
+                    self.0.remove_mut(name);
+                }
                 count => self.0.insert_mut(name.to_owned(), count),
             }
         }
     }
 
-    /// An estimate of their memory in bytes.
+    /// An estimate of the memory of the names, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.names()
             .map(|name| SHARED_ENTRY_BYTES + text_bytes(name))

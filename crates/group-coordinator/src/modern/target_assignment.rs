@@ -26,7 +26,7 @@ impl<A> TargetAssignment<A> {
         }
     }
 
-    /// `None` for a member that has joined since the target was computed.
+    /// The target of a member, or `None` if it has joined since the targets were computed.
     pub(crate) fn of(&self, member_id: &str) -> Option<&A> {
         self.members.get(member_id).map(|target| &**target)
     }
@@ -45,7 +45,9 @@ impl<A> TargetAssignment<A> {
             Some(target) => self
                 .members
                 .insert_mut(Arc::clone(member_id), Arc::clone(target)),
-            None => drop(self.members.remove_mut(member_id)),
+            None => {
+                self.members.remove_mut(member_id);
+            }
         }
     }
 
@@ -56,7 +58,7 @@ impl<A> TargetAssignment<A> {
         interval.saturating_sub(u64::try_from(age_ms).map_or(Duration::MAX, Duration::from_millis))
     }
 
-    /// An estimate of its memory in bytes. `target_bytes` tells what the target of one member points to.
+    /// An estimate of the memory of all targets, in bytes. `target_bytes` returns the heap memory of one of them.
     pub(crate) fn memory_bytes(&self, target_bytes: impl Fn(&A) -> usize) -> usize {
         self.members
             .iter()
@@ -73,7 +75,6 @@ impl TargetAssignment<Partitions> {
             .members
             .values()
             .filter_map(|target| target.range(all.clone()).next_back());
-
         highest
             .map(|(_, index)| index.0.saturating_add(1))
             .max()

@@ -19,7 +19,7 @@ const EXAMINED_TOPICS_MAX: usize = 16;
 #[derive(Debug)]
 pub(crate) struct KnownMetadata {
     settings: GroupSettings,
-    /// The changes since then. They do not pile up, because a group without heartbeats loses its members.
+    /// The changes since the last refresh. They do not pile up, because a group without heartbeats loses its members.
     changes: Vec<Arc<MetadataChange>>,
     /// Whether a change of the ACLs may show further topics that an expression matches.
     has_hidden_matches: bool,
@@ -70,6 +70,7 @@ impl<G: ModernGroup> Draft<'_, G> {
             .sessions
             .get(self.group.id())
             .and_then(|sessions| sessions.metadata.as_ref());
+        // Other ACLs may reveal matches that were hidden, so all topics have to be looked at again.
         let known = known.filter(|known| {
             !(known.has_hidden_matches && known.changes.iter().any(|change| change.acls))
         });
@@ -95,7 +96,6 @@ impl<G: ModernGroup> Draft<'_, G> {
                 .flatten()
                 .any(|group| group.subscribed_topics().of(name) > 0)
         };
-
         let names = changes
             .iter()
             .flat_map(|change| &change.topics)
@@ -104,7 +104,7 @@ impl<G: ModernGroup> Draft<'_, G> {
 
         let reason = |name: &str| match self.cluster.topic(name) {
             None => RebalanceReason::TopicsDeleted,
-            // An outdated target does not tell what the topic was like.
+            // An outdated target does not show what the topic was like.
             Some(_) if self.group.needs_target() => RebalanceReason::TopicsChanged,
             Some(topic) => match self.group.assigned_partition_count(&topic) {
                 0 => RebalanceReason::TopicsCreated,
@@ -143,7 +143,6 @@ impl<G: ModernGroup> Draft<'_, G> {
 
         let settings = self.settings;
         let has_hidden_matches = self.has_hidden_matches;
-
         if self.metadata == MetadataRefresh::Done {
             sessions.metadata = Some(KnownMetadata {
                 settings,

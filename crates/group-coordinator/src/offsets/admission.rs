@@ -13,12 +13,12 @@ use crate::offsets::transactions::PendingOffset;
 
 type PartitionOffsets = BTreeMap<i32, CommittedOffset>;
 
-/// What the first committed offset of a group needs for that group.
+/// The memory that the first committed offset of a group needs for that group.
 pub(super) fn first_of_group_bytes(group_id: &str) -> usize {
     group_bytes(group_id) + tree_bytes::<TopicName, PartitionOffsets>(1)
 }
 
-/// What a group's first committed offset in a topic needs for that topic.
+/// The memory that a group's first committed offset in a topic needs for that topic.
 pub(super) fn first_of_topic_bytes(topic: &str) -> usize {
     text_bytes(topic) + tree_bytes::<i32, CommittedOffset>(1)
 }
@@ -27,22 +27,21 @@ pub(super) fn first_of_topic_bytes(topic: &str) -> usize {
 pub(super) struct OffsetAdmission<'a> {
     commit: &'a Commit,
     stored: Option<&'a PartitionOffsets>,
-    /// What the first offset needs for its topic and its group.
+    /// The memory that the first offset needs for its topic and its group.
     first_bytes: usize,
 }
 
 impl<'a> OffsetAdmission<'a> {
-    /// `offsets` are those that the group has.
+    /// Starts the admission for one topic. `offsets` are the committed offsets of the group.
     pub(super) fn new(commit: &'a Commit, offsets: Option<&'a Offsets>, topic: &str) -> Self {
         let stored = offsets
             .and_then(|offsets| offsets.topic(topic))
             .map(|(_, partitions)| partitions);
-        let mut first_bytes = 0;
 
+        let mut first_bytes = 0;
         if stored.is_none() {
             first_bytes += first_of_topic_bytes(topic);
         }
-
         if offsets.is_none() {
             first_bytes += first_of_group_bytes(&commit.group_id);
         }
@@ -58,6 +57,7 @@ impl<'a> OffsetAdmission<'a> {
     pub(super) fn admit(&mut self, partition: &CommitPartition, memory: &mut Allowance) -> bool {
         let is_member = self.commit.generation_id >= 0;
         let metadata_bytes = block_bytes(partition.metadata.len());
+
         let (growth, mut bytes) = match self
             .stored
             .and_then(|stored| stored.get(&partition.partition))
@@ -65,26 +65,22 @@ impl<'a> OffsetAdmission<'a> {
             Some(known) => {
                 let further_bytes =
                     metadata_bytes.saturating_sub(block_bytes(known.metadata.len()));
-                (
-                    if is_member || further_bytes == 0 {
-                        Growth::Running
-                    } else {
-                        Growth::New
-                    },
-                    further_bytes,
-                )
+                let growth = if is_member || further_bytes == 0 {
+                    Growth::Running
+                } else {
+                    Growth::New
+                };
+                (growth, further_bytes)
             }
             None => {
                 let bytes =
                     self.first_bytes + entry_bytes::<i32, CommittedOffset>() + metadata_bytes;
-                (
-                    if is_member {
-                        Growth::Joining
-                    } else {
-                        Growth::New
-                    },
-                    bytes,
-                )
+                let growth = if is_member {
+                    Growth::Joining
+                } else {
+                    Growth::New
+                };
+                (growth, bytes)
             }
         };
 

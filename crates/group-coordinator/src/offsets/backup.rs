@@ -1,7 +1,7 @@
 //! Committed offsets in the form in which they are backed up, and the records that restore them.
 //!
 //! A backup has no times, so a commit of the same offset does not change it. It has no leader epochs either: a client
-//! would take the earlier end of a restored epoch for a truncation.
+//! would mistake the earlier end of a restored epoch for a truncation.
 
 use bytes::Bytes;
 use dohle_model::Uuid;
@@ -14,7 +14,7 @@ use crate::records::GroupRecord;
 /// The offsets of one group in one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedOffsets {
-    /// The group.
+    /// The id of the group.
     pub group_id: String,
     /// The name of the topic.
     pub topic: String,
@@ -36,7 +36,7 @@ pub struct SavedOffset {
 }
 
 impl SavedOffsets {
-    /// Adds them to a backup.
+    /// Adds the offsets to a backup.
     pub fn encode(&self, writer: &mut Writer) {
         writer.string(&self.group_id, true);
         writer.string(&self.topic, true);
@@ -84,38 +84,28 @@ impl SavedOffsets {
         Ok(all)
     }
 
-    /// The keys and values for `__consumer_offsets` that commit them at `now_ms`, from which their retention counts.
+    /// The keys and values for `__consumer_offsets` that commit the offsets at `now_ms`. Their retention counts from
+    /// that time.
     pub fn to_records(&self, now_ms: i64) -> impl Iterator<Item = (Bytes, Bytes)> {
-        self.partitions.iter().cloned().map(
-            move |SavedOffset {
-                      topic_id,
-                      partition,
-                      offset,
-                      metadata,
-                  }| {
-                let committed = Some(CommittedOffset {
-                    offset,
-                    metadata,
+        self.partitions.iter().cloned().map(move |saved| {
+            let record = GroupRecord::Offset(OffsetRecord {
+                group_id: self.group_id.as_str().into(),
+                topic: self.topic.as_str().into(),
+                partition: saved.partition,
+                committed: Some(CommittedOffset {
+                    offset: saved.offset,
+                    metadata: saved.metadata,
                     commit_timestamp_ms: now_ms,
-                    topic_id,
+                    topic_id: saved.topic_id,
                     ..Default::default()
-                });
+                }),
+            });
 
-                let group_id = self.group_id.as_str().into();
-                let topic = self.topic.as_str().into();
-                let mut key = Writer::new();
-                let mut value = Writer::new();
-                GroupRecord::Offset(OffsetRecord {
-                    group_id,
-                    topic,
-                    partition,
-                    committed,
-                })
-                .encode(&mut key, &mut value);
-
-                (key.into_bytes(), value.into_bytes())
-            },
-        )
+            let mut key = Writer::new();
+            let mut value = Writer::new();
+            record.encode(&mut key, &mut value);
+            (key.into_bytes(), value.into_bytes())
+        })
     }
 }
 
@@ -131,7 +121,6 @@ impl OffsetManager {
                     offset: committed.offset,
                     metadata: committed.metadata.clone(),
                 });
-
                 SavedOffsets {
                     group_id: group_id.to_string(),
                     topic: topic.to_string(),

@@ -24,8 +24,8 @@ pub(crate) struct Commit {
     /// How long to keep the offsets, if the request specifies it (versions 2 to 4).
     pub(crate) retention_ms: Option<i64>,
     pub(crate) topics: Vec<CommitTopic>,
-    /// Since version 9 of OffsetCommit and version 6 of TxnOffsetCommit. Such a client understands
-    /// `STALE_MEMBER_EPOCH` and `GROUP_ID_NOT_FOUND` in place of `ILLEGAL_GENERATION`.
+    /// Whether the client understands `STALE_MEMBER_EPOCH` and `GROUP_ID_NOT_FOUND` in place of `ILLEGAL_GENERATION`
+    /// (since version 9 of OffsetCommit and version 6 of TxnOffsetCommit).
     pub(crate) knows_member_epochs: bool,
     /// The producer in whose transaction the offsets are committed, if any.
     pub(crate) transaction: Option<TransactionalProducer>,
@@ -91,7 +91,6 @@ impl OffsetManager {
             effects,
             ..
         } = context;
-
         if let Some(producer) = commit.transaction {
             effects.write_in_transaction(producer);
         }
@@ -106,6 +105,7 @@ impl OffsetManager {
                 .memory
                 .is_limited()
                 .then(|| OffsetAdmission::new(commit, offsets, name.as_str()));
+
             for partition in &topic.partitions {
                 if is_longer_than(&partition.metadata, metadata_length_max) {
                     refused.push((

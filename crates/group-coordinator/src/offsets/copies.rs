@@ -27,7 +27,7 @@ pub(crate) struct CopiedCommit {
 }
 
 impl OffsetManager {
-    /// The offsets in these topics that clients have committed since a time for each, and all their share partitions.
+    /// The offsets in `topics` that clients have committed since each topic's time, and all share partitions in them.
     pub(crate) fn own(&self, groups: &Groups, topics: &BTreeMap<TopicId, i64>) -> Vec<OwnOffset> {
         let is_own = |it: &CommittedOffset| {
             !it.is_copied
@@ -106,24 +106,21 @@ impl OffsetManager {
                     .filter(is_own)
                     .filter(|own| own.is_of_topic(topic.topic_id));
                 if own.is_some_and(|own| own.offset > copied.offset) {
-                    outcome = if copied.offset < 0 {
-                        outcome
-                    } else {
-                        AHEAD_OF_SOURCE
-                    };
+                    if copied.offset >= 0 {
+                        outcome = AHEAD_OF_SOURCE;
+                    }
                     return false;
                 }
 
                 if copied.offset < 0 {
-                    let deletion = |_| {
-                        tombstone(
-                            &commit.group_id.as_str().into(),
+                    if stored.is_some() {
+                        let group_id = commit.group_id.as_str().into();
+                        context.effects.records.push(tombstone(
+                            &group_id,
                             &topic.name,
                             copied.partition,
-                        )
-                    };
-
-                    context.effects.records.extend(stored.map(deletion));
+                        ));
+                    }
                     return false;
                 }
 
@@ -146,7 +143,6 @@ impl OffsetManager {
         }
 
         context.effects.allow_split();
-
         match self.commit_as(groups, context, &commit, true) {
             Ok(refused) => refused.first().map_or(outcome, |(_, _, code)| *code),
             Err(code) => code,

@@ -63,7 +63,6 @@ impl OffsetManager {
         }
 
         effects.allow_split();
-
         for (topic, partitions) in self.committed.topics_of(group_id) {
             for partition in partitions.keys() {
                 effects.append(tombstone(group.id(), topic, *partition));
@@ -107,6 +106,7 @@ impl OffsetManager {
         }
 
         effects.allow_split();
+
         let group_id = group.id();
         let mut response = OffsetDeleteResponse::default();
         for topic in request.topics {
@@ -127,7 +127,6 @@ impl OffsetManager {
                     || self
                         .pending
                         .contains(group_id, &topic.name, partition_index);
-
                 if code == ErrorCode::None && exists {
                     effects.append(tombstone(group_id, &name, partition_index));
                 }

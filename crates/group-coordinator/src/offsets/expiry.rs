@@ -37,8 +37,8 @@ impl OffsetManager {
             effects,
             ..
         } = context;
-
         effects.allow_split();
+
         let retention_ms = i64::try_from(config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
         for group in groups.iter() {
             let group_id = group.id();
@@ -47,22 +47,20 @@ impl OffsetManager {
                 let id = current_id(*cluster, topic);
                 let mirroring = id.and_then(|id| cluster.mirroring(TopicId(id)));
                 let is_just_copied = id.is_some_and(|id| just_copied.contains(&TopicId(id)));
+
                 for (partition, committed) in partitions {
                     // No member uses the offset of a deleted topic. It is kept as long as others, because the topic may
                     // return with a backup of the metadata.
                     let is_current = id.is_some_and(|id| committed.is_of_topic(id));
                     let unused_since = if is_current {
-                        group
-                            .unused_since_ms(topic, committed)
-                            .and_then(|since| match mirroring {
-                                None => Some(since),
-                                Some(Mirroring::Following) => {
-                                    is_just_copied.then(|| since.max(committed.commit_timestamp_ms))
-                                }
-                                Some(Mirroring::StoppedAt(stopped_at)) => {
-                                    Some(since.max(stopped_at))
-                                }
-                            })
+                        let since = group.unused_since_ms(topic, committed);
+                        since.and_then(|since| match mirroring {
+                            None => Some(since),
+                            Some(Mirroring::Following) => {
+                                is_just_copied.then(|| since.max(committed.commit_timestamp_ms))
+                            }
+                            Some(Mirroring::StoppedAt(stopped_at)) => Some(since.max(stopped_at)),
+                        })
                     } else {
                         Some(committed.commit_timestamp_ms)
                     };
@@ -72,7 +70,6 @@ impl OffsetManager {
                             Some(expires_at) => now_ms >= expires_at,
                             None => now_ms.saturating_sub(since) >= retention_ms,
                         });
-
                     if expired && !self.pending.contains(group_id, topic, *partition) {
                         effects.append(tombstone(group_id, topic, *partition));
                     } else {
@@ -86,7 +83,6 @@ impl OffsetManager {
                 || group.is_permanent()
                 || group.awaits_members()
                 || self.has_pending_offsets(group_id);
-
             if !in_use {
                 tracing::info!(%group_id, "removing an unused group");
                 effects.records.extend(group.tombstones());

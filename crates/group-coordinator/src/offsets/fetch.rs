@@ -18,7 +18,7 @@ pub(crate) struct Fetch {
     /// The sender, if it is a member of a consumer group.
     pub(crate) member_id: Option<String>,
     pub(crate) member_epoch: i32,
-    /// `None` for all offsets of the group.
+    /// The requested topics, or `None` for all offsets of the group.
     pub(crate) topics: Option<Vec<FetchTopic>>,
     /// Whether to withhold offsets that an open transaction may still change (KIP-447).
     pub(crate) require_stable: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Fetch {
 #[derive(Clone, Debug)]
 pub(crate) struct FetchTopic {
     pub(crate) name: String,
-    /// Zero if the request identifies the topic by name.
+    /// The id of the topic; zero if the request identifies the topic by name.
     pub(crate) topic_id: Uuid,
     pub(crate) partitions: Vec<i32>,
     /// The reason why the topic is not looked up, if any.
@@ -54,7 +54,6 @@ impl OffsetManager {
         }
 
         let offsets = self.committed.of_group(&fetch.group_id);
-
         let offset_of = |topic: &str, partition: i32, committed: Option<&CommittedOffset>| {
             if fetch.require_stable && self.pending.contains(&fetch.group_id, topic, partition) {
                 partition_without_offset(partition, ErrorCode::UnstableOffsetCommit)
@@ -140,7 +139,7 @@ impl OffsetManager {
     }
 }
 
-/// The id of the topic that has this name now. It tells to which of several topics of one name an offset belongs.
+/// The id of the topic that has this name now. It shows to which of several topics of one name an offset belongs.
 pub(super) fn current_id(cluster: &dyn ClusterView, topic: &str) -> Option<Uuid> {
     cluster.topic(topic).map(|known| known.id.0)
 }

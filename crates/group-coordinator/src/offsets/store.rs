@@ -22,7 +22,7 @@ pub(crate) struct CommittedOffset {
     pub(crate) expire_timestamp_ms: Option<i64>,
     /// The topic's id; zero if unknown.
     pub(crate) topic_id: Uuid,
-    /// Whether a mirror has copied it, and no client has committed it here.
+    /// Whether a mirror has copied the offset, and no client has committed it here.
     pub(crate) is_copied: bool,
     /// Offset of the record in `__consumer_offsets`; -1 until it is appended.
     pub(crate) record_offset: i64,
@@ -180,7 +180,7 @@ impl GroupOffsets {
         }
     }
 
-    /// An estimate of their memory in bytes.
+    /// An estimate of the memory of the offsets, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let topic_bytes = |(name, partitions): (&TopicName, &BTreeMap<i32, CommittedOffset>)| {
             let metadata = partitions

@@ -75,19 +75,16 @@ impl PendingTransactions {
         self.0.values().flatten()
     }
 
-    /// An estimate of their memory in bytes.
+    /// An estimate of the memory of the pending offsets, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let lists = self.0.values().map(|pending| {
             entry_bytes::<i64, Vec<PendingOffset>>()
                 + block_bytes(pending.capacity() * size_of::<PendingOffset>())
         });
-
-        lists
-            .chain(
-                self.iter()
-                    .map(|offset| block_bytes(offset.committed.metadata.len())),
-            )
-            .sum()
+        let metadata = self
+            .iter()
+            .map(|offset| block_bytes(offset.committed.metadata.len()));
+        lists.chain(metadata).sum()
     }
 }
 

@@ -32,19 +32,19 @@ impl OffsetManager {
                 records.extend(partitions.iter().filter_map(|(&partition, stored)| {
                     let truncations = truncations.get(&(TopicId(id), PartitionIndex(partition)))?;
                     let end = Truncation::end_since(truncations, stored.commit_timestamp_ms)?.0;
-                    (stored.offset > end).then(|| {
-                        let committed = Some(CommittedOffset {
+                    if stored.offset <= end {
+                        return None;
+                    }
+
+                    Some(OffsetRecord {
+                        group_id: Arc::clone(group_id),
+                        topic: topic.clone(),
+                        partition,
+                        committed: Some(CommittedOffset {
                             offset: end,
                             leader_epoch: None,
                             ..stored.clone()
-                        });
-
-                        OffsetRecord {
-                            group_id: Arc::clone(group_id),
-                            topic: topic.clone(),
-                            partition,
-                            committed,
-                        }
+                        }),
                     })
                 }));
             }

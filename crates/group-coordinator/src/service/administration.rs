@@ -34,7 +34,6 @@ impl GroupCoordinator {
                 reports_missing_group,
                 responder,
             };
-
             match self.request(&group_id, describe).await {
                 Ok(group) => group,
                 Err(error) => DescribedGroup {
@@ -64,7 +63,6 @@ impl GroupCoordinator {
             types: request.types_filter.clone(),
             responder,
         };
-
         match self.list_all(list).await {
             Ok(groups) => ListGroupsResponse {
                 groups,
@@ -178,14 +176,12 @@ impl GroupCoordinator {
                 .delete_group(&group_id, persister)
                 .await
                 .unwrap_or_else(ErrorCode::from);
-
             DeletableGroupResult {
                 group_id,
                 error_code: code.code(),
                 error_message: None,
             }
         });
-
         DeleteGroupsResponse {
             results: join_all(deletions).await,
             ..DeleteGroupsResponse::default()

@@ -43,15 +43,10 @@ impl GroupCoordinator {
         } else {
             let group_id = request.group_id.clone();
             let join = self.join_of(info, request);
-            match self
-                .request(&group_id, |responder| {
-                    GroupRequest::Join(Box::new(join), responder)
-                })
+            let request = |responder| GroupRequest::Join(Box::new(join), responder);
+            self.request(&group_id, request)
                 .await
-            {
-                Ok(response) => response,
-                Err(error) => join_error("", error.error_code()),
-            }
+                .unwrap_or_else(|error| join_error("", error.error_code()))
         };
 
         // The field is nullable since version 7, which also treats an empty name as null.
@@ -118,7 +113,6 @@ impl GroupCoordinator {
         {
             return sync_error(ErrorCode::InconsistentGroupProtocol);
         }
-
         if request.group_id.is_empty() {
             return sync_error(ErrorCode::InvalidGroupId);
         }
@@ -133,7 +127,6 @@ impl GroupCoordinator {
                 )
             })
             .collect();
-
         let group_id = request.group_id.clone();
         let sync = Sync {
             group_id: request.group_id,
@@ -145,15 +138,10 @@ impl GroupCoordinator {
             assignments,
         };
 
-        match self
-            .request(&group_id, |responder| {
-                GroupRequest::Sync(Box::new(sync), responder)
-            })
+        let request = |responder| GroupRequest::Sync(Box::new(sync), responder);
+        self.request(&group_id, request)
             .await
-        {
-            Ok(response) => response,
-            Err(error) => sync_error(error.error_code()),
-        }
+            .unwrap_or_else(|error| sync_error(error.error_code()))
     }
 
     /// Heartbeat, versions 0 to 4. While the group's partition is loading, every heartbeat succeeds, so that members
@@ -179,7 +167,6 @@ impl GroupCoordinator {
                     Err(error) => error.error_code(),
                 },
             };
-
             HeartbeatResponse {
                 error_code: code.code(),
                 ..HeartbeatResponse::default()
@@ -198,7 +185,6 @@ impl GroupCoordinator {
             error_code: code.code(),
             ..LeaveGroupResponse::default()
         };
-
         if request.group_id.is_empty() {
             return refuse(ErrorCode::InvalidGroupId);
         }

@@ -43,7 +43,6 @@ impl GroupCoordinator {
             visible_topics: visible,
             ..
         } = info;
-
         let mut heartbeat = Box::new(Heartbeat {
             request,
             client_id,
@@ -52,6 +51,8 @@ impl GroupCoordinator {
             resumes: None,
         });
 
+        // Each time that a held heartbeat is woken, the shard decides it again. An assignment in a response that was
+        // held back is carried over to the next one.
         let mut interruption = pin!(interruption);
         let mut unsent_assignment = None;
         loop {
@@ -62,7 +63,6 @@ impl GroupCoordinator {
                     GroupRequest::ConsumerHeartbeat(heartbeat, responder)
                 })
                 .await;
-
             let HeartbeatReply { mut response, hold } = match flatten(reply) {
                 Ok(reply) => reply,
                 Err(error) => return error.into_response(),
@@ -81,7 +81,10 @@ impl GroupCoordinator {
             tokio::select! {
                 biased;
                 // The end of the shard wakes the heartbeat as well.
-                _ = wakeup => (heartbeat, unsent_assignment) = (resumption, response.assignment),
+                _ = wakeup => {
+                    heartbeat = resumption;
+                    unsent_assignment = response.assignment;
+                }
                 () = &mut interruption => return response,
                 () = sleep_until(until) => return response,
             }
@@ -104,7 +107,6 @@ impl GroupCoordinator {
                     .await;
                 flatten(reply)
             };
-
             described.unwrap_or_else(|GroupError { code, message }| DescribedGroup {
                 group_id,
                 error_code: code.code(),
@@ -132,7 +134,9 @@ impl GroupCoordinator {
         let reports: Vec<_> = runtime.partitions().into_iter().map(report).collect();
 
         // A shard that is loading or gone has nothing that could be outdated.
-        async move { drop(join_all(reports).await) }
+        async move {
+            join_all(reports).await;
+        }
     }
 }
 
@@ -179,17 +183,13 @@ fn validate(
         ),
         (epoch < STATIC_LEAVE_EPOCH, "MemberEpoch is invalid."),
     ];
-
     if let Some((_, message)) = checks.into_iter().find(|(applies, _)| *applies) {
         return Err(GroupError::new(ErrorCode::InvalidRequest, message));
     }
 
     let names = || assignors.iter().map(|assignor| assignor.name());
-    match request
-        .server_assignor
-        .as_ref()
-        .filter(|asked| !names().any(|name| name == *asked))
-    {
+    let asked = request.server_assignor.as_ref();
+    match asked.filter(|asked| !names().any(|name| name == *asked)) {
         None => Ok(()),
         Some(asked) => {
             let supported = names().collect::<Vec<_>>().join(", ");

@@ -54,7 +54,6 @@ impl GroupCoordinator {
                 committed_leader_epoch: partition.committed_leader_epoch,
                 committed_metadata: partition.committed_metadata,
             };
-
         let topics = request
             .topics
             .into_iter()
@@ -63,7 +62,6 @@ impl GroupCoordinator {
                 topic_id: topic.topic_id,
                 partitions: topic.partitions.into_iter().map(partition_of).collect(),
             });
-
         let commit = OffsetCommitRequest {
             group_id: request.group_id,
             generation_id_or_member_epoch: request.generation_id_or_member_epoch,
@@ -73,6 +71,7 @@ impl GroupCoordinator {
             ..OffsetCommitRequest::default()
         };
 
+        // The commit takes the way of an OffsetCommit, with the producer added.
         let equivalent_version = if api_version >= 6 {
             OFFSET_COMMIT_BY_ID
         } else {
@@ -192,7 +191,6 @@ impl GroupCoordinator {
             topics: Vec::with_capacity(request.topics.len()),
             ..Default::default()
         };
-
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let resolved = if uses_topic_ids {
@@ -224,7 +222,6 @@ impl GroupCoordinator {
                     }
                     Ok(_) => ErrorCode::None,
                 };
-
                 answers.push(OffsetCommitResponsePartition {
                     partition_index: partition.partition_index,
                     error_code: code.code(),

@@ -1,4 +1,4 @@
-//! Takes the offsets that the coordinator of a mirror has read at the source.
+//! Stores the offsets that the coordinator of a mirror has read at the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::share::persister::SharePersister;
 
 impl GroupCoordinator {
     /// Gives groups the offsets that they have at the source of a mirror, and writes only those that differ. A shard
-    /// asks `mirrored` as it decides, so that no offset passes a stop in a queue. The offset -1 deletes one.
+    /// asks `mirrored` as it decides, so that a queued offset is not written after a stop. The offset -1 deletes one.
     ///
     /// Returns the groups that may lack some of their offsets. Besides the errors of a commit, the reasons are
     /// `NON_EMPTY_GROUP`, `GROUP_ID_NOT_FOUND` for a group of another kind, and `OPERATION_NOT_ATTEMPTED` if `mirrored`
@@ -72,7 +72,7 @@ impl GroupCoordinator {
     }
 
     /// The offsets that clients have committed in these topics, since a time in milliseconds since 1970 for each.
-    /// Nothing tells who has stored a share partition, so all are listed that have a start offset.
+    /// No record says who has stored a share partition, so all are listed that have a start offset.
     ///
     /// # Errors
     /// If a shard is loading, or has just moved, or if a share partition cannot be read.
@@ -103,14 +103,8 @@ impl GroupCoordinator {
             Ok::<_, GroupError>((start_offset >= 0).then_some(own))
         });
 
-        found.extend(
-            try_join_all(reads)
-                .await
-                .map_err(|error| error.code)?
-                .into_iter()
-                .flatten(),
-        );
-
+        let started = try_join_all(reads).await.map_err(|error| error.code)?;
+        found.extend(started.into_iter().flatten());
         Ok(found)
     }
 
@@ -136,7 +130,7 @@ impl GroupCoordinator {
             .await;
     }
 
-    /// `None` if a partition does not exist.
+    /// Converts the offsets of a group into a commit. Returns `None` if a partition does not exist.
     fn commit_of_copy(&self, group: &CopiedGroup) -> Option<CopiedCommit> {
         let mut topics = Vec::new();
         let mut overrides_before_ms = Vec::new();
@@ -159,8 +153,8 @@ impl GroupCoordinator {
                         metadata: copied.metadata.clone(),
                     })
             });
-
             let partitions = partitions.collect::<Option<_>>()?;
+
             overrides_before_ms.push(offsets[0].overrides_before_ms);
             topics.push(CommitTopic {
                 index: topics.len(),
@@ -180,7 +174,6 @@ impl GroupCoordinator {
             knows_member_epochs: true,
             transaction: None,
         };
-
         Some(CopiedCommit {
             commit,
             overrides_before_ms,
@@ -203,8 +196,8 @@ impl GroupCoordinator {
         ids.into_iter().zip(codes).collect()
     }
 
-    /// Nothing tells when a share partition was stored, or by whom. So only a copy that overrides all times
-    /// moves it back.
+    /// Copies the start offsets of a share group. No record says when a share partition was stored, or by whom. So
+    /// only a copy that overrides all times moves it back.
     async fn copy_start_offsets(
         &self,
         CopiedCommit {
@@ -220,7 +213,9 @@ impl GroupCoordinator {
         let mut starts = Vec::new();
         let mut overridden = BTreeSet::new();
         for (topic, before_ms) in commit.topics.into_iter().zip(overrides_before_ms) {
-            overridden.extend((before_ms == i64::MAX).then_some(TopicId(topic.topic_id)));
+            if before_ms == i64::MAX {
+                overridden.insert(TopicId(topic.topic_id));
+            }
             starts.extend(topic.partitions.iter().map(|copied| StartOffset {
                 topic: topic.name.clone(),
                 partition: (TopicId(topic.topic_id), PartitionIndex(copied.partition)),
@@ -233,6 +228,7 @@ impl GroupCoordinator {
             .map(|start| persister.progress(&group_id, start.partition))
             .collect();
         let stored = join_all(reads).await;
+
         let mut changed = Vec::new();
         let mut outcome = Ok(());
         for (start, stored) in starts.into_iter().zip(stored) {
@@ -260,7 +256,6 @@ impl GroupCoordinator {
                 reply,
             )
         };
-
         let initialization = self.start_change(&group_id, start).await?;
         self.set_start_offsets(initialization, persister)
             .await?

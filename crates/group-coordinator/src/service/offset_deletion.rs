@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::{GroupCoordinator, RequestInfo};
 use crate::inputs::GroupRequest;
 
-/// The pause before another attempt to remove the offsets of deleted topics from a partition that is loading.
+/// The delay before another attempt to remove the offsets of deleted topics from a partition that is loading.
 const DELETE_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 impl GroupCoordinator {
@@ -28,14 +28,8 @@ impl GroupCoordinator {
             .iter()
             .map(|(name, id)| (name.clone(), id.0))
             .collect();
-        join_all(
-            self.0
-                .runtime
-                .partitions()
-                .into_iter()
-                .map(|partition| self.delete_offsets_of(partition, &topics)),
-        )
-        .await;
+        let partitions = self.0.runtime.partitions().into_iter();
+        join_all(partitions.map(|partition| self.delete_offsets_of(partition, &topics))).await;
     }
 
     async fn delete_offsets_of(&self, partition: i32, topics: &Arc<[(TopicName, Uuid)]>) {
@@ -64,7 +58,6 @@ impl GroupCoordinator {
             error_code: code.code(),
             ..OffsetDeleteResponse::default()
         };
-
         if request.group_id.is_empty() {
             return refuse(ErrorCode::InvalidGroupId);
         }
@@ -73,7 +66,6 @@ impl GroupCoordinator {
         let reply = self.0.runtime.request(partition, |responder| {
             GroupRequest::DeleteOffsets(request, responder)
         });
-
         reply
             .await
             .unwrap_or_else(|error| refuse(error.error_code()))

@@ -37,6 +37,7 @@ impl GroupCoordinator {
             };
         }
 
+        // An older request is answered like a request with one group.
         let topics = request.topics.map(|topics| {
             let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
                 name: topic.name,
@@ -45,7 +46,6 @@ impl GroupCoordinator {
             });
             topics.collect()
         });
-
         let group = OffsetFetchRequestGroup {
             group_id: request.group_id,
             topics,
@@ -54,6 +54,7 @@ impl GroupCoordinator {
         let group = self
             .fetch_group(version, group, request.require_stable)
             .await;
+
         let topics = group
             .topics
             .into_iter()
@@ -104,10 +105,8 @@ impl GroupCoordinator {
             require_stable,
         };
 
-        match self
-            .request(&group_id, |responder| GroupRequest::Fetch(fetch, responder))
-            .await
-        {
+        let request = |responder| GroupRequest::Fetch(fetch, responder);
+        match self.request(&group_id, request).await {
             Ok(mut group) => {
                 if uses_topic_ids {
                     self.add_topic_ids(&mut group.topics);
@@ -129,7 +128,6 @@ impl GroupCoordinator {
     fn fetch_topic(&self, uses_topic_ids: bool, topic: OffsetFetchRequestTopics) -> FetchTopic {
         let mut name = topic.name;
         let mut refused = None;
-
         if uses_topic_ids {
             match self.0.cluster.topic_by_id(TopicId(topic.topic_id)) {
                 Some(known) => known.name.as_str().clone_into(&mut name),

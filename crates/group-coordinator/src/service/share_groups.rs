@@ -51,7 +51,6 @@ impl GroupCoordinator {
                     .await
                     .map_err(GroupError::with_default_message)
             };
-
             described.unwrap_or_else(|GroupError { code, message }| DescribedGroup {
                 group_id,
                 error_code: code.code(),
@@ -77,7 +76,6 @@ impl GroupCoordinator {
         request.subscribed_topic_names = request.subscribed_topic_names.map(sorted);
 
         let partition = self.partition_for(&request.group_id);
-
         if request.member_epoch == JOIN_EPOCH {
             // Boxed, so that the futures of all other heartbeats stay small.
             Box::pin(self.prepare_join(partition, &request, persister)).await?;
@@ -174,7 +172,6 @@ fn validate(request: &ShareGroupHeartbeatRequest) -> Result<(), GroupError> {
             "MemberEpoch is invalid.",
         ),
     ];
-
     match checks.into_iter().find(|(applies, _)| *applies) {
         Some((_, message)) => Err(GroupError::new(ErrorCode::InvalidRequest, message)),
         None => Ok(()),

@@ -136,7 +136,6 @@ impl GroupCoordinator {
                 reply,
             )
         };
-
         let initialization = self.start_change(&group_id, start).await?;
         let outcomes = self.set_start_offsets(initialization, persister).await?;
 
@@ -180,7 +179,6 @@ impl GroupCoordinator {
                 responder,
             )
         };
-
         let deletion = self.start_change(&group_id, start).await?;
         let mut outcomes = self.delete_topic_state(deletion, persister).await?;
 
@@ -201,7 +199,6 @@ impl GroupCoordinator {
                 )),
                 None => Err(ErrorCode::UnknownTopicOrPartition.into()),
             };
-
             (response.error_code, response.error_message) = error_fields(outcome.as_ref().err());
             responses.push(response);
         }

@@ -18,7 +18,7 @@ use crate::inputs::GroupRequest;
 use crate::modern::partitions::Partition;
 use crate::share::deletion::Deletion;
 use crate::share::initialization::{
-    Initialization, InitializationOutcome, StartOffset, UNINITIALIZED_START_OFFSET,
+    Initialization, InitializationOutcome, UNINITIALIZED_START_OFFSET,
 };
 use crate::share::lost_state::StateCheck;
 use crate::share::manager::{ShareRequest, ShareResponder};
@@ -42,14 +42,8 @@ impl GroupCoordinator {
         partition: i32,
         request: impl FnOnce(ShareResponder<T>) -> ShareRequest,
     ) -> Result<T, GroupError> {
-        flatten(
-            self.0
-                .runtime
-                .request(partition, |responder| {
-                    GroupRequest::Share(request(responder))
-                })
-                .await,
-        )
+        let request = |responder| GroupRequest::Share(request(responder));
+        flatten(self.0.runtime.request(partition, request).await)
     }
 
     /// Starts a change, after those of the same group that are under way.
@@ -59,10 +53,8 @@ impl GroupCoordinator {
         request: impl Fn(ShareResponder<Attempt<T>>) -> ShareRequest,
     ) -> Result<T, GroupError> {
         loop {
-            match self
-                .share_request(self.partition_for(group_id), &request)
-                .await?
-            {
+            let partition = self.partition_for(group_id);
+            match self.share_request(partition, &request).await? {
                 Attempt::Started(change) => return Ok(change),
                 Attempt::Blocked(lock) => lock.wait().await,
             }
@@ -70,7 +62,7 @@ impl GroupCoordinator {
     }
 
     /// Initializes partitions that members subscribe to. A topic succeeds or fails as a whole: otherwise the next
-    /// attempt would take its other partitions for added ones, and start them at 0.
+    /// attempt would mistake its other partitions for added ones, and start them at 0.
     ///
     /// A partition that has a start offset keeps it, because a power cut may have taken only the group's record.
     pub(super) fn initialize_subscribed_topics(
@@ -82,6 +74,7 @@ impl GroupCoordinator {
         let persister = persister.clone();
         self.0.tasks.spawn(async move {
             let outcomes = coordinator.initialize_partitions(&initialization, Progress::Kept, &persister).await;
+
             let group_id = Arc::clone(&initialization.lock.group_id);
             let mut failed = BTreeSet::new();
             for ((topic_id, partition), outcome) in &outcomes {
@@ -147,7 +140,6 @@ impl GroupCoordinator {
                     &persister,
                 )
                 .await?;
-
             Ok(outcomes)
         })
         .await
@@ -173,7 +165,6 @@ impl GroupCoordinator {
                     ShareRequest::Deleted(deletion.lock, deleted, reply)
                 })
                 .await?;
-
             Ok(outcomes)
         })
         .await
@@ -201,7 +192,6 @@ impl GroupCoordinator {
                 .await
                 .into_values()
                 .collect::<Result<(), _>>()?;
-
             Ok(Some(deletion.lock))
         })
         .await
@@ -234,41 +224,37 @@ impl GroupCoordinator {
         }
 
         let time_max = self.0.config.share_initialize_retry_interval;
-        let calls: Vec<_> = (offsets.iter())
-            .map(
-                |&StartOffset {
-                     partition, offset, ..
-                 }| async move {
-                    let call = async {
-                        let stored = match progress {
-                            Progress::Kept => {
-                                persister
-                                    .corrected_start_offset(&lock.group_id, partition)
-                                    .await?
-                            }
-                            Progress::Replaced => UNINITIALIZED_START_OFFSET,
-                        };
-
-                        let offset = if stored == UNINITIALIZED_START_OFFSET {
-                            offset
-                        } else {
-                            stored
-                        };
-
+        let initialize = |partition: Partition, offset: i64| async move {
+            let call = async {
+                let stored = match progress {
+                    Progress::Kept => {
                         persister
-                            .initialize_state(&lock.group_id, partition, *state_epoch, offset)
-                            .await
-                    };
+                            .corrected_start_offset(&lock.group_id, partition)
+                            .await?
+                    }
+                    Progress::Replaced => UNINITIALIZED_START_OFFSET,
+                };
+                let offset = if stored == UNINITIALIZED_START_OFFSET {
+                    offset
+                } else {
+                    stored
+                };
 
-                    let outcome = timeout(time_max, while_locked(lock, call)).await;
-                    (
-                        partition,
-                        outcome.unwrap_or_else(|_| Err(ErrorCode::CoordinatorNotAvailable.into())),
-                    )
-                },
-            )
+                persister
+                    .initialize_state(&lock.group_id, partition, *state_epoch, offset)
+                    .await
+            };
+
+            let outcome = timeout(time_max, while_locked(lock, call))
+                .await
+                .unwrap_or_else(|_| Err(ErrorCode::CoordinatorNotAvailable.into()));
+            (partition, outcome)
+        };
+
+        let calls: Vec<_> = offsets
+            .iter()
+            .map(|start| initialize(start.partition, start.offset))
             .collect();
-
         join_all(calls).await.into_iter().collect()
     }
 
@@ -292,6 +278,7 @@ impl GroupCoordinator {
 
         // An epoch that cannot be read fences the next attempt again.
         let fencing_epoch = join_all(reads).await.into_iter().flatten().max();
+
         let partition = self.partition_for(&lock.group_id);
         let outcome = Box::new(InitializationOutcome {
             lock,

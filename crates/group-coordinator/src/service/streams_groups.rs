@@ -42,7 +42,6 @@ impl GroupCoordinator {
                 Ok(reply) => flatten(reply.await),
                 Err(error) => Err(error),
             };
-
             decided.unwrap_or_else(|GroupError { code, message }| StreamsHeartbeatReply {
                 response: StreamsGroupHeartbeatResponse {
                     error_code: code.code(),
@@ -72,7 +71,6 @@ impl GroupCoordinator {
                 };
                 flatten(self.request(&group_id, describe).await)
             };
-
             match described {
                 Ok(group) if includes_topology_description => DescribedGroup {
                     topology_description_status: DESCRIPTION_NOT_STORED,
@@ -105,7 +103,6 @@ impl Heartbeat {
 
         if let Some(tags) = &mut request.client_tags {
             tags.sort_by(|one, other| one.key.cmp(&other.key));
-
             if let Some(pair) = tags.windows(2).find(|pair| pair[0].key == pair[1].key) {
                 return Err(invalid(format!(
                     "ClientTags contain the key {} more than once.",
@@ -209,12 +206,15 @@ fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupError> {
             "Topology can only be provided when (re-)joining.",
         ),
     ];
-
     if let Some((_, message)) = checks.into_iter().find(|(applies, _)| *applies) {
         return Err(invalid(message));
     }
 
-    request.topology.iter().try_for_each(topology::validate)
+    if let Some(sent) = &request.topology {
+        topology::validate(sent)?;
+    }
+
+    Ok(())
 }
 
 fn tasks_of(sent: Vec<TaskIds>) -> Tasks {
@@ -231,16 +231,11 @@ fn offsets_of(sent: Vec<TaskOffset>) -> Result<TaskOffsets, GroupError> {
         offset,
     } in sent
     {
-        if offsets
-            .insert(
-                TaskId {
-                    subtopology: subtopology_id.as_str().into(),
-                    partition,
-                },
-                offset,
-            )
-            .is_some()
-        {
+        let task = TaskId {
+            subtopology: subtopology_id.as_str().into(),
+            partition,
+        };
+        if offsets.insert(task, offset).is_some() {
             return Err(invalid(format!(
                 "Task offsets contain a duplicate entry for subtopology {subtopology_id} and partition {partition}."
             )));

@@ -43,18 +43,12 @@ pub(crate) fn assign_pools(pools: &Pools, previous: &[&Partitions]) -> Vec<Parti
         .iter()
         .filter(|(_, partitions)| !partitions.is_empty())
     {
-        // Those who have least from other pools are first to get an additional partition.
+        // The members with the fewest partitions from other pools are the first to get an additional one.
         let mut subscribers = subscribers.clone();
         subscribers.sort_by_key(|index| targets[*index].len());
 
-        let shares = assign_pool(
-            partitions,
-            &subscribers
-                .iter()
-                .map(|index| previous[*index])
-                .collect::<Vec<_>>(),
-        );
-
+        let previous: Vec<_> = subscribers.iter().map(|index| previous[*index]).collect();
+        let shares = assign_pool(partitions, &previous);
         for (index, share) in subscribers.into_iter().zip(shares) {
             targets[index].extend(share);
         }
@@ -75,6 +69,7 @@ fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partiti
         .collect();
     let mut shares = vec![Partitions::new(); previous.len()];
 
+    // Members keep their previous partitions up to the quota, and as many as `extras` keep one more.
     for (share, previous) in shares.iter_mut().zip(previous) {
         keep(share, previous, quota, &mut vacancies);
     }
@@ -109,7 +104,7 @@ fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partiti
     shares
 }
 
-/// Fills a member's share up to `size` with those of its previous partitions that have a vacancy.
+/// Fills a member's share up to `size` with its previous partitions, as far as they have a vacancy.
 fn keep(
     share: &mut Partitions,
     previous: &Partitions,

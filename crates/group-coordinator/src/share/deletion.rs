@@ -26,7 +26,7 @@ pub(crate) struct Deletion {
 }
 
 impl ShareGroupManager {
-    /// Starts to delete the state of those `topics` that may have any.
+    /// Starts to delete the state of the `topics` that may have any.
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND` and `NON_EMPTY_GROUP`.
@@ -45,7 +45,9 @@ impl ShareGroupManager {
 
             let mut draft = self.sessions.draft(groups, context, group_id);
             draft.update_state_partitions(|state| {
-                topics.iter().for_each(|topic| state.start_deleting(topic))
+                for topic in &topics {
+                    state.start_deleting(topic);
+                }
             });
             draft.submit(context.effects);
 
@@ -79,7 +81,9 @@ impl ShareGroupManager {
             let mut draft = self.sessions.draft(groups, context, group_id);
             draft.update_state_partitions(|state| {
                 *state = StatePartitions::default();
-                topics.iter().for_each(|topic| state.start_deleting(topic));
+                for topic in &topics {
+                    state.start_deleting(topic);
+                }
             });
             draft.submit(context.effects);
 

@@ -51,7 +51,6 @@ pub(crate) fn initialized_partitions(group: Option<&Group>) -> Vec<Partition> {
         .and_then(ShareGroup::of)
         .into_iter()
         .flat_map(|group| &group.state_partitions.initialized);
-
     topics
         .flat_map(|(id, topic)| {
             topic

@@ -52,7 +52,7 @@ pub(crate) struct ShareGroup {
 /// The draft of a decision about a share group.
 pub(crate) type ShareDraft<'a> = Draft<'a, ShareGroup>;
 
-/// An estimate of the memory of what a member has told about itself, in bytes.
+/// An estimate of the memory of what a member has reported about itself, in bytes.
 pub(crate) fn details_bytes(member: &Member) -> usize {
     let names_bytes = text_bytes(&member.client_id) + text_bytes(&member.client_host);
     names_bytes
@@ -182,7 +182,6 @@ impl ModernGroup for ShareGroup {
                         .flat_map(|former| &former.subscribed_topic_names),
                     -1,
                 );
-
                 self.topics.add(
                     member
                         .iter()
@@ -222,6 +221,8 @@ impl ShareGroup {
         }
     }
 
+    /// Checks that the group has no members.
+    ///
     /// # Errors
     /// `NON_EMPTY_GROUP` if the group has members.
     pub(crate) fn check_empty(&self) -> Result<(), GroupError> {
@@ -240,8 +241,8 @@ impl ShareGroup {
             .chain(self.current_assignments.keys())
             .chain(self.targets.member_ids())
             .collect();
-
         let ids = || ids.iter().map(|id| Arc::clone(id));
+
         let mut records: Vec<_> = ids()
             .map(|id| ShareRecord::CurrentAssignment(id, None))
             .collect();
@@ -249,7 +250,6 @@ impl ShareGroup {
         records.push(ShareRecord::TargetAssignmentMetadata(None));
         records.extend(ids().map(|id| ShareRecord::Member(id, None)));
         records.extend([ShareRecord::StatePartitions(None), ShareRecord::Epoch(None)]);
-
         records
     }
 
@@ -288,7 +288,7 @@ impl ShareGroup {
         }
     }
 
-    /// An estimate of the memory that it points to, in bytes, without its id and its history.
+    /// An estimate of the group's heap memory in bytes, without its id and its history.
     pub(crate) fn memory_bytes(&self) -> usize {
         let members = self
             .members

@@ -40,9 +40,9 @@ pub(crate) struct Heartbeat {
 #[derive(Debug)]
 pub(crate) struct HeartbeatReply {
     pub(crate) response: ShareGroupHeartbeatResponse,
-    /// The response does not wait for this.
+    /// The partitions to initialize. The response does not wait for that.
     pub(crate) initialization: Option<Initialization>,
-    /// Nor for this.
+    /// The check for lost state to run. The response does not wait for that either.
     pub(crate) check: Option<StateCheck>,
 }
 
@@ -100,11 +100,10 @@ impl ShareGroupManager {
         member_id: &Arc<str>,
     ) {
         // The end of the session is the only deadline of a member.
-        if self
+        let missed = self
             .sessions
-            .missed_deadline(groups, context, group_id, member_id)
-            .is_some()
-        {
+            .missed_deadline(groups, context, group_id, member_id);
+        if missed.is_some() {
             let draft = self.sessions.draft(groups, context, group_id);
             let cause = draft
                 .group
@@ -178,6 +177,7 @@ impl ShareGroupManager {
         let sent_epoch = request.member_epoch;
         let is_complete = request.subscribed_topic_names.is_some();
         let awaits_retry = self.awaits_retry(context, &request.group_id);
+
         let mut draft = self.sessions.draft(groups, context, &request.group_id);
         let id = draft.admit_member(request)?;
         let has_missed_response = sent_epoch != draft.group.current_assignment(&id).epoch;
@@ -185,6 +185,7 @@ impl ShareGroupManager {
         draft.update_member(&id, heartbeat);
         draft.refresh_metadata_with(|_, _| false);
 
+        // Newly initialized partitions can only be assigned in a new epoch.
         if !draft.group.needs_target()
             && draft.causes.is_empty()
             && draft.has_unassigned_partitions()
@@ -197,7 +198,6 @@ impl ShareGroupManager {
         let has_new_epoch = !draft.causes.is_empty();
         draft.update_epoch();
         draft.update_target(&mut context.effects.memory);
-
         let has_other_assignment = draft.reconcile(&id, has_new_epoch);
         draft.restart_session(&id, context.effects);
 
@@ -207,13 +207,13 @@ impl ShareGroupManager {
             current.epoch,
             draft.settings.heartbeat_interval,
         );
-
         // librdkafka goes on with plain heartbeats after one has timed out, and would never learn of the assignment
         // that it missed.
         if is_complete || has_other_assignment || has_missed_response {
             reply.response.assignment = Some(assignment_of(&current.assigned));
         }
 
+        // Subscribed partitions without state have to be initialized before they can be assigned.
         let offsets = draft
             .group
             .uninitialized_partitions(draft.group.subscribed_topics().names(), context.cluster);
@@ -235,6 +235,7 @@ impl ShareGroupManager {
             }
         }
 
+        // The next heartbeat of a settled member needs no draft: see `extend_session`.
         let (_, sessions) = draft.group_and_sessions();
         let settled = is_settled.then_some((reply.response.member_epoch, sessions.revision));
         sessions.of(&id, context.now.instant).settled = settled;
@@ -268,7 +269,6 @@ impl ShareDraft<'_> {
             previous_epoch,
             ..
         } = *self.group.current_assignment(id);
-
         if sent < epoch && sent != previous_epoch {
             let message = format!(
                 "The share group member has a smaller member epoch ({sent}) than the one known by the group coordinator ({epoch}), \
@@ -338,7 +338,6 @@ impl ShareDraft<'_> {
             .keys()
             .flat_map(|id| group.target(id))
             .collect();
-
         let mut assignable = group
             .subscribed_topics()
             .names()
@@ -356,7 +355,6 @@ impl ShareDraft<'_> {
                 .map(|name| group.assignable_partitions(name, cluster).len())
                 .sum()
         };
-
         if !self.is_target_due() || !self.admit_target(memory, size) {
             return;
         }
@@ -410,7 +408,6 @@ impl ShareDraft<'_> {
         };
 
         let has_changed = next.assigned != current.assigned;
-
         if next != *current {
             self.write(ShareRecord::CurrentAssignment(
                 Arc::clone(id),

@@ -46,9 +46,10 @@ pub(crate) struct Initialization {
 #[derive(Debug)]
 pub(crate) struct InitializationOutcome {
     pub(crate) lock: StateLock,
-    /// The partitions for which it has succeeded.
+    /// The partitions for which the initialization has succeeded.
     pub(crate) partitions: Vec<Partition>,
-    /// The greatest state epoch that has fenced it. An earlier group with the same id may have left such state.
+    /// The greatest state epoch that has fenced the initialization. An earlier group with the same id may have left
+    /// such state.
     pub(crate) fencing_epoch: Option<i32>,
 }
 
@@ -143,12 +144,13 @@ impl ShareGroupManager {
         let now = context.now.instant;
         let mut draft = self.sessions.draft(groups, context, &group_id);
         draft.update_state_partitions(|state| {
-            partitions
-                .iter()
-                .for_each(|it| state.finish_initializing(*it))
+            for partition in &partitions {
+                state.finish_initializing(*partition);
+            }
         });
 
-        // Deleting that state instead would let a deposed coordinator destroy the progress under its successor.
+        // The group's epoch is raised to that of the state that has fenced it. Deleting that state instead would let a
+        // deposed coordinator destroy the progress under its successor.
         if let Some(number) = fencing_epoch.filter(|number| *number > draft.group.epoch.number) {
             draft.write(ShareRecord::Epoch(Some(GroupEpoch {
                 number,
@@ -158,7 +160,6 @@ impl ShareGroupManager {
 
         self.retry_times
             .retain(|id, at| *at > now && *id != group_id);
-
         if partitions.is_empty() && !draft.group.state_partitions.initializing.is_empty() {
             self.retry_times
                 .insert(group_id, now + draft.settings.heartbeat_interval);
@@ -166,7 +167,7 @@ impl ShareGroupManager {
 
         draft.submit(context.effects);
 
-        // If a power cut took this record, a partition that is added to the topic would pass for one of a new
+        // If a power cut took this record, a partition that is added to the topic would be mistaken for one of a new
         // subscription, and the reset policy `latest` would skip its first records.
         if !partitions.is_empty() {
             context.effects.flush();
@@ -175,7 +176,7 @@ impl ShareGroupManager {
         Ok(())
     }
 
-    /// Whether an initialization has just failed completely. Without a pause, every heartbeat of every member would
+    /// Whether an initialization has just failed completely. Without a delay, every heartbeat of every member would
     /// repeat it.
     pub(super) fn awaits_retry(&self, context: &Context<'_>, group_id: &str) -> bool {
         self.retry_times
@@ -263,9 +264,9 @@ impl ShareDraft<'_> {
         }
 
         self.update_state_partitions(|state| {
-            offsets
-                .iter()
-                .for_each(|start| state.start_initializing(start.partition, &start.topic));
+            for start in &offsets {
+                state.start_initializing(start.partition, &start.topic);
+            }
         });
 
         Initialization {

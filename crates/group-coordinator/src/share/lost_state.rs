@@ -31,6 +31,7 @@ impl StateCheck {
         persister: &impl SharePersister,
     ) -> Result<(), GroupError> {
         let group_id = &self.lock.group_id;
+
         // Kafka may have initialized it with the epoch 0.
         if persister.state_epoch(group_id, partition).await? > 0
             || persister.progress(group_id, partition).await?.0 != UNINITIALIZED_START_OFFSET

@@ -41,7 +41,7 @@ pub(crate) type Member = ShareGroupMemberMetadataValue;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CurrentAssignment {
     pub(crate) epoch: i32,
-    /// A member that has missed a response still sends this epoch.
+    /// The epoch that the member still uses if the last response was lost.
     pub(crate) previous_epoch: i32,
     pub(crate) assigned: Partitions,
 }
@@ -49,7 +49,7 @@ pub(crate) struct CurrentAssignment {
 /// A record without the id of its group. `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ShareRecord {
-    /// Its tombstone ends the group.
+    /// The epoch of the group. Its tombstone ends the group.
     Epoch(Option<GroupEpoch>),
     Member(Arc<str>, Option<Arc<Member>>),
     TargetAssignmentMetadata(Option<AssignmentEpoch>),
@@ -119,7 +119,6 @@ impl ShareRecord {
 
         key.int16(kind);
         key.string(group_id, false);
-
         if let Some(member_id) = member_id {
             key.string(member_id, false);
         }
@@ -140,7 +139,6 @@ impl ShareRecord {
                     metadata_hash: value.metadata_hash,
                     ..GroupEpoch::INITIAL
                 };
-
                 (
                     EpochKey::decode(key, 0)?.group_id,
                     Self::Epoch(read(value)?.map(epoch)),
@@ -158,7 +156,6 @@ impl ShareRecord {
                     number: value.assignment_epoch,
                     timestamp_ms: value.assignment_timestamp,
                 };
-
                 (
                     TargetMetadataKey::decode(key, 0)?.group_id,
                     Self::TargetAssignmentMetadata(read(value)?.map(epoch)),
@@ -272,22 +269,13 @@ fn state_partitions_value(state: &StatePartitions) -> StatePartitionsValue {
 
 fn state_partitions_of(value: StatePartitionsValue) -> Arc<StatePartitions> {
     let topics = |stored: Vec<TopicPartitionsInfo>| {
-        let topics = stored.into_iter().map(
-            |TopicPartitionsInfo {
-                 topic_id,
-                 topic_name,
-                 partitions,
-             }| {
-                (
-                    TopicId(topic_id),
-                    TopicPartitions {
-                        name: topic_name,
-                        partitions: partitions.into_iter().collect(),
-                    },
-                )
-            },
-        );
-
+        let topics = stored.into_iter().map(|stored| {
+            let topic = TopicPartitions {
+                name: stored.topic_name,
+                partitions: stored.partitions.into_iter().collect(),
+            };
+            (TopicId(stored.topic_id), topic)
+        });
         topics.collect()
     };
 

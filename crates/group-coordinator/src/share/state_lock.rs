@@ -15,12 +15,12 @@ use crate::error::GroupError;
 #[derive(Debug)]
 pub(crate) struct StateLock {
     pub(crate) group_id: Arc<str>,
-    /// Never sends: receivers only watch for its end.
+    /// A channel that never sends: receivers only watch for its end.
     held: watch::Sender<()>,
 }
 
 impl StateLock {
-    /// Resolves when the shard has ended, and nobody waits for the lock. The next coordinator knows nothing of the
+    /// Resolves when the shard has ended, and no request waits for the lock. The next coordinator knows nothing of the
     /// change, which should therefore stop.
     pub(crate) async fn lost(&self) {
         self.held.closed().await;
@@ -57,6 +57,7 @@ impl StateLocks {
         group_id: Arc<str>,
         start: impl FnOnce(StateLock) -> T,
     ) -> Attempt<T> {
+        // Forget the locks that were dropped without a release.
         self.0.retain(|_, held| held.has_changed().is_ok());
 
         if let Some(held) = self.0.get(&group_id) {
@@ -73,11 +74,8 @@ impl StateLocks {
     /// # Errors
     /// `NOT_COORDINATOR` if an earlier shard has granted the lock: other changes may have run since.
     pub(crate) fn release(&mut self, lock: StateLock) -> Result<Arc<str>, GroupError> {
-        if !self
-            .0
-            .get(&lock.group_id)
-            .is_some_and(|held| held.same_channel(&lock.held.subscribe()))
-        {
+        let held = self.0.get(&lock.group_id);
+        if !held.is_some_and(|held| held.same_channel(&lock.held.subscribe())) {
             return Err(ErrorCode::NotCoordinator.into());
         }
 

@@ -21,9 +21,9 @@ pub(crate) type Topics = BTreeMap<TopicId, TopicPartitions>;
 /// The content of a group's record of type 15. It may name topics that were deleted while the group had no coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StatePartitions {
-    /// These may have state. A partition whose offset is being altered is initialized as well.
+    /// The partitions that may have state. A partition whose offset is being altered is in `initialized` as well.
     pub(crate) initializing: Topics,
-    /// These have state, and can be assigned.
+    /// The partitions that have state, and can be assigned.
     pub(crate) initialized: Topics,
     /// The names of the topics whose partitions may still have state.
     pub(crate) deleting: BTreeMap<TopicId, String>,
@@ -83,7 +83,7 @@ impl StatePartitions {
         insert(&mut self.initializing, partition, topic_name);
     }
 
-    /// Does nothing if the topic was deleted in the meantime.
+    /// Notes that a partition has state. Does nothing if the topic was deleted in the meantime.
     pub(crate) fn finish_initializing(&mut self, partition: Partition) {
         let Some(topic) = self.initializing.get_mut(&partition.0) else {
             return;
@@ -110,7 +110,7 @@ impl StatePartitions {
         self.deleting.remove(&topic);
     }
 
-    /// An estimate of their memory in bytes.
+    /// An estimate of the memory of the three maps, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         // The map of initializing topics keeps a node when they are done.
         let maps = [&self.initializing, &self.initialized]

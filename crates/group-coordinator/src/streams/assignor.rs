@@ -23,9 +23,9 @@ pub(crate) const NAME: &str = "sticky";
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AssignorMember<'a> {
     pub(crate) process_id: &'a str,
-    /// The tasks that it has now. Those that the topology lacks are ignored.
+    /// The tasks that the member has now. Tasks that the topology lacks are ignored.
     pub(crate) current: &'a TasksTuple,
-    /// How far its local state of each task has got, as it has reported.
+    /// How far the member's local state of each task has got, as it has reported.
     pub(crate) offsets: &'a TaskOffsets,
 }
 
@@ -89,14 +89,12 @@ pub(crate) fn missing_standbys(
             .get(&id.subtopology)
             .is_some_and(|it| it.is_stateful())
     };
-
     let needed = targets
         .iter()
         .flat_map(|target| &target.active)
         .filter(is_stateful)
         .count()
         * standby_replicas;
-
     needed.saturating_sub(targets.iter().map(|target| target.standby.len()).sum())
 }
 
@@ -106,9 +104,9 @@ struct Task {
     id: TaskId,
     is_stateful: bool,
     previous_owner: Option<usize>,
-    /// The members with a copy of its state, best first.
+    /// The members with a copy of the task's state, best first.
     previous_standbys: Vec<usize>,
-    /// The processes that have received it so far, in any role.
+    /// The processes that have received the task so far, in any role.
     processes: Vec<usize>,
 }
 
@@ -118,7 +116,6 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
     let mut ranges = BTreeMap::new();
     for (id, subtopology) in topology.subtopologies() {
         let start = tasks.len();
-
         tasks.extend((0..subtopology.task_count).map(|partition| Task {
             id: TaskId {
                 subtopology: Arc::clone(id),
@@ -129,7 +126,6 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
             previous_standbys: Vec::new(),
             processes: Vec::new(),
         }));
-
         ranges.insert(&**id, start..tasks.len());
     }
 
@@ -143,13 +139,10 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
     // A running standby task comes before state that was left on a disk. Among equals, the most advanced copy comes
     // first.
     let mut copies = Vec::new();
-    for (
-        index,
-        AssignorMember {
+    for (index, member) in members.iter().enumerate() {
+        let AssignorMember {
             current, offsets, ..
-        },
-    ) in members.iter().enumerate()
-    {
+        } = member;
         for at in current.active.iter().filter_map(position) {
             tasks[at].previous_owner = Some(index);
         }
@@ -168,7 +161,6 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
     }
 
     copies.sort_unstable();
-
     for (at, _, member) in copies {
         tasks[at].previous_standbys.push(member);
     }
@@ -258,7 +250,6 @@ impl Assignment {
             .iter()
             .copied()
             .filter(|member| self.may_take(task, *member));
-
         members.reduce(|best, other| {
             if self.loads.is_lighter(other, best) {
                 other

@@ -44,7 +44,6 @@ impl StreamsDraft<'_> {
                     == (member.topology_epoch, &member.process_id)
                     && (&former.rack_id, &former.client_tags)
                         == (&member.rack_id, &member.client_tags);
-
                 (member.instance_id.is_none() || !is_same_for_assignors)
                     .then_some(RebalanceReason::MetadataChanged)
             }
@@ -157,7 +156,6 @@ impl StreamsDraft<'_> {
             STANDBY_REPLICAS.to_owned(),
             settings.standby_replicas.to_string(),
         )]);
-
         if !settings.rack_aware_tags.is_empty() {
             assignment_configs.insert(
                 RACK_AWARE_TAGS.to_owned(),
@@ -168,6 +166,7 @@ impl StreamsDraft<'_> {
         let stored = &self.group.metadata;
         let has_other_topics = stored.epoch.metadata_hash != configuration.metadata_hash
             || stored.validated_topology_epoch != validated_topology_epoch;
+
         if self.causes.is_empty() && has_other_topics {
             self.causes.push(Cause::new(RebalanceReason::TopicsChanged));
         } else if self.causes.is_empty() && stored.assignment_configs != assignment_configs {
@@ -178,7 +177,6 @@ impl StreamsDraft<'_> {
         self.update_epoch_with(|group, mut epoch| {
             // A topic may have appeared since the topology was configured.
             epoch.metadata_hash = configuration.metadata_hash;
-
             let description_epochs = group.metadata.description_epochs;
             let metadata = GroupMetadata {
                 epoch,
@@ -186,7 +184,6 @@ impl StreamsDraft<'_> {
                 assignment_configs,
                 description_epochs,
             };
-
             StreamsRecord::Metadata(Some(Arc::new(metadata)))
         });
     }
@@ -230,7 +227,6 @@ impl StreamsDraft<'_> {
         }
 
         self.write_target(group.members.keys().zip(targets));
-
         tracing::info!(
             group_id = %group.id,
             group_epoch = group.epoch().number,

@@ -1,4 +1,4 @@
-//! Which partitions the instance behind an `application.server` has. Applications use this to route interactive
+//! Which partitions the instance at an `application.server` has. Applications use this to route interactive
 //! queries.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,17 +31,11 @@ pub(crate) fn partitions_by_endpoint<'a>(
     let by_place = endpoints
         .into_iter()
         .map(|((host, port), (place, threads))| {
-            (
-                place,
-                partitions_of(
-                    Endpoint {
-                        host: host.to_owned(),
-                        port,
-                    },
-                    &threads,
-                    topology,
-                ),
-            )
+            let endpoint = Endpoint {
+                host: host.to_owned(),
+                port,
+            };
+            (place, partitions_of(endpoint, &threads, topology))
         });
 
     by_place.collect::<BTreeMap<_, _>>().into_values().collect()
@@ -66,7 +60,8 @@ fn partitions_of(
     }
 }
 
-/// Leaves out the tasks that the topology no longer has: a member keeps them until it has revoked them.
+/// The partitions that tasks read. Leaves out the tasks that the topology no longer has: a member keeps them until it
+/// has revoked them.
 fn input_partitions<'a>(
     tasks: impl Iterator<Item = &'a TaskId>,
     topology: &ConfiguredTopology,

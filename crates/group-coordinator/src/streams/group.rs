@@ -36,7 +36,7 @@ static NO_TASKS: TasksTuple = TasksTuple::EMPTY;
 pub(crate) struct StreamsGroup {
     pub(crate) id: Arc<str>,
     pub(crate) metadata: Arc<GroupMetadata>,
-    /// The first member brings it.
+    /// The topology, which the first member brings.
     pub(crate) topology: Option<Arc<Topology>>,
     pub(crate) members: Map<Arc<str>, Arc<Member>>,
     targets: TargetAssignment<TasksTuple>,
@@ -48,7 +48,7 @@ pub(crate) struct StreamsGroup {
     topics: NameCounts,
 }
 
-/// An estimate of the memory of what a member has told about itself, in bytes.
+/// An estimate of the memory of what a member has reported about itself, in bytes.
 pub(crate) fn details_bytes(member: &Member) -> usize {
     text_bytes(&member.client_id)
         + text_bytes(&member.client_host)
@@ -336,9 +336,11 @@ impl StreamsGroup {
 
     /// The topology, as long as members run it.
     pub(crate) fn topology_in_use(&self) -> Option<&Topology> {
-        self.topology
-            .as_deref()
-            .filter(|_| !self.members.is_empty())
+        if self.members.is_empty() {
+            return None;
+        }
+
+        self.topology.as_deref()
     }
 
     /// The id of the subtopology that reads a topic.
@@ -371,7 +373,7 @@ impl StreamsGroup {
         }
     }
 
-    /// An estimate of the memory that it points to, in bytes, without its id and its history.
+    /// An estimate of the group's heap memory in bytes, without its id and its history.
     pub(crate) fn memory_bytes(&self) -> usize {
         let members = self
             .members

@@ -42,7 +42,7 @@ const MISSING_CLIENT_TAGS: i8 = 6;
 /// A valid request. `None` stands for no change.
 #[derive(Debug)]
 pub(crate) struct Heartbeat {
-    /// Its client tags are sorted by key. The fields below replace its topology, tasks and offsets.
+    /// The request, with its client tags sorted by key. The fields below replace its topology, tasks and offsets.
     pub(crate) request: StreamsGroupHeartbeatRequest,
     pub(crate) topology: Option<Arc<Topology>>,
     pub(crate) reported: Option<TasksTuple>,
@@ -50,7 +50,8 @@ pub(crate) struct Heartbeat {
     pub(crate) task_end_offsets: Option<TaskOffsets>,
     pub(crate) client_id: String,
     pub(crate) client_host: String,
-    /// Since version 1. Earlier clients fail at a status that they do not know.
+    /// Whether the client knows the status `MISSING_CLIENT_TAGS` (since version 1). Earlier clients fail at a status
+    /// that they do not know.
     pub(crate) knows_missing_client_tags: bool,
 }
 
@@ -85,15 +86,13 @@ impl StreamsGroupManager {
         } else {
             self.join_or_reconcile(groups, context, heartbeat)
         };
-        context.reply_to_heartbeat(
-            responder,
-            decided,
-            |StreamsHeartbeatReply { response, .. }| {
-                response.member_epoch == epoch
-                    && response.active_tasks.is_none()
-                    && response.partitions_by_user_endpoint.is_none()
-            },
-        );
+
+        let repeats = |StreamsHeartbeatReply { response, .. }: &StreamsHeartbeatReply| {
+            response.member_epoch == epoch
+                && response.active_tasks.is_none()
+                && response.partitions_by_user_endpoint.is_none()
+        };
+        context.reply_to_heartbeat(responder, decided, repeats);
     }
 
     fn leave(
@@ -103,6 +102,7 @@ impl StreamsGroupManager {
         request: StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsHeartbeatReply, GroupError> {
         let group = StreamsGroup::require(&request.group_id, groups.get(&request.group_id))?;
+
         // A member that has failed may have been removed already. Its request stops the others all the same.
         if request.shutdown_application && !group.members.is_empty() {
             self.states
@@ -112,7 +112,6 @@ impl StreamsGroupManager {
         }
 
         let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
-
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             let mut draft = self.sessions.draft(groups, context, &group.id);
             draft.write_current_assignment(id, group.current_assignment(id).after_static_leave());
@@ -181,13 +180,11 @@ impl StreamsGroupManager {
             heartbeat.task_offsets.take(),
             heartbeat.task_end_offsets.take(),
         );
-
         if heartbeat.request.shutdown_application {
             state.request_shutdown(&draft.group.id, &id);
         }
 
         draft.update_metadata(&configuration, &settings);
-
         if state.initial_delay_end.is_none() {
             draft.update_target(
                 &configuration.configured,
@@ -205,6 +202,7 @@ impl StreamsGroupManager {
         };
         let endpoints = draft.endpoints(&heartbeat, &outcome, &configuration.configured, state);
         let tasks = draft.continue_session(&heartbeat, &outcome, context.effects);
+
         let [active_tasks, standby_tasks, warmup_tasks] =
             tasks.map_or([None, None, None], |tasks| tasks.map(Some));
         let response = StreamsGroupHeartbeatResponse {
@@ -251,7 +249,6 @@ impl StreamsDraft<'_> {
         self.check_group_size(&request.member_id, request.instance_id.as_deref())?;
 
         let id: Arc<str> = request.member_id.as_str().into();
-
         if let Some(instance_id) = &request.instance_id
             && let Some(holder) = self.group.static_member(instance_id).cloned()
         {
@@ -290,7 +287,6 @@ impl StreamsDraft<'_> {
             };
             sent == current.previous_epoch && reported.as_ref().is_some_and(has_kept)
         };
-
         validate_member_epoch(StreamsGroup::TYPE, sent, current.epoch, has_missed_response)?;
         Ok(Arc::clone(id))
     }
@@ -304,7 +300,6 @@ impl StreamsDraft<'_> {
             user_endpoint: None,
             ..Member::default()
         };
-
         let mut member = self
             .group
             .members
@@ -313,7 +308,6 @@ impl StreamsDraft<'_> {
         member.instance_id = request.instance_id.take().or(member.instance_id);
         member.rack_id = request.rack_id.take().or(member.rack_id);
         member.process_id = request.process_id.take().unwrap_or(member.process_id);
-
         member.topology_epoch = heartbeat
             .topology
             .as_ref()
@@ -382,7 +376,6 @@ impl StreamsDraft<'_> {
                 .keys()
                 .all(|id| group.current_assignment(id).epoch == STATIC_LEAVE_EPOCH)
         };
-
         if state.shutdown_requester.is_some() && former.is_none_or(have_all_left) {
             state.shutdown_requester = None;
         }
@@ -404,7 +397,7 @@ impl StreamsDraft<'_> {
         }
     }
 
-    /// The partitions behind each endpoint, with those of the sender last, unless the sender knows them.
+    /// The partitions of each endpoint, with those of the sender last, unless the sender knows them.
     fn endpoints(
         &self,
         Heartbeat { request, .. }: &Heartbeat,
@@ -431,7 +424,6 @@ impl StreamsDraft<'_> {
                 .session(id)
                 .is_none_or(|session| !session.has_heard_from_member)
             && group.has_endpoints();
-
         if request.endpoint_information_epoch == state.endpoint_epoch
             && !has_changed
             && !is_from_predecessor
@@ -472,14 +464,15 @@ impl StreamsDraft<'_> {
         let assigned = &group.current_assignment(id).assigned;
         let session = sessions.of(id, now);
         session.has_heard_from_member = true;
-
         session.has_acknowledged = match reported {
             Some(reported) => reported == assigned,
             None => session.has_acknowledged && !has_other_tasks,
         };
 
         // Each revocation has the whole rebalance timeout.
-        session.pending_step = session.pending_step.filter(|_| !has_other_tasks);
+        if *has_other_tasks {
+            session.pending_step = None;
+        }
 
         let needs_tasks = *has_other_tasks || request.member_epoch == JOIN_EPOCH;
         let tasks = session
@@ -489,7 +482,6 @@ impl StreamsDraft<'_> {
                     subtopology_id,
                     partitions,
                 };
-
                 assigned
                     .roles()
                     .map(|tasks| by_subtopology(tasks).map(task_ids).collect())
@@ -499,7 +491,7 @@ impl StreamsDraft<'_> {
         tasks
     }
 
-    /// Tells the sender what keeps it or its group from working, in Kafka's order.
+    /// The statuses that say what keeps the sender or its group from working, in Kafka's order.
     fn statuses(
         &self,
         heartbeat: &Heartbeat,
@@ -552,7 +544,6 @@ impl StreamsDraft<'_> {
             .map(String::as_str)
             .filter(is_missing)
             .collect();
-
         if heartbeat.knows_missing_client_tags && !missing.is_empty() {
             let detail = format!(
                 "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via \
@@ -575,10 +566,11 @@ fn validate_tasks(
     current: &CurrentAssignment,
     topology: &ConfiguredTopology,
 ) -> Result<(), GroupError> {
-    let reported = reported
-        .filter(|_| topology.is_ready())
-        .into_iter()
-        .flat_map(TasksTuple::all);
+    if !topology.is_ready() {
+        return Ok(());
+    }
+
+    let reported = reported.into_iter().flat_map(TasksTuple::all);
     for TaskId {
         subtopology,
         partition,
@@ -591,7 +583,6 @@ fn validate_tasks(
             ),
             None => format!("Subtopology {subtopology} does not exist in the topology."),
         };
-
         return Err(GroupError::new(ErrorCode::InvalidRequest, message));
     }
 

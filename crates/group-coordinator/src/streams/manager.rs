@@ -34,7 +34,7 @@ pub(crate) enum StreamsRequest {
 #[derive(Debug, Default)]
 pub(crate) struct StreamsGroupManager {
     pub(crate) sessions: ModernGroupManager<StreamsGroup>,
-    /// By group id. Only groups with sessions have an entry.
+    /// The transient state of each group, by group id. Only groups with sessions have an entry.
     pub(super) states: BTreeMap<Arc<str>, TransientState>,
 }
 
@@ -125,10 +125,8 @@ impl StreamsGroupManager {
         let stored_hash = draft.group.epoch().metadata_hash;
 
         // The records of the heartbeat that has configured the topology may have failed.
-        if let Some(configuration) = state
-            .configuration
-            .as_ref()
-            .filter(|it| it.metadata_hash == stored_hash)
+        if let Some(configuration) = &state.configuration
+            && configuration.metadata_hash == stored_hash
             && !draft.group.members.is_empty()
         {
             draft.update_target(

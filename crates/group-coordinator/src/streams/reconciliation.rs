@@ -11,11 +11,11 @@ use crate::modern::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 /// How far a member is on the way to its target. The numbers are those of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
-    /// It has the whole target of its epoch.
+    /// The member has the whole target of its epoch.
     Stable = 1,
-    /// It has to release tasks before it gets further ones.
+    /// The member has to release tasks before it gets further ones.
     UnrevokedTasks = 2,
-    /// Other members still have tasks of its target.
+    /// Other members still have tasks of the member's target.
     UnreleasedTasks = 3,
 }
 
@@ -139,7 +139,6 @@ impl CurrentAssignment {
                     .filter(|task| !active.contains(*task))
                     .cloned(),
             );
-
             tasks
         };
 
@@ -164,15 +163,16 @@ impl CurrentAssignment {
         };
 
         let since = |task: &TaskId| {
-            self.active_since
-                .get(task)
-                .filter(|_| held.active.contains(task))
-                .copied()
+            if held.active.contains(task) {
+                self.active_since.get(task).copied()
+            } else {
+                None
+            }
         };
-
         let active_since = (assigned.active.iter().chain(&pending_revocation.active))
             .map(|task| (task.clone(), since(task).unwrap_or(input.target_epoch)))
             .collect();
+
         Self {
             epoch,
             previous_epoch: self.epoch,

@@ -60,7 +60,7 @@ impl GroupMetadata {
 /// A record without the id of its group. `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum StreamsRecord {
-    /// Its tombstone ends the group.
+    /// The epoch of the group and the facts that belong to it. Its tombstone ends the group.
     Metadata(Option<Arc<GroupMetadata>>),
     Topology(Option<Arc<Topology>>),
     Member(Arc<str>, Option<Arc<Member>>),
@@ -125,7 +125,6 @@ impl StreamsRecord {
 
         key.int16(kind);
         key.string(group_id, false);
-
         if let Some(member_id) = member_id {
             key.string(member_id, false);
         }
@@ -163,7 +162,6 @@ impl StreamsRecord {
                     number: value.assignment_epoch,
                     timestamp_ms: value.assignment_timestamp,
                 };
-
                 (
                     TargetMetadataKey::decode(key, 0)?.group_id,
                     Self::TargetAssignmentMetadata(read(value)?.map(epoch)),

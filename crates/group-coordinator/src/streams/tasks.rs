@@ -76,7 +76,7 @@ impl TasksTuple {
             .all(|(own, other)| own.is_disjoint(other))
     }
 
-    /// An estimate of the memory that they point to, in bytes. The ids of subtopologies are shared.
+    /// An estimate of the heap memory of the tasks, in bytes. The ids of subtopologies are shared.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.roles()
             .into_iter()

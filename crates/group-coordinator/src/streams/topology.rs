@@ -49,7 +49,6 @@ impl Topology {
             .iter()
             .map(stored_subtopology)
             .collect();
-
         Self::from_record(StreamsGroupTopologyValue {
             epoch: topology.epoch,
             subtopologies,
@@ -103,7 +102,7 @@ impl Topology {
         self.readers.get(topic)
     }
 
-    /// An estimate of its memory in bytes.
+    /// An estimate of the memory of the topology, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let names = self.source_topics().chain(self.required_topics());
         shared_bytes::<Self>()
@@ -118,8 +117,8 @@ impl Topology {
             + names.map(text_bytes).sum::<usize>()
     }
 
-    /// An estimate of the memory of its [`ConfiguredTopology`] in bytes, which repeats it for each subtopology and each
-    /// missing topic.
+    /// An estimate of the memory of the [`ConfiguredTopology`] in bytes, which repeats the topology for each
+    /// subtopology and each missing topic.
     pub(crate) fn configured_bytes(&self) -> usize {
         let subtopologies = &self.record.subtopologies;
         let copies = subtopologies
@@ -212,7 +211,6 @@ fn subtopology_bytes(subtopology: &Subtopology) -> usize {
             &group.source_topic_regex,
             &group.repartition_source_topics,
         ];
-
         size_of::<CopartitionGroup>()
             + indexes
                 .iter()

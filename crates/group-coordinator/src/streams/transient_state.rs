@@ -41,9 +41,9 @@ pub(super) struct TransientState {
     pub(super) initial_delay_end: Option<Instant>,
     /// The first member that has asked all others to stop.
     pub(super) shutdown_requester: Option<String>,
-    /// Grows when an endpoint or the tasks behind one change.
+    /// A number that grows when an endpoint or its tasks change.
     pub(super) endpoint_epoch: i32,
-    /// By member id.
+    /// The offsets that each member has reported, by member id.
     pub(super) reported_offsets: BTreeMap<Arc<str>, ReportedOffsets>,
 }
 
@@ -51,14 +51,12 @@ impl TransientState {
     /// Stores the configuration of the latest heartbeat.
     pub(super) fn set_configuration(&mut self, configuration: Configuration, group: &StreamsGroup) {
         // If a topic grows that is not the largest input of its subtopology, the same tasks stand for more partitions.
-        let is_replaced = |Configuration {
-                               configured: former, ..
-                           }: &Configuration| {
+        let is_replaced = |former: &Configuration| {
+            let former = &former.configured;
             !Arc::ptr_eq(former, &configuration.configured)
                 && former.is_ready()
                 && configuration.configured.is_ready()
         };
-
         if self.configuration.as_ref().is_some_and(is_replaced) && group.has_endpoints() {
             self.endpoints_changed();
         }
@@ -108,7 +106,7 @@ impl TransientState {
         self.endpoint_epoch = self.endpoint_epoch.checked_add(1).unwrap_or(0);
     }
 
-    /// An estimate of the memory that it points to, in bytes.
+    /// An estimate of the heap memory of the state, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         let configuration_bytes = self.configuration.as_ref().map_or(0, |it| {
             // The memory that the first member has taken for the tasks stays reserved until the delay ends.

@@ -65,7 +65,7 @@ fn waiting_for_absent_static_members_pauses_even_without_rebalance_timeout() {
     machine.leave(&ids[1], None).unwrap();
     assert_eq!(machine.group().state, GroupState::PreparingRebalance);
 
-    // Nobody has rejoined. The time must still advance.
+    // No member has rejoined. The time must still advance.
     machine.advance(seconds(3));
     assert_eq!(machine.group().members.len(), 1);
 }

@@ -176,7 +176,7 @@ fn a_copy_expires_only_once_the_source_is_known_to_lack_it() {
 }
 
 #[test]
-fn the_retention_begins_anew_at_the_stop() {
+fn the_retention_begins_again_at_the_stop() {
     let mut machine = mirror();
     copy(&mut machine, at(7));
     machine.advance(8 * DAY);

@@ -21,7 +21,9 @@ pub(super) fn lines(history: &RebalanceHistory) -> Vec<String> {
                 RebalanceReason::from_code(cause.reason).unwrap()
             )];
             words.extend(cause.member_id);
-            words.extend((cause.timeout_ms >= 0).then(|| format!("{}ms", cause.timeout_ms)));
+            if cause.timeout_ms >= 0 {
+                words.push(format!("{}ms", cause.timeout_ms));
+            }
             words.extend(cause.topic_names);
             words.extend(cause.client_reason);
 

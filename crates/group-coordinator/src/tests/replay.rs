@@ -29,9 +29,11 @@ fn stored_state(group: &ClassicGroup) -> StoredState {
     let protocol = group.protocol_name.clone().unwrap_or_default();
     StoredState {
         state: group.state,
-        empty_since: group
-            .state_timestamp_ms
-            .filter(|_| group.state == GroupState::Empty && group.generation_id > 0),
+        empty_since: if group.state == GroupState::Empty && group.generation_id > 0 {
+            group.state_timestamp_ms
+        } else {
+            None
+        },
         protocol_type: group.protocol_type.clone(),
         protocol_name: group.protocol_name.clone(),
         generation_id: group.generation_id,

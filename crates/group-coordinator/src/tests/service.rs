@@ -514,7 +514,7 @@ async fn topic_without_partitions_is_reported_only_if_it_does_not_exist() {
     ];
 
     let response = service.groups.offset_commit(9, request).await;
-    let told = response.topics.iter().map(|topic| {
+    let reported = response.topics.iter().map(|topic| {
         let partitions = topic
             .partitions
             .iter()
@@ -524,7 +524,7 @@ async fn topic_without_partitions_is_reported_only_if_it_does_not_exist() {
 
     let unknown = is(ErrorCode::UnknownTopicOrPartition);
     assert_eq!(
-        told.collect::<Vec<(&str, Vec<_>)>>(),
+        reported.collect::<Vec<(&str, Vec<_>)>>(),
         [("gone", vec![]), ("topic", vec![(1, 0), (7, unknown)])]
     );
 }
@@ -703,7 +703,7 @@ async fn offsets_are_fetched_by_topic_id_since_version_10() {
         panic!("{response:?}")
     };
 
-    let told = |topic: &OffsetFetchResponseTopics| {
+    let reported = |topic: &OffsetFetchResponseTopics| {
         (
             topic.topic_id,
             topic.partitions[0].committed_offset,
@@ -718,7 +718,7 @@ async fn offsets_are_fetched_by_topic_id_since_version_10() {
         (Uuid::ZERO, -1, unknown),
     ];
     assert_eq!(
-        named.topics.iter().map(told).collect::<Vec<_>>(),
+        named.topics.iter().map(reported).collect::<Vec<_>>(),
         expected,
         "unknown topics come last"
     );

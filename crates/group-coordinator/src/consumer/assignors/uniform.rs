@@ -21,7 +21,7 @@ type PartitionKey = (PartitionIndex, TopicId);
 /// The partitions of a pool.
 struct PoolAssignment<'a> {
     subscribers: &'a [usize],
-    /// By index of the member. The last partition is the first to move.
+    /// The partitions of each member, by its index. The last partition is the first to move.
     held: BTreeMap<usize, Vec<PartitionKey>>,
     free: Vec<PartitionKey>,
 }
@@ -32,18 +32,13 @@ pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Par
 
     // Partitions with few possible owners go first, so that the others can fill the gaps.
     pools.sort_by_key(|pool| pool.subscribers.len());
-
     for pool in &mut pools {
         pool.hand_out_free(&mut loads);
     }
 
     for _ in 0..PASSES_MAX {
-        if pools
-            .iter_mut()
-            .map(|pool| pool.level(&mut loads))
-            .sum::<usize>()
-            == 0
-        {
+        let moves: usize = pools.iter_mut().map(|pool| pool.level(&mut loads)).sum();
+        if moves == 0 {
             break;
         }
     }
@@ -56,6 +51,7 @@ pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Par
     targets
 }
 
+/// Leaves each member the partitions of its previous target that it still subscribes to, and collects the free ones.
 fn keep_previous<'a>(
     members: &[MemberSpec<'_>],
     pools: &'a [TopicPool],
@@ -69,7 +65,6 @@ fn keep_previous<'a>(
                 .iter()
                 .map(|(id, count)| (*id, (assignments.len(), vec![false; (0..*count).len()]))),
         );
-
         assignments.push(PoolAssignment {
             subscribers: &pool.subscribers,
             held: BTreeMap::new(),
@@ -104,10 +99,12 @@ fn keep_previous<'a>(
             .extend(free.map(|(number, _)| (PartitionIndex(number), topic)));
     }
 
-    assignments
+    for slots in assignments
         .iter_mut()
         .flat_map(|pool| pool.held.values_mut())
-        .for_each(|slots| slots.sort_unstable());
+    {
+        slots.sort_unstable();
+    }
 
     assignments
 }
@@ -139,7 +136,7 @@ impl PoolAssignment<'_> {
         }
     }
 
-    /// Returns the number of partitions moved.
+    /// Moves partitions from the members with the most to those with the fewest. Returns the number of moves.
     fn level(&mut self, loads: &mut [usize]) -> usize {
         let mut by_load = self.by_load(loads);
         let mut moves = 0;

@@ -67,7 +67,7 @@ pub(super) struct Loads {
 }
 
 impl Loads {
-    /// Takes the process id of each member.
+    /// Creates the loads of members without tasks, given the process id of each.
     pub(super) fn new<'a>(process_ids: impl Iterator<Item = &'a str>) -> Self {
         let mut members = Vec::new();
         let mut processes = Vec::new();
@@ -113,7 +113,6 @@ impl Loads {
             .by_load
             .iter()
             .find(|(_, process)| !excluded_processes.contains(process))?;
-
         self.processes[*process]
             .members
             .first()
@@ -126,10 +125,13 @@ impl Loads {
             task_count,
         } = &mut self.members[member];
         let process = &mut self.processes[*index];
+
         self.by_load.remove(&(process.load(), *index));
         process.members.remove(&(*task_count, member));
+
         *task_count += 1;
         process.task_count += 1;
+
         process.members.insert((*task_count, member));
         self.by_load.insert((process.load(), *index));
     }

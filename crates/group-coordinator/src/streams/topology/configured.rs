@@ -18,7 +18,8 @@ pub(super) const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
 /// The code of the status with which members wait for the repartition topics and changelogs of their topology.
 pub const MISSING_INTERNAL_TOPICS: i8 = 3;
 
-/// Subtopologies may read the same large topic, so a small request could ask for more tasks than fit into memory.
+/// The maximum number of tasks. Subtopologies may read the same large topic, so a small request could otherwise ask
+/// for more tasks than fit into memory.
 const TASKS_MAX: i64 = 1_000_000;
 
 /// The number of topics that a status names.
@@ -27,9 +28,9 @@ const NAMED_TOPICS_MAX: usize = 3;
 /// A subtopology whose number of tasks is known.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ConfiguredSubtopology {
-    /// At least 1. The tasks have the partitions from 0 to one less than this.
+    /// The number of tasks, at least 1. They have the partitions from 0 to one less than this.
     pub(crate) task_count: i32,
-    /// The number of partitions of each topic that it reads. Some may have fewer than there are tasks.
+    /// The number of partitions of each topic that the subtopology reads. Some may have fewer than there are tasks.
     pub(crate) inputs: BTreeMap<String, i32>,
     description: described::Subtopology,
 }
@@ -47,7 +48,7 @@ impl ConfiguredSubtopology {
         }
     }
 
-    /// Whether its tasks have state with a changelog, which a standby task can follow.
+    /// Whether the tasks have state with a changelog, which a standby task can follow.
     pub(crate) fn is_stateful(&self) -> bool {
         !self.description.state_changelog_topics.is_empty()
     }
@@ -57,7 +58,7 @@ impl ConfiguredSubtopology {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ConfiguredTopology {
     epoch: i32,
-    /// Empty if source topics are missing or wrongly partitioned.
+    /// The subtopologies by id. Empty if source topics are missing or wrongly partitioned.
     subtopologies: BTreeMap<Arc<str>, ConfiguredSubtopology>,
     missing_topics: Vec<CreatableTopic>,
     status: Option<Status>,
@@ -81,7 +82,6 @@ impl ConfiguredTopology {
             status_code,
             status_detail,
         });
-
         Ok(Self {
             epoch: topology.epoch(),
             subtopologies: BTreeMap::new(),
@@ -197,7 +197,6 @@ fn missing_topics(
     let mut missing = Vec::new();
     for (name, topic) in topics {
         let expected = needed_partitions(topic, counts);
-
         match counts.existing(name) {
             None => missing.push(creatable(topic, expected)),
             Some(found) if found == expected => {}

@@ -37,7 +37,6 @@ impl ConfigurationError {
             .map(|(name, count)| format!("{name}={count}"))
             .collect();
         let counts = counts.join(", ");
-
         Self::IncorrectlyPartitionedTopics(format!(
             "Following topics do not have the same number of partitions: [{{{counts}}}]"
         ))
@@ -47,7 +46,7 @@ impl ConfigurationError {
 /// The numbers of partitions of the topics that a topology requires.
 #[derive(Debug)]
 pub(super) struct PartitionCounts<'a> {
-    /// The topics of the cluster.
+    /// The numbers of the topics that exist in the cluster.
     existing: Counts<'a>,
     /// The numbers that the internal topics need, whether they exist or not.
     derived: Counts<'a>,
@@ -72,6 +71,7 @@ impl<'a> PartitionCounts<'a> {
         let subtopologies = in_buckets(subtopologies, DEFAULT_BUCKETS, |it| {
             string_hash(&it.subtopology_id)
         });
+
         counts.require_source_topics(&subtopologies)?;
         counts.derive_repartition_topics(&subtopologies)?;
         counts.enforce_copartitioning(&subtopologies)?;
@@ -144,11 +144,9 @@ impl<'a> PartitionCounts<'a> {
         loop {
             let count_before = writers.len();
             writers.retain(|writer| !self.derive_sinks(writer));
-
             if writers.is_empty() {
                 break;
             }
-
             if writers.len() == count_before {
                 return Err(ConfigurationError::invalid(
                     "Failed to compute number of partitions for all repartition topics. There may be loops in the \
@@ -206,6 +204,7 @@ impl<'a> PartitionCounts<'a> {
             .map(|it| it.name.as_str())
             .collect();
         let fixed_counts: BTreeSet<i32> = fixed.iter().map(|name| self.of(name)).collect();
+
         for subtopology in subtopologies.iter().copied() {
             for group in &subtopology.copartition_groups {
                 let counts =
@@ -267,7 +266,6 @@ fn copartitioned_topics<'a>(
     };
     let sources =
         positions(&group.source_topics).filter_map(|at| subtopology.source_topics.get(at));
-
     let repartitions = positions(&group.repartition_source_topics)
         .filter_map(|at| subtopology.repartition_source_topics.get(at))
         .map(|topic| &topic.name);

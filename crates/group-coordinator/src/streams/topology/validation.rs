@@ -8,8 +8,8 @@ use dohle_protocol::messages::streams_group_heartbeat_request::{Subtopology, Top
 use super::invalid;
 use crate::error::GroupError;
 
-/// The time for the partition counts can grow with the square of this number, and the other groups of the shard wait
-/// meanwhile.
+/// The maximum number of subtopologies. The time for the partition counts can grow with the square of this number, and
+/// the other groups of the shard wait meanwhile.
 pub(super) const SUBTOPOLOGIES_MAX: usize = 5_000;
 
 /// Checks the topology of a request.
@@ -85,7 +85,6 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
             .iter()
             .all(|it| usize::try_from(*it).is_ok_and(|it| it < count))
     };
-
     for group in &subtopology.copartition_groups {
         if !are_below(&group.source_topics, subtopology.source_topics.len())
             || !are_below(&group.repartition_source_topics, repartitions.len())

@@ -114,7 +114,9 @@ fn run(seed: u64) {
                 change_coordinator(&mut machine, below(known + 1), known, seed);
             }
             6..=9 => machine.advance(Duration::from_millis(random.below(4000))),
-            10..=13 => drop(client.resume_if_woken(&mut machine)),
+            10..=13 => {
+                let _ = client.resume_if_woken(&mut machine);
+            }
             _ => beat(client, &mut machine),
         }
 

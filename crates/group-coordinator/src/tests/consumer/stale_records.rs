@@ -4,7 +4,7 @@ use super::*;
 use crate::tests::machine::{compact, types};
 
 #[test]
-fn a_load_removes_the_consumer_group_behind_a_classic_one() {
+fn a_load_removes_the_consumer_group_hidden_by_a_classic_one() {
     let (mut machine, _) = group_of_one();
     let mut earlier_release = Machine::prompt();
     earlier_release.stable_group(&["classic"]);

@@ -66,7 +66,9 @@ async fn run(seed: u64) {
         let worker = &mut workers[below(3)];
 
         match below(28) {
-            0 if worker.is_known => drop(service.send(worker.request()).await),
+            0 if worker.is_known => {
+                let _ = service.send(worker.request()).await;
+            }
             1 => _ = worker.leave(&service).await,
             2 => worker.subscribe([&["jobs"][..], &["mails"], &["jobs", "mails"]][below(3)]),
             3 => {
@@ -91,8 +93,12 @@ async fn run(seed: u64) {
                 }
 
                 match below(3) {
-                    0 => drop(service.alter(&[("jobs", 0, 5)]).await),
-                    1 => drop(service.delete_offsets(&["jobs"]).await),
+                    0 => {
+                        let _ = service.alter(&[("jobs", 0, 5)]).await;
+                    }
+                    1 => {
+                        let _ = service.delete_offsets(&["jobs"]).await;
+                    }
                     _ if service.delete_group().await == ErrorCode::None => {
                         assert_eq!(
                             [JOBS, mails].map(|id| service.persister.of(id).len()),

@@ -193,7 +193,8 @@ async fn a_session_follows_the_settings_of_its_group_and_starts_again_after_a_lo
     let (service, mut first) = group_of_one().await;
     service
         .change_settings(|it| {
-            (it.session_timeout, it.heartbeat_interval) = (20 * SECOND, 7 * SECOND)
+            it.session_timeout = 20 * SECOND;
+            it.heartbeat_interval = 7 * SECOND;
         })
         .await;
 

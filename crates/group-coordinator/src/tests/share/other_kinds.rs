@@ -138,7 +138,7 @@ fn a_join_sees_the_simple_group_of_a_commit_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_load_removes_the_share_group_behind_a_classic_one() {
+async fn a_load_removes_the_share_group_hidden_by_a_classic_one() {
     let (service, _) = group_of_one().await;
     let mut earlier_release = Machine::prompt();
     earlier_release.stable_group(&["classic"]);

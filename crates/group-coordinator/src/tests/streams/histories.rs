@@ -97,7 +97,9 @@ fn run(seed: u64) {
         let client = &mut clients[below(6)];
 
         match below(28) {
-            0 | 1 => drop(shard.send(client.request())),
+            0 | 1 => {
+                let _ = shard.send(client.request());
+            }
             2 => {
                 let _ = client.leave(
                     &mut shard,

@@ -90,7 +90,7 @@ fn a_deleted_group_accepts_another_topology() {
 }
 
 #[test]
-fn a_load_removes_the_streams_group_behind_a_classic_one() {
+fn a_load_removes_the_streams_group_hidden_by_a_classic_one() {
     let (mut shard, _) = group_of_one();
     let mut earlier_release = Machine::prompt();
     earlier_release.stable_group(&["classic"]);

@@ -294,7 +294,7 @@ fn the_threads_of_an_instance_share_one_entry_for_their_endpoint() {
 }
 
 #[test]
-fn members_learn_of_new_partitions_behind_the_same_tasks() {
+fn members_learn_of_new_partitions_of_the_same_tasks() {
     let mut shard = Shard::new();
     let mut first = Client {
         port: Some(1),
