@@ -167,7 +167,7 @@ impl Admin {
 /// The values of all items.
 ///
 /// # Errors
-/// That of the first item that has failed.
+/// The error of the first item that has failed.
 pub fn all<K: Ord, T>(results: Results<K, T>) -> Result<BTreeMap<K, T>, ClientError> {
     let mut values = BTreeMap::new();
     for (key, result) in results {
@@ -179,7 +179,7 @@ pub fn all<K: Ord, T>(results: Results<K, T>) -> Result<BTreeMap<K, T>, ClientEr
 /// The result of a call about one item.
 ///
 /// # Errors
-/// That of the item.
+/// The error of the item.
 pub fn only<K, T>(results: Results<K, T>) -> Result<T, ClientError> {
     results
         .into_values()

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 /// Begins a login with the current token.
 ///
 /// # Errors
-/// The reason why there is none.
+/// The reason why there is no token.
 pub(crate) async fn begin(source: &TokenSource) -> Result<Exchange, LoginError> {
     let oauth = OAuthContext {
         network: Arc::new(Tcp::default()),

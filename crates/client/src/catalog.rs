@@ -36,7 +36,7 @@ const OF_GROUPS: [&str; 10] = [
 /// Which of Java's clients a tool stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientKind {
-    /// One for administrative requests.
+    /// A client for administrative requests.
     Admin,
     /// A producer.
     Producer,

@@ -61,15 +61,15 @@ pub enum CoordinatorKind {
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id.
+    /// The node's id.
     pub id: i32,
     /// The host that clients connect to.
     pub host: String,
     /// The port that clients connect to.
     pub port: u16,
-    /// Its rack.
+    /// The node's rack.
     pub rack: Option<String>,
-    /// Whether it is registered but not alive. Known only if it was asked for.
+    /// Whether the node is registered but not alive. Known only if it was asked for.
     pub is_fenced: bool,
 }
 
@@ -97,7 +97,7 @@ pub struct Cluster {
     shared: Arc<Shared>,
     /// The name of the call under way in the Java client, for the text of its errors.
     operation: &'static str,
-    /// `None` if each request is sent once, and only `request.timeout.ms` ends it.
+    /// When the operation must have ended. `None` if each request is sent once, and only `request.timeout.ms` ends it.
     deadline: Option<Instant>,
     retries: bool,
     /// The brokers that are not asked, and the time that an operation gets instead of `default.api.timeout.ms`.
@@ -111,11 +111,11 @@ struct Shared {
     options: ConnectionOptions,
     api_timeout: Duration,
     retry_backoff: Duration,
-    /// `metadata.cluster.check.enable`
+    /// The value of `metadata.cluster.check.enable`.
     checks_brokers: bool,
     report: fn(&str),
     clock: Arc<dyn WallClock>,
-    /// Never held while a call waits.
+    /// What is known of the cluster. The lock is never held while a call waits.
     state: Mutex<State>,
 }
 
@@ -655,7 +655,7 @@ impl Cluster {
         Some(async move { cluster.open_node(&node, None).await })
     }
 
-    /// A failure says where the address has come from, unless the user has named it.
+    /// Opens a connection to a node. A failure says where the address has come from, unless the user has named it.
     async fn open_node(
         &self,
         node: &Node,
@@ -732,12 +732,11 @@ impl Cluster {
 
     /// What the node with this id must confirm when a connection opens (KIP-1242).
     fn expected_node(&self, node_id: i32) -> Option<ExpectedNode> {
-        let cluster_id = self
-            .state()
-            .cluster_id
-            .clone()
-            .filter(|_| self.shared.checks_brokers)?;
+        if !self.shared.checks_brokers {
+            return None;
+        }
 
+        let cluster_id = self.state().cluster_id.clone()?;
         Some(ExpectedNode {
             cluster_id,
             node_id,
@@ -774,7 +773,7 @@ impl Cluster {
             .preferred
             .as_ref()
             .is_some_and(|it| others.contains(it));
-        if let Some(other) = others.into_iter().next().filter(|_| !is_elsewhere) {
+        if !is_elsewhere && let Some(other) = others.into_iter().next() {
             state.preferred = Some(other);
             state.idle.remove(&Route::Any);
         }
@@ -999,7 +998,7 @@ impl Cluster {
     /// See [`call`](Self::call).
     pub async fn nodes(&self) -> Result<Vec<Node>, ClientError> {
         let mut nodes = match self.endpoint() {
-            // They do not serve Metadata.
+            // Controllers do not serve Metadata.
             Endpoint::Controller => {
                 self.described_nodes(&self.call(Route::Any, &self.describe_request()).await?)?
             }
@@ -1183,7 +1182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn misrouted_connection_is_reported_whoever_retries() {
+    async fn misrouted_connection_is_reported_no_matter_who_retries() {
         let mut broker = ScriptedBroker::start().await;
         let cluster = Cluster::new(&broker.properties(""), "test", |_| {})
             .unwrap()

@@ -18,7 +18,7 @@ use crate::errors::ClientError;
 use crate::login;
 use crate::security::Security;
 
-/// The time that a request gets even if that of its operation or batch is over, so that the last attempt can tell the
+/// The time that a request gets even if that of its operation or batch is over, so that the last attempt can report the
 /// real error.
 pub(crate) const REQUEST_TIME_MIN: Duration = Duration::from_millis(500);
 

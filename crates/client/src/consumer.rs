@@ -30,7 +30,8 @@ use subscription::{TopicLookup, Topics, have_changed};
 const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The time that a request to the coordinator gets when reading ends, or the time of its operation is over.
 const LAST_ANSWER: Duration = Duration::from_millis(500);
-/// A commit that is always due would keep the consumer from fetching while it has no position to commit.
+/// The shortest interval between commits. A commit that is always due would keep the consumer from fetching while it
+/// has no position to commit.
 const COMMIT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// The receiver of the records.
@@ -39,7 +40,7 @@ pub trait Sink {
     /// afterwards. May be cancelled, and is then called again with the same records.
     fn take(&mut self, records: &[ConsumerRecord]) -> impl Future<Output = usize>;
 
-    /// Whether it takes no more records.
+    /// Whether the sink takes no more records.
     fn is_done(&self) -> bool;
 
     /// Learns that the consumer has partitions, after this time without any.
@@ -95,7 +96,7 @@ enum Rebalance {
 
 /// The result of a lookup of the topics.
 struct TopicUpdate {
-    /// Those of the subscription.
+    /// The topics of the subscription.
     topics: Topics,
     /// Whether the consumer has assigned other partitions than there are now, as the leader of its group.
     is_assignment_outdated: bool,
@@ -114,7 +115,7 @@ pub struct Consumer {
     only: Option<(i32, Start)>,
     /// Since when the consumer has no partitions.
     unassigned: Option<Instant>,
-    /// `None` if no offsets are committed.
+    /// The time between two commits. `None` if no offsets are committed.
     commit_interval: Option<Duration>,
     /// The positions of the last successful commit, or the committed offsets at which the consumer began.
     committed: BTreeMap<PartitionName, Position>,
@@ -139,7 +140,9 @@ impl Consumer {
     ) -> Result<Self, PropertyError> {
         let cluster = Cluster::of_kind(ClientKind::Consumer, properties, client_id, report)?;
 
-        if let Some(text) = warning_without_group(properties).filter(|_| group.is_none()) {
+        if group.is_none()
+            && let Some(text) = warning_without_group(properties)
+        {
             report(&text);
         }
 
@@ -170,7 +173,7 @@ impl Consumer {
     /// Reads until the sink is done, or no record arrives within `patience`. May be cancelled.
     ///
     /// # Errors
-    /// If a topic or the group cannot be used, and that will not pass.
+    /// If a topic or the group cannot be used, and the error is permanent.
     pub async fn read(
         &mut self,
         sink: &mut impl Sink,

@@ -19,7 +19,7 @@ pub enum ClientError {
     /// The broker was not asked, because it has just failed to answer.
     #[error("org.apache.kafka.common.errors.TimeoutException: {}", self.message())]
     Skipped {
-        /// Its id.
+        /// The id of the broker.
         broker: i32,
     },
     /// The broker does not have the API, or no version of it that this release speaks.
@@ -41,7 +41,7 @@ pub enum ClientError {
     /// The two sides do not agree on TLS: mostly because one does not trust the other's certificate.
     #[error("org.apache.kafka.common.errors.SslAuthenticationException: {0}")]
     Handshake(String),
-    /// The response is not one.
+    /// The response cannot be decoded.
     #[error("org.apache.kafka.common.protocol.types.SchemaException: {0}")]
     Malformed(#[from] DecodeError),
 }

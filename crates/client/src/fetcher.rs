@@ -40,7 +40,7 @@ pub type PartitionName = (String, i32);
 /// The next offset to read in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The offset.
+    /// The offset of the next record.
     pub offset: i64,
     /// The leader epoch of the record before it, if that is known. By it a consumer notices that the log was truncated
     /// (KIP-320).
@@ -69,21 +69,21 @@ pub(crate) fn epoch_field(epoch: Option<LeaderEpoch>) -> i32 {
 /// A record as a consumer sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
-    /// Where it is from.
+    /// The topic and the partition of the record.
     pub partition: PartitionName,
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// The epoch of the leader that has written it, unless the batch lacks it.
+    /// The epoch of the leader that has written the record, unless the batch lacks it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Its time in milliseconds since 1970; negative if it has none.
+    /// The record's time in milliseconds since 1970; negative if it has none.
     pub timestamp_ms: i64,
     /// Whether the broker has set the time.
     pub is_log_append_time: bool,
-    /// Its key.
+    /// The record's key.
     pub key: Option<Bytes>,
-    /// Its value.
+    /// The record's value.
     pub value: Option<Bytes>,
-    /// Its headers.
+    /// The record's headers.
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
@@ -96,7 +96,7 @@ pub enum Start {
     Latest,
     /// With the first record from this time on, in milliseconds since 1970.
     Since(i64),
-    /// There.
+    /// At this position.
     At(Position),
 }
 
@@ -105,9 +105,9 @@ pub enum Start {
 struct PartitionState {
     /// Once the offset is known, the position after the records that were returned.
     start: Start,
-    /// Zero until metadata has named it.
+    /// The id of the topic; zero until metadata has named it.
     topic_id: Uuid,
-    /// The highest one that metadata has named. A broker that names a lower one lags.
+    /// The highest leader epoch that metadata has named. A broker that names a lower one lags.
     leader_epoch: Option<LeaderEpoch>,
     /// The follower that the leader has recommended (KIP-392), and the time at which the leader is asked again.
     read_replica: Option<(BrokerId, Instant)>,
@@ -222,7 +222,7 @@ impl Fetcher {
     /// Waits until every partition has a position, and returns the records that have arrived meanwhile.
     ///
     /// # Errors
-    /// Those of [`next`](Self::next), and if a partition has no position after `default.api.timeout.ms`.
+    /// The errors of [`next`](Self::next), and if a partition has no position after `default.api.timeout.ms`.
     pub async fn locate_all(&mut self) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         let patience = self.cluster.api_timeout();
 
@@ -250,8 +250,8 @@ impl Fetcher {
     /// Waits for the next records, which are of one partition. Outlasts any outage, and may be cancelled at any time.
     ///
     /// # Errors
-    /// If a partition cannot be read, and that will not pass. A damaged batch is an error once the records before it
-    /// were returned.
+    /// If a partition cannot be read, and the error is permanent. A damaged batch is an error once the records before
+    /// it were returned.
     pub async fn next(&mut self) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         loop {
             let records = self.step().await?;
@@ -273,7 +273,8 @@ impl Fetcher {
         tokio::select! {
             biased;
             metadata = lookup => {
-                (self.lookup, self.last_lookup) = (None, Instant::now());
+                self.lookup = None;
+                self.last_lookup = Instant::now();
                 match metadata {
                     Err(error) if error.is_temporary() => self.look_up_soon(),
                     metadata => self.start_tasks(metadata?)?,
@@ -312,7 +313,7 @@ impl Fetcher {
         self.lookup = Some((due, Box::pin(lookup)));
     }
 
-    /// Plans a lookup. The pause before it doubles as long as one follows the other.
+    /// Plans a lookup. The delay before it doubles as long as one follows the other.
     fn look_up_soon(&mut self) {
         let backoff_max = self.settings.backoff_max;
         let now = Instant::now();
@@ -326,8 +327,8 @@ impl Fetcher {
                 self.backoff.reset();
             }
 
-            let pause = self.backoff.next_pause();
-            self.look_up_at(now + pause);
+            let delay = self.backoff.next_pause();
+            self.look_up_at(now + delay);
         }
     }
 
@@ -374,7 +375,7 @@ impl Fetcher {
             .collect();
 
         if let Some((topic, index)) = unread.first() {
-            // An election is over before the pauses have grown so long.
+            // An election is over before the delays have grown so long.
             if self.backoff.has_reached_max() {
                 let others = if unread.len() > 1 {
                     format!(" and {} more", unread.len() - 1)

@@ -1,9 +1,30 @@
-//! A Kafka client for command-line tools.
+//! A Kafka client for the command-line tools, the console and the schema registry.
 //!
 //! It speaks with Dohle and with Apache Kafka in KRaft mode, and takes the properties of the Java client, so that files
-//! for `--command-config` work unchanged, including those for TLS and SASL. Clones of a [`Cluster`] share its
-//! connections, and their operations run side by side. Calls are retried after transient errors until
-//! `default.api.timeout.ms`, as in the Java client.
+//! for `--command-config` work unchanged, including those for TLS and SASL.
+//!
+//! # The main types
+//! - [`Properties`] holds the settings of a client, from files and command lines.
+//! - [`Cluster`] knows the nodes, and keeps [`Connection`]s to them. Its clones share these, and their operations run
+//!   side by side.
+//! - [`Admin`] has a typed call for each administrative operation. Its module, [`admin`], also derives the findings
+//!   that `dohle status` and the console show.
+//! - [`Producer`], [`Consumer`] and [`ShareConsumer`] write and read records. [`TopicReader`] reads the batches of a
+//!   topic at any offsets, without a group.
+//! - [`ClientError`] says why a call has failed, under the name of the Java client's exception.
+//!
+//! # The way of a call
+//! 1. A call of [`Admin`] begins an [operation](Cluster::operation), which may take until `default.api.timeout.ms`.
+//! 2. If the call is about partitions or groups, `leaders` or `coordinators` finds the node for each of them, and
+//!    `scatter` sends each node one request.
+//! 3. [`Cluster`] takes an idle connection for the request's [`Route`], or opens one, with TLS and a login if the
+//!    properties ask for them. The request has the connection to itself, so a slow one delays no other.
+//! 4. The [`Connection`] sends the request in the highest version that both sides speak.
+//! 5. After a transient error, the request is retried until the operation's time is over, as in the Java client.
+//!
+//! # What this crate may not do
+//! It prints nothing: warnings go to a function that the caller passes in. It reaches brokers only as any other client
+//! does, and `dohle-broker` does not depend on it.
 
 pub mod admin;
 mod bearer;

@@ -54,7 +54,8 @@ struct ConnectionLogin {
 pub(crate) struct BearerToken(String);
 
 impl BearerToken {
-    /// `None` unless the text has the form of RFC 6750. Other characters could add fields to the message of the login.
+    /// Wraps a token. `None` unless the text has the form of RFC 6750. Other characters could add fields to the message
+    /// of the login.
     pub(crate) fn new(text: &str) -> Option<Self> {
         let is_valid = !text.is_empty()
             && text
@@ -189,7 +190,7 @@ impl Login {
         properties: &Properties,
         machine: &dyn ReferenceSource,
     ) -> Result<Self, PropertyError> {
-        // The source of the tokens would take a mistyped value for `false`.
+        // The source of the tokens would mistake a mistyped value for `false`.
         properties.flag("sasl.oauthbearer.header.urlencode", false)?;
 
         // The module has nothing to add if the properties name the client.

@@ -25,7 +25,7 @@ use crate::properties::{Properties, PropertyError};
 use assignors::Assignor;
 use consumer::Assignment;
 
-/// Before topic ids in place of names.
+/// The versions of OffsetFetch and OffsetCommit that are sent at most. They have names of topics instead of ids.
 const OFFSETS_VERSION_MAX: i16 = 7;
 const COMMIT_VERSION_MAX: i16 = 9;
 /// The longest time between heartbeats while the coordinator is not known.
@@ -50,15 +50,15 @@ pub(crate) struct Membership {
     must_join: bool,
     /// The topics of all members with the numbers of partitions that are assigned, if this one leads a classic group.
     group_topics: BTreeMap<String, usize>,
-    /// `None` in the classic protocol.
+    /// The state of the consumer protocol. `None` in the classic protocol.
     assignment: Option<Assignment>,
-    /// Those that the member offers in the classic protocol, the preferred one first.
+    /// The assignors that the member offers in the classic protocol, the preferred one first.
     assignors: Vec<Assignor>,
     /// The partitions of the last assignment that the consumer has applied, and its generation.
     owned: (BTreeSet<PartitionName>, i32),
     /// Whether the member has left or was expelled, and has not joined again.
     is_expelled: bool,
-    /// Whether that has happened since the consumer last applied an assignment.
+    /// Whether the member has left or was expelled since the consumer last applied an assignment.
     has_lost_partitions: bool,
     coordinator: Option<Connection>,
 }
@@ -134,7 +134,7 @@ impl Membership {
     }
 
     /// Takes the connection to the coordinator. A call that is cancelled thus closes it, and no later request waits
-    /// behind that call.
+    /// for that call.
     async fn take_connection(&mut self) -> Result<Connection, ClientError> {
         match self
             .coordinator
@@ -258,7 +258,8 @@ impl Membership {
 
     /// Notes that the consumer now reads the partitions that [`join`](Self::join) has returned, and no others.
     pub(crate) fn own(&mut self, partitions: BTreeSet<PartitionName>) {
-        (self.owned, self.has_lost_partitions) = ((partitions, self.generation), self.is_expelled);
+        self.owned = (partitions, self.generation);
+        self.has_lost_partitions = self.is_expelled;
     }
 
     /// Tells the coordinator that this member is alive, and learns whether it [must join](Self::must_join) again.

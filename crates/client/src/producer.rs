@@ -57,7 +57,7 @@ pub struct ProducerRecord {
 }
 
 impl ProducerRecord {
-    /// An estimate of its size in a batch.
+    /// An estimate of the record's size in a batch.
     fn size_bytes(&self) -> usize {
         let of = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers: usize = self
@@ -98,7 +98,7 @@ pub struct Producer {
     topic: String,
     topic_id: Uuid,
     settings: Settings,
-    /// `None` unless the producer is idempotent.
+    /// The id and the epoch of the producer. `None` unless the producer is idempotent.
     producer: Option<ProducerIdAndEpoch>,
     transactional_id: Option<String>,
     channels: BTreeMap<BrokerId, Channel>,
@@ -108,13 +108,13 @@ pub struct Producer {
     partitions: BTreeMap<PartitionIndex, Partition>,
     /// The number of partitions in the last metadata. A topic that was created again may have fewer than before.
     partition_count: i32,
-    /// Receives records without a key until its batch is full or sent.
+    /// The partition that receives records without a key until its batch is full or sent.
     current: PartitionIndex,
     /// The request for metadata that is under way.
     lookup: Option<BoxFuture<'static, Result<MetadataResponse, ClientError>>>,
-    /// When the last one has ended.
+    /// When the last request for metadata has ended.
     refreshed: Instant,
-    /// When the next one begins because a leader is missing, and the pause before it.
+    /// When the next request for metadata begins because a leader is missing, and the delay before it.
     retry_due: Option<Instant>,
     backoff: Backoff,
 }

@@ -23,11 +23,11 @@ pub enum PropertyError {
         "org.apache.kafka.common.config.ConfigException: Invalid value {value} for configuration {name}: {reason}"
     )]
     Value {
-        /// The property.
+        /// The name of the property.
         name: String,
-        /// Its value.
+        /// The value of the property.
         value: String,
-        /// The problem.
+        /// What is wrong with the value.
         reason: String,
     },
     /// Properties contradict each other.
@@ -39,7 +39,7 @@ pub enum PropertyError {
     /// An address is not `HOST:PORT`.
     #[error("org.apache.kafka.common.config.ConfigException: Invalid url in {name}: {address}")]
     Address {
-        /// The property.
+        /// The name of the property.
         name: String,
         /// The address.
         address: String,
@@ -47,9 +47,9 @@ pub enum PropertyError {
     /// This release cannot do what the property asks for.
     #[error("{name}={value} is not supported: {instead}")]
     NotSupported {
-        /// The property.
+        /// The name of the property.
         name: String,
-        /// Its value.
+        /// The value of the property.
         value: String,
         /// What the user can do.
         instead: String,
@@ -101,7 +101,7 @@ impl PropertyError {
     }
 }
 
-/// Ten years.
+/// The longest period that a property can set: ten years.
 const PERIOD_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// The properties for which the Java client takes 64 bits. An error names the type.
@@ -189,10 +189,11 @@ impl Properties {
             }
 
             let name = key.trim();
-            let earlier = properties
-                .lines
-                .get(name)
-                .filter(|_| properties.get(name) != Some(&value));
+            let earlier = if properties.get(name) == Some(&value) {
+                None
+            } else {
+                properties.lines.get(name)
+            };
             let slip =
                 slip.or(earlier.map(|earlier| format!("it replaces the value on line {earlier}")));
             properties.set(name, &value);
@@ -230,18 +231,16 @@ impl Properties {
     /// How a message refers to a property. In a file, a strange name or one without a value may be the rest of a key or
     /// password from the line before.
     pub(crate) fn shown_name(&self, name: &str) -> String {
-        match self
-            .lines
-            .get(name)
-            .filter(|_| !is_plain_entry(name, &self.values[name]))
-        {
-            Some(line) => format!("the one on line {line}"),
-            None => name.to_owned(),
+        match self.lines.get(name) {
+            Some(line) if !is_plain_entry(name, &self.values[name]) => {
+                format!("the one on line {line}")
+            }
+            _ => name.to_owned(),
         }
     }
 
     /// The properties of a client's file as they take effect: with the values that references such as
-    /// `${file:PATH:KEY}` lead to (`config.providers`), and without blanks around them, which nobody sees in a
+    /// `${file:PATH:KEY}` lead to (`config.providers`), and without blanks around them, which are invisible in a
     /// file. [`Self::bootstrap`] reports a reference that leads nowhere, so no connection uses it.
     #[must_use]
     pub fn resolved(mut self) -> Self {

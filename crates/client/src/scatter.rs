@@ -68,8 +68,12 @@ where
         for (key, node) in located {
             match node {
                 Ok(node) => by_node.entry(node).or_default().push(key),
-                Err(error) if awaits_node(&error) => drop(retried.insert(key, error)),
-                Err(error) => drop(results.insert(key, Err(error))),
+                Err(error) if awaits_node(&error) => {
+                    retried.insert(key, error);
+                }
+                Err(error) => {
+                    results.insert(key, Err(error));
+                }
             }
         }
 
@@ -85,7 +89,9 @@ where
                 {
                     retried.insert(key, error);
                 }
-                result => drop(results.insert(key, result)),
+                result => {
+                    results.insert(key, result);
+                }
             }
         }
 

@@ -55,7 +55,7 @@ type Partitions = BTreeSet<TopicIdPartition>;
 pub struct AcquiredRecord {
     /// The record.
     pub record: ConsumerRecord,
-    /// How often the group has delivered it, including this time.
+    /// How often the group has delivered the record, including this time.
     pub delivery_count: i16,
     broker: BrokerId,
     topic_id: Uuid,
@@ -72,7 +72,7 @@ struct InFlight {
 /// The result of a request, or of an attempt to connect.
 struct Completion {
     broker: BrokerId,
-    /// `None` if the connection is of no further use.
+    /// The session. `None` if the connection is of no further use.
     session: Option<ShareSession>,
     response: Result<Response, ClientError>,
 }
@@ -157,9 +157,9 @@ impl ShareConsumer {
     /// Otherwise brokers complete their last batch.
     ///
     /// # Errors
-    /// If the topic or the group cannot be used, and that will not pass. A damaged batch is an error once the records
-    /// before it were returned; it has the code `CORRUPT_MESSAGE`. As in Java, its records are then rejected if its
-    /// checksum is wrong.
+    /// If the topic or the group cannot be used, and the error is permanent. A damaged batch is an error once the
+    /// records before it were returned; it has the code `CORRUPT_MESSAGE`. As in Java, its records are then rejected if
+    /// its checksum is wrong.
     pub async fn poll(&mut self, wanted: usize) -> Result<Vec<AcquiredRecord>, ClientError> {
         self.membership.set(Activity::Polling);
 
@@ -523,7 +523,7 @@ impl ShareConsumer {
     }
 }
 
-/// The limits of the next fetch from one of so many `brokers`, while other fetches may still acquire `reserved`
+/// The limits of the next fetch from one of a number of `brokers`, while other fetches may still acquire `reserved`
 /// records.
 fn fetch_limits(
     settings: &Settings,
@@ -563,7 +563,7 @@ fn is_retried(error: &ClientError) -> bool {
     }
 }
 
-/// The result of a task that nobody has aborted.
+/// The result of a task that was not aborted.
 fn joined<T>(result: Result<T, JoinError>) -> T {
     result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
@@ -572,7 +572,7 @@ fn joined<T>(result: Result<T, JoinError>) -> T {
 mod tests {
     use super::*;
 
-    /// The numbers of records that so many brokers are asked for at once, and the longest wait.
+    /// The numbers of records that a number of brokers are asked for at once, and the longest wait.
     fn asked(properties: &str, wanted: usize, brokers: usize) -> (Vec<usize>, i32) {
         let settings = Settings::of(
             &Properties::from_file(properties.as_bytes()).unwrap(),

@@ -11,7 +11,7 @@ use crate::errors::ClientError;
 use crate::properties::{Properties, PropertyError};
 use crate::security::Security;
 
-/// Has no `KAFKA_OPTS`, and so neither a JAAS file nor the trust store of a JVM.
+/// A machine that has no `KAFKA_OPTS`, and so neither a JAAS file nor the trust store of a JVM.
 struct BareMachine;
 
 impl ReferenceSource for BareMachine {

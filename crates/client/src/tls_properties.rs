@@ -107,9 +107,12 @@ fn with_trust_of_jvm(
             .property(name)
             .map(|value| value.trim_matches(['"', '\'']))
     };
-    let Some(path) = option("javax.net.ssl.trustStore").filter(|_| !has_trust(&properties)) else {
+    let Some(path) = option("javax.net.ssl.trustStore") else {
         return properties;
     };
+    if has_trust(&properties) {
+        return properties;
+    }
 
     // Such options often name a file of a JVM that is not installed here.
     if let Err(error) = machine.file(Path::new(path)) {

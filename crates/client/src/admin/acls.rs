@@ -55,7 +55,7 @@ impl PatternType {
 pub struct ResourcePattern {
     /// The type of the resources.
     pub resource_type: ResourceType,
-    /// The name, or its beginning.
+    /// The name of the resource, or the prefix of the names.
     pub name: String,
     /// How the name is compared.
     pub pattern_type: PatternType,
@@ -166,7 +166,7 @@ pub struct AccessControlEntry {
     pub host: String,
     /// The operation. `None` if this release does not know it.
     pub operation: Option<Operation>,
-    /// Whether it is allowed or denied. `None` if this release does not know the answer.
+    /// Whether the operation is allowed or denied. `None` if this release does not know the answer.
     pub permission: Option<Permission>,
 }
 
@@ -201,18 +201,21 @@ impl fmt::Display for AccessControlEntry {
 /// Selects ACLs to delete.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AclFilter {
-    /// The resources.
+    /// The resources whose ACLs are selected.
     pub pattern: ResourcePattern,
-    /// The entry. `None` stands for all.
+    /// The entry to select. `None` stands for all.
     pub entry: Option<AccessControlEntry>,
 }
 
 impl Admin {
-    /// The ACLs that one of the `filters` selects, or all if there is no filter. Those for types of resources that this
+    /// The ACLs that one of the `filters` selects, or all if there is no filter. ACLs for types of resources that this
     /// release does not know are left out.
     pub async fn describe_acls(&self, filters: &[ResourcePattern]) -> Result<Acls, ClientError> {
         // A request has room for one filter, so several are applied here.
-        let sent = filters.first().filter(|_| filters.len() == 1);
+        let sent = match filters {
+            [only] => Some(only),
+            _ => None,
+        };
         let request = DescribeAclsRequest {
             resource_type_filter: sent.map_or(ANY, |pattern| pattern.resource_type.code()),
             resource_name_filter: sent.map(|pattern| pattern.name.clone()),

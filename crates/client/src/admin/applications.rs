@@ -17,7 +17,7 @@ use crate::errors::ClientError;
 
 /// How far back rebalances count. Brokers keep denials and refusals as long.
 pub const REBALANCES_WITHIN: Duration = Duration::from_secs(3600);
-/// Half of the default `transaction.timeout.ms`.
+/// How long a transaction may be open before it is reported: half of the default `transaction.timeout.ms`.
 const OPEN_MAX: Duration = Duration::from_secs(30);
 /// The number of the oldest transactions that are examined.
 const TRANSACTIONS_MAX: usize = 100;
@@ -29,16 +29,16 @@ pub enum ApplicationFinding {
     Rebalanced {
         /// The id of the group.
         group: String,
-        /// Its cause, which has an [advice](RebalanceCause::advice).
+        /// The rebalance's cause, which has an [advice](RebalanceCause::advice).
         cause: RebalanceCause,
     },
-    /// A member of a group has left and joined again so many times. Most clients give no reason for that.
+    /// A member of a group has left and joined again repeatedly. Most clients give no reason for that.
     Rejoining {
         /// The id of the group.
         group: String,
         /// The member at its latest return.
         member: RebalanceMember,
-        /// The number of its returns.
+        /// The number of the member's returns.
         count: usize,
     },
     /// These transactions have been open for long, the oldest first.
@@ -51,7 +51,7 @@ pub enum ApplicationFinding {
     LoginsFailed(Vec<FailedLogin>),
     /// A topic has refused batches for one cause.
     Refused {
-        /// Those of the client that was refused last.
+        /// The refusals of the client that was refused last.
         latest: Refusal,
         /// The number of batches of all clients.
         count: u64,
@@ -238,7 +238,7 @@ impl fmt::Display for ApplicationFinding {
 }
 
 impl GroupLags {
-    /// What the numbers do not show.
+    /// The findings about what the numbers do not show.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let of_groups = self
@@ -277,8 +277,8 @@ impl RecentRebalances {
                 }));
             }
 
-            let has_told = causes().any(RebalanceCause::is_slow_poll);
-            if let Some((member, count)) = rejoining_member(rebalances).filter(|_| !has_told) {
+            let has_slow_poll = causes().any(RebalanceCause::is_slow_poll);
+            if !has_slow_poll && let Some((member, count)) = rejoining_member(rebalances) {
                 findings.push(Finding::Application(ApplicationFinding::Rejoining {
                     group: group.clone(),
                     member,
@@ -293,8 +293,8 @@ impl RecentRebalances {
 
 /// The member that has returned most often after leaving without a reason, if a restart is an unlikely cause.
 ///
-/// With the consumer protocol, a client keeps its member id while it lives, so one return tells. With the classic one,
-/// only its client id and its host stay the same.
+/// With the consumer protocol, a client keeps its member id while it lives, so one return is enough. With the classic
+/// one, only its client id and its host stay the same.
 fn rejoining_member(rebalances: &[Rebalance]) -> Option<(RebalanceMember, usize)> {
     let mut gone = BTreeMap::new();
     let mut returns = BTreeMap::<_, (&RebalanceMember, usize, bool)>::new();
@@ -331,7 +331,7 @@ fn rejoining_member(rebalances: &[Rebalance]) -> Option<(RebalanceMember, usize)
 }
 
 impl OpenTransactions {
-    /// Names those that have been open for long.
+    /// Names the transactions that have been open for long.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let long = self

@@ -1,5 +1,5 @@
 //! What `dohle rebalance`, `dohle drain` and the console share: the state of a cluster for the planner, a plan with its
-//! cost, and the progress of moves. Apache Kafka tells all of it, except the traffic and the run of automatic
+//! cost, and the progress of moves. Apache Kafka reports all of it, except the traffic and the run of automatic
 //! balancing.
 
 mod automatic;

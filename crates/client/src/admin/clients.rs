@@ -23,7 +23,7 @@ const CLIENTS_MAX: i32 = 10_000;
 /// The clients of a cluster. All names were chosen by the clients, and may contain any character.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterClients {
-    /// The throttled ones come first, and then those with the most traffic. Brokers come last.
+    /// The connected clients. The throttled ones come first, and then those with the most traffic. Brokers come last.
     pub clients: Vec<ConnectedClient>,
     /// The number of clients with little traffic that did not fit into the responses. A client counts once for each
     /// broker.
@@ -44,36 +44,36 @@ pub struct ClusterClients {
 /// The open connections that agree in principal, address, client id, software and listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectedClient {
-    /// Such as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: String,
-    /// The IP address.
+    /// The IP address of the client.
     pub address: String,
-    /// The client id in the first request of its connections. Empty without one.
+    /// The client id in the first request of the connections. Empty without one.
     pub client_id: String,
-    /// The name and version of its library. Empty if it has not sent them.
+    /// The name and version of the client's library. Empty if it has not sent them.
     pub software: String,
     /// The name of the listener.
     pub listener: String,
-    /// The brokers that it is connected to.
+    /// The brokers that the client is connected to.
     pub brokers: BTreeSet<i32>,
     /// The number of connections.
     pub connections: u64,
     /// The age of the oldest connection.
     pub connected_for: Duration,
-    /// The time since any of them has received or sent something.
+    /// The time since any of the connections has received or sent something.
     pub idle_for: Duration,
     /// The bytes that the brokers have received over these connections.
     pub received_bytes: u64,
     /// The bytes that the brokers have sent over these connections.
     pub sent_bytes: u64,
-    /// The keys of the quotas that throttle it, such as `producer_byte_rate`.
+    /// The keys of the quotas that throttle the client, such as `producer_byte_rate`.
     pub throttled_by: BTreeSet<String>,
 }
 
 /// A quota that delays its clients at one broker. It is displayed as a sentence about [`Self::clients`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Throttle {
-    /// The broker. Each one enforces a quota by itself.
+    /// The broker that delays the clients. Each broker enforces a quota by itself.
     pub broker: i32,
     /// The key of the quota, such as `producer_byte_rate`.
     pub key: String,
@@ -94,7 +94,7 @@ pub struct Throttle {
 /// An operation that the ACLs have denied. It is displayed as a sentence with the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
-    /// Such as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: String,
     /// The IP address of the client.
     pub address: String,
@@ -108,9 +108,9 @@ pub struct Denial {
     pub resource_name: String,
     /// Describes the ACL that denies the operation. `None` if it is denied because no ACL allows it.
     pub denying_acl: Option<String>,
-    /// How often it was denied.
+    /// How often the operation was denied.
     pub count: u64,
-    /// The time since it was last denied.
+    /// The time since the operation was last denied.
     pub age: Duration,
 }
 
@@ -122,13 +122,13 @@ pub struct FailedLogin {
     pub address: String,
     /// The name of the listener.
     pub listener: String,
-    /// Empty if the client has not sent one.
+    /// The client id. Empty if the client has not sent one.
     pub client_id: String,
     /// Why the login has failed.
     pub reason: String,
-    /// How often it has failed.
+    /// How often the login has failed.
     pub count: u64,
-    /// The time since it last failed.
+    /// The time since the login last failed.
     pub age: Duration,
 }
 
@@ -137,22 +137,23 @@ pub struct FailedLogin {
 pub struct Refusal {
     /// The topic.
     pub topic: String,
-    /// Such as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: String,
     /// The IP address of the client.
     pub address: String,
-    /// Empty if the client has not sent one.
+    /// The client id. Empty if the client has not sent one.
     pub client_id: String,
-    /// The rule.
+    /// The rule that the batches have broken.
     pub cause: RefusalCause,
     /// The number of batches.
     pub count: u64,
-    /// The time since the last one.
+    /// The time since the last batch was refused.
     pub age: Duration,
 }
 
 impl ConnectedClient {
-    /// Any client may choose these names, so they decide only the order of a list.
+    /// Whether the client has the names that a broker uses. Any client may choose these names, so they decide only the
+    /// order of a list.
     fn looks_like_a_broker(&self) -> bool {
         self.client_id.starts_with("broker-")
             && self.software.split(' ').next() == Some(CLIENT_SOFTWARE_NAME)
@@ -215,7 +216,7 @@ impl Denial {
         }
     }
 
-    /// Why it was denied, such as "no ACL allows it".
+    /// Why the operation was denied, such as "no ACL allows it".
     #[must_use]
     pub fn reason(&self) -> String {
         match &self.denying_acl {
@@ -243,7 +244,8 @@ impl Admin {
         self.describe_clients_up_to(CLIENTS_MAX).await
     }
 
-    /// Each broker names at most `clients_max` connected clients.
+    /// Like [`describe_clients`](Self::describe_clients), but each broker names at most `clients_max` connected
+    /// clients.
     pub(super) async fn describe_clients_up_to(
         &self,
         clients_max: i32,

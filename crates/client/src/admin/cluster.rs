@@ -19,7 +19,7 @@ const FENCED_FROM: i16 = 2;
 /// The id and the nodes of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterDescription {
-    /// The id.
+    /// The cluster id.
     pub id: String,
     /// The brokers, or the controllers if the cluster is reached through those.
     pub nodes: Vec<Node>,

@@ -58,9 +58,9 @@ impl ConfigResourceType {
 /// A resource with settings.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConfigResource {
-    /// The type.
+    /// The type of the resource.
     pub kind: ConfigResourceType,
-    /// The name.
+    /// The name of the resource.
     pub name: String,
 }
 
@@ -80,7 +80,7 @@ impl ConfigResource {
         }
     }
 
-    /// Only a broker itself knows its settings, and can check new ones.
+    /// The node to ask about the resource. Only a broker itself knows its settings, and can check new ones.
     fn route(&self, endpoint: Endpoint) -> Route {
         match (self.kind, self.name.parse(), endpoint) {
             (
@@ -98,21 +98,21 @@ impl ConfigResource {
 pub enum ConfigSource {
     /// A source that this release does not know.
     Unknown,
-    /// It was set for the topic.
+    /// The value was set for the topic.
     DynamicTopic,
-    /// It was set for the broker.
+    /// The value was set for the broker.
     DynamicBroker,
-    /// It was set for all brokers.
+    /// The value was set for all brokers.
     DynamicDefaultBroker,
-    /// The broker was started with it.
+    /// The broker was started with the value.
     StaticBroker,
-    /// Nobody has set it.
+    /// The value is the default.
     Default,
-    /// It is the level of a logger.
+    /// The value is the level of a logger.
     DynamicBrokerLogger,
-    /// It was set for the subscription.
+    /// The value was set for the subscription.
     DynamicClientMetrics,
-    /// It was set for the group.
+    /// The value was set for the group.
     DynamicGroup,
 }
 
@@ -147,7 +147,7 @@ impl ConfigSource {
 /// A setting of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// The name.
+    /// The name of the setting.
     pub name: String,
     /// The value in effect, unless it is sensitive.
     pub value: Option<String>,
@@ -157,7 +157,7 @@ pub struct ConfigEntry {
     pub is_sensitive: bool,
     /// Whether a change needs a restart.
     pub is_read_only: bool,
-    /// The values from all sources, that in effect first, if they were asked for.
+    /// The values from all sources, the one in effect first, if they were asked for.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
@@ -168,7 +168,7 @@ pub struct ConfigSynonym {
     pub name: String,
     /// The value, unless it is sensitive.
     pub value: Option<String>,
-    /// The source.
+    /// The source of the value.
     pub source: ConfigSource,
 }
 

@@ -20,7 +20,7 @@ use crate::fetcher::PartitionName;
 /// What brokers know about damaged records, and about their checks.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterDamage {
-    /// Ordered by partition, offset and broker.
+    /// The damaged records, ordered by partition, offset and broker.
     pub records: Vec<DamagedRecords>,
     /// The number of further ranges, which did not fit into the responses.
     pub omitted: usize,
@@ -28,7 +28,7 @@ pub struct ClusterDamage {
     pub offline: Vec<(PartitionName, i32)>,
     /// The topics of which brokers have partitions that the metadata of a rebuilt quorum lacks.
     pub stray_topics: BTreeSet<String>,
-    /// By the id of each broker that has answered.
+    /// The checks of each broker that has answered, by broker id.
     pub brokers: BTreeMap<i32, BrokerChecks>,
 }
 
@@ -39,13 +39,13 @@ pub struct BrokerChecks {
     pub pending: usize,
     /// The time since the background check has last read all segments. `None` if it never has.
     pub last_check_age: Option<Duration>,
-    /// The number of damaged segments that it has replaced since its start.
+    /// The number of damaged segments that the broker has replaced since its start.
     pub repaired_segments: u64,
-    /// The size of the records that it has removed from its logs, and keeps because they may be the last copy.
+    /// The size of the records that the broker has removed from its logs, and keeps because they may be the last copy.
     pub set_aside_bytes: u64,
-    /// By how much its clock is ahead of most others, if that is so far that it is not trusted.
+    /// By how much the broker's clock is ahead of most others, if that is so far that it is not trusted.
     pub clock_lead: Option<Duration>,
-    /// By how much its clock is behind most others, if it uses their time instead.
+    /// By how much the broker's clock is behind most others, if it uses their time instead.
     pub clock_lag: Option<Duration>,
 }
 
@@ -56,15 +56,15 @@ pub struct DamagedRecords {
     pub partition: PartitionName,
     /// The broker of the replica.
     pub broker: i32,
-    /// Their offsets.
+    /// The records' offsets.
     pub offsets: Range<i64>,
-    /// Whether none of the replicas that answer can provide them.
+    /// Whether none of the replicas that answer can provide the records.
     pub is_lost: bool,
-    /// Whether they were lost from the end of the log, so that other records get their offsets.
+    /// Whether the records were lost from the end of the log, so that other records get their offsets.
     pub is_reused: bool,
     /// The brokers with a replica that have not answered this one.
     pub absent_brokers: Vec<i32>,
-    /// Why their repair has to wait, if it has.
+    /// Why the repair has to wait, if it has to.
     pub obstacle: Option<String>,
 }
 
@@ -81,7 +81,7 @@ impl DamagedRecords {
         }
     }
 
-    /// Whether all replicas are known to lack them.
+    /// Whether all replicas are known to lack the records.
     #[must_use]
     pub fn is_lost_everywhere(&self) -> bool {
         self.is_lost && self.absent_brokers.is_empty()
@@ -119,7 +119,7 @@ impl fmt::Display for DamagedRecords {
     }
 }
 
-/// Names the first of many.
+/// Names the first of many ranges of records.
 pub(super) fn some_of(records: &[DamagedRecords]) -> String {
     let named: Vec<_> = records
         .iter()
@@ -196,11 +196,15 @@ impl ClusterDamage {
             .partition(DamagedRecords::is_lost_everywhere);
 
         let mut findings = Vec::new();
-        findings.extend((!lost.is_empty()).then_some(Finding::RecordsLost(lost)));
-        findings.extend((!damaged.is_empty()).then_some(Finding::ReplicasDamaged(damaged)));
-        findings.extend(
-            (!self.offline.is_empty()).then(|| Finding::ReplicasOffline(self.offline.clone())),
-        );
+        if !lost.is_empty() {
+            findings.push(Finding::RecordsLost(lost));
+        }
+        if !damaged.is_empty() {
+            findings.push(Finding::ReplicasDamaged(damaged));
+        }
+        if !self.offline.is_empty() {
+            findings.push(Finding::ReplicasOffline(self.offline.clone()));
+        }
 
         for (broker, checks) in &self.brokers {
             findings.extend(checks.clock_lead.map(|lead| Finding::ClockAhead {
@@ -221,7 +225,10 @@ impl ClusterDamage {
         }
 
         let strays = Vec::from_iter(self.stray_topics.iter().cloned());
-        findings.extend((!strays.is_empty()).then_some(Finding::StrayTopics(strays)));
+        if !strays.is_empty() {
+            findings.push(Finding::StrayTopics(strays));
+        }
+
         findings
     }
 }
@@ -266,7 +273,7 @@ impl Admin {
     }
 
     /// Has all brokers verify their replicas of a topic, or of one of its partitions. Returns the partitions whose
-    /// check each broker has begun. [`Self::describe_damage`] tells when they end.
+    /// check each broker has begun. [`Self::describe_damage`] reports when they end.
     pub async fn check_replicas(
         &self,
         topic: &str,

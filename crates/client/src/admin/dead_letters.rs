@@ -28,23 +28,23 @@ pub(super) const JOURNAL_SUFFIX: &str = ".resent";
 /// How much memory [`DeadLetters`] may take.
 #[derive(Clone, Copy, Debug)]
 pub struct DeadLetterLimits {
-    /// The reading ends after so many letters of the group.
+    /// The number of the group's letters after which the reading ends.
     pub letters_max: usize,
-    /// A batch whose records take more bytes after decompression cannot be read.
+    /// The most bytes that the records of a batch may take after decompression. A larger batch cannot be read.
     pub unpacked_bytes_max: usize,
 }
 
 /// What is left of the record that a letter stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LetterContent {
-    /// It is still in its topic.
+    /// The record is still in its topic.
     Original(Record),
-    /// Its offset has a record that is dated after the letter, which has no copy. Either the producer dates its records
-    /// ahead, or the offset was given to another record.
+    /// The letter's offset holds a record that is dated after the letter, which has no copy. Either the producer dates
+    /// its records ahead, or the offset was given to another record.
     Uncertain(Record),
-    /// Only the letter has its key and its value. The headers are lost.
+    /// Only the letter has the record's key and value. The headers are lost.
     Copy(Record),
-    /// Nothing.
+    /// Nothing is left of the record.
     Gone,
 }
 
@@ -53,9 +53,9 @@ pub enum LetterContent {
 pub struct DeadLetters {
     /// The letters in the order of their records. A record has one, however often its letter was written.
     pub letters: Vec<DeadLetter>,
-    /// How many records of the dead-letter topic are no letters of any group.
+    /// How many records of the dead-letter topic are not letters of any group.
     pub other_record_count: u64,
-    /// False if there are more letters than the limit.
+    /// Whether all letters were read. `false` if there are more than the limit.
     pub is_complete: bool,
     admin: Admin,
     group: String,
@@ -64,7 +64,7 @@ pub struct DeadLetters {
     /// The topic of the last record that was read, with its log if it exists.
     source: Option<(String, Option<TopicLog>)>,
     journal: Journal,
-    /// `None` while the topic of the journal does not exist.
+    /// The log of the journal. `None` while the topic of the journal does not exist.
     journal_log: Option<TopicLog>,
 }
 

@@ -18,32 +18,32 @@ const OWNER_VERSION: i16 = 3;
 /// A token to create.
 #[derive(Clone, Debug)]
 pub struct NewDelegationToken {
-    /// The user for whom its holders act. `None` for the client.
+    /// The user for whom the token's holders act. `None` for the client.
     pub owner: Option<Principal>,
-    /// The users who may renew and expire it, besides the owner.
+    /// The users who may renew and expire the token, besides the owner.
     pub renewers: Vec<Principal>,
-    /// The time after which it cannot be renewed. A value that is not positive stands for the cluster's maximum.
+    /// The time after which the token cannot be renewed. A value that is not positive stands for the cluster's maximum.
     pub max_lifetime_ms: i64,
 }
 
 /// A token, with its password. Times are milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// The name with which its holders log in.
+    /// The name with which the token's holders log in.
     pub id: String,
-    /// Names the token in requests. In base64, it is the password.
+    /// The HMAC, which names the token in requests. In base64, it is the password.
     pub hmac: Vec<u8>,
-    /// The user for whom its holders act.
+    /// The user for whom the token's holders act.
     pub owner: Principal,
-    /// The user who has created it.
+    /// The user who has created the token.
     pub requester: Principal,
-    /// The users who may renew and expire it, besides the owner.
+    /// The users who may renew and expire the token, besides the owner.
     pub renewers: Vec<Principal>,
-    /// When it was created.
+    /// When the token was created.
     pub issue_timestamp: i64,
-    /// When it expires unless it is renewed.
+    /// When the token expires unless it is renewed.
     pub expiry_timestamp: i64,
-    /// When it expires at the latest.
+    /// When the token expires at the latest.
     pub max_timestamp: i64,
 }
 
@@ -186,7 +186,8 @@ impl Admin {
     }
 }
 
-/// Brokers before Kafka 3.3 name no requester, because only owners could create tokens there.
+/// The user who has created a token. Brokers before Kafka 3.3 name no requester, because only owners could create
+/// tokens there.
 fn requester(kind: &str, name: &str, owner: &Principal) -> Principal {
     if name.is_empty() {
         owner.clone()

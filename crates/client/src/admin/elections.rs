@@ -15,9 +15,9 @@ use crate::scatter::results_for;
 /// Which replica an election chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
-    /// The first one, if it is in sync.
+    /// The first replica, if it is in sync.
     Preferred = 0,
-    /// Any that is alive, if the partition has no leader. This may lose records.
+    /// Any replica that is alive, if the partition has no leader. This may lose records.
     Unclean = 1,
 }
 

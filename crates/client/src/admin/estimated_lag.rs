@@ -24,7 +24,7 @@ use crate::offsets;
 /// The number of partitions in which ages are estimated: those with the greatest lag. Each point in time costs a leader
 /// a read.
 const ESTIMATED_PARTITIONS_MAX: usize = 1_000;
-/// The points in time lie 1 s, 4 s, 16 s and so on in the past. The last of this many lies 48 days back.
+/// The number of points in time. They lie 1 s, 4 s, 16 s and so on in the past, and the last one lies 48 days back.
 const POINTS_IN_TIME: u32 = 12;
 /// The code for the record with the highest timestamp, and the first version of ListOffsets that knows it.
 const MAX_TIMESTAMP: (i64, i16) = (-3, 7);
@@ -96,8 +96,8 @@ impl Admin {
                     [&starts, &ends].map(|listed| listed.get(partition)?.as_ref().ok().copied());
 
                 // Without an offset that has been read, the end would look like that of an uncommitted partition.
-                progress.end_offset =
-                    end.filter(|_| progress.offset.is_some() || uncommitted.contains(partition));
+                let shows_end = progress.offset.is_some() || uncommitted.contains(partition);
+                progress.end_offset = if shows_end { end } else { None };
 
                 let records = progress.end_offset.and_then(|end| match progress.offset {
                     None => (start == Some(end)).then_some(0),
@@ -269,10 +269,10 @@ impl Admin {
                 listing.protocol_type.as_str(),
                 "" | "consumer" | "share" | "streams"
             );
-            let assigned = members
+            let readers = if reads_topics { members } else { None };
+            let assigned = readers
                 .into_iter()
                 .flatten()
-                .filter(|_| reads_topics)
                 .flat_map(|member| &member.assignment);
 
             // Before Kafka 3.8, all groups are classic ones.

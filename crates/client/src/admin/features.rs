@@ -12,31 +12,31 @@ use crate::errors::ClientError;
 /// The features of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureMetadata {
-    /// The features that it supports, by name.
+    /// The features that the node supports, by name.
     pub features: BTreeMap<String, FeatureLevels>,
-    /// Grows with each change of a finalized level. `None` if the node knows no levels.
+    /// A number that grows with each change of a finalized level. `None` if the node knows no levels.
     pub epoch: Option<i64>,
 }
 
 /// The levels of a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureLevels {
-    /// The lowest one that the node supports.
+    /// The lowest level that the node supports.
     pub min: i16,
-    /// The highest one that the node supports.
+    /// The highest level that the node supports.
     pub max: i16,
-    /// The one in effect. 0 means that the feature is disabled.
+    /// The level in effect. 0 means that the feature is disabled.
     pub finalized: i16,
 }
 
 /// The direction in which levels change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeType {
-    /// Up.
+    /// To a higher level.
     Upgrade = 1,
-    /// Down, unless that loses metadata.
+    /// To a lower level, unless that loses metadata.
     SafeDowngrade = 2,
-    /// Down, even if that loses metadata.
+    /// To a lower level, even if that loses metadata.
     UnsafeDowngrade = 3,
 }
 

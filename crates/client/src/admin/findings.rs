@@ -28,35 +28,35 @@ pub(super) const NAMED_MAX: usize = 5;
 pub enum Finding {
     /// A registered broker is fenced, or does not answer while no controller is active.
     BrokerDown {
-        /// Its id.
+        /// The id of the broker.
         broker: i32,
-        /// How that shows.
+        /// How the broker's absence shows.
         reason: String,
     },
     /// These brokers do not answer this client, but no controller has fenced them.
     BrokersUnreachable {
-        /// Their ids.
+        /// The ids of the brokers.
         brokers: Vec<i32>,
-        /// How that shows at the first one.
+        /// Why the first of the brokers has not answered.
         reason: String,
     },
     /// A broker is up, but has not described all its log directories, groups and settings.
     ReportMissing {
-        /// Its id.
+        /// The id of the broker.
         broker: i32,
         /// The error of the request.
         reason: String,
     },
     /// A log directory is offline.
     DirectoryFailed {
-        /// The id of its broker.
+        /// The id of the broker.
         broker: i32,
-        /// Its path.
+        /// The path of the log directory.
         path: String,
     },
     /// The disk of a log directory has less than its reserve free.
     DiskAlmostFull {
-        /// The id of its broker.
+        /// The id of the broker.
         broker: i32,
         /// The path of the log directory.
         path: String,
@@ -70,7 +70,7 @@ pub enum Finding {
     ControllerSilent(ControllerState),
     /// One failure would stop the metadata quorum, although enough controllers run.
     ControllersWithoutVote {
-        /// The ids of those that only observe it.
+        /// The ids of the controllers that only observe the quorum.
         controllers: Vec<i32>,
         /// The number of voters.
         voters: usize,
@@ -91,25 +91,25 @@ pub enum Finding {
     ReplicasOffline(Vec<(PartitionName, i32)>),
     /// A broker keeps records that it has removed from its logs.
     RecordsSetAside {
-        /// Its id.
+        /// The id of the broker.
         broker: i32,
-        /// The size of their files.
+        /// The size of the files with the records.
         size_bytes: u64,
     },
     /// Brokers have partitions of these topics that the metadata of a rebuilt quorum lacks.
     StrayTopics(Vec<String>),
     /// The clock of a broker is far ahead of most others.
     ClockAhead {
-        /// Its id.
+        /// The id of the broker.
         broker: i32,
-        /// By how much.
+        /// By how much the clock is ahead.
         lead: Duration,
     },
     /// The clock of a broker is far behind most others.
     ClockBehind {
-        /// Its id.
+        /// The id of the broker.
         broker: i32,
-        /// By how much.
+        /// By how much the clock is behind.
         lag: Duration,
     },
     /// The loss of one rack would leave these partitions fewer replicas than `min.insync.replicas`, although other
@@ -121,14 +121,14 @@ pub enum Finding {
     UnreplicatedInternalTopics(Vec<String>),
     /// Topics have `flush.messages=1`, but the logs of coordinators do not.
     UnsyncedInternalTopics {
-        /// The internal topics without it.
+        /// The internal topics without `flush.messages=1`.
         internal: Vec<String>,
-        /// The other topics with it.
+        /// The other topics with `flush.messages=1`.
         synced: Vec<String>,
     },
     /// A broker is up, but may have stuck transactions that it has not reported.
     TransactionsUnknown {
-        /// Its id.
+        /// The id of the broker.
         broker: i32,
         /// The error of the request.
         reason: String,
@@ -148,28 +148,28 @@ pub enum Finding {
     ShareGroupBlocked {
         /// The id of the group.
         group: String,
-        /// Why they are unfinished.
+        /// Why the records are unfinished.
         cause: BlockingCause,
         /// The partition and the offset of each record.
         records: Vec<(PartitionName, i64)>,
     },
     /// A broker is up, but has not reported on share groups. Apache Kafka never does.
     ShareGroupsUnknown {
-        /// Its id.
+        /// The id of the broker.
         broker: i32,
     },
     /// A streams group is not ready. A new application waits for a moment, too.
     StreamsGroupNotReady {
         /// The id of the group.
         group: String,
-        /// What it waits for.
+        /// What the group waits for.
         cause: NotReadyCause,
     },
     /// Something about a group that its lag does not show.
     Lag {
         /// The id of the group.
         group: String,
-        /// What that is.
+        /// What the lag does not show.
         finding: LagFinding,
     },
     /// An application is in trouble.
@@ -180,14 +180,14 @@ pub enum Finding {
     Mirror(MirrorFinding),
     /// Something needs more brokers than are registered.
     TooFewBrokers {
-        /// What needs them.
+        /// What needs the brokers.
         requirement: BrokerRequirement,
         /// The number of registered brokers.
         registered: usize,
     },
     /// Something needs more brokers than take new replicas.
     BrokersCordoned {
-        /// What needs them.
+        /// What needs the brokers.
         requirement: BrokerRequirement,
         /// The ids of the brokers whose log directories are all cordoned.
         cordoned: Vec<i32>,
@@ -205,9 +205,9 @@ pub enum Subject<'a> {
     Controller(i32),
     /// A log directory.
     LogDirectory {
-        /// The id of its broker.
+        /// The id of the broker.
         broker: i32,
-        /// Its path.
+        /// The path of the log directory.
         path: &'a str,
     },
     /// The topics with these names.
@@ -229,14 +229,14 @@ pub enum Subject<'a> {
 /// The partitions with the same problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AffectedPartitions {
-    /// Their number, at least 1.
+    /// The number of partitions, at least 1.
     pub count: usize,
-    /// The first five.
+    /// The first five partitions.
     pub first: Vec<PartitionName>,
 }
 
 impl Finding {
-    /// Its kind, which has a name that does not change between releases.
+    /// The finding's kind, which has a name that does not change between releases.
     #[must_use]
     pub fn code(&self) -> FindingCode {
         match self {
@@ -285,7 +285,7 @@ impl Finding {
         self.code().severity()
     }
 
-    /// What it is about.
+    /// What the finding is about.
     #[must_use]
     pub fn subject(&self) -> Subject<'_> {
         match self {

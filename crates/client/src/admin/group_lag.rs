@@ -32,11 +32,12 @@ pub struct Lag {
     /// The number of unfinished offsets from the next record that the group has to process up to the high watermark.
     /// `None` if it is known in no partition.
     pub records: Option<i64>,
-    /// The age of that record, and zero if there is none. `None` if it is not known.
+    /// The age of the next record to process, and zero if there is none. `None` if it is not known.
     pub age: Option<Duration>,
     /// Whether a partition has a lag of unknown age, so that `age` is a lower bound.
     pub lacks_an_age: bool,
-    /// The number of partitions that are not counted, because their lag is not known. It includes the next two.
+    /// The number of partitions that are not counted, because their lag is not known. It includes
+    /// `uncommitted_partition_count` and `beyond_end_partition_count`.
     pub unknown_partition_count: usize,
     /// The partitions with records in which the group has no offset, although it subscribes to them.
     pub uncommitted_partition_count: usize,
@@ -76,7 +77,7 @@ impl Lag {
             .saturating_sub(self.uncommitted_partition_count + self.beyond_end_partition_count)
     }
 
-    /// What the numbers do not show.
+    /// The findings about what the numbers do not show.
     #[must_use]
     pub fn findings(&self) -> Vec<LagFinding> {
         let unanswered = self.unanswered_partition_count();
@@ -122,13 +123,13 @@ impl std::iter::Sum for Lag {
 /// Something about a group that its lag does not show. It is displayed as one line without a full stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LagFinding {
-    /// So many offsets were deleted before the group has reached them.
+    /// This number of offsets were deleted before the group has reached them.
     DeletedUnread(i64),
-    /// In so many partitions, the group's offset is beyond the end of the log.
+    /// In this number of partitions, the group's offset is beyond the end of the log.
     BeyondEnd(usize),
-    /// In so many partitions with records, the group has no offset.
+    /// In this number of partitions with records, the group has no offset.
     Uncommitted(usize),
-    /// For so many partitions, a leader or a share coordinator has not answered.
+    /// For this number of partitions, a leader or a share coordinator has not answered.
     Unanswered(usize),
 }
 
@@ -142,7 +143,7 @@ impl LagFinding {
         }
     }
 
-    /// The stable name of its kind.
+    /// The stable name of the finding's kind.
     #[must_use]
     pub fn code(self) -> FindingCode {
         match self {
@@ -153,7 +154,7 @@ impl LagFinding {
         }
     }
 
-    /// What that means, and what an operator can do, in whole sentences.
+    /// What the finding means, and what an operator can do, in whole sentences.
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {
@@ -218,7 +219,7 @@ pub struct PartitionProgress {
     pub end_offset: Option<i64>,
     /// Where consumers with `read_committed` stop. Only Dohle reports it.
     pub last_stable_offset: Option<i64>,
-    /// The lag.
+    /// The lag in the partition.
     pub lag: Lag,
 }
 
@@ -234,7 +235,7 @@ pub struct TopicLag {
 /// A group of any type, with its lag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupLag {
-    /// `classic`, `consumer`, `share` or `streams`.
+    /// The type of the group: `classic`, `consumer`, `share` or `streams`.
     pub group_type: String,
     /// The protocol of the members, such as `consumer` or `connect`. Empty if the group only has offsets.
     pub protocol_type: String,
@@ -242,9 +243,9 @@ pub struct GroupLag {
     pub state: String,
     /// The number of members, if the broker has described them.
     pub member_count: Option<usize>,
-    /// When its latest rebalance began, in milliseconds since 1970. Only Dohle reports it.
+    /// When the group's latest rebalance began, in milliseconds since 1970. Only Dohle reports it.
     pub rebalanced_at_ms: Option<i64>,
-    /// The topics in which it has offsets or to which it subscribes, as far as the client may describe them.
+    /// The topics in which the group has offsets or to which it subscribes, as far as the client may describe them.
     pub topics: BTreeMap<String, TopicLag>,
     /// Whether the ages are estimated from the timestamps of records.
     pub is_age_estimated: bool,
@@ -259,7 +260,7 @@ impl GroupLag {
         self.topics.values().map(|topic| topic.lag).sum()
     }
 
-    /// Whether it is a share group.
+    /// Whether the group is a share group.
     #[must_use]
     pub fn is_share_group(&self) -> bool {
         self.group_type == "share"
@@ -269,7 +270,7 @@ impl GroupLag {
 /// The groups of a cluster that the client may describe.
 #[derive(Clone, Debug, Default)]
 pub struct GroupLags {
-    /// By group id.
+    /// The groups, by id.
     pub groups: BTreeMap<String, GroupLag>,
     /// The brokers whose groups are missing, or some of them.
     pub failures: BTreeMap<i32, ClientError>,
@@ -324,14 +325,20 @@ impl Admin {
                 Ok(groups) => {
                     for (id, group) in groups {
                         match group {
-                            Ok(group) => drop(lags.groups.insert(id, group)),
+                            Ok(group) => {
+                                lags.groups.insert(id, group);
+                            }
                             // Describe on the cluster lists groups that the client may not describe.
                             Err(error) if error.is_authorization_failure() => {}
-                            Err(error) => drop(lags.failures.insert(broker, error)),
+                            Err(error) => {
+                                lags.failures.insert(broker, error);
+                            }
                         }
                     }
                 }
-                Err(error) => drop(lags.failures.insert(broker, error)),
+                Err(error) => {
+                    lags.failures.insert(broker, error);
+                }
             }
         }
 

@@ -43,7 +43,7 @@ pub type CommittedOffsets = BTreeMap<PartitionName, CommittedOffset>;
 /// How far a group has read a partition.
 #[derive(Clone, Debug)]
 pub struct PartitionLag {
-    /// `None` if a member reads the partition and has not committed yet.
+    /// The committed offset. `None` if a member reads the partition and has not committed yet.
     pub committed: Option<CommittedOffset>,
     /// The high watermark, or why it is not known.
     pub end_offset: Result<i64, ClientError>,

@@ -26,7 +26,7 @@ const TYPES_FROM: i16 = 5;
 /// A consumer group of either protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupDescription {
-    /// The broker that coordinates it.
+    /// The broker that coordinates the group.
     pub coordinator: Node,
     /// The state, such as `Stable` or `Empty`.
     pub state: String,
@@ -41,7 +41,7 @@ pub struct ConsumerGroupDescription {
 }
 
 impl ConsumerGroupDescription {
-    /// Whether members use the group, so that nobody else can change its offsets.
+    /// Whether members use the group, so that no other client can change its offsets.
     #[must_use]
     pub fn is_active(&self) -> bool {
         !["Empty", "Dead"].contains(&self.state.as_str())
@@ -55,17 +55,17 @@ pub struct MemberDescription {
     pub id: String,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// The address that it has connected from.
+    /// The address that the member has connected from.
     pub host: String,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
     /// The member epoch. Members of classic groups have none.
     pub epoch: Option<i32>,
-    /// Whether it speaks the consumer protocol. Known only in a group of that type.
+    /// Whether the member speaks the consumer protocol. Known only in a group of that type.
     pub is_upgraded: Option<bool>,
-    /// The partitions that it reads.
+    /// The partitions that the member reads.
     pub assignment: BTreeSet<PartitionName>,
-    /// The partitions that it will read after the rebalance. Empty in classic groups.
+    /// The partitions that the member will read after the rebalance. Empty in classic groups.
     pub target_assignment: BTreeSet<PartitionName>,
 }
 

@@ -24,9 +24,9 @@ use crate::offsets::{self, LATEST};
 pub struct PartitionTransaction {
     /// The partition.
     pub partition: PartitionName,
-    /// The offset of its first record, which consumers with `read_committed` cannot pass.
+    /// The offset of the transaction's first record, which consumers with `read_committed` cannot pass.
     pub start_offset: i64,
-    /// The id of its producer.
+    /// The id of the transaction's producer.
     pub producer_id: i64,
     /// The epoch of that producer in the partition.
     pub producer_epoch: i32,
@@ -49,8 +49,8 @@ impl fmt::Display for PartitionTransaction {
 }
 
 impl PartitionTransaction {
-    /// Whether its coordinator may still write a marker that the partition accepts. `latest` is `None` if the
-    /// coordinator has listed the producer, but not described it.
+    /// Whether the transaction's coordinator may still write a marker that the partition accepts. `latest` is `None` if
+    /// the coordinator has listed the producer, but not described it.
     fn may_be_ended_by(&self, latest: Option<&TransactionDescription>) -> bool {
         latest.is_none_or(|latest| {
             latest.producer_id == self.producer_id
@@ -65,14 +65,14 @@ impl PartitionTransaction {
 /// The result of a search for hanging transactions.
 #[derive(Clone, Debug, Default)]
 pub struct HangingTransactions {
-    /// Those that are known to hang, ordered by partition and offset.
+    /// The transactions that are known to hang, ordered by partition and offset.
     pub found: Vec<PartitionTransaction>,
     /// Why there may be more. This is an authorization failure if ACLs hide a part of the answer.
     pub failure: Option<ClientError>,
 }
 
 impl HangingTransactions {
-    /// The finding that names them, if there are any.
+    /// The finding that names the hanging transactions, if there are any.
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
         (!self.found.is_empty()).then(|| Finding::TransactionsHanging(self.found.clone()))
@@ -135,7 +135,7 @@ impl Admin {
 /// A search that goes on without the partitions that do not answer.
 struct Search {
     admin: Admin,
-    /// The error of the first of those.
+    /// The error of the first of these partitions.
     skipped: Option<ClientError>,
 }
 
@@ -202,7 +202,8 @@ impl Search {
         Ok(held.map(|(partition, _)| partition).collect())
     }
 
-    /// A leader does not count a transaction as open once it has its marker, even before that is replicated.
+    /// The transactions that are open in these partitions. A leader does not count a transaction as open once it has
+    /// its marker, even before that is replicated.
     async fn open_transactions(
         &mut self,
         partitions: &BTreeSet<PartitionName>,
@@ -228,10 +229,14 @@ impl Search {
         let mut values = BTreeMap::new();
         for (partition, result) in results {
             match result {
-                Ok(value) => drop(values.insert(partition, value)),
+                Ok(value) => {
+                    values.insert(partition, value);
+                }
                 // The topic was just deleted.
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
-                Err(error) => drop(self.skipped.get_or_insert(error)),
+                Err(error) => {
+                    self.skipped.get_or_insert(error);
+                }
             }
         }
 
@@ -239,7 +244,7 @@ impl Search {
     }
 }
 
-/// Those of the `open` transactions that none of the `latest` ones of their producer ids covers.
+/// The `open` transactions that none of the `latest` ones of their producer ids covers.
 fn uncoordinated(
     mut open: BTreeSet<PartitionTransaction>,
     latest: &BTreeMap<i64, Vec<Option<TransactionDescription>>>,

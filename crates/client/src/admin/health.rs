@@ -58,7 +58,7 @@ const BLOCKING_RECORDS_MAX: i32 = 3;
 pub struct ClusterHealth {
     /// The cluster id.
     pub id: String,
-    /// When it was examined, in milliseconds since 1970.
+    /// When the cluster was examined, in milliseconds since 1970.
     pub examined_at_ms: i64,
     /// All registered brokers, ordered by id.
     pub brokers: Vec<BrokerHealth>,
@@ -66,7 +66,7 @@ pub struct ClusterHealth {
     pub quorum: Option<Result<QuorumInfo, ClientError>>,
     /// The number of topics that the client may describe.
     pub topics: usize,
-    /// Their partitions.
+    /// The partitions of these topics.
     pub partitions: Vec<PartitionHealth>,
     /// Whether each topic has `flush.messages=1`, as far as the client may see that.
     pub syncs_each_record: BTreeMap<String, bool>,
@@ -102,37 +102,38 @@ pub struct ClusterHealth {
 /// A part of the state that needs a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HiddenPart {
-    /// Needs Describe on the cluster.
+    /// The log directories, which need Describe on the cluster.
     LogDirs,
-    /// Needs Describe on the cluster.
+    /// The controllers, which need Describe on the cluster.
     Controllers,
-    /// Needs Describe on the cluster.
+    /// The share groups, which need Describe on the cluster.
     ShareGroups,
-    /// Needs Describe on the cluster.
+    /// The mirrors, which need Describe on the cluster.
     Mirrors,
-    /// Needs DescribeConfigs on the cluster.
+    /// The settings of brokers, which need DescribeConfigs on the cluster.
     BrokerConfigs,
-    /// Needs DescribeConfigs on each topic.
+    /// The settings of topics, which need DescribeConfigs on each topic.
     TopicConfigs,
-    /// Needs Describe on the cluster, on `__transaction_state` and on all transactional ids, and Read on each topic.
+    /// The hanging transactions, which need Describe on the cluster, on `__transaction_state` and on all transactional
+    /// ids, and Read on each topic.
     HangingTransactions,
 }
 
 /// Something that works only with a certain number of brokers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BrokerRequirement {
-    /// What cannot be done with fewer.
+    /// What cannot be done with fewer brokers.
     pub consequence: &'static str,
     /// The property that asks for the brokers.
     pub property: &'static str,
-    /// Its value.
+    /// The value of the property.
     pub brokers: usize,
 }
 
 /// A registered broker.
 #[derive(Clone, Debug)]
 pub struct BrokerHealth {
-    /// Its id and address.
+    /// The broker's id and address.
     pub node: Node,
     /// What the broker itself reports, or the reason why it does not.
     pub state: Result<BrokerState, BrokerDown>,
@@ -152,13 +153,13 @@ pub enum BrokerDown {
 /// What only a broker itself knows.
 #[derive(Clone, Debug, Default)]
 pub struct BrokerState {
-    /// Its log directories. Empty if the client may not see them.
+    /// The broker's log directories. Empty if the client may not see them.
     pub log_dirs: Vec<LogDirDescription>,
-    /// The number of groups that it coordinates, by state.
+    /// The number of groups that the broker coordinates, by state.
     pub groups: BTreeMap<String, usize>,
-    /// Whether its process is known to be a controller, too.
+    /// Whether the broker's process is known to be a controller, too.
     pub is_combined: bool,
-    /// Why it has not reported all of this, although it answers.
+    /// Why the broker has not reported all of this, although it answers.
     pub failure: Option<ClientError>,
 }
 
@@ -167,11 +168,11 @@ pub struct BrokerState {
 pub struct PartitionHealth {
     /// The topic.
     pub topic: String,
-    /// The index.
+    /// The index of the partition.
     pub index: i32,
-    /// The broker that leads it.
+    /// The broker that leads the partition.
     pub leader: Option<i32>,
-    /// The brokers that have it.
+    /// The brokers that have the partition.
     pub replicas: Vec<i32>,
     /// The in-sync replicas.
     pub isr: Vec<i32>,
@@ -236,8 +237,10 @@ impl Admin {
         liveness: &Liveness,
     ) -> Result<ClusterHealth, ClientError> {
         let admin = &Self::new(self.cluster.without_retries());
-        let mut hidden =
-            BTreeSet::from_iter(liveness.quorum.is_none().then_some(HiddenPart::Controllers));
+        let mut hidden = BTreeSet::new();
+        if liveness.quorum.is_none() {
+            hidden.insert(HiddenPart::Controllers);
+        }
         let racks = racks(liveness.brokers.iter().map(|(node, _)| node));
 
         let examined = liveness
@@ -274,7 +277,7 @@ impl Admin {
             .iter()
             .any(|(_, answers)| answers.as_ref().is_ok_and(|it| it.has_share_groups));
 
-        // Settings of small clusters that predate share groups are no problem until somebody uses one.
+        // Settings of small clusters that predate share groups are no problem until one is used.
         let is_settled =
             |topic: &str| exists(topic) || (topic == SHARE_GROUP_STATE && !has_share_groups);
         let pending: Vec<_> = REQUIREMENTS
@@ -366,7 +369,8 @@ impl Admin {
         }
     }
 
-    /// A group that cannot be described still counts among those of its state.
+    /// Describes the streams groups that are not ready. A group that cannot be described still counts among those of
+    /// its state.
     async fn examine_streams_groups(&self, ids: &[String], health: &mut ClusterHealth) {
         let topics: BTreeSet<&str> = health
             .partitions
@@ -384,7 +388,8 @@ impl Admin {
         }
     }
 
-    /// A dead-letter topic can be wrong before its group exists. A missing answer only matters once one does.
+    /// Asks a broker about its share groups. A dead-letter topic can be wrong before its group exists. A missing answer
+    /// only matters once one does.
     async fn examine_share_groups(
         &self,
         health: &mut ClusterHealth,
@@ -536,7 +541,8 @@ impl Admin {
             let configs = configs.unwrap_or_default();
 
             // A brief look has the settings of only some topics, so its note would come and go.
-            if let Some(count) = value(&configs, FLUSH_MESSAGES).filter(|_| detail == Detail::Full)
+            if detail == Detail::Full
+                && let Some(count) = value(&configs, FLUSH_MESSAGES)
             {
                 examined
                     .syncs_each_record

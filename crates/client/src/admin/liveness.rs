@@ -14,7 +14,7 @@ use super::{Admin, BrokerDown, ClusterDescription, Finding, QuorumInfo, rounded_
 use crate::cluster::{Cluster, Node, Route};
 use crate::errors::ClientError;
 
-/// A new connection with TLS and a login takes fewer round trips than this.
+/// An upper bound for the round trips of a new connection with TLS and a login.
 const ROUND_TRIPS: u32 = 10;
 /// The time that a node gets at most, as a multiple of the caller's patience.
 const PATIENCE_FACTOR_MAX: u32 = 5;
@@ -35,11 +35,11 @@ pub struct Liveness {
 /// What is known about a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerCondition {
-    /// It answers.
+    /// The broker answers.
     Up,
-    /// It is fenced, or it is silent while there is no controller that could fence it.
+    /// The broker is fenced, or it is silent while there is no controller that could fence it.
     Down,
-    /// It does not answer this client, but no controller has fenced it. The fault may be on the way to it.
+    /// The broker does not answer this client, but no controller has fenced it. The fault may be on the way to it.
     Unknown,
 }
 
@@ -118,7 +118,7 @@ impl Liveness {
         findings
     }
 
-    /// That no controller is active, if none is.
+    /// The finding that no controller is active, if none is.
     #[must_use]
     pub fn finding_of_quorum(&self) -> Option<Finding> {
         let error = self
@@ -244,7 +244,12 @@ impl Admin {
 
         // If all seem silent, the client itself has more likely been held up.
         let has_answer = liveness.brokers.iter().any(|(_, down)| down.is_none());
-        let skipped: BTreeSet<i32> = liveness.silent().filter(|_| has_answer).collect();
+        let skipped = if has_answer {
+            liveness.silent().collect()
+        } else {
+            BTreeSet::new()
+        };
+
         Self::new(
             self.cluster
                 .without_retries()

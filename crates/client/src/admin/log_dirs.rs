@@ -19,7 +19,7 @@ use crate::fetcher::PartitionName;
 use crate::leaders::by_topic;
 use crate::scatter::results_for;
 
-/// The pause until a broker is asked again that has not created a new replica yet.
+/// The delay until a broker is asked again that has not created a new replica yet.
 const REPLICA_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The id of a broker, and a partition.
@@ -32,17 +32,18 @@ pub type LogDirMoves = BTreeMap<Replica, String>;
 pub struct LogDirDescription {
     /// The absolute path.
     pub path: String,
-    /// Why it is offline, if it is.
+    /// Why the directory is offline, if it is.
     pub error: Option<ClientError>,
-    /// The size of its volume. Brokers before Kafka 3.3 do not tell.
+    /// The size of the directory's volume. Brokers before Kafka 3.3 do not report it.
     pub total_bytes: Option<u64>,
-    /// The free space on its volume. Brokers before Kafka 3.3 do not tell.
+    /// The free space on the directory's volume. Brokers before Kafka 3.3 do not report it.
     pub usable_bytes: Option<u64>,
-    /// The free space below which a broker of Dohle refuses records. It is the default for a broker that does not tell.
+    /// The free space below which a broker of Dohle refuses records. It is the default for a broker that does not
+    /// report it.
     pub reserve_bytes: u64,
-    /// Whether it gets no new replicas. Brokers before Kafka 4.3 have no cordons.
+    /// Whether the directory gets no new replicas. Brokers before Kafka 4.3 have no cordons.
     pub is_cordoned: bool,
-    /// The replicas in it, in the broker's order.
+    /// The replicas in the directory, in the broker's order.
     pub replicas: Vec<ReplicaInfo>,
 }
 
@@ -53,9 +54,9 @@ pub struct ReplicaInfo {
     pub partition: PartitionName,
     /// The size of its segments.
     pub size_bytes: i64,
-    /// How many offsets it is behind the high watermark, or as a future replica behind the current one.
+    /// How many offsets the replica is behind the high watermark, or as a future replica behind the current one.
     pub offset_lag: i64,
-    /// Whether it is the copy that a move to this directory is writing.
+    /// Whether the replica is the copy that a move to this directory is writing.
     pub is_future: bool,
 }
 
@@ -161,7 +162,7 @@ impl Admin {
         Ok(described.results.into_iter().map(description).collect())
     }
 
-    /// Where the replicas of those of these brokers are that are alive.
+    /// Where the replicas of these brokers are, as far as the brokers are alive.
     pub async fn describe_replica_log_dirs(
         &self,
         brokers: &BTreeSet<i32>,
@@ -266,7 +267,7 @@ impl Admin {
     }
 }
 
-/// The reserve of a log directory. Version 0.3.0 has no setting for it, and does not tell it.
+/// The reserve of a log directory. Version 0.3.0 has no setting for it, and does not report it.
 pub(super) fn reserve_bytes_of(described: &DescribeLogDirsResult) -> u64 {
     const FIXED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 

@@ -15,13 +15,13 @@ use super::{Admin, Finding, FindingCode, counted, rounded_time};
 use crate::cluster::Route;
 use crate::errors::ClientError;
 
-/// After a longer silence of the source, its last end offset says nothing about the lag.
+/// How long the source may be silent. After that, its last end offset says nothing about the lag.
 const CONTACT_AGE_MAX: Duration = Duration::from_secs(30);
-/// Records and offsets may be so far behind. The alert rules have the same limit.
+/// How far records and offsets may be behind. The alert rules have the same limit.
 const LAG_MAX: Duration = Duration::from_mins(5);
-/// The same for topics, settings, ACLs and quotas.
+/// How old the copied topics, settings, ACLs and quotas may be.
 const METADATA_AGE_MAX: Duration = Duration::from_mins(15);
-/// A stop that takes longer hangs.
+/// How long a stop may take before it counts as hanging.
 const STOP_MAX_MS: i64 = 60_000;
 
 /// A problem of a mirror. It is displayed as one line without a full stop.
@@ -29,7 +29,7 @@ const STOP_MAX_MS: i64 = 60_000;
 pub struct MirrorFinding {
     /// The name of the mirror.
     pub mirror: String,
-    /// What is wrong with it.
+    /// What is wrong with the mirror.
     pub trouble: MirrorTrouble,
 }
 
@@ -40,7 +40,7 @@ pub enum MirrorTrouble {
     SourceUnusable(String),
     /// These partitions have failed for the same cause.
     Failed {
-        /// Their names, each with what has happened to it.
+        /// The partitions' names, each with what has happened to it.
         partitions: Vec<(String, String)>,
         /// The name of the cause.
         cause: &'static str,
@@ -55,13 +55,13 @@ pub enum MirrorTrouble {
     OffsetsOld(Duration),
     /// The copied topics, settings, ACLs and quotas have at least this age.
     MetadataOld(Duration),
-    /// The mirror coordinator has so many errors, of which this is the first.
+    /// The mirror coordinator has this number of errors, of which this is the first.
     Incomplete(usize, String),
     /// These topics have been stopping for too long.
     StopHangs(Vec<String>),
-    /// The source has so many offsets beyond the end of each of these stopped topics.
+    /// The source has this number of offsets beyond the end of each of these stopped topics.
     Uncopied(Vec<(String, i64)>),
-    /// The mirror coordinator has so many warnings.
+    /// The mirror coordinator has this number of warnings.
     Warnings(usize),
     /// The mirror coordinator has not answered.
     CoordinatorSilent,
@@ -87,7 +87,7 @@ impl MirrorFinding {
         }
     }
 
-    /// What its line leaves out: the reasons of all partitions, and the counts of all topics.
+    /// What the finding's line leaves out: the reasons of all partitions, and the counts of all topics.
     #[must_use]
     pub fn details(&self) -> Vec<String> {
         match &self.trouble {
@@ -162,7 +162,7 @@ impl MirrorFinding {
         }
     }
 
-    /// Whether it ends with another finding.
+    /// Whether the finding ends with another finding.
     pub(super) fn results_from(&self, cause: &Self) -> bool {
         use MirrorTrouble::{Behind, Incomplete, MetadataOld, OffsetsOld, SourceUnusable, Stalled};
 
@@ -257,7 +257,7 @@ fn with_first_reason(partitions: &[(String, String)]) -> String {
 }
 
 impl MirrorDescription {
-    /// Whether it is meant to copy anything now.
+    /// Whether the mirror is meant to copy anything now.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.state == Some(MirrorState::Mirroring) || self.topics.values().any(is_mirroring)
@@ -271,7 +271,8 @@ impl MirrorDescription {
             .any(|topic| is_mirroring(topic) && !topic.has_caught_up)
     }
 
-    /// The lag of its mirrored and paused topics, as in [`MirrorLag::current`]. `None` if it has no such topic.
+    /// The lag of the mirror's mirrored and paused topics, as in [`MirrorLag::current`]. `None` if it has no such
+    /// topic.
     #[must_use]
     pub fn current_lag(&self) -> Option<MirrorLag> {
         let topics = || self.topics.values().filter(|topic| topic.follows_source());
@@ -309,14 +310,17 @@ impl MirrorDescription {
             let is_late = now_ms.saturating_sub(topic.changed_at_ms) > STOP_MAX_MS;
             (topic.state == Some(MirrorState::Stopping) && is_late).then_some(())
         });
-        troubles.extend((!hanging.0.is_empty()).then_some(MirrorTrouble::StopHangs(hanging.0)));
+        if !hanging.0.is_empty() {
+            troubles.push(MirrorTrouble::StopHangs(hanging.0));
+        }
 
         let (names, counts) =
             self.topics_with(|topic| topic.uncopied_records.filter(|count| *count > 0));
-        troubles.extend(
-            (!names.is_empty())
-                .then(|| MirrorTrouble::Uncopied(names.into_iter().zip(counts).collect())),
-        );
+        if !names.is_empty() {
+            troubles.push(MirrorTrouble::Uncopied(
+                names.into_iter().zip(counts).collect(),
+            ));
+        }
         troubles.extend(self.notes());
 
         let finding = |trouble| {
@@ -447,7 +451,7 @@ fn is_mirroring(topic: &MirroredTopic) -> bool {
 }
 
 impl MirroredPartition {
-    /// Why it copies nothing although it has not failed. This means nothing after a pause or a stop.
+    /// Why the partition copies nothing although it has not failed. This means nothing after a pause or a stop.
     #[must_use]
     pub fn stall(&self) -> Option<String> {
         let silence = self
@@ -463,18 +467,18 @@ impl MirroredPartition {
 }
 
 impl MirrorLag {
-    /// The lag of these partitions together. That in records is unknown if one of them has lost touch with the source.
+    /// The lag of these partitions together. The lag in records is unknown if one of them has lost touch with the
+    /// source.
     #[must_use]
     pub fn current<'a>(
         mut partitions: impl Iterator<Item = &'a MirroredPartition> + Clone,
     ) -> Self {
-        let lag = Self::of(partitions.clone());
-        Self {
-            records: lag
-                .records
-                .filter(|_| partitions.all(|it| it.stall().is_none())),
-            ..lag
+        let mut lag = Self::of(partitions.clone());
+        if partitions.any(|it| it.stall().is_some()) {
+            lag.records = None;
         }
+
+        lag
     }
 }
 

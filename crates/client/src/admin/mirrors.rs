@@ -60,9 +60,9 @@ pub enum CheckPurpose {
 /// What a broker has found at a source.
 #[derive(Clone, Debug)]
 pub struct MirrorCheck {
-    /// `None` if the source has not answered.
+    /// The cluster id of the source. `None` if the source has not answered.
     pub source_cluster_id: Option<String>,
-    /// The program and release of the source, as far as its APIs tell.
+    /// The program and release of the source, as far as its APIs show them.
     pub source_version: String,
     /// The time of a request from that broker to the source.
     pub round_trip: Option<Duration>,
@@ -94,7 +94,8 @@ pub enum CutOver {
 /// What a reversal may remove.
 #[derive(Clone, Copy, Debug)]
 pub struct ReversalOptions {
-    /// Without this, partitions with later records that the other cluster lacks fail and keep them.
+    /// Whether partitions may be truncated. Without this, partitions with later records that the other cluster lacks
+    /// fail and keep them.
     pub may_truncate: bool,
     /// Whether the topics take the retention of the other cluster, and delete what that has deleted.
     pub follows_retention: bool,
@@ -103,7 +104,7 @@ pub struct ReversalOptions {
 /// What a planned cut-over asks for.
 #[derive(Clone, Copy, Debug)]
 pub struct CutOverOptions<'a> {
-    /// `None` for the whole mirror.
+    /// The topics to stop, or `None` for the whole mirror.
     pub topics: Option<&'a [String]>,
     /// For how long the source must take no records.
     pub quiet: Duration,
@@ -171,7 +172,7 @@ impl Admin {
                 .map(|(name, value)| CheckedConfig { name, value })
                 .collect(),
             is_reversal: purpose == CheckPurpose::Reversal,
-            // Less than the client waits, so that the broker can still tell what the source has not answered.
+            // Less than the client waits, so that the broker can still report what the source has not answered.
             timeout_ms: cluster.remaining_ms() / 5 * 4,
         };
 

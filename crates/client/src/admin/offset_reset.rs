@@ -11,9 +11,9 @@ use crate::scatter::results_for;
 /// The partitions whose offsets change.
 #[derive(Clone, Debug)]
 pub enum ResetScope {
-    /// For each group, those that it has committed an offset for.
+    /// For each group, the partitions that it has committed an offset for.
     Committed,
-    /// These, for all groups.
+    /// These partitions, for all groups.
     Partitions(BTreeSet<PartitionName>),
 }
 
@@ -28,7 +28,7 @@ pub enum ResetTarget {
     Current,
     /// At this offset.
     Offset(i64),
-    /// So many offsets after the committed one; without one, after the end. A negative number leads back.
+    /// This number of offsets after the committed one; without one, after the end. A negative number leads back.
     ShiftBy(i64),
     /// At the first record from this time on, in milliseconds since 1970; without one, after the last record.
     Timestamp(i64),

@@ -25,15 +25,15 @@ pub enum OffsetSpec {
     Latest,
     /// The log start offset.
     Earliest,
-    /// That of the record with the highest timestamp.
+    /// The offset of the record with the highest timestamp.
     MaxTimestamp,
-    /// The first one on the broker's own disks.
+    /// The first offset on the broker's own disks.
     EarliestLocal,
-    /// The last one in tiered storage.
+    /// The last offset in tiered storage.
     LatestTiered,
-    /// The first one that awaits its upload to tiered storage.
+    /// The first offset that awaits its upload to tiered storage.
     EarliestPendingUpload,
-    /// That of the first record from this time on, in milliseconds since 1970.
+    /// The offset of the first record from this time on, in milliseconds since 1970.
     Timestamp(i64),
 }
 

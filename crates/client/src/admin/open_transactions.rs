@@ -35,9 +35,9 @@ pub(super) const OPEN_STATES: [&str; 4] = [
 /// The open transactions whose ids the client may describe.
 #[derive(Clone, Debug, Default)]
 pub struct OpenTransactions {
-    /// The oldest ones, oldest first.
+    /// The oldest transactions, oldest first.
     pub transactions: Vec<OpenTransaction>,
-    /// The number of all, including those that were left out.
+    /// The number of all open transactions, including those that were left out.
     pub count: usize,
     /// The brokers whose transactions are missing.
     pub unanswered: UnansweredBrokers,
@@ -48,12 +48,12 @@ pub struct OpenTransactions {
 pub struct OpenTransaction {
     /// The transactional id.
     pub id: String,
-    /// Its state, its producer and its partitions.
+    /// The transaction's state, its producer and its partitions.
     pub description: TransactionDescription,
-    /// The time since it began.
+    /// The time since the transaction began.
     pub open_for: Duration,
-    /// The client of its producer. Apache Kafka does not know it. Dohle does not if the coordinator has started or
-    /// moved since the producer started or last ended a transaction.
+    /// The client of the transaction's producer. Apache Kafka does not know it. Dohle does not if the coordinator has
+    /// started or moved since the producer started or last ended a transaction.
     pub client: Option<TransactionClient>,
 }
 
@@ -64,7 +64,7 @@ pub struct TransactionClient {
     pub principal: String,
     /// The IP address, as the coordinator sees it.
     pub address: String,
-    /// Its `client.id`, which may be empty.
+    /// The client's `client.id`, which may be empty.
     pub client_id: String,
 }
 
@@ -225,7 +225,7 @@ impl Admin {
                         client: None,
                     });
                 }
-                // It has ended or expired since it was listed.
+                // The transaction has ended or expired since it was listed.
                 Ok(_) => {}
                 Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
                 Err(error) => return Err(error),
@@ -343,9 +343,9 @@ fn first_offset(producers: &[ProducerState], producer_id: i64) -> Option<i64> {
     Some(producer.current_txn_start_offset).filter(|offset| *offset >= 0)
 }
 
-/// No broker knows the isolation level of a group, so its position has to tell. A group beyond `first_offset` reads
-/// uncommitted records, and one far before it has other work. Some clients commit before the marker of the previous
-/// transaction, one offset early.
+/// The groups that wait for a transaction. No broker knows the isolation level of a group, so its position has to show
+/// it. A group beyond `first_offset` reads uncommitted records, and one far before it has other work. Some clients
+/// commit before the marker of the previous transaction, one offset early.
 fn waiting_groups(
     groups: &BTreeMap<String, GroupLag>,
     (topic, index): &PartitionName,

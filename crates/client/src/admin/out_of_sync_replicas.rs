@@ -19,9 +19,9 @@ use crate::fetcher::PartitionName;
 /// The replicas that are not in the ISR of their partitions.
 #[derive(Clone, Debug, Default)]
 pub struct OutOfSyncReplicas {
-    /// Ordered by partition and broker.
+    /// The replicas, ordered by partition and broker.
     pub replicas: Vec<OutOfSyncReplica>,
-    /// The number of further ones, which did not fit into the responses.
+    /// The number of further replicas, which did not fit into the responses.
     pub omitted: usize,
     /// The brokers whose knowledge is missing.
     pub unanswered: UnansweredBrokers,
@@ -38,15 +38,15 @@ pub struct OutOfSyncReplica {
     pub leader: Option<i32>,
     /// Whether a reassignment is adding the replica, so that it has never been in sync.
     pub is_being_added: bool,
-    /// The cause.
+    /// Why the replica is out of sync.
     pub cause: OutOfSyncCause,
     /// The broker's own error message. Needs Describe on the cluster.
     pub detail: Option<String>,
-    /// The number of offsets that it lacks. `None` if it has not fetched from this leader.
+    /// The number of offsets that the replica lacks. `None` if it has not fetched from this leader.
     pub records_behind: Option<u64>,
-    /// The time since it last had all records. `None` if it never had them under this leader.
+    /// The time since the replica last had all records. `None` if it never had them under this leader.
     pub since_caught_up: Option<Duration>,
-    /// The time since its last fetch. `None` if it has not fetched from this leader.
+    /// The time since the replica's last fetch. `None` if it has not fetched from this leader.
     pub since_fetch: Option<Duration>,
 }
 

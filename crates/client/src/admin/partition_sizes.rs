@@ -24,7 +24,7 @@ pub struct PartitionSize {
 /// The sizes of partitions, as far as their brokers are alive.
 #[derive(Clone, Debug, Default)]
 pub struct PartitionSizes {
-    /// By topic and index.
+    /// The sizes, by topic and partition index.
     pub topics: BTreeMap<String, BTreeMap<i32, PartitionSize>>,
     /// The brokers whose replicas are not counted.
     pub unanswered: UnansweredBrokers,

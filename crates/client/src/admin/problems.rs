@@ -12,7 +12,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// The highest severity among its findings.
+    /// The highest severity among the problem's findings.
     #[must_use]
     pub fn severity(&self) -> Severity {
         self.causes
@@ -29,7 +29,7 @@ impl Problem {
         group(findings, |_, _| false)
     }
 
-    /// The brokers whose replicas its causes keep from working.
+    /// The brokers whose replicas the problem's causes keep from working.
     fn brokers(&self) -> Vec<i32> {
         let takes_replicas = |cause: &&Finding| {
             use FindingCode::{
@@ -111,7 +111,7 @@ fn group(findings: Vec<Finding>, explains: impl Fn(&Problem, &Finding) -> bool) 
 }
 
 impl ClusterHealth {
-    /// Groups some of its [findings](Self::findings), in their order.
+    /// Groups some of the cluster's [findings](Self::findings), in their order.
     #[must_use]
     pub fn problems(&self, findings: Vec<Finding>) -> Vec<Problem> {
         group(findings, |problem, finding| self.explains(problem, finding))

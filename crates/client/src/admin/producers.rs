@@ -52,15 +52,15 @@ impl Admin {
             results
         };
 
-        let described = match broker.filter(|_| !partitions.is_empty()) {
-            Some(id) => cluster
+        let described = match broker {
+            Some(id) if !partitions.is_empty() => cluster
                 .call(
                     Route::Node(id),
                     &request(&Vec::from_iter(partitions.clone())),
                 )
                 .await
                 .map(read),
-            None => ask_leaders(&cluster, partitions, request, read).await,
+            _ => ask_leaders(&cluster, partitions, request, read).await,
         };
 
         results_for(partitions.clone(), described)

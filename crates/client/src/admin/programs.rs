@@ -26,21 +26,23 @@ pub enum Program {
 /// The programs of a cluster's nodes.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterPrograms {
-    /// The brokers whose program is known, by id. A broker of Dohle also tells of those that are down.
+    /// The brokers whose program is known, by id. A broker of Dohle also reports those that are down.
     pub brokers: BTreeMap<i32, Program>,
-    /// The version and the commit of each broker of Dohle that has told them, by id. Earlier releases do not.
+    /// The version and the commit of each broker of Dohle that has reported them, by id. Earlier releases do not.
     pub builds: BTreeMap<i32, String>,
     /// The brokers of Dohle whose process is a controller, too.
     pub combined: BTreeSet<i32>,
     /// The registered voters as a broker of Dohle finds them, or all registered controllers if the voters are not
-    /// known. One that is unreachable is described by its registration. `None` if no broker has told.
+    /// known. One that is unreachable is described by its registration. `None` if no broker has reported.
     pub controllers: Option<Vec<ControllerProgram>>,
 }
 
 impl ClusterPrograms {
     /// Adds what a broker says about its own process.
     fn add_process(&mut self, id: i32, response: &DescribeProgramsResponse) {
-        self.combined.extend(response.is_combined.then_some(id));
+        if response.is_combined {
+            self.combined.insert(id);
+        }
         if !response.build.is_empty() {
             self.builds.insert(id, response.build.clone());
         }
@@ -134,7 +136,7 @@ impl Admin {
     }
 }
 
-/// `None` for a Kafka with ZooKeeper, and for other products.
+/// The program that a broker runs. `None` for a Kafka with ZooKeeper, and for other products.
 fn program_of_broker(versions: &ApiVersionsResponse) -> Option<Program> {
     let has = |key: ApiKey| {
         versions

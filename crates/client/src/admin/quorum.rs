@@ -20,7 +20,7 @@ use crate::errors::ClientError;
 pub struct QuorumInfo {
     /// The id of the active controller.
     pub leader_id: i32,
-    /// The epoch in which it leads.
+    /// The epoch in which the active controller leads.
     pub leader_epoch: i32,
     /// The offset after the last committed record of the metadata.
     pub high_watermark: i64,
@@ -28,7 +28,7 @@ pub struct QuorumInfo {
     pub voters: Vec<ReplicaState>,
     /// The brokers, and the controllers that do not vote.
     pub observers: Vec<ReplicaState>,
-    /// The listeners of the voters, by id. Nodes before Kafka 3.9 do not tell.
+    /// The listeners of the voters, by id. Nodes before Kafka 3.9 do not report them.
     pub endpoints: BTreeMap<i32, Vec<RaftVoterEndpoint>>,
 }
 

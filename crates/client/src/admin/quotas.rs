@@ -42,7 +42,7 @@ pub type QuotaEntity = BTreeMap<QuotaEntityType, Option<String>>;
 /// Which names of a type a filter selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuotaMatch {
-    /// This one.
+    /// This name.
     Exact(String),
     /// The default.
     Default,

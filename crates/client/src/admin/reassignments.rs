@@ -24,9 +24,10 @@ pub type Reassignments = BTreeMap<PartitionName, PartitionReassignment>;
 /// Whether a reassignment may change the number of replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicationFactorChange {
-    /// It may.
+    /// The number may change.
     Allowed,
-    /// Such a partition fails. Before Kafka 4.1, the whole call fails with [`ClientError::TooOld`].
+    /// A partition whose number would change fails. Before Kafka 4.1, the whole call fails with
+    /// [`ClientError::TooOld`].
     Disallowed,
 }
 

@@ -20,14 +20,14 @@ use crate::errors::ClientError;
 /// One rebalance of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rebalance {
-    /// When it began, in milliseconds since 1970.
+    /// When the rebalance began, in milliseconds since 1970.
     pub started_at_ms: i64,
     /// The time until a classic group was stable or empty. `None` if it has not come that far, and for other groups,
     /// whose members keep reading.
     pub duration: Option<Duration>,
-    /// The generation id or group epoch that it leads to.
+    /// The generation id or group epoch that the rebalance leads to.
     pub epoch: i32,
-    /// What has started it, followed by what has happened while it was under way.
+    /// What has started the rebalance, followed by what has happened while it was under way.
     pub causes: Vec<RebalanceCause>,
     /// The number of further causes, which the coordinator has not kept.
     pub omitted_cause_count: usize,
@@ -36,7 +36,7 @@ pub struct Rebalance {
 /// A cause of a rebalance. It displays as a sentence, which may contain any text that clients have sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RebalanceCause {
-    /// `None` if only a later release knows it.
+    /// The reason. `None` if only a later release knows it.
     pub reason: Option<RebalanceReason>,
     /// The member that is responsible, if one is.
     pub member: Option<RebalanceMember>,
@@ -55,17 +55,17 @@ pub struct RebalanceMember {
     pub id: String,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// The address that it has connected from. Like the client id, it is empty if the member has only asked for its
-    /// id.
+    /// The address that the member has connected from. Like the client id, it is empty if the member has only asked for
+    /// its id.
     pub host: String,
 }
 
 /// The latest rebalances of all groups that the client may describe.
 #[derive(Clone, Debug, Default)]
 pub struct RecentRebalances {
-    /// By group id, newest first. Groups without any are left out.
+    /// The rebalances by group id, newest first. Groups without any are left out.
     pub groups: BTreeMap<String, Vec<Rebalance>>,
     /// Whether a broker has left groups out, to keep its response small. It names those that have rebalanced last.
     pub is_truncated: bool,
@@ -140,7 +140,9 @@ impl Admin {
                             .map(|it| (it.group_id, rebalances(it.rebalances))),
                     );
                 }
-                Err(error) => drop(recent.failures.insert(broker, error)),
+                Err(error) => {
+                    recent.failures.insert(broker, error);
+                }
             }
         }
 
@@ -200,7 +202,7 @@ impl RebalanceCause {
             .is_some_and(|reason| reason.is_slow_poll(self.client_reason.as_deref()))
     }
 
-    /// What an operator can do about it. `None` for the causes that are part of normal operation.
+    /// What an operator can do about the cause. `None` for the causes that are part of normal operation.
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
         Some(match self.reason? {
@@ -243,9 +245,11 @@ impl fmt::Display for RebalanceMember {
             write!(f, " on {}", self.host)?;
         }
 
-        self.instance_id
-            .iter()
-            .try_for_each(|instance_id| write!(f, " (instance {instance_id})"))
+        if let Some(instance_id) = &self.instance_id {
+            write!(f, " (instance {instance_id})")?;
+        }
+
+        Ok(())
     }
 }
 
@@ -338,9 +342,11 @@ impl fmt::Display for RebalanceCause {
             ),
         }?;
 
-        self.client_reason
-            .iter()
-            .try_for_each(|reason| write!(f, " The client's reason: \"{reason}\""))
+        if let Some(reason) = &self.client_reason {
+            write!(f, " The client's reason: \"{reason}\"")?;
+        }
+
+        Ok(())
     }
 }
 

@@ -19,7 +19,7 @@ const PARTITIONS_MAX: i32 = 10_001;
 /// Partitions of one topic that brokers have, and that the metadata of a rebuilt quorum lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StrayTopic {
-    /// The name in their folders. A long one may have been cut.
+    /// The name of the topic in the names of the folders. A long one may have been cut.
     pub name: String,
     /// The id that the topic had.
     pub id: Uuid,
@@ -38,7 +38,7 @@ pub struct QuorumOutage {
 
 impl Admin {
     /// Asks the nodes at the bootstrap addresses, which may be brokers or controllers. `None` if the first one that
-    /// answers has a controller, or if none can or may tell.
+    /// answers has a controller, or if none can or may say.
     pub async fn describe_quorum_outage(&self) -> Option<QuorumOutage> {
         let cluster = &self
             .cluster

@@ -22,7 +22,7 @@ pub struct RemoteStorage {
     pub buckets: BTreeMap<i32, BucketState>,
     /// The brokers that have replicas of tiered topics, but no bucket.
     pub without_bucket: Vec<i32>,
-    /// The other brokers that have none.
+    /// The other brokers that have no bucket.
     pub unconfigured: Vec<i32>,
     /// The sums of the tiered or backed up topics that the client may describe.
     pub topics: BTreeMap<String, TieredLog>,
@@ -39,21 +39,21 @@ pub struct RemoteStorage {
 /// The bucket as one broker finds it.
 #[derive(Clone, Debug, Default)]
 pub struct BucketState {
-    /// Its address. Needs Describe on the cluster.
+    /// The bucket's address. Needs Describe on the cluster.
     pub location: Option<String>,
     /// Whether the cluster is the rehearsal of a restore.
     pub is_read_only: bool,
-    /// Why the broker cannot use it.
+    /// Why the broker cannot use the bucket.
     pub problem: Option<String>,
     /// The age of the broker's backups of metadata and committed offsets. `None` if it makes none, or does not know.
     pub backup_age: Option<Duration>,
-    /// Why they are behind.
+    /// Why the backups are behind.
     pub backup_problem: Option<String>,
     /// Why the objects of a deleted topic stay.
     pub deletion_problem: Option<String>,
     /// Why another broker seems to use another bucket.
     pub mismatch: Option<String>,
-    /// `remote.log.copy.max.age.ms`. `None` if there is no limit.
+    /// The value of `remote.log.copy.max.age.ms`. `None` if there is no limit.
     pub copy_max_age: Option<Duration>,
 }
 
@@ -64,7 +64,8 @@ pub struct TieredLog {
     pub overdue_partitions: i64,
     /// For each broker that has one, the first error of an upload, a deletion or a download.
     pub problems: BTreeMap<i32, String>,
-    /// The log start offset. Like the next two, it is `None` for a topic, and if it is not known.
+    /// The log start offset. Like `local_start_offset` and `uploaded_end_offset`, it is `None` for a topic, and if it
+    /// is not known.
     pub start_offset: Option<i64>,
     /// The first offset on the leader's disk.
     pub local_start_offset: Option<i64>,
@@ -87,12 +88,12 @@ pub struct TieredAmounts {
     pub remote_bytes: Option<i64>,
     /// The size of the records that are not uploaded.
     pub pending_bytes: Option<i64>,
-    /// How long the oldest of them has waited at most.
+    /// How long the oldest of the records that are not uploaded has waited at most.
     pub pending_age: Option<Duration>,
 }
 
 impl TieredLog {
-    /// Its amounts, given the number of partitions that it has in the metadata.
+    /// The log's amounts, given the number of partitions that it has in the metadata.
     #[must_use]
     pub fn amounts(&self, partition_count: usize) -> TieredAmounts {
         // During an election, a partition is counted twice or not at all.
@@ -249,14 +250,15 @@ impl RemoteStorage {
         }
 
         // A broker that cannot use the bucket writes nothing for the others to find.
-        let mismatched = working
-            .clone()
-            .filter(|_| working_ids.len() == self.buckets.len());
-        let mismatched = mismatched.filter_map(|(id, it)| Some((*id, it.mismatch.as_ref()?)));
-        findings.extend(
-            together(mismatched)
-                .map(|(brokers, reason)| TieringFinding::BucketsDiffer(brokers, reason)),
-        );
+        if working_ids.len() == self.buckets.len() {
+            let mismatched = working
+                .clone()
+                .filter_map(|(id, it)| Some((*id, it.mismatch.as_ref()?)));
+            findings.extend(
+                together(mismatched)
+                    .map(|(brokers, reason)| TieringFinding::BucketsDiffer(brokers, reason)),
+            );
+        }
 
         let undeleted = working
             .clone()
@@ -293,7 +295,7 @@ pub enum TieringFinding {
     BucketUnusable(Vec<i32>, String),
     /// Uploads, deletions or downloads fail in these topics, in the first one for this reason.
     TopicsFailing(Vec<String>, String),
-    /// These topics have so many partitions whose records have waited for too long.
+    /// These topics have this number of partitions whose records have waited for too long.
     UploadsOverdue(Vec<String>, i64),
     /// The backups of these brokers fail or hang, those of the first one for this reason.
     BackupsBehind(Vec<i32>, String),

@@ -13,7 +13,7 @@ use crate::cluster::Route;
 use crate::errors::ClientError;
 use crate::scatter::results_for;
 
-/// What a broker tells about a credential.
+/// What a broker reports about a credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScramCredentialInfo {
     /// The mechanism. `None` if this release does not know it.

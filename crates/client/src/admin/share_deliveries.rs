@@ -20,7 +20,7 @@ pub struct ShareDeliveries {
     pub redeliveries: i64,
     /// The records that were written to the dead-letter topic.
     pub dead_letters: i64,
-    /// The records that could not be written there.
+    /// The records that could not be written to the dead-letter topic.
     pub dead_letters_given_up: i64,
     /// Why the dead-letter topic would lose letters, or the records in them.
     pub dead_letter_topic_problem: Option<String>,
@@ -32,7 +32,8 @@ pub struct ShareDeliveries {
 }
 
 impl Admin {
-    /// Needs Describe on the cluster. Fails with [`ClientError::Unsupported`] at Apache Kafka.
+    /// The deliveries to a share group. Needs Describe on the cluster. Fails with [`ClientError::Unsupported`] at
+    /// Apache Kafka.
     pub async fn describe_share_deliveries(
         &self,
         group_id: &str,

@@ -29,7 +29,7 @@ use crate::scatter::results_for;
 /// A share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareGroupDescription {
-    /// The broker that coordinates it.
+    /// The broker that coordinates the group.
     pub coordinator: Node,
     /// The state: `Stable`, `Empty` or `Dead`.
     pub state: String,
@@ -42,7 +42,7 @@ pub struct ShareGroupDescription {
 }
 
 impl ShareGroupDescription {
-    /// Whether members use the group, so that nobody can change its offsets.
+    /// Whether members use the group, so that no client can change its offsets.
     #[must_use]
     pub fn is_active(&self) -> bool {
         !["Empty", "Dead"].contains(&self.state.as_str())
@@ -56,7 +56,7 @@ pub struct SharePartitionOffsetInfo {
     pub start_offset: i64,
     /// The epoch of the last leader that has read or written the state.
     pub leader_epoch: Option<i32>,
-    /// The number of records that are not finished. Kafka tells it from 4.2 on.
+    /// The number of records that are not finished. Kafka reports it from 4.2 on.
     pub lag: Option<i64>,
 }
 

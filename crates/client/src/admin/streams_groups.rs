@@ -30,7 +30,7 @@ const LEAVE_EPOCH: i32 = -1;
 /// A streams group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsGroupDescription {
-    /// The broker that coordinates it.
+    /// The broker that coordinates the group.
     pub coordinator: Node,
     /// The state, such as `Stable`, `NotReady` or `Empty`.
     pub state: String,
@@ -51,13 +51,13 @@ pub struct StreamsGroupDescription {
 /// The topics of a subtopology. It has a task for each partition of the largest topic that it reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subtopology {
-    /// The input topics that it reads.
+    /// The input topics that the subtopology reads.
     pub source_topics: BTreeSet<String>,
-    /// The internal topics that it reads.
+    /// The internal topics that the subtopology reads.
     pub repartition_source_topics: BTreeSet<String>,
-    /// The internal topics that it writes for other subtopologies.
+    /// The internal topics that the subtopology writes for other subtopologies.
     pub repartition_sink_topics: BTreeSet<String>,
-    /// The topics from which its state is restored. A source topic may serve as one.
+    /// The topics from which the subtopology's state is restored. A source topic may serve as one.
     pub changelog_topics: BTreeSet<String>,
 }
 
@@ -68,21 +68,21 @@ pub struct StreamsMemberDescription {
     pub id: String,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// The address that it has connected from.
+    /// The address that the member has connected from.
     pub host: String,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
     /// The id that all threads of one instance of the application have in common.
     pub process_id: String,
-    /// Its `application.server`, as `host:port`.
+    /// The member's `application.server`, as `host:port`.
     pub endpoint: Option<String>,
     /// The member epoch.
     pub epoch: i32,
-    /// Whether it speaks the classic protocol.
+    /// Whether the member speaks the classic protocol.
     pub is_classic: bool,
-    /// The tasks that it has.
+    /// The tasks that the member has.
     pub assignment: StreamsAssignment,
-    /// The tasks that it will have after the rebalance.
+    /// The tasks that the member will have after the rebalance.
     pub target_assignment: StreamsAssignment,
 }
 
@@ -92,11 +92,11 @@ pub type TaskIds = BTreeMap<String, BTreeSet<i32>>;
 /// The tasks of a member, by their role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamsAssignment {
-    /// The member processes their records.
+    /// The tasks whose records the member processes.
     pub active: TaskIds,
-    /// The member keeps a copy of their state.
+    /// The tasks of whose state the member keeps a copy.
     pub standby: TaskIds,
-    /// The member restores their state before it takes them over.
+    /// The tasks whose state the member restores before it takes them over.
     pub warmup: TaskIds,
 }
 
@@ -105,7 +105,7 @@ pub struct StreamsAssignment {
 pub enum StoredTopology {
     /// The description.
     Available(TopologyDescription),
-    /// The coordinator has none.
+    /// The coordinator has no description.
     NotStored,
     /// The plug-in has failed.
     Failed,
@@ -126,7 +126,7 @@ pub enum NotReadyCause {
 }
 
 impl Subtopology {
-    /// The source topics, and the repartition topics that it reads.
+    /// The source topics, and the repartition topics that the subtopology reads.
     pub fn consumed_topics(&self) -> impl Iterator<Item = &String> {
         self.source_topics
             .iter()
@@ -135,7 +135,7 @@ impl Subtopology {
 }
 
 impl StreamsGroupDescription {
-    /// Whether members use the group, so that nobody else can change its offsets.
+    /// Whether members use the group, so that no other client can change its offsets.
     #[must_use]
     pub fn is_active(&self) -> bool {
         !["Empty", "Dead"].contains(&self.state.as_str())

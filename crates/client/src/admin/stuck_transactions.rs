@@ -1,6 +1,6 @@
 //! Finds transactions whose coordinators cannot finish their commit or abort.
 //!
-//! Kafka's requests do not tell since when a transaction has been ending, so this watches those that are.
+//! Kafka's requests do not report since when a transaction has been ending, so this watches those that are.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::errors::ClientError;
 
 /// The states of a transaction whose outcome is decided, and whose markers are not all written.
 const ENDING_STATES: [&str; 2] = ["PrepareCommit", "PrepareAbort"];
-/// A transaction that is ending for longer is stuck. Its markers normally take milliseconds.
+/// How long a transaction may be ending before it counts as stuck. Its markers normally take milliseconds.
 const ENDING_MAX: Duration = Duration::from_secs(5);
 /// The time between two requests to a coordinator.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
 use crate::scatter::map_of;
 
-/// For the sending and for the receiving side.
+/// The settings with the rates for the sending and for the receiving side.
 const RATES: [&str; 2] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",

@@ -32,7 +32,7 @@ pub type Replicas = BTreeMap<PartitionName, Vec<i32>>;
 /// A topic to create.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
-    /// The name.
+    /// The name of the topic.
     pub name: String,
     /// The number of partitions. `None` leaves it to the cluster, or to `assignment`.
     pub partitions: Option<i32>,
@@ -40,7 +40,7 @@ pub struct NewTopic {
     pub replication_factor: Option<i16>,
     /// The brokers of each partition. If it is empty, the controller chooses them.
     pub assignment: Vec<Vec<i32>>,
-    /// The names and values of its settings.
+    /// The names and values of the topic's settings.
     pub configs: Vec<(String, String)>,
 }
 
@@ -58,7 +58,7 @@ pub struct NewPartitions {
 pub struct TopicDescription {
     /// The id, which is zero in old clusters.
     pub id: Uuid,
-    /// Whether it belongs to a coordinator, as `__consumer_offsets` does.
+    /// Whether the topic belongs to a coordinator, as `__consumer_offsets` does.
     pub is_internal: bool,
     /// The partitions, ordered by index.
     pub partitions: Vec<PartitionInfo>,
@@ -67,11 +67,11 @@ pub struct TopicDescription {
 /// The leader and the replicas of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionInfo {
-    /// The index.
+    /// The index of the partition.
     pub index: i32,
-    /// The broker that leads it.
+    /// The broker that leads the partition.
     pub leader: Option<i32>,
-    /// The brokers that have it, the preferred leader first.
+    /// The brokers that have the partition, the preferred leader first.
     pub replicas: Vec<i32>,
     /// The in-sync replicas.
     pub isr: Vec<i32>,
@@ -166,7 +166,7 @@ impl Admin {
         }
     }
 
-    /// Without any names, it describes all topics.
+    /// Describes topics page by page. Without any names, it describes all topics.
     async fn read_pages(
         &self,
         names: &[String],

@@ -13,9 +13,10 @@ use crate::errors::ClientError;
 /// The time that each rate of a [`TrafficHistory`] covers.
 pub const TRAFFIC_STEP: Duration = Duration::from_secs(10);
 const STEP_MS: i64 = 10_000;
-/// A history covers at most an hour.
+/// The number of steps in a history, which covers at most an hour.
 const STEPS_MAX: i64 = 360;
-/// A shorter rest of a step is left out, because a single batch would make it a peak.
+/// The least part of a step that samples must cover. A shorter one is left out, because a single batch would make it a
+/// peak.
 const COVERED_MIN_MS: i64 = 1000;
 
 /// The traffic of producers and consumers, per second. Replication does not count.

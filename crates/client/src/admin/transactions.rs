@@ -18,11 +18,11 @@ use crate::fetcher::PartitionName;
 /// Selects transactional ids. The default selects all.
 #[derive(Clone, Debug, Default)]
 pub struct TransactionFilter {
-    /// Only those with one of these producer ids, unless the list is empty.
+    /// Selects only the ids with one of these producer ids, unless the list is empty.
     pub producer_ids: Vec<i64>,
-    /// Only those whose transaction began more than so many milliseconds ago. Needs Kafka 3.8.
+    /// Selects only the ids whose transaction began more than this number of milliseconds ago. Needs Kafka 3.8.
     pub duration_min_ms: Option<i64>,
-    /// Only those that match this regular expression. Needs Kafka 4.1.
+    /// Selects only the ids that match this regular expression. Needs Kafka 4.1.
     pub id_pattern: Option<String>,
 }
 
@@ -31,18 +31,18 @@ pub struct TransactionFilter {
 pub struct TransactionListing {
     /// The transactional id.
     pub id: String,
-    /// The broker that coordinates it.
+    /// The broker that coordinates the transactional id.
     pub coordinator: i32,
-    /// Its producer id.
+    /// The producer id that the transactional id has.
     pub producer_id: i64,
-    /// The state of its latest transaction, such as `Ongoing`.
+    /// The state of the transactional id's latest transaction, such as `Ongoing`.
     pub state: String,
 }
 
 /// The latest transaction of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionDescription {
-    /// The broker that coordinates it.
+    /// The broker that coordinates the transaction.
     pub coordinator: i32,
     /// The producer id.
     pub producer_id: i64,
@@ -50,9 +50,9 @@ pub struct TransactionDescription {
     pub producer_epoch: i16,
     /// The state, such as `Ongoing`.
     pub state: String,
-    /// The time after which the coordinator aborts it.
+    /// The time after which the coordinator aborts the transaction.
     pub timeout_ms: i32,
-    /// When it began, in milliseconds since 1970.
+    /// When the transaction began, in milliseconds since 1970.
     pub start_time_ms: Option<i64>,
     /// The partitions that the coordinator will write its end to, in the broker's order.
     pub partitions: Vec<PartitionName>,
@@ -136,7 +136,7 @@ impl Admin {
             .map(drop)
     }
 
-    /// The latest transactions of those of these producer ids that coordinators list. `None` stands for one that has
+    /// The latest transactions of these producer ids, as far as coordinators list them. `None` stands for one that has
     /// expired or moved since it was listed.
     pub(super) async fn latest_transactions(
         &self,

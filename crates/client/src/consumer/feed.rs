@@ -18,9 +18,10 @@ pub(super) struct Feed {
     records_max: usize,
     /// Records of one partition.
     fetched: Vec<ConsumerRecord>,
-    /// The number of those that the sink has taken.
+    /// The number of fetched records that the sink has taken.
     taken: usize,
-    /// Since when the sink is busy with the next ones. Until it returns, nobody knows how many of them it has taken.
+    /// Since when the sink is busy with the next records. Until it returns, it is not known how many of them it has
+    /// taken.
     busy_since: Option<Instant>,
     /// Whether the sink gets no further records for now.
     pub(super) is_paused: bool,
@@ -43,7 +44,7 @@ impl Feed {
         }
     }
 
-    /// Lets reading end if no record arrives for so long, from now on.
+    /// Lets reading end if no record arrives within `patience`, from now on.
     pub(super) fn wait_at_most(&mut self, patience: Duration) {
         self.patience = patience;
         self.waits_since = Instant::now();
@@ -146,7 +147,8 @@ impl Feed {
         tokio::select! {
             biased;
             records = self.fetcher.next(), if !self.is_paused => {
-                (self.fetched, self.taken) = (records.map_err(Err)?, 0);
+                self.fetched = records.map_err(Err)?;
+                self.taken = 0;
                 Ok(())
             }
             () = sleep_until(self.waits_since + self.patience) => Err(Ok(ReadOutcome::TimedOut)),

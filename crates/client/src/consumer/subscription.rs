@@ -13,7 +13,7 @@ use crate::properties::{Properties, PropertyError};
 
 /// The longest interval in which topics are looked up again, to find new partitions.
 const REFRESH_MAX: Duration = Duration::from_secs(30);
-/// The pause before a topic that does not exist is looked up again.
+/// The delay before a topic that does not exist is looked up again.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
 /// Topics with their numbers of partitions.
@@ -21,9 +21,9 @@ pub(super) type Topics = BTreeMap<String, usize>;
 
 /// The topics to read.
 pub enum Subscription {
-    /// The one with this name.
+    /// The topic with this name.
     Topic(String),
-    /// All whose names pass this test, including those that are created later.
+    /// All topics whose names pass this test, including those that are created later.
     Matching(Box<dyn Fn(&str) -> bool + Send + Sync>),
 }
 
@@ -100,7 +100,9 @@ impl TopicLookup {
             }
 
             match ClientError::check_topic(topic.error_code, &name) {
-                Ok(()) => drop(topics.insert(name, topic.partitions.len())),
+                Ok(()) => {
+                    topics.insert(name, topic.partitions.len());
+                }
                 Err(error) if error.is_transient() => {
                     missing = Some(format!("waiting for topic {name}: {error}"))
                 }

@@ -104,7 +104,7 @@ impl Coordinator {
         request
     }
 
-    /// Answers requests until so many of an API have arrived.
+    /// Answers requests until `count` requests of an API have arrived.
     async fn serve_times(&mut self, count: usize, key: ApiKey) {
         for _ in 0..count {
             let exchange = self.next(key).await;

@@ -29,7 +29,7 @@ pub(crate) enum CorruptBatch {
 
 /// The aborted transactions that a response lists for one partition.
 pub(super) struct AbortedTransactions<'a> {
-    /// Those that begin after the batches seen so far, the last one first.
+    /// The transactions that begin after the batches seen so far, the last one first.
     later: Vec<&'a AbortedTransaction>,
     /// The producers whose open transaction will be aborted.
     aborting: BTreeSet<i64>,
@@ -66,7 +66,7 @@ impl<'a> AbortedTransactions<'a> {
 
 /// The content of a response for one partition.
 pub(super) struct Unpacked {
-    /// Without those of aborted transactions.
+    /// The records, without those of aborted transactions.
     pub(super) records: Vec<ConsumerRecord>,
     /// The position after the last batch that is whole and intact.
     pub(super) next: Position,
@@ -90,7 +90,7 @@ impl Unpacked {
         };
 
         if unpacked.error.is_none()
-            && let Err(cause) = unpacked.take(partition, data, checks_crcs)
+            && let Err(cause) = unpacked.add_batches(partition, data, checks_crcs)
         {
             let (topic, index) = partition;
             let offset = unpacked.next.offset;
@@ -106,7 +106,7 @@ impl Unpacked {
         unpacked
     }
 
-    fn take(
+    fn add_batches(
         &mut self,
         partition: &PartitionName,
         data: &PartitionData,

@@ -9,7 +9,8 @@ use super::Start;
 use crate::periods::duration_ms;
 use crate::properties::{Properties, PropertyError};
 
-/// A recommendation must outlast the lookup that follows it, or the partition would never be read.
+/// The shortest time for which a recommended follower is read. A recommendation must outlast the lookup that follows
+/// it, or the partition would never be read.
 const READ_REPLICA_AGE_MIN: Duration = Duration::from_secs(5);
 
 /// The value of `auto.offset.reset`.
@@ -17,7 +18,7 @@ const READ_REPLICA_AGE_MIN: Duration = Duration::from_secs(5);
 pub(super) enum Reset {
     Earliest,
     Latest,
-    /// So many milliseconds before now.
+    /// This number of milliseconds before now.
     ByDuration(i64),
     None,
 }

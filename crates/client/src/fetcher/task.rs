@@ -17,7 +17,7 @@ use crate::errors::ClientError;
 use crate::leaders::{Outcomes, unanswered};
 use crate::offsets::{self, EARLIEST, LATEST};
 
-/// After so many responses in a row without any records, a partition that has some counts as stalled.
+/// The number of responses in a row without any records after which a partition that has some counts as stalled.
 const EMPTY_RESPONSES_MAX: u32 = 5;
 
 /// A partition as a task gets it.
@@ -25,7 +25,7 @@ const EMPTY_RESPONSES_MAX: u32 = 5;
 pub(super) struct Target {
     pub(super) start: Start,
     pub(super) topic_id: Uuid,
-    /// That of the current leader, by which the broker notices that one of the two has old metadata.
+    /// The epoch of the current leader, by which the broker notices that one of the two has old metadata.
     pub(super) leader_epoch: Option<LeaderEpoch>,
 }
 
@@ -54,7 +54,7 @@ pub(super) enum PartitionEvent {
     Failed(ClientError),
 }
 
-/// Tells a task from earlier ones for the same broker.
+/// Distinguishes a task from earlier ones for the same broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TaskId {
     pub(super) broker: BrokerId,
@@ -65,7 +65,7 @@ pub(super) struct TaskId {
 #[derive(Debug)]
 pub(super) struct FetchTask {
     pub(super) id: TaskId,
-    /// Its partitions, with the ids of their topics.
+    /// The task's partitions, with the ids of their topics.
     pub(super) partitions: BTreeMap<PartitionName, Uuid>,
     handle: JoinHandle<()>,
 }
@@ -104,7 +104,7 @@ impl FetchTask {
         }
     }
 
-    /// Whether it reads exactly these partitions.
+    /// Whether the task reads exactly these partitions.
     pub(super) fn reads(&self, targets: &Targets) -> bool {
         self.partitions.iter().eq(targets
             .iter()
@@ -128,7 +128,7 @@ struct TaskState {
 }
 
 impl TaskState {
-    /// Reads until it has dropped all partitions.
+    /// Reads until the task has dropped all partitions.
     async fn run(&mut self, mut connection: Connection) -> Result<(), ClientError> {
         self.locate(&mut connection).await?;
 
@@ -160,10 +160,11 @@ impl TaskState {
             let mut lagging = None;
             for topic in response.responses {
                 // A version has either names or ids.
-                let name = names
-                    .get(&topic.topic_id)
-                    .filter(|_| topic.topic.is_empty())
-                    .unwrap_or(&topic.topic);
+                let name = if topic.topic.is_empty() {
+                    names.get(&topic.topic_id).unwrap_or(&topic.topic)
+                } else {
+                    &topic.topic
+                };
                 for data in topic.partitions {
                     let partition = (name.clone(), data.partition_index);
                     let Some(Target {
@@ -184,7 +185,7 @@ impl TaskState {
                         lagging = Some(Event::Stalled(partition.clone(), position.offset));
                     }
 
-                    self.take(partition, position, &data).await;
+                    self.apply_response(partition, position, &data).await;
                 }
             }
 
@@ -194,7 +195,9 @@ impl TaskState {
                 0
             };
 
-            if let Some(stalled) = lagging.filter(|_| empty_responses == EMPTY_RESPONSES_MAX) {
+            if empty_responses == EMPTY_RESPONSES_MAX
+                && let Some(stalled) = lagging
+            {
                 self.report(stalled).await;
             }
         }
@@ -260,8 +263,13 @@ impl TaskState {
         connection.call(&request).await.map(offsets::outcomes)
     }
 
-    /// Takes the part of a response for one partition.
-    async fn take(&mut self, partition: PartitionName, position: Position, data: &PartitionData) {
+    /// Applies the part of a response for one partition.
+    async fn apply_response(
+        &mut self,
+        partition: PartitionName,
+        position: Position,
+        data: &PartitionData,
+    ) {
         let diverging = &data.diverging_epoch;
         if data.error_code == 0 && diverging.end_offset >= 0 {
             let end = Position {
@@ -318,7 +326,8 @@ impl TaskState {
     }
 }
 
-/// Begins after the partition that was served last, because those at the end get nothing if the response is full.
+/// Builds a fetch. It begins after the partition that was served last, because those at the end get nothing if the
+/// response is full.
 fn request(
     targets: &Targets,
     last_served: Option<&PartitionName>,
@@ -338,7 +347,7 @@ fn request(
         // cannot be compared.
         let last_fetched = position
             .leader_epoch
-            .filter(|_| position.leader_epoch <= target.leader_epoch);
+            .filter(|epoch| Some(*epoch) <= target.leader_epoch);
         let partition = FetchPartition {
             partition: *index,
             current_leader_epoch: epoch_field(target.leader_epoch),

@@ -29,18 +29,18 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Which records of transactions a broker returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum IsolationLevel {
-    /// All up to the high watermark, without the outcomes of their transactions.
+    /// All records up to the high watermark, without the outcomes of their transactions.
     ReadUncommitted = 0,
-    /// Those before the last stable offset, with the outcomes.
+    /// The records before the last stable offset, with the outcomes.
     ReadCommitted = 1,
 }
 
 /// How the transaction of a batch has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionOutcome {
-    /// It was committed.
+    /// The transaction was committed.
     Committed,
-    /// It was aborted.
+    /// The transaction was aborted.
     Aborted,
     /// The batch was read with [`IsolationLevel::ReadUncommitted`], and the transaction may still be open.
     Unknown,
@@ -64,9 +64,9 @@ pub struct FetchPosition {
 pub struct FetchedBatch {
     /// The header.
     pub header: BatchHeader,
-    /// All its bytes. They keep the whole response in memory.
+    /// All bytes of the batch. They keep the whole response in memory.
     pub bytes: Bytes,
-    /// `None` for markers, and outside transactions.
+    /// The outcome of the batch's transaction. `None` for markers, and outside transactions.
     pub outcome: Option<TransactionOutcome>,
 }
 
@@ -75,8 +75,8 @@ pub struct FetchedBatch {
 pub struct FetchedPartition {
     /// The batches in the order of their offsets, including markers and aborted ones.
     pub batches: Vec<FetchedBatch>,
-    /// The offset before which the partition can be read with the isolation level. A throttled response does not tell,
-    /// and this is then the offset that was asked for.
+    /// The offset before which the partition can be read with the isolation level. A throttled response does not report
+    /// it, and this is then the offset that was asked for.
     pub end_offset: i64,
     /// Whether a limit may be the reason if there are no batches: a quota, or a size after other partitions have had
     /// their turn.
@@ -133,7 +133,7 @@ impl TopicReader {
     /// Looks up the partitions and their leaders again.
     ///
     /// # Errors
-    /// Those of [`open`](Self::open), and `UNKNOWN_TOPIC_ID` if the topic was deleted and created again.
+    /// The errors of [`open`](Self::open), and `UNKNOWN_TOPIC_ID` if the topic was deleted and created again.
     pub async fn refresh(&mut self) -> Result<(), ClientError> {
         let cluster = self.cluster.operation_within("metadata", self.patience);
         let metadata = cluster
@@ -299,7 +299,7 @@ impl TopicReader {
     /// again.
     ///
     /// # Errors
-    /// Those of [`refresh`](Self::refresh).
+    /// The errors of [`refresh`](Self::refresh).
     pub async fn fetch(
         &mut self,
         positions: &[FetchPosition],
@@ -317,7 +317,9 @@ impl TopicReader {
                     .entry((leader, position.isolation_level))
                     .or_default()
                     .push(*position),
-                Err(error) => drop(results.insert(position.partition, Err(error))),
+                Err(error) => {
+                    results.insert(position.partition, Err(error));
+                }
             }
         }
 
@@ -401,22 +403,20 @@ impl TopicReader {
             });
             let is_limited = has_records || response.throttle_time_ms > 0;
 
-            // A throttled response has no partitions at all.
-            let held_back = positions
-                .iter()
-                .filter(|_| response.throttle_time_ms > 0)
-                .map(|position| {
-                    (
-                        position.partition,
-                        Ok(FetchedPartition {
-                            batches: Vec::new(),
-                            end_offset: position.offset,
-                            is_limited,
-                        }),
-                    )
-                });
+            let mut results = Results::<i32, FetchedPartition>::new();
 
-            let mut results: Results<i32, FetchedPartition> = held_back.collect();
+            // A throttled response has no partitions at all.
+            if response.throttle_time_ms > 0 {
+                for position in positions {
+                    let held_back = FetchedPartition {
+                        batches: Vec::new(),
+                        end_offset: position.offset,
+                        is_limited,
+                    };
+                    results.insert(position.partition, Ok(held_back));
+                }
+            }
+
             results.extend(
                 answered().map(|data| (data.partition_index, self.unpack(data, level, is_limited))),
             );

@@ -17,9 +17,9 @@ pub(super) enum Assignor {
 /// A member as the leader sees it.
 pub(super) struct Subscriber {
     pub(super) topics: BTreeSet<String>,
-    /// Its former partitions. With the cooperative protocol, it goes on reading them during the rebalance.
+    /// The member's former partitions. With the cooperative protocol, it goes on reading them during the rebalance.
     pub(super) owned: BTreeSet<PartitionName>,
-    /// The generation in which it got them; -1 if it does not say.
+    /// The generation in which the member got them; -1 if it does not say.
     pub(super) generation: i32,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Subscriber {
 type Shares = Vec<BTreeSet<PartitionName>>;
 
 impl Assignor {
-    /// Those in `partition.assignment.strategy`, or Java's default if it names none of Kafka's.
+    /// The assignors in `partition.assignment.strategy`, or Java's default if it names none of Kafka's.
     pub(super) fn list(properties: &Properties, report: impl Fn(&str)) -> Vec<Self> {
         let classes = properties
             .get("partition.assignment.strategy")
@@ -55,7 +55,7 @@ impl Assignor {
         }
     }
 
-    /// Its name in the protocol.
+    /// The assignor's name in the protocol.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Range => "range",
@@ -163,7 +163,9 @@ fn balance(
             .copied()
             .filter(|owner| subscribers[*owner].topics.contains(&partition.0))
         {
-            Some(owner) => drop(shares[owner].insert(partition.clone())),
+            Some(owner) => {
+                shares[owner].insert(partition.clone());
+            }
             None => free.push(partition),
         }
     }

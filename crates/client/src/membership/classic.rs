@@ -174,7 +174,9 @@ impl Membership {
             match ClientError::check_topic(topic.error_code, &name) {
                 // As in Java, a leader that may not see a topic of the group makes room for another one.
                 Err(error) if !error.is_transient() => return Err(error),
-                _ => drop(self.group_topics.insert(name, topic.partitions.len())),
+                _ => {
+                    self.group_topics.insert(name, topic.partitions.len());
+                }
             }
         }
 

@@ -28,9 +28,9 @@ type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 pub(super) struct Assignment {
     assignor: Option<String>,
     topics: Vec<String>,
-    /// Those that the member reads.
+    /// The partitions that the member reads.
     owned: Partitions,
-    /// Those that the coordinator named last.
+    /// The partitions that the coordinator named last.
     target: Partitions,
     /// The names of the topics in `target`. They are kept, so that a broker whose metadata lags costs the member no
     /// partition.

@@ -51,16 +51,24 @@ pub(super) fn subscription(
 
     user_data.int32(last.generation);
 
-    let claimed =
-        by_topic(last.partitions.iter().filter(|_| last.is_claimed)).map(|(topic, partitions)| {
-            consumer_protocol_subscription::TopicPartition { topic, partitions }
-        });
+    let owned_partitions = if last.is_claimed {
+        by_topic(last.partitions.iter())
+            .map(
+                |(topic, partitions)| consumer_protocol_subscription::TopicPartition {
+                    topic,
+                    partitions,
+                },
+            )
+            .collect()
+    } else {
+        Vec::new()
+    };
 
     encode(&ConsumerProtocolSubscription {
         topics: topics.to_vec(),
         user_data: matches!(assignor, Assignor::Sticky | Assignor::CooperativeSticky)
             .then(|| user_data.into_bytes()),
-        owned_partitions: claimed.collect(),
+        owned_partitions,
         generation_id: last.generation,
         rack_id,
     })

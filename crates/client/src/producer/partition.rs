@@ -22,7 +22,7 @@ pub(super) struct Batch {
     pub(super) size_bytes: usize,
     /// The producer and the base sequence, from the first attempt on. By them a broker recognizes a retry.
     pub(super) sequence: Option<(ProducerIdAndEpoch, i32)>,
-    /// Its place among the batches of its partition.
+    /// The batch's place among the batches of its partition.
     number: u64,
     created: Instant,
     was_sent: bool,
@@ -32,12 +32,12 @@ pub(super) struct Batch {
 
 #[derive(Debug, Default)]
 pub(super) struct Partition {
-    /// `None` if there is none, or from an error until the next metadata.
+    /// The leader. `None` if there is none, or from an error until the next metadata.
     pub(super) leader: Option<BrokerId>,
     pub(super) is_in_transaction: bool,
     /// Why the partition makes no progress, for the error of a batch that expires.
     pub(super) last_error: Option<ClientError>,
-    /// In order. Those that were sent before come first, and only the last one takes more records.
+    /// The batches, in order. The ones that were sent before come first, and only the last one takes more records.
     queue: VecDeque<Batch>,
     batches_created: u64,
     /// The number of batches that await a response, and the broker that has them.
@@ -87,7 +87,8 @@ impl Partition {
         overflows || batch.size_bytes >= batch_bytes
     }
 
-    /// Whether it should get records that may go anywhere: it has a leader, and no batch waits there after an error.
+    /// Whether the partition should get records that may go anywhere: it has a leader, and no batch waits there after
+    /// an error.
     pub(super) fn is_available(&self) -> bool {
         self.leader.is_some()
             && (self.last_error.is_none() || self.queue.is_empty() && self.in_flight.0 == 0)
@@ -127,7 +128,7 @@ impl Partition {
         self.has_gap
     }
 
-    /// Numbers all batches anew from 0. None of them is in the log, because the broker has refused the first one for
+    /// Numbers all batches again from 0. None of them is in the log, because the broker has refused the first one for
     /// its gap.
     pub(super) fn begin_epoch(&mut self, producer: ProducerIdAndEpoch) {
         self.next_sequence = Some((producer, 0));
@@ -139,7 +140,7 @@ impl Partition {
     }
 
     /// Takes the batch that is [due](Self::due) for an attempt. `producer` is `None` unless the producer is idempotent.
-    pub(super) fn take(&mut self, producer: Option<ProducerIdAndEpoch>) -> Option<Batch> {
+    pub(super) fn take_batch(&mut self, producer: Option<ProducerIdAndEpoch>) -> Option<Batch> {
         let leader = self.leader?;
         let mut batch = self.queue.pop_front()?;
         if let (None, Some(producer)) = (batch.sequence, producer) {
@@ -216,7 +217,7 @@ impl Partition {
         Some(self.ages_since(self.queue.front()?) + delivery_timeout)
     }
 
-    /// The time from which `delivery.timeout.ms` counts. A batch that only waits behind others that succeed does not
+    /// The time from which `delivery.timeout.ms` counts. A batch that only waits for earlier ones that succeed does not
     /// age.
     pub(super) fn ages_since(&self, batch: &Batch) -> Instant {
         self.last_success
@@ -317,7 +318,7 @@ mod tests {
 
     fn send(partition: &mut Partition) -> Option<Batch> {
         partition.due(Duration::ZERO, 1)?;
-        partition.take(Some(PRODUCER))
+        partition.take_batch(Some(PRODUCER))
     }
 
     /// Returns whether the batch has succeeded, or `None` if it will be sent again. There are two retries.

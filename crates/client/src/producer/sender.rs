@@ -77,7 +77,9 @@ impl Producer {
         match times.chain([until, self.lookup_due()]).flatten().min() {
             // A timer would round up to a millisecond. This lets the runtime look at the sockets.
             Some(until) if until <= Instant::now() => tokio::task::yield_now().await,
-            Some(until) => drop(timeout_at(until, self.receive()).await),
+            Some(until) => {
+                let _ = timeout_at(until, self.receive()).await;
+            }
             None => self.receive().await,
         }
     }
@@ -103,8 +105,8 @@ impl Producer {
         if self.lookup.is_some() || self.partitions.is_empty() {
             return None;
         }
-        let pause = self.settings.metadata_max_age.max(self.settings.backoff);
-        Some(self.retry_due.unwrap_or(self.refreshed + pause))
+        let delay = self.settings.metadata_max_age.max(self.settings.backoff);
+        Some(self.retry_due.unwrap_or(self.refreshed + delay))
     }
 
     /// Plans and begins the next request for metadata. Its backoff is also that of the retries, which wait for a
@@ -191,7 +193,7 @@ impl Producer {
             if *size_bytes == 0
                 || *size_bytes + partition.next_bytes().unwrap_or(0) <= request_bytes
             {
-                let Some(batch) = partition.take(producer) else {
+                let Some(batch) = partition.take_batch(producer) else {
                     continue;
                 };
 
@@ -461,7 +463,7 @@ impl Producer {
             return;
         };
 
-        // The leader reads the requests behind this one only after the throttle time.
+        // The leader reads the requests after this one only after the throttle time.
         in_flight
             .iter_mut()
             .for_each(|(pending, _)| pending.extend(throttle_time(response.throttle_time_ms)));

@@ -9,7 +9,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use crate::errors::ClientError;
 use crate::properties::{Properties, PropertyError};
 
-/// Brokers remember so many batches of a producer, and would not recognize the repetition of an earlier one.
+/// The number of a producer's batches that brokers remember. They would not recognize the repetition of an earlier one.
 const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
 /// The size of the largest batch. Every topic accepts it, unless it was configured to take less.
 const BATCH_BYTES_MAX: usize = 900_000;
@@ -39,7 +39,7 @@ pub(super) struct Settings {
     pub(super) max_block: Duration,
     pub(super) metadata_max_age: Duration,
     pub(super) compression: Compression,
-    /// `None` for the default of the codec.
+    /// The level of compression. `None` for the default of the codec.
     pub(super) compression_level: Option<i32>,
     pub(super) batch_bytes: usize,
     pub(super) retries: u32,
@@ -190,8 +190,9 @@ fn is_idempotent(properties: &Properties, acks: i16, retries: u32) -> Result<boo
         _ => None,
     };
 
-    if let Some(obstacle) =
-        obstacle.filter(|_| is_wanted && properties.get("enable.idempotence").is_some())
+    if let Some(obstacle) = obstacle
+        && is_wanted
+        && properties.get("enable.idempotence").is_some()
     {
         return Err(PropertyError::Conflict(obstacle));
     }
@@ -206,7 +207,7 @@ fn is_idempotent(properties: &Properties, acks: i16, retries: u32) -> Result<boo
     Ok(is_idempotent)
 }
 
-/// The level for the codec in use. Those of the others are checked, too.
+/// The level for the codec in use. The levels of the others are checked, too.
 fn compression_level(
     properties: &Properties,
     compression: Compression,

@@ -23,7 +23,7 @@ use crate::leaders::{no_leader, unanswered};
 pub struct RecordMetadata {
     /// The index of the partition.
     pub partition: i32,
-    /// The offset.
+    /// The offset of the record.
     pub offset: i64,
 }
 

@@ -12,7 +12,7 @@ use crate::scripted_broker::{Exchange, ScriptedBroker, pass};
 
 type Outcomes = mpsc::UnboundedReceiver<Result<(), ClientError>>;
 
-/// Sends so many records, each in a request of its own and without retries, while `script` plays the broker and gets
+/// Sends `count` records, each in a request of its own and without retries, while `script` plays the broker and gets
 /// the outcomes.
 async fn produce(count: usize, lines: &str, script: impl AsyncFnOnce(ScriptedBroker, Outcomes)) {
     let broker = ScriptedBroker::start().await;
@@ -52,7 +52,7 @@ fn accept(exchange: Exchange, throttle_time_ms: i32) {
 }
 
 #[tokio::test]
-async fn request_behind_another_keeps_its_whole_request_timeout() {
+async fn request_after_another_keeps_its_whole_request_timeout() {
     produce(
         2,
         "delivery.timeout.ms=100000\nrequest.timeout.ms=600000",

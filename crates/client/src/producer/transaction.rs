@@ -11,10 +11,10 @@ use super::partition::Batch;
 use crate::cluster::CoordinatorKind;
 use crate::errors::ClientError;
 
-/// Later versions of these two announce the protocol of KIP-890.
+/// The last versions of Produce and EndTxn that the producer sends. Later ones announce the protocol of KIP-890.
 pub(super) const PRODUCE_VERSION_MAX: i16 = 11;
 const END_VERSION_MAX: i16 = 4;
-/// Later versions are for brokers.
+/// The last version of AddPartitionsToTxn for clients. Later versions are for brokers.
 const ADD_VERSION_MAX: i16 = 3;
 
 impl Producer {

@@ -13,11 +13,11 @@ pub(super) type OffsetRange = RangeInclusive<i64>;
 /// What becomes of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcknowledgeType {
-    /// It was processed.
+    /// The record was processed.
     Accept = 1,
-    /// It is delivered again, unless it has reached the group's delivery limit.
+    /// The record is delivered again, unless it has reached the group's delivery limit.
     Release = 2,
-    /// It cannot be processed, and is not delivered again.
+    /// The record cannot be processed, and is not delivered again.
     Reject = 3,
 }
 

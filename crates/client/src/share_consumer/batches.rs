@@ -50,7 +50,7 @@ impl Remaining {
     }
 
     /// Removes the first offset if it is this one, and returns its delivery count.
-    fn take(&mut self, offset: i64) -> Option<i16> {
+    fn take_offset(&mut self, offset: i64) -> Option<i16> {
         let range = self
             .0
             .front_mut()
@@ -74,7 +74,7 @@ impl Unpacked {
 
         let mut unpacked = Self::default();
         let mut remaining = Remaining(acquired.into());
-        if let Err(cause) = unpacked.take(
+        if let Err(cause) = unpacked.add_batches(
             partition,
             data.records.unwrap_or_default(),
             &mut remaining,
@@ -103,14 +103,16 @@ impl Unpacked {
         unpacked
     }
 
-    fn take(
+    fn add_batches(
         &mut self,
         partition: &PartitionName,
         mut rest: Bytes,
         remaining: &mut Remaining,
         checks_crcs: bool,
     ) -> Result<(), CorruptBatch> {
-        while let Some(first) = remaining.first().filter(|_| !rest.is_empty()) {
+        while !rest.is_empty()
+            && let Some(first) = remaining.first()
+        {
             // Brokers acquire records of whole batches only. Calling those of a cut one a gap would discard them.
             let header = BatchHeader::decode_complete(&rest)?;
             let header = header.ok_or(CorruptBatch::Truncated)?;
@@ -130,7 +132,7 @@ impl Unpacked {
             for record in records(&batch)? {
                 remaining.take_through(record.offset.saturating_sub(1), &mut self.gaps);
 
-                let Some(delivery_count) = remaining.take(record.offset) else {
+                let Some(delivery_count) = remaining.take_offset(record.offset) else {
                     continue;
                 };
 

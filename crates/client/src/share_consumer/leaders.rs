@@ -1,6 +1,6 @@
 //! The leaders of a share consumer's partitions.
 //!
-//! A partition loses its leader with any error, and is not fetched until the next lookup. So the pause between lookups
+//! A partition loses its leader with any error, and is not fetched until the next lookup. So the delay between lookups
 //! is also the backoff of fetches.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub(super) struct Leaders {
     /// The request that is under way, if there is one. It outlives a cancelled call of `refresh`.
     lookup: JoinSet<Result<MetadataResponse, ClientError>>,
     last_lookup: Option<Instant>,
-    /// It doubles as long as one lookup follows the other.
+    /// The delay between lookups. It doubles as long as one lookup follows the other.
     backoff: Backoff,
 }
 
@@ -70,20 +70,20 @@ impl Leaders {
     /// Waits until the next lookup is due, and makes it. May be cancelled.
     ///
     /// # Errors
-    /// If the topic cannot be read, and that will not pass.
+    /// If the topic cannot be read, and the error is permanent.
     pub(super) async fn refresh(&mut self, assignment: &Partitions) -> Result<(), ClientError> {
         if self.lookup.is_empty() {
             let is_complete = !self.leaders.is_empty()
                 && assignment.iter().all(|it| self.leaders.contains_key(it));
             let backoff = self.backoff.current_pause();
-            let pause = if is_complete {
+            let delay = if is_complete {
                 self.settings.metadata_max_age.max(backoff)
             } else {
                 backoff
             };
 
             if let Some(last) = self.last_lookup {
-                sleep_until(last + pause).await;
+                sleep_until(last + delay).await;
             }
 
             self.look_up();
@@ -173,7 +173,7 @@ impl Leaders {
         Ok(())
     }
 
-    /// An election, or the creation of a topic, is over before the pauses have reached their limit.
+    /// An election, or the creation of a topic, is over before the delays have reached their limit.
     fn warn_if_lasting(&self, text: String) {
         if self.backoff.has_reached_max() {
             self.cluster.warn_once(text);

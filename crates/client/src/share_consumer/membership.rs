@@ -18,15 +18,15 @@ use crate::errors::ClientError;
 
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
-/// The first pause of a member without partitions. A group assigns them only after it has initialised their state,
+/// The first delay of a member without partitions. A group assigns them only after it has initialised their state,
 /// which takes far less than a heartbeat interval.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const FIRST_DELAY: Duration = Duration::from_millis(50);
 
 /// What the consumer's caller is doing.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Activity {
     Polling,
-    /// It processes records that it has received at this time.
+    /// The caller processes records that it has received at this time.
     BusySince(Instant),
     Closing,
 }
@@ -50,7 +50,7 @@ impl Membership {
             coordinator: None,
             assignment: Partitions::new(),
             assignments,
-            while_unassigned: Backoff::new(FIRST_PAUSE, Duration::MAX),
+            while_unassigned: Backoff::new(FIRST_DELAY, Duration::MAX),
         };
 
         let mut task = JoinSet::new();
@@ -92,14 +92,14 @@ impl Membership {
 struct Member {
     cluster: Cluster,
     settings: Arc<Settings>,
-    /// `None` while the group cannot know the member.
+    /// The member epoch. `None` while the group cannot know the member.
     epoch: Option<i32>,
     coordinator: Option<Connection>,
     assignment: Partitions,
     assignments: watch::Sender<Result<Partitions, ClientError>>,
-    /// The last pause after an error. It doubles until a heartbeat succeeds.
+    /// The last delay after an error. It doubles until a heartbeat succeeds.
     backoff: Backoff,
-    /// The last pause without partitions. It doubles up to the heartbeat interval.
+    /// The last delay without partitions. It doubles up to the heartbeat interval.
     while_unassigned: Backoff,
 }
 
@@ -127,7 +127,7 @@ impl Member {
                 due = now;
             } else if !has_expired && due <= now {
                 match self.heartbeat().await {
-                    Ok(pause) => due = Instant::now() + pause,
+                    Ok(delay) => due = Instant::now() + delay,
                     Err(error) => {
                         self.assignments
                             .send_modify(|assignment| *assignment = Err(error));
@@ -198,7 +198,7 @@ impl Member {
     fn assign(&mut self, assignment: Partitions) {
         if assignment != self.assignment {
             self.assignment.clone_from(&assignment);
-            // The consumer has ended if nobody receives this.
+            // The consumer has ended if the channel is closed.
             let _ = self.assignments.send(Ok(assignment));
         }
     }

@@ -9,7 +9,7 @@ use crate::properties::{Properties, PropertyError};
 
 const ACQUIRE_MODE: &str = "share.acquire.mode";
 const ACKNOWLEDGEMENT_MODE: &str = "share.acknowledgement.mode";
-/// Java's share consumer refuses these, in this order. Several are settings of the group instead.
+/// The properties that Java's share consumer refuses, in this order. Several are settings of the group instead.
 const REFUSED: [&str; 10] = [
     "auto.offset.reset",
     "enable.auto.commit",
@@ -34,7 +34,7 @@ const IGNORED: [&str; 4] = [
 pub(super) struct Settings {
     pub(super) group: String,
     pub(super) topic: String,
-    /// It stays the same when the member joins again.
+    /// The member id. It stays the same when the member joins again.
     pub(super) member_id: String,
     pub(super) rack: Option<String>,
     pub(super) max_wait_ms: i32,

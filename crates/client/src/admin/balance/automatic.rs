@@ -18,13 +18,13 @@ use crate::fetcher::PartitionName;
 /// What the controller is doing by itself. It lacks the moves of topics that the client may not describe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AutomaticRun {
-    /// `new-broker`, `absent-broker` or `imbalance`.
+    /// Why the run has started: `new-broker`, `absent-broker` or `imbalance`.
     pub reason: String,
     /// The number of moves in the plan. It is 0 while the controller waits to plan again.
     pub total: usize,
-    /// The number of those that have not started.
+    /// The number of moves that have not started.
     pub waiting: usize,
-    /// The partitions that it is copying.
+    /// The partitions that the controller is copying.
     pub running: BTreeSet<PartitionName>,
     /// The first of the waiting moves, in the order in which they start.
     pub next: Vec<PlannedMove>,

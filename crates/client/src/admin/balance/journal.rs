@@ -24,20 +24,20 @@ const NO_CLIENT: (&str, &str) = ("match", "client_source_port=none");
 /// How much of a run is done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// What is finished.
+    /// The amount that is finished.
     pub done: u64,
-    /// What is planned.
+    /// The amount that is planned.
     pub total: u64,
 }
 
 /// The throttled rates of a broker in bytes per second. `None` stands for a rate that is not set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ThrottleRates {
-    /// `leader.replication.throttled.rate`.
+    /// The limit on sending: `leader.replication.throttled.rate`.
     pub leader: Option<u64>,
-    /// `follower.replication.throttled.rate`.
+    /// The limit on receiving: `follower.replication.throttled.rate`.
     pub follower: Option<u64>,
-    /// `replica.alter.log.dirs.io.max.bytes.per.second`.
+    /// The limit on moves between disks: `replica.alter.log.dirs.io.max.bytes.per.second`.
     pub disks: Option<u64>,
 }
 
@@ -48,13 +48,13 @@ pub struct Journal {
     pub began_ms: i64,
     /// A random number, which tells runs apart that begin in the same millisecond.
     pub id: u64,
-    /// The brokers that it drains. Empty for `dohle rebalance`.
+    /// The brokers that the run drains. Empty for `dohle rebalance`.
     pub draining: BTreeSet<BrokerId>,
-    /// The number of its moves.
+    /// The number of the run's moves.
     pub moves: Progress,
-    /// The bytes that they copy.
+    /// The bytes that the moves copy.
     pub bytes: Progress,
-    /// The limits in bytes per second that it and the runs before it have set, its own last.
+    /// The limits in bytes per second that the run and the runs before it have set, its own last.
     pub throttles: Vec<u64>,
     /// The rates that each broker had before the run set them.
     pub former_rates: BTreeMap<BrokerId, ThrottleRates>,
@@ -67,13 +67,13 @@ pub struct Journal {
 pub struct JournalMove {
     /// The brokers that the partition had, the preferred leader first.
     pub from: Vec<BrokerId>,
-    /// The brokers that it is to have.
+    /// The brokers that the partition is to have.
     pub to: Vec<BrokerId>,
     /// The brokers that the run has added to the topic's throttled leaders.
     pub throttled_leaders: Vec<BrokerId>,
     /// The brokers that the run has added to the topic's throttled followers.
     pub throttled_followers: Vec<BrokerId>,
-    /// The brokers on which it changes its disk.
+    /// The brokers on which the partition changes its disk.
     pub changing_disks: Vec<BrokerId>,
     /// The size of all copies.
     pub bytes: u64,
@@ -89,7 +89,8 @@ impl Journal {
         }
     }
 
-    /// Entries with commas between them, whose fields are separated by slashes. No topic has either in its name.
+    /// The journal as text: entries with commas between them, whose fields are separated by slashes. No topic has
+    /// either in its name.
     fn to_text(&self) -> String {
         let Self {
             began_ms,
@@ -139,7 +140,8 @@ impl Journal {
         for entry in text.split(',') {
             match entry.trim().split('/').collect::<Vec<_>>()[..] {
                 ["run", began_ms, id, draining, throttles] => {
-                    (journal.began_ms, journal.id) = (began_ms.parse().ok()?, id.parse().ok()?);
+                    journal.began_ms = began_ms.parse().ok()?;
+                    journal.id = id.parse().ok()?;
                     journal.draining = brokers(draining)?.into_iter().collect();
                     journal.throttles = numbers(throttles)?;
                 }

@@ -23,11 +23,11 @@ const MOVE_OVERHEAD_SECONDS: f64 = 1.0;
 pub struct PlannedMove {
     /// The partition.
     pub partition: PartitionName,
-    /// Its brokers now, the preferred leader first.
+    /// The partition's brokers now, the preferred leader first.
     pub from: Vec<i32>,
-    /// Its brokers afterwards.
+    /// The partition's brokers afterwards.
     pub to: Vec<i32>,
-    /// The log directories of its new replicas, where a broker has several.
+    /// The log directories of the partition's new replicas, where a broker has several.
     pub new_paths: BTreeMap<i32, String>,
     /// The log directories that replicas move to within their brokers.
     pub changed_paths: BTreeMap<i32, String>,
@@ -62,11 +62,11 @@ pub struct BalancePlan {
     pub survey: Survey,
     /// The moves, in the order in which to start them.
     pub moves: Vec<PlannedMove>,
-    /// The load of each broker before and after them.
+    /// The load of each broker before and after the moves.
     pub loads: BTreeMap<BrokerId, [Load; 2]>,
     /// Sentences that say why the plan must not be carried out.
     pub refusals: Vec<String>,
-    /// Sentences that say what it leaves out, and why.
+    /// Sentences that say what the plan leaves out, and why.
     pub remarks: Vec<String>,
     /// The number of moves that are left to a later plan, because they need the room that these make.
     pub deferred: usize,
@@ -260,10 +260,11 @@ impl BalancePlan {
         });
         let better = all.filter(|at| spread(after, *at) < spread(before, *at));
 
-        let left = after
-            .badly_spread()
-            .into_iter()
-            .filter(|_| goal != Goal::Drain);
+        let left = if goal == Goal::Drain {
+            None
+        } else {
+            self.some_partitions(after.badly_spread().into_iter())
+        };
         let remarks = [
             self.some_partitions(better).map(|it| format!("The plan spreads {it} better over the racks.")),
             self.some_partitions(worse).map(|it| {
@@ -271,7 +272,7 @@ impl BalancePlan {
                     "The plan puts more replicas of {it} into one rack, because no broker in another rack can take them."
                 )
             }),
-            self.some_partitions(left).map(|it| {
+            left.map(|it| {
                 format!(
                     "More replicas of {it} stay in one rack than necessary, because they cannot move now, or the brokers \
                      in other racks are full, cordoned or down."
@@ -289,12 +290,12 @@ impl BalancePlan {
             )
         };
         let mut remarks: Vec<String> = planned.full.iter().map(full).collect();
-        remarks.extend((planned.deferred > 0).then(|| {
-            format!(
+        if planned.deferred > 0 {
+            remarks.push(format!(
                 "The plan leaves {} to a later run, for which it makes room.",
                 counted(planned.deferred, "move")
-            )
-        }));
+            ));
+        }
 
         let open = after
             .brokers
@@ -320,14 +321,16 @@ impl BalancePlan {
         remarks
     }
 
-    /// Such as "7 partitions (a-0, a-1, a-2, ...)". `None` if there are none.
+    /// Counts and names partitions, such as "7 partitions (a-0, a-1, a-2, ...)". `None` if there are none.
     fn some_partitions(&self, indexes: impl Iterator<Item = usize>) -> Option<String> {
         let indexes: BTreeSet<usize> = indexes.collect();
         let names = indexes.iter().take(3).map(|at| &self.survey.names[*at]);
         let mut names: Vec<String> = names
             .map(|(topic, index)| format!("{topic}-{index}"))
             .collect();
-        names.extend((indexes.len() > 3).then(|| "...".to_owned()));
+        if indexes.len() > 3 {
+            names.push("...".to_owned());
+        }
 
         (!names.is_empty()).then(|| {
             format!(
@@ -402,10 +405,10 @@ mod tests {
             broker(3, "b", BrokerState::Open, Vec::new()),
         ];
 
-        survey
-            .cluster
-            .brokers
-            .extend(has_spare_broker.then(|| broker(4, "b", BrokerState::Open, Vec::new())));
+        if has_spare_broker {
+            let spare = broker(4, "b", BrokerState::Open, Vec::new());
+            survey.cluster.brokers.push(spare);
+        }
 
         survey.cluster.partitions = vec![
             Partition {

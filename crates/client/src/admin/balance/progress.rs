@@ -1,4 +1,4 @@
-//! How far the moves of replicas have come, whoever has started them.
+//! How far the moves of replicas have come, no matter who has started them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,17 +13,17 @@ use crate::leaders::by_topic;
 /// A partition that is being copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunningMove {
-    /// Its brokers before the reassignment. Empty if only disks change.
+    /// The partition's brokers before the reassignment. Empty if only disks change.
     pub from: Vec<i32>,
-    /// Its brokers after the reassignment. Empty if only disks change.
+    /// The partition's brokers after the reassignment. Empty if only disks change.
     pub to: Vec<i32>,
-    /// The brokers that copy it to another of their disks.
+    /// The brokers that copy the partition to another of their disks.
     pub changing_disks: Vec<i32>,
     /// The brokers that are to get a replica and list none: they have yet to create it, or its disk has failed.
     pub lacking_replica: Vec<i32>,
     /// The size that all copies will have.
     pub total_bytes: u64,
-    /// The size that they have.
+    /// The size that the copies have now.
     pub copied_bytes: u64,
 }
 
@@ -32,7 +32,7 @@ pub struct RunningMove {
 pub struct RunningMoves {
     /// The move of each partition.
     pub moves: BTreeMap<PartitionName, RunningMove>,
-    /// The brokers that have told their sizes. The moves between the disks of others are missing.
+    /// The brokers that have reported their sizes. The moves between the disks of others are missing.
     pub answered: BTreeSet<i32>,
 }
 

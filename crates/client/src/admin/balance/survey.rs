@@ -16,7 +16,7 @@ use crate::cluster::Route;
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
 
-/// A broker that takes longer to describe its log directories counts as down.
+/// How long a broker may take to describe its log directories. One that takes longer counts as down.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
 /// Why a partition must stay as it is for now.
@@ -37,7 +37,7 @@ pub enum Pin {
 pub struct Survey {
     /// The input of the planner. A partition that is being reassigned is at its target already.
     pub cluster: Cluster,
-    /// The name of each of its partitions.
+    /// The name of each of the planner's partitions.
     pub names: Vec<PartitionName>,
     /// Why partitions are pinned, by their index.
     pub pins: BTreeMap<usize, Pin>,
@@ -64,7 +64,7 @@ struct Stored {
     size_bytes: u64,
     /// The broker, the disk and the size of each replica.
     disks: Vec<(i32, usize, u64)>,
-    /// The same for the copies that are on their way to another disk.
+    /// The broker, the disk and the size of each copy that is on its way to another disk.
     future_disks: Vec<(i32, usize, u64)>,
 }
 
@@ -100,7 +100,7 @@ impl Admin {
         let topics = self.list_topics().await?;
         let rates = match self.describe_topic_rates(None).await {
             Ok(rates) if rates.unanswered.is_empty() => rates.topics,
-            // Brokers of Apache Kafka do not tell, and the rates of some brokers would make only those look busy.
+            // Brokers of Apache Kafka report no traffic, and the rates of some brokers would make only those look busy.
             _ => BTreeMap::new(),
         };
 
@@ -209,7 +209,7 @@ impl Admin {
         Ok(survey)
     }
 
-    /// The online log directories of those of these brokers that answer, by path. Needs Describe on the cluster.
+    /// The online log directories of each of these brokers that answers, by path. Needs Describe on the cluster.
     pub async fn describe_disks(
         &self,
         brokers: &BTreeSet<i32>,

@@ -11,11 +11,11 @@ use super::letter::{CLOCK_ERROR_MS, DeadLetter, is_same_record};
 /// Whether the record of a letter was sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LetterState {
-    /// It was not.
+    /// The record was not sent again.
     Waiting,
-    /// A command is sending it, or was interrupted. It may have arrived.
+    /// A command is sending the record, or was interrupted. It may have arrived.
     Sending,
-    /// It was.
+    /// The record was sent again.
     Sent,
     /// The entry that would say so may have been removed.
     Unknown,
@@ -42,11 +42,11 @@ pub(super) fn id_of(letter: &DeadLetter) -> LetterId {
 /// A batch that is about to be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Announcement {
-    /// No other batch has this producer id.
+    /// The producer id of the batch. No other batch has it.
     pub(super) producer_id: i64,
     pub(super) topic: String,
     pub(super) partition: i32,
-    /// The batch cannot be below this offset.
+    /// The offset that the batch cannot be below.
     pub(super) end_offset: i64,
     pub(super) letters: Vec<LetterId>,
 }

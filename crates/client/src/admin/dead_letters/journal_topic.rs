@@ -4,13 +4,13 @@ use super::DeadLetters;
 use crate::admin::{ConfigResourceType, ConfigSource, DescribeConfigsOptions, NewTopic, only};
 use crate::errors::ClientError;
 
-/// The state of a letter is unknown once it has outlasted its entry.
+/// The settings of the journal's topic. The state of a letter is unknown once it has outlasted its entry.
 pub(super) const JOURNAL_SETTINGS: [(&str, &str); 3] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
 ];
-/// It takes these from the dead-letter topic.
+/// The settings that the journal's topic takes from the dead-letter topic.
 const DURABILITY_SETTINGS: [&str; 4] = [
     "flush.messages",
     "flush.ms",

@@ -8,7 +8,7 @@ use dohle_protocol::record_batch::Record;
 
 /// How far the clock of a producer may differ from a broker's.
 pub(super) const CLOCK_ERROR_MS: i64 = 60_000;
-/// Brokers write a short sentence, but whoever may write to the topic can send any.
+/// The length to which a cause is cut. Brokers write a short sentence, but any producer of the topic can send any text.
 const CAUSE_CHARACTERS_MAX: usize = 200;
 
 /// The place of a record, written as `topic:partition:offset`.
@@ -18,11 +18,11 @@ pub struct RecordName {
     pub topic: String,
     /// The index of the partition.
     pub partition: i32,
-    /// The offset.
+    /// The offset of the record.
     pub offset: i64,
 }
 
-/// A text is no [`RecordName`].
+/// The error for a text that is not a [`RecordName`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a record is named as TOPIC:PARTITION:OFFSET")]
 pub struct InvalidRecordName;
@@ -77,12 +77,12 @@ pub struct DeadLetter {
     /// The checksum of the key and the value, if they are known. An offset alone does not identify a record, because
     /// a topic can be created again, and a log can lose its end.
     pub(super) checksum: Option<u32>,
-    /// Its own partition and offset in the dead-letter topic.
+    /// The letter's own partition and offset in the dead-letter topic.
     pub place: (i32, i64),
 }
 
 impl DeadLetter {
-    /// The group and the letter. `None` if a record of the dead-letter topic is none.
+    /// Parses a record of the dead-letter topic into its group and its letter. `None` if it is not a letter.
     pub(super) fn parse(partition: i32, letter: &Record) -> Option<(&str, Self)> {
         let header = |name: &str| {
             let (_, value) = letter
@@ -108,7 +108,7 @@ impl DeadLetter {
         Some((header("group")?, parsed))
     }
 
-    /// Whether the record that now has the letter's offset is taken for the one that has failed.
+    /// Whether the record that now has the letter's offset is assumed to be the one that has failed.
     pub(super) fn may_stand_for(&self, record: &Record) -> bool {
         match self.checksum {
             Some(_) => self.checksum == checksum(record),
@@ -117,7 +117,7 @@ impl DeadLetter {
     }
 }
 
-/// `None` if a record has neither a key nor a value.
+/// The checksum of a record's key and value. `None` if it has neither.
 pub(super) fn checksum(Record { key, value, .. }: &Record) -> Option<u32> {
     let of_key = crc32c::crc32c(key.as_deref().unwrap_or_default());
     (key.is_some() || value.is_some())

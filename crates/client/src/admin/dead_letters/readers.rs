@@ -8,7 +8,7 @@ use super::DeadLetter;
 use crate::admin::{Admin, counted};
 use crate::errors::ClientError;
 
-/// A warning names so many groups.
+/// The number of groups that a warning names.
 const NAMED_GROUPS_MAX: usize = 10;
 
 impl Admin {

@@ -1,9 +1,9 @@
 //! Sends the records of dead letters back to their partitions, each once.
 //!
 //! A transaction would not do, because most share groups also receive the records of aborted ones. Instead, each batch
-//! has a producer id of its own, which the [journal](super::journal) knows before the batch leaves. Whoever finds an
-//! announcement without an end looks for that id in the partition, and otherwise sends the batch with the same id. If
-//! the first one was still on its way, the leader recognizes the duplicate.
+//! has a producer id of its own, which the [journal](super::journal) knows before the batch leaves. A command that
+//! finds an announcement without an end looks for that id in the partition, and otherwise sends the batch with the same
+//! id. If the first one was still on its way, the leader recognizes the duplicate.
 //!
 //! Workers acquire whole batches, so only records that came in one batch return in one.
 
@@ -28,9 +28,9 @@ use crate::fetcher::TopicReader;
 use crate::leaders::unanswered;
 use crate::producer::{ProduceError, produce_batch};
 
-/// These records have failed before.
+/// The most records in one batch. The limit is low because these records have failed before.
 const BATCH_RECORDS_MAX: usize = 100;
-/// A batch takes no further record from this size on.
+/// The size from which on a batch takes no further record.
 const BATCH_BYTES: usize = 256 << 10;
 const OVERRIDE: &str = "With --include-uncertain, dohle dead-letters sends it anyway.";
 
@@ -39,16 +39,16 @@ const OVERRIDE: &str = "With --include-uncertain, dohle dead-letters sends it an
 pub struct SkippedLetter {
     /// The record.
     pub record: RecordName,
-    /// Why not, as a sentence.
+    /// Why the record cannot be sent, as a sentence.
     pub reason: String,
 }
 
 /// What [`DeadLetters::resend`] has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resent {
-    /// The number of records that it has sent.
+    /// The number of records that were sent.
     pub sent: usize,
-    /// How many of them were copies, and so lacked their headers.
+    /// How many of the sent records were copies, and so lacked their headers.
     pub without_headers: usize,
     /// The number of records that an earlier command had sent.
     pub sent_before: usize,
@@ -57,7 +57,7 @@ pub struct Resent {
 }
 
 impl Resent {
-    /// The sentences that say so, without the names of the skipped letters.
+    /// The sentences that report the outcome, without the names of the skipped letters.
     #[must_use]
     pub fn summary(&self) -> String {
         let mut text = format!("Sent {} again.", counted(self.sent, "record"));
@@ -364,13 +364,13 @@ impl DeadLetters {
             }
         };
 
-        let original = match self.source_of(&letter.record).await?.filter(|_| !is_copy) {
-            Some(source) => {
+        let original = match self.source_of(&letter.record).await? {
+            Some(source) if !is_copy => {
                 source
                     .header_at(letter.record.partition, letter.record.offset)
                     .await?
             }
-            None => None,
+            _ => None,
         };
 
         let original = original.map(|header| {
@@ -426,7 +426,7 @@ impl DeadLetters {
             append(codec).await
         };
 
-        // Its producer may have compressed it better, and a copy does not tell how.
+        // Its producer may have compressed it better, and a copy does not show how.
         for stronger in [Compression::Gzip, Compression::Zstd]
             .into_iter()
             .filter(|stronger| *stronger != codec)
@@ -576,7 +576,7 @@ fn encode(producer_id: i64, batch: &[Outgoing], compression: Compression) -> Byt
     builder.build()
 }
 
-/// Whether the topic would refuse these records from anybody.
+/// Whether the topic would refuse these records from any producer.
 fn is_due_to_records(error: &ClientError) -> bool {
     matches!(
         error.code(),
@@ -591,7 +591,8 @@ async fn append(
     partition: i32,
     batch: Bytes,
 ) -> Result<(), ClientError> {
-    let (cluster, patience) = (cluster.operation("produce"), cluster.api_timeout());
+    let patience = cluster.api_timeout();
+    let cluster = cluster.operation("produce");
     loop {
         let result = match TopicReader::open(&cluster, topic, patience).await {
             Ok(described) => {

@@ -16,7 +16,7 @@ use crate::fetcher::{
 use crate::leaders::unanswered;
 
 const FETCH_BYTES: usize = 256 << 10;
-/// A partition that has no leader for so long is offline. An election takes less.
+/// The time without a leader after which a partition counts as offline. An election takes less.
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 
 /// The attempts of one operation on a partition.
@@ -68,7 +68,7 @@ pub(super) struct TopicLog {
 }
 
 impl TopicLog {
-    /// `None` if the topic does not exist.
+    /// Opens the log of a topic. `None` if the topic does not exist.
     pub(super) async fn open(
         cluster: &Cluster,
         topic: &str,
@@ -130,8 +130,9 @@ impl TopicLog {
             let (fetched_partition, fetch_offset, batches) = &self.fetched;
             let found = batches
                 .get(batches.partition_point(|batch| batch.header.last_offset() < rest.start));
-            if let Some(batch) =
-                found.filter(|_| *fetched_partition == partition && *fetch_offset <= rest.start)
+            if let Some(batch) = found
+                && *fetched_partition == partition
+                && *fetch_offset <= rest.start
             {
                 let first = std::mem::replace(
                     &mut rest.start,
@@ -199,7 +200,7 @@ impl TopicLog {
         Ok(Some(records))
     }
 
-    /// `None` if the record was deleted, or the log does not reach that far.
+    /// The record at an offset. `None` if the record was deleted, or the log does not reach that far.
     pub(super) async fn record_at(
         &mut self,
         partition: i32,

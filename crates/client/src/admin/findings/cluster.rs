@@ -16,30 +16,30 @@ use crate::admin::{
 };
 use crate::cluster::Node;
 
-/// A controller that has been silent for longer is reported. It normally answers many times a second.
+/// How long a controller may be silent before it is reported. It normally answers many times a second.
 const SILENT_MAX: Duration = Duration::from_secs(2);
 
 /// A voter of the metadata quorum, compared with its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerState {
-    /// Its id.
+    /// The voter's id.
     pub id: i32,
-    /// Whether it leads.
+    /// Whether the voter leads.
     pub is_active: bool,
-    /// The number of entries of the metadata log that it lacks.
+    /// The number of entries of the metadata log that the voter lacks.
     pub entries_behind: i64,
-    /// The time since the active controller last heard from it. `None` if it has not since it became active.
+    /// The time since the active controller last heard from the voter. `None` if it has not since it became active.
     pub silence: Option<Duration>,
 }
 
 /// The number of partitions on a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaCounts {
-    /// The partitions that it leads.
+    /// The partitions that the broker leads.
     pub leaders: usize,
-    /// The partitions of which it has a replica.
+    /// The partitions of which the broker has a replica.
     pub replicas: usize,
-    /// Those of its replicas that are not in sync.
+    /// The broker's replicas that are not in sync.
     pub out_of_sync: usize,
 }
 
@@ -62,7 +62,7 @@ impl fmt::Display for HiddenPart {
 }
 
 impl ControllerState {
-    /// Whether the active controller has not heard from it for too long.
+    /// Whether the active controller has not heard from the voter for too long.
     #[must_use]
     pub fn is_silent(&self) -> bool {
         !self.is_active && self.silence.is_none_or(|time| time > SILENT_MAX)
@@ -106,13 +106,13 @@ impl PartitionHealth {
         self.leader.is_some() && self.isr.len() < self.min_isr
     }
 
-    /// Whether it has enough in-sync replicas, but not all.
+    /// Whether the partition has enough in-sync replicas, but not all.
     pub(in crate::admin) fn is_under_replicated(&self) -> bool {
         self.leader.is_some() && (self.min_isr..self.replicas.len()).contains(&self.isr.len())
     }
 
-    /// Whether it would take records with `acks=all` after the loss of any rack. A cluster with one rack is not meant
-    /// to.
+    /// Whether the partition would take records with `acks=all` after the loss of any rack. A cluster with one rack is
+    /// not meant to.
     fn survives_rack(&self, racks: &Racks<'_>) -> bool {
         racks.count() < 2
             || self.can_lose(racks.spread(self.replicas.iter().copied().map(BrokerId)))
@@ -208,7 +208,7 @@ impl ClusterHealth {
         findings
     }
 
-    /// Which of its nodes have answered.
+    /// Which of the cluster's nodes have answered.
     #[must_use]
     pub fn liveness(&self) -> Liveness {
         let brokers = self
@@ -256,7 +256,8 @@ impl ClusterHealth {
             && group.unknown_partition_count == 0
     }
 
-    /// The controller also places replicas on brokers that are fenced, but not on those that are cordoned.
+    /// The findings about what needs more brokers than there are. The controller also places replicas on brokers that
+    /// are fenced, but not on those that are cordoned.
     fn unmet_requirements(&self) -> Vec<Finding> {
         let is_cordoned = |it: &BrokerState| {
             !it.log_dirs.is_empty() && it.log_dirs.iter().all(|it| it.is_cordoned)

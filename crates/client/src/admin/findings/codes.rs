@@ -16,7 +16,7 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// Its name in lower case.
+    /// The severity's name in lower case.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -34,9 +34,11 @@ enum Effect {
     /// The command fails, and `--wait` waits. Rolling restarts rely on that, so a new finding gets this effect only if
     /// waiting cures it.
     FailsAndWaits,
-    /// Nodes must be able to restart meanwhile, for example while the source of a mirror is down.
+    /// The command fails, but `--wait` does not wait. Nodes must be able to restart meanwhile, for example while the
+    /// source of a mirror is down.
     Fails,
-    /// A restart is not known to be safe, but nothing is known to be wrong.
+    /// `--wait` waits, but the command does not fail. A restart is not known to be safe, but nothing is known to be
+    /// wrong.
     Waits,
     None,
 }
@@ -147,7 +149,7 @@ impl FindingCode {
         matches!(self.effect(), Effect::FailsAndWaits | Effect::Fails)
     }
 
-    /// Whether `dohle status --wait` waits for its end.
+    /// Whether `dohle status --wait` waits for the finding to end.
     #[must_use]
     pub fn is_awaited(self) -> bool {
         matches!(self.effect(), Effect::FailsAndWaits | Effect::Waits)

@@ -18,7 +18,7 @@ use crate::admin::own_apis::time_in;
 /// What the brokers say about mirrors. It is empty in a cluster without any.
 #[derive(Clone, Debug, Default)]
 pub struct Mirrors {
-    /// The mirrors.
+    /// The mirrors, by name.
     pub by_name: BTreeMap<String, MirrorDescription>,
     /// The stopped topics whose mirror was deleted.
     pub former_topics: BTreeMap<String, MirroredTopic>,
@@ -31,97 +31,97 @@ pub struct Mirrors {
 /// A mirror.
 #[derive(Clone, Debug, Default)]
 pub struct MirrorDescription {
-    /// Its name.
+    /// The mirror's name.
     pub name: String,
-    /// `None` for a state of a later release.
+    /// The state of the mirror. `None` for a state of a later release.
     pub state: Option<MirrorState>,
-    /// The id of its source.
+    /// The id of the mirror's source.
     pub source_cluster_id: String,
     /// The broker that copies metadata and offsets.
     pub coordinator: Option<i32>,
-    /// Whether that has answered. If not, the ages, the groups and the remarks are unknown.
+    /// Whether the coordinator has answered. If not, the ages, the groups and the remarks are unknown.
     pub has_coordinator_answered: bool,
     /// For how long the coordinator has been copying this mirror.
     pub coordinating_time: Option<Duration>,
-    /// Why its last request to the source has failed.
+    /// Why the coordinator's last request to the source has failed.
     pub source_problem: Option<String>,
-    /// Empty without DescribeConfigs on the cluster.
+    /// The settings of the mirror. Empty without DescribeConfigs on the cluster.
     pub settings: MirrorSettings,
     /// How long ago the copied offsets were read. `None` also if this coordinator has not copied any yet.
     pub offsets_age: Option<Duration>,
-    /// The same for topics, settings, ACLs and quotas.
+    /// How long ago the copied topics, settings, ACLs and quotas were read. `None` also if none were copied yet.
     pub metadata_age: Option<Duration>,
     /// The number of groups whose offsets are copied.
     pub copied_groups: Option<i32>,
     /// What the coordinator leaves out, or cannot do.
     pub remarks: Vec<MirrorRemark>,
-    /// The topics that were stopped and then deleted here, and are not copied anew.
+    /// The topics that were stopped and then deleted here, and are not copied again.
     pub moved_topics: BTreeSet<String>,
-    /// Its topics in all states, as far as the client may describe them.
+    /// The mirror's topics in all states, as far as the client may describe them.
     pub topics: BTreeMap<String, MirroredTopic>,
 }
 
 /// Something that a broker has noticed about a mirror or its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorRemark {
-    /// How much it matters. That of a later release counts as an error.
+    /// How much the remark matters. The severity of a later release counts as an error.
     pub severity: MirrorSeverity,
-    /// The topic that it is about.
+    /// The topic that the remark is about.
     pub topic: Option<String>,
-    /// The group that it is about.
+    /// The group that the remark is about.
     pub group: Option<String>,
-    /// Whole sentences, which may contain text from the source.
+    /// The remark in whole sentences, which may contain text from the source.
     pub message: String,
 }
 
 /// A topic that is or was mirrored.
 #[derive(Clone, Debug, Default)]
 pub struct MirroredTopic {
-    /// The newest state that a broker knows. `None` for that of a later release.
+    /// The newest state that a broker knows. `None` for a state of a later release.
     pub state: Option<MirrorState>,
     /// Whether all brokers that have answered know that state.
     pub is_settled: bool,
-    /// When it was created, paused or resumed, or began to stop, in milliseconds since 1970.
+    /// When the topic was created, paused or resumed, or began to stop, in milliseconds since 1970.
     pub changed_at_ms: i64,
-    /// The cluster of its records.
+    /// The cluster of the topic's records.
     pub source_cluster_id: String,
     /// Whether the first copy has reached the end of the source.
     pub has_caught_up: bool,
-    /// Whether its own retention applies instead of the log start offsets of the source.
+    /// Whether the topic's own retention applies instead of the log start offsets of the source.
     pub has_own_retention: bool,
     /// For a stopped topic, the number of offsets that the source has beyond the copied ones.
     pub uncopied_records: Option<i64>,
-    /// All its partitions by index, including those whose leader has not answered.
+    /// All the topic's partitions by index, including those whose leader has not answered.
     pub partitions: BTreeMap<i32, MirroredPartition>,
 }
 
 /// A partition of a [`MirroredTopic`].
 #[derive(Clone, Debug, Default)]
 pub struct MirroredPartition {
-    /// `None` if no leader has answered. Only a failure can be known then.
+    /// The leader epoch. `None` if no leader has answered. Only a failure can be known then.
     pub leader_epoch: Option<i32>,
     /// The offset at which the committed copied records end.
     pub mirrored_end: Option<i64>,
     /// The high watermark of the source at the last contact.
     pub source_end: Option<i64>,
-    /// How far it is behind the source in time.
+    /// How far the partition is behind the source in time.
     pub lag_time: Option<Duration>,
-    /// How long ago the source last confirmed its records.
+    /// How long ago the source last confirmed the partition's records.
     pub contact_age: Option<Duration>,
     /// Whether a copied transaction lacks its marker.
     pub has_open_transaction: bool,
     /// The number of transactions that this leader has aborted at the stop.
     pub aborted_transactions: i32,
-    /// Why it needs an operator.
+    /// Why the partition needs an operator.
     pub failure: Option<PartitionFailure>,
-    /// Why it does not advance although it has not failed. The leader keeps trying.
+    /// Why the partition does not advance although it has not failed. The leader keeps trying.
     pub problem: Option<String>,
 }
 
 /// Why a mirror partition has failed.
 #[derive(Clone, Debug)]
 pub struct PartitionFailure {
-    /// `None` for a cause of a later release.
+    /// The cause of the failure. `None` for a cause of a later release.
     pub cause: Option<MirrorFailureCause>,
     /// Where the log ends after a recovery.
     pub recovery_offset: Option<i64>,
@@ -220,13 +220,13 @@ impl MirrorDescription {
         }
     }
 
-    /// Its state as a word.
+    /// The mirror's state as a word.
     #[must_use]
     pub fn state_name(&self) -> &'static str {
         self.state.map_or("unknown", MirrorState::name)
     }
 
-    /// The bootstrap addresses of its source. Needs DescribeConfigs on the cluster.
+    /// The bootstrap addresses of the mirror's source. Needs DescribeConfigs on the cluster.
     #[must_use]
     pub fn source_address(&self) -> Option<&str> {
         self.settings.get("bootstrap.servers").map(String::as_str)
@@ -299,19 +299,19 @@ impl MirroredTopic {
         }
     }
 
-    /// Its state as a word.
+    /// The topic's state as a word.
     #[must_use]
     pub fn state_name(&self) -> &'static str {
         self.state.map_or("unknown", MirrorState::name)
     }
 
-    /// Whether it is mirrored or paused.
+    /// Whether the topic is mirrored or paused.
     #[must_use]
     pub fn follows_source(&self) -> bool {
         self.state.is_some_and(MirrorState::follows_source)
     }
 
-    /// The lag of its partitions. After a pause or a stop, it is the last known one.
+    /// The lag of the topic's partitions. After a pause or a stop, it is the last known one.
     #[must_use]
     pub fn lag(&self) -> MirrorLag {
         MirrorLag::of(self.partitions.values())
@@ -335,25 +335,36 @@ impl MirroredPartition {
             contact_age: time_in(row.contact_age_ms),
             has_open_transaction: row.open_transactions > 0,
             aborted_transactions: row.aborted_transactions,
-            problem: row.problem.clone().filter(|_| failure.is_none()),
+            problem: if failure.is_none() {
+                row.problem.clone()
+            } else {
+                None
+            },
             failure,
         }
     }
 
-    /// The offsets that were missing when it last copied. After a failure, equal offsets may mean different records.
+    /// The offsets that were missing when the partition last copied. After a failure, equal offsets may mean different
+    /// records.
     #[must_use]
     pub fn last_known_lag(&self) -> Option<i64> {
-        let ends = self
-            .source_end
-            .zip(self.mirrored_end)
-            .filter(|_| self.failure.is_none());
+        if self.failure.is_some() {
+            return None;
+        }
+
+        let ends = self.source_end.zip(self.mirrored_end);
         ends.map(|(source, mirrored)| (source - mirrored).max(0))
     }
 
-    /// Its lag. That in records is unknown during a problem, because only a fetch tells the end of the source.
+    /// The partition's lag. The lag in records is unknown during a problem, because only a fetch shows the end of the
+    /// source.
     #[must_use]
     pub fn lag(&self) -> MirrorLag {
-        let records = self.last_known_lag().filter(|_| self.problem.is_none());
+        let records = if self.problem.is_none() {
+            self.last_known_lag()
+        } else {
+            None
+        };
         MirrorLag {
             records,
             time: self.lag_time,
@@ -363,7 +374,7 @@ impl MirroredPartition {
 }
 
 impl PartitionFailure {
-    /// Its cause as a word.
+    /// The failure's cause as a word.
     #[must_use]
     pub fn cause_name(&self) -> &'static str {
         self.cause.map_or("unknown", MirrorFailureCause::name)

@@ -27,7 +27,7 @@ const POLL: Duration = Duration::from_millis(250);
 pub struct VerificationScope<'a> {
     /// The mirror.
     pub mirror: &'a MirrorDescription,
-    /// Its settings, which say what it has to copy.
+    /// The mirror's settings, which say what it has to copy.
     pub config: &'a MirrorConfig,
     /// Whether a topic is to be compared.
     pub includes_topic: &'a dyn Fn(&str) -> bool,
@@ -38,29 +38,29 @@ pub struct VerificationScope<'a> {
 /// What a comparison is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum VerificationStep {
-    /// It reads the offsets and ends of the source.
+    /// The comparison reads the offsets and ends of the source.
     #[default]
     Surveying,
-    /// It waits for so many partitions to reach these ends.
+    /// The comparison waits for this number of partitions to reach these ends.
     AwaitingRecords(usize),
-    /// It compares batches.
+    /// The comparison compares batches.
     Batches,
-    /// It compares the keys of compacted partitions, of which so many are left.
+    /// The comparison compares the keys of compacted partitions, and this number of them is left.
     Keys(usize),
-    /// It waits for the offsets of so many groups.
+    /// The comparison waits for the offsets of this number of groups.
     AwaitingGroups(usize),
 }
 
 /// How far a comparison has come.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct VerificationProgress {
-    /// What it is doing.
+    /// What the comparison is doing.
     pub step: VerificationStep,
     /// The number of partitions that both sides have.
     pub partitions: usize,
-    /// The number of offsets that both sides have in them.
+    /// The number of offsets that both sides have in these partitions.
     pub offsets: i64,
-    /// How many of those are compared.
+    /// How many of these offsets are compared.
     pub compared_offsets: i64,
     /// The size of the batches that are equal byte for byte.
     pub equal_bytes: u64,
@@ -75,7 +75,7 @@ pub struct VerificationProgress {
 pub enum ObservationKind {
     /// Something is left out, which the mirror need not have.
     Note,
-    /// Something that it should have could not be compared.
+    /// Something that the mirror should have could not be compared.
     Omission,
     /// The two sides differ.
     Difference,
@@ -84,11 +84,11 @@ pub enum ObservationKind {
 /// Something that was not found equal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Observation {
-    /// What it means.
+    /// What the observation means.
     pub kind: ObservationKind,
-    /// A partition, a topic or a group.
+    /// What the observation is about: a partition, a topic or a group.
     pub subject: String,
-    /// Whole sentences, which may contain text from either cluster.
+    /// The observation in whole sentences, which may contain text from either cluster.
     pub text: String,
 }
 
@@ -115,7 +115,7 @@ impl<'a> Verification<'a> {
         }
     }
 
-    /// Compares. The two sides are equal if all observations are notes afterwards.
+    /// Runs the comparison. The two sides are equal if all observations are notes afterwards.
     ///
     /// # Errors
     /// If a cluster does not answer at all, and `INCONSISTENT_CLUSTER_ID` if the source is not that of the mirror.
@@ -152,7 +152,7 @@ impl<'a> Verification<'a> {
         self.compare_groups(&mirror, groups, &ends, deadline).await
     }
 
-    /// How far it has come.
+    /// How far the comparison has come.
     #[must_use]
     pub fn progress(&self) -> VerificationProgress {
         self.progress.get()

@@ -38,7 +38,9 @@ impl Verification<'_> {
         .await
         {
             match result {
-                Ok(read) => drop(offsets.insert(id, read)),
+                Ok(read) => {
+                    offsets.insert(id, read);
+                }
                 Err(error) => self.observe_error(&subject(&id), &error),
             }
         }

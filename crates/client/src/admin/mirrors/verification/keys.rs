@@ -18,7 +18,7 @@ use crate::admin::only;
 use crate::errors::ClientError;
 use crate::fetcher::{FetchPosition, IsolationLevel, TopicReader, TransactionOutcome};
 
-/// So many keys take about 40 MB. A partition with more is read several times.
+/// The number of keys in one table, which take about 40 MB. A partition with more is read several times.
 const KEYS_MAX: usize = 1_000_000;
 /// How often new records are read, because compaction may in turn replace the record that has replaced a key.
 const TAIL_READS: usize = 3;

@@ -259,10 +259,8 @@ impl Verification<'_> {
             cursor.is_compacted,
         ) {
             Ok(agreement) => {
-                (cursor.next, cursor.last_compacted) = (
-                    range.end,
-                    agreement.last_compacted.or(cursor.last_compacted),
-                );
+                cursor.next = range.end;
+                cursor.last_compacted = agreement.last_compacted.or(cursor.last_compacted);
                 self.advance(|it| {
                     it.compared_offsets =
                         it.compared_offsets.saturating_add(range.end - range.start);
@@ -283,7 +281,7 @@ impl Verification<'_> {
         Ok(())
     }
 
-    /// Continues behind what retention has deleted meanwhile. Fails with `error` if that was not its cause.
+    /// Continues after what retention has deleted meanwhile. Fails with `error` if that was not its cause.
     async fn skip_deleted(
         &self,
         cursor: &mut Cursor<'_>,

@@ -22,7 +22,7 @@ struct Bounds {
     /// Where the source ended when the comparison began.
     goal: i64,
     mirror: Range<i64>,
-    /// They are read last, so the mirror cannot be ahead of them.
+    /// The offsets of the source. They are read last, so the mirror cannot be ahead of them.
     source: Range<i64>,
 }
 
@@ -89,7 +89,7 @@ impl Bounds {
 }
 
 impl Verification<'_> {
-    /// `goals` has the ends of the source's partitions at the beginning.
+    /// Finds the offsets that both sides have. `goals` has the ends of the source's partitions at the beginning.
     pub(super) async fn find_ranges(
         &self,
         mirror: &MirrorDescription,
@@ -260,7 +260,7 @@ impl Verification<'_> {
         };
 
         for (topic, indexes) in by_topic(originals.difference(copies)) {
-            // After a stop, nothing tells whether they are newer, or were hidden from the mirror.
+            // After a stop, nothing shows whether they are newer, or were hidden from the mirror.
             let text = format!("The mirror lacks {}.", counted(indexes.len(), "partition"));
             self.observe(kind(&topic).max(Omission), &topic, text);
         }
