@@ -113,12 +113,12 @@ fn finish(ended: Ended) -> ExitCode {
     )
 }
 
-/// Prints a line. A closed pipe must not end a run halfway, with throttles in place.
+/// Prints a line. A closed pipe must not end a run midway, with throttles in place.
 fn say(line: impl Display) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// Such as "3 4".
+/// Lists ids, such as "3 4".
 fn listed(ids: impl IntoIterator<Item: Display>, separator: &str) -> String {
     ids.into_iter()
         .map(|id| id.to_string())
@@ -443,7 +443,7 @@ impl Task {
     }
 }
 
-/// Says why a drain has left replicas behind.
+/// Says why a drain has left replicas on the brokers.
 fn incomplete(plan: &BalancePlan, left: usize) -> Failure {
     let mut lines = plan.remarks.clone();
     let unlisted = plan.survey.unlisted_topics.first();

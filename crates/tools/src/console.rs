@@ -115,7 +115,7 @@ type Delivered<'a> = (&'a ConsumerRecord, Option<i16>);
 pub(crate) enum PrintOutcome {
     /// The system has taken all of its text.
     Written,
-    /// The formatter has refused it, and that is reported.
+    /// The formatter has refused the record, and that is reported.
     Refused,
 }
 
@@ -159,7 +159,7 @@ impl Printing {
         })
     }
 
-    /// The number of records that it still takes.
+    /// The number of records that are still wanted.
     pub(crate) fn wanted(&self) -> usize {
         if self.is_closed || self.failure.is_some() {
             return 0;
@@ -241,7 +241,7 @@ impl Printing {
         ends
     }
 
-    /// The exit status once it wants no more records.
+    /// The exit status once no more records are wanted.
     pub(crate) fn exit_status(&self) -> ExitCode {
         if self.failure.is_some() {
             ExitCode::FAILURE

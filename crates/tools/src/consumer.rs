@@ -12,7 +12,7 @@ use crate::topics::TopicFilter;
 
 /// A receiver of records that decides how its tool ends.
 pub(crate) trait ToolSink: Sink {
-    /// The exit status once it is done.
+    /// The exit status once the sink is done.
     fn status(&self) -> ExitCode;
 
     /// The result of the tool if no record arrives in time.

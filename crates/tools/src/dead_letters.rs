@@ -30,7 +30,7 @@ Examples:
   dohle dead-letters --group workers --resend                     say what would be sent, and who would receive it
   dohle dead-letters --group workers --resend --yes jobs:0:6      send one record again";
 
-/// A list shows so many bytes of a key, a value or a header.
+/// The number of bytes that a list shows of a key, a value or a header.
 const SHOWN_BYTES_MAX: usize = 200;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const LIMITS: DeadLetterLimits = DeadLetterLimits {
@@ -191,7 +191,7 @@ async fn resend(
     let mut reported_at = Instant::now();
     let report = |done: usize| {
         if reported_at.elapsed() >= PROGRESS_INTERVAL {
-            // A closed pipe must not end the command halfway.
+            // A closed pipe must not end the command midway.
             let _ = writeln!(
                 output.err,
                 "{done} of {} are done.",

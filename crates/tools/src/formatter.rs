@@ -13,7 +13,7 @@ use crate::tool_properties::{is_set, warn_of_unknown};
 
 const CLASSES: &str = "org.apache.kafka.common.serialization.";
 const FORMATTERS: &str = "org.apache.kafka.tools.consumer.";
-/// Those of `DefaultMessageFormatter`. The others have none.
+/// The properties of `DefaultMessageFormatter`. The other formatters have none.
 const PROPERTIES: [&str; 15] = [
     "print.timestamp",
     "print.partition",
@@ -123,10 +123,12 @@ impl Formatter {
 
 /// The JSON of a value as the tools of Kafka 4.4 print it.
 pub(crate) fn in_kafkas_form(log: CoordinatorLog, json: String) -> String {
-    // They skip this field, which is newer than they are. It is the last one.
-    let known = json
-        .rsplit_once(r#","lastProducerEpoch":"#)
-        .filter(|_| log == CoordinatorLog::Transaction);
+    if log != CoordinatorLog::Transaction {
+        return json;
+    }
+
+    // Kafka's formatters skip this field, which is newer than they are. It is the last one.
+    let known = json.rsplit_once(r#","lastProducerEpoch":"#);
     let without_newer_field = known.map(|(known, _)| format!("{known}}}"));
     with_status_name(log, without_newer_field.unwrap_or(json))
 }
@@ -148,10 +150,12 @@ fn with_status_name(log: CoordinatorLog, json: String) -> String {
         "PrepareEpochFence",
     ];
 
+    if log != CoordinatorLog::Transaction {
+        return json;
+    }
+
     let named = || {
-        let (before, rest) = json
-            .split_once(FIELD)
-            .filter(|_| log == CoordinatorLog::Transaction)?;
+        let (before, rest) = json.split_once(FIELD)?;
         let (number, after) = rest.split_once(',')?;
         let name = number
             .parse()
@@ -164,7 +168,7 @@ fn with_status_name(log: CoordinatorLog, json: String) -> String {
     named().unwrap_or(json)
 }
 
-/// Empty for a record of another type. As in Kafka, no line feed follows.
+/// The JSON of a record; empty for a record of another type. As in Kafka, no line feed follows.
 fn coordinator_json(
     log: CoordinatorLog,
     kinds: &[i16],
@@ -175,7 +179,10 @@ fn coordinator_json(
     };
 
     let kind = key.int16()?;
-    let Some(record_type) = log.record_type(kind).filter(|_| kinds.contains(&kind)) else {
+    if !kinds.contains(&kind) {
+        return Ok(String::new());
+    }
+    let Some(record_type) = log.record_type(kind) else {
         return Ok(String::new());
     };
 

@@ -11,12 +11,12 @@ pub(crate) fn hash_order<T>(items: Vec<T>, name: impl Fn(&T) -> &str) -> Vec<T> 
     in_buckets(items, DEFAULT_BUCKETS, |item| string_hash(name(item)))
 }
 
-/// The same for a map that was created for just so many items.
+/// Like [`hash_order`], for a map that was created for just this number of items.
 pub(crate) fn tight_hash_order<T>(items: Vec<T>, name: impl Fn(&T) -> &str) -> Vec<T> {
     in_buckets(items, 1, |item| string_hash(name(item)))
 }
 
-/// The same for a map whose keys are partitions.
+/// Like [`hash_order`], for a map whose keys are partitions.
 pub(crate) fn partition_order<T>(
     items: impl IntoIterator<Item = (PartitionName, T)>,
 ) -> Vec<(PartitionName, T)> {

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::files;
 use crate::tool::{Failure, warn};
 
-/// Every file may have this key, although no example shows it.
+/// A key that every file may have, although no example shows it.
 const VERSION: &str = "version";
 
 /// Reads a file with the keys of the `example`. An error names the line and the cause.

@@ -19,7 +19,7 @@ use entities::{Entities, EntityType};
 
 const PURPOSE: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, client-metrics or group";
 
-/// Kafka's tool has this limit for each call.
+/// The time limit that Kafka's tool has for each call.
 const TIMEOUT_MS: &str = "30000";
 
 pub(crate) const OPTIONS: [Spec; 24] = [

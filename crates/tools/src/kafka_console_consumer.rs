@@ -46,7 +46,7 @@ pub(crate) const OPTIONS: [Spec; 22] = [
     (
         "max-messages",
         Takes::Value("COUNT"),
-        "End after so many records",
+        "End after this number of records",
     ),
     (
         "timeout-ms",

@@ -62,7 +62,7 @@ pub(crate) const OPTIONS: [Spec; 23] = [
     (
         "retry-backoff-ms",
         Takes::Value("MS"),
-        "Pause before an attempt is repeated [default: 100]",
+        "Delay before an attempt is repeated [default: 100]",
     ),
     (
         "max-block-ms",
@@ -286,7 +286,7 @@ struct Sending {
     lines: Lines,
     /// The number of lines that were taken from `lines`.
     taken: usize,
-    /// The number of those that the cluster has acknowledged, or that an error has named.
+    /// The number of lines that the cluster has acknowledged, or that an error has named.
     settled: usize,
 }
 

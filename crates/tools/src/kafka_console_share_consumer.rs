@@ -33,7 +33,7 @@ pub(crate) const OPTIONS: [Spec; 19] = [
     (
         "max-messages",
         Takes::Value("COUNT"),
-        "End after so many records",
+        "End after this number of records",
     ),
     (
         "timeout-ms",

@@ -39,7 +39,7 @@ pub(crate) const OPTIONS: [Spec; 18] = [
     (
         "num-records",
         Takes::Value("COUNT"),
-        "End after so many records",
+        "End after this number of records",
     ),
     (
         "messages",
@@ -272,7 +272,7 @@ fn properties(options: &Options) -> Result<Properties, Failure> {
 /// The records since a point in time.
 struct Period {
     began: Instant,
-    /// Up to the last record or the timeout, so that leaving the group does not count.
+    /// The length up to the last record or the timeout, so that leaving the group does not count.
     length: Duration,
     /// The part of the time in which the consumer had no partitions.
     rebalancing: Duration,
@@ -315,7 +315,7 @@ impl Period {
 struct Meter {
     wanted: u64,
     timeout: Duration,
-    /// `None` if only the total is shown.
+    /// The time between two reports. `None` if only the total is shown.
     interval: Option<Duration>,
     dates: DateFormat,
     total: Period,

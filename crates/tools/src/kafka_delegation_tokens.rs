@@ -21,7 +21,7 @@ const RENEW_PERIOD: &str = "renew-time-period";
 const EXPIRY_PERIOD: &str = "expiry-time-period";
 const HMAC: &str = "hmac";
 
-// Periods are often -1, which must not be taken for an option.
+// Periods are often -1, which must not be mistaken for an option.
 pub(crate) const OPTIONS: [Spec; 12] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
@@ -127,7 +127,7 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
     print(&[token], out)
 }
 
-/// `action` is `renew` or `expire`.
+/// Renews or expires a token. `action` is `renew` or `expire`.
 async fn change_expiry(
     action: &str,
     options: &Options,
@@ -180,8 +180,8 @@ async fn describe(options: &Options, admin: &Admin, out: &mut dyn Write) -> Resu
     print(&tokens, out)
 }
 
-/// Kafka's tool passes over an option without a value. An empty variable in a script would then get a job the rights of
-/// its scheduler.
+/// The owner that the options name for a new token. Kafka's tool passes over an option without a value. An empty
+/// variable in a script would then get a job the rights of its scheduler.
 fn new_owner(options: &Options) -> Result<Option<Principal>, Failure> {
     match options.value(OWNER)? {
         None if options.has(OWNER) => Err(Failure::text(format!(
@@ -197,7 +197,7 @@ fn principals(options: &Options, name: &str) -> Result<Vec<Principal>, Failure> 
 
 fn principal(text: &str) -> Result<Principal, Failure> {
     let text = text.trim();
-    // A broker would take an owner without a name for the client itself.
+    // A broker would mistake an owner without a name for the client itself.
     let principal = parse_principal(text).filter(|principal| !principal.name().is_empty());
     principal.ok_or_else(|| {
         Failure::text(format!(
@@ -244,7 +244,7 @@ fn print(tokens: &[DelegationToken], out: &mut dyn Write) -> Result<(), Failure>
     Ok(())
 }
 
-/// In UTC. A token without an end gets the latest date that can be written.
+/// Writes a date in UTC. A token without an end gets the latest date that can be written.
 fn date(milliseconds: i64) -> String {
     let time =
         DateTime::from_timestamp_millis(milliseconds).unwrap_or(DateTime::<chrono::Utc>::MAX_UTC);

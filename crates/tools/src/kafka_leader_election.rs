@@ -105,7 +105,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     Err(Failure::text(text))
 }
 
-/// `None` stands for all partitions.
+/// The partitions that the options name. `None` stands for all partitions.
 fn partitions(options: &Options) -> Result<Option<BTreeSet<PartitionName>>, Failure> {
     let mistake = match (options.only(&SCOPES), options.number("partition")?) {
         (None, _) => format!(

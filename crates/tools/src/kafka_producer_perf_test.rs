@@ -25,7 +25,7 @@ const CLIENT_ID: &str = "perf-producer-client";
 /// The most records between two looks at the clock and the connections.
 const BURST_MAX: u64 = 500;
 /// The longest single wait.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Sends records at a given rate, and measures throughput and latency.
 #[derive(Debug, Parser)]
@@ -43,7 +43,7 @@ pub(crate) struct CommandLine {
     /// Records per second, or -1 for no limit
     #[arg(long, value_name = "RATE", allow_negative_numbers = true)]
     throughput: f64,
-    /// Each value has so many random letters
+    /// Each value has this number of random letters
     #[arg(long, value_name = "BYTES", group = "payload", value_parser = value_parser!(u32).range(1..1 << 30))]
     record_size: Option<u32>,
     /// Each value is a random line of this file
@@ -91,7 +91,7 @@ pub(crate) struct CommandLine {
     /// Send the records in transactions of this length [default: 3000]
     #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(1..))]
     transaction_duration_ms: Option<u64>,
-    /// Also report the figures without so many records at the beginning
+    /// Also report the figures without this number of records at the beginning
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     warmup_records: u64,
     /// The time between reports
@@ -216,7 +216,9 @@ impl CommandLine {
             ("bootstrap.servers", &self.bootstrap_server),
             ("transactional.id", &self.transactional_id),
         ] {
-            value.iter().for_each(|value| properties.set(name, value));
+            if let Some(value) = value {
+                properties.set(name, value);
+            }
         }
 
         if self.transaction_duration_ms.is_some() {
@@ -297,7 +299,7 @@ impl CommandLine {
                 }
             } else {
                 let until =
-                    (!producer.is_full()).then(|| began + self.due(next).min(elapsed + PAUSE_MAX));
+                    (!producer.is_full()).then(|| began + self.due(next).min(elapsed + WAIT_MAX));
                 report.count(producer.advance(until).await)?;
             }
         }

@@ -85,7 +85,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 struct Verification {
     admin: Admin,
     replicas: Replicas,
-    /// The replicas of each partition have been compared up to there.
+    /// The offset up to which the replicas of each partition have been compared.
     positions: Offsets,
     /// The highest high watermark that a replica has reported.
     ends: Offsets,
@@ -93,7 +93,7 @@ struct Verification {
     partition_max_bytes: i32,
     max_wait_ms: i32,
     round: usize,
-    /// Each problem is reported once.
+    /// The problems that were reported. Each problem is reported once.
     reported: BTreeSet<String>,
 }
 
@@ -219,7 +219,9 @@ impl Verification {
         for broker in requests.keys() {
             if !self.connections.contains_key(broker) {
                 match cluster.open(Route::Node(*broker)).await {
-                    Ok(connection) => drop(self.connections.insert(*broker, connection)),
+                    Ok(connection) => {
+                        self.connections.insert(*broker, connection);
+                    }
                     Err(error) => self.report(&format!("broker {broker}"), error)?,
                 }
             }
@@ -268,7 +270,7 @@ impl Verification {
                         .or_default()
                         .push((broker, data.clone())),
                     Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-                        drop(outside.insert(partition))
+                        outside.insert(partition);
                     }
                     Err(error) => self.report(
                         &format!("{} on broker {broker}", java::partition(&partition)),

@@ -54,11 +54,14 @@ pub fn command_of_class(arguments: &[OsString]) -> Result<Vec<OsString>, RunClas
         "-loggc" => command_of_class(rest),
         "-name" => command_of_class(rest.get(1..).unwrap_or_default()),
         class => {
-            let simple = class.rsplit('.').next().filter(|_| {
-                class
-                    .trim_start_matches("org.apache.")
-                    .starts_with("kafka.")
-            });
+            let is_kafkas = class
+                .trim_start_matches("org.apache.")
+                .starts_with("kafka.");
+            let simple = if is_kafkas {
+                class.rsplit('.').next()
+            } else {
+                None
+            };
             let found = classes().find(|(known, _)| Some(*known) == simple);
             let (_, name) = found.ok_or_else(|| RunClassError::UnknownClass(class.to_owned()))?;
 

@@ -40,7 +40,7 @@ pub(crate) const OPTIONS: [Spec; 18] = [
     (
         "num-records",
         Takes::Value("COUNT"),
-        "End after at least so many records",
+        "End after at least this number of records",
     ),
     (
         "messages",
@@ -288,7 +288,7 @@ impl Period {
 
 /// A consumer with its figures.
 struct Worker {
-    /// Counted from 1.
+    /// The number of the consumer, counted from 1.
     number: usize,
     client_id: String,
     consumer: ShareConsumer,
@@ -306,7 +306,7 @@ impl Worker {
 struct Meter {
     wanted: u64,
     timeout: Duration,
-    /// `None` if only totals are shown.
+    /// The time between two reports. `None` if only totals are shown.
     interval: Option<Duration>,
     dates: DateFormat,
     total: Period,
@@ -393,7 +393,11 @@ impl Meter {
         self.out
             .add_line(&self.total.columns(length, self.total.volume, &self.dates));
 
-        for (client_id, volume) in volumes.iter().filter(|_| options.has("print-metrics")) {
+        if !options.has("print-metrics") {
+            return;
+        }
+
+        for (client_id, volume) in volumes {
             let metrics = [
                 ("records-consumed-total", volume.records as f64),
                 ("records-consumed-rate", volume.rates(length).0),

@@ -70,7 +70,7 @@ pub(crate) const OPTIONS: [Spec; 16] = [
     (
         "shift-by",
         Takes::Value("COUNT"),
-        "Skip so many records, or read them again if negative",
+        "Skip this number of records, or read them again if negative",
     ),
     (
         "to-datetime",

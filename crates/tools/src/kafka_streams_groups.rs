@@ -98,7 +98,7 @@ pub(crate) const OPTIONS: [Spec; 30] = [
     (
         "shift-by",
         Takes::Value("COUNT"),
-        "So many records on, or back if negative",
+        "Move on by this number of records, or back if negative",
     ),
     (
         "to-datetime",

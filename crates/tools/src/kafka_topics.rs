@@ -19,14 +19,14 @@ use description::describe;
 
 const PURPOSE: &str = "This tool helps to create, delete, describe, or change a topic.";
 const ACTIONS: [&str; 5] = ["alter", "create", "delete", "describe", "list"];
-/// Describes only partitions in a certain state.
+/// The options that describe only partitions in a certain state.
 const REPORTS: [&str; 4] = [
     "under-replicated-partitions",
     "under-min-isr-partitions",
     "at-min-isr-partitions",
     "unavailable-partitions",
 ];
-/// Partitions in one response to DescribeTopicPartitions.
+/// The number of partitions in one response to DescribeTopicPartitions.
 const PAGE: i32 = 2000;
 const PAGE_OPTION: &str = "partition-size-limit-per-response";
 
@@ -253,11 +253,11 @@ async fn carry_out(options: &Options, admin: &Admin, out: &mut dyn Write) -> Res
         return Ok(writeln!(out, "{}", names.join("\n"))?);
     }
 
-    if let (true, false, Some(name)) = (
-        topics.is_empty(),
-        options.has("if-exists"),
-        name.filter(|name| !name.is_empty()),
-    ) {
+    if topics.is_empty()
+        && !options.has("if-exists")
+        && let Some(name) = name
+        && !name.is_empty()
+    {
         return Err(Failure::text(format!(
             "Topic '{name}' does not exist as expected"
         )));

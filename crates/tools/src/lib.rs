@@ -1,8 +1,25 @@
-//! Kafka's command-line tools without a JVM: the same options, output and exit status as those of Apache Kafka 4.4.
+//! Kafka's command-line tools without a JVM, and Dohle's own commands for a running cluster.
 //!
-//! Each tool is a module with a function `run`. Its options come from `options` or `commands`, its operations from
-//! `dohle_client::Admin`. Output
-//! that scripts read is the same to the blank; only help, which people read, has its own words.
+//! Kafka's tools have the same options, output and exit status as those of Apache Kafka 4.4. Output that scripts read
+//! is the same to the blank; only help, which people read, has its own words. Each tool is a module `kafka_*` with a
+//! function `run`, and [`tools`] lists them all.
+//!
+//! Dohle's own commands are [`rebalance`], [`drain`], [`mirror()`], [`dead_letters()`], [`check_replicas`],
+//! [`accept_loss`], [`stray_topics`] and [`claim_bucket`]. The binary parses their options, such as [`DrainOptions`].
+//! `docs/commands.md` describes their style.
+//!
+//! # The way of a command line
+//! 1. The binary finds a tool by the name of the program ([`named`]) or of a Java class ([`command_of_class`]), and
+//!    calls [`run`].
+//! 2. The tool parses its arguments with `options`, which reads them as Kafka's Java library does, or with `commands`
+//!    if it is one of Kafka's newer tools.
+//! 3. It calls [`dohle_client::Admin`], or a producer or consumer of that crate, and prints the result.
+//! 4. `tool` turns a failure into its message and its exit status.
+//!
+//! # What this crate may not do
+//! It reaches a cluster only through [`dohle_client`], and does not depend on the broker. The tools that show files,
+//! such as `kafka-dump-log`, read the formats themselves and open no log. Commands that change the files of a node are
+//! in `dohle-offline-tools`.
 
 mod balance;
 mod bucket_claim;

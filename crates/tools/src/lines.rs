@@ -26,8 +26,8 @@ pub(crate) struct LineFormat {
     key_separator: String,
     headers_delimiter: String,
     headers_separator: String,
-    /// The same as a regular expression. `None` if it is none or matches the empty text, as `|` does: then it stands
-    /// for itself.
+    /// The separator of headers as a regular expression. `None` if it is not one or matches the empty text, as `|`
+    /// does: then it stands for itself.
     headers_pattern: Option<Regex>,
     headers_key_separator: String,
     /// A key, value or header equal to this is null.

@@ -34,7 +34,7 @@ use crate::tool::{Ended, Failure, Output, block_on, end};
 const CLIENT_ID: &str = "dohle-mirror";
 /// How often the tool looks at what it waits for.
 const POLL: Duration = Duration::from_millis(250);
-/// How often it says what that is.
+/// How often the tool says what it waits for.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// The number of names in a sentence.
 const NAMED_MAX: usize = 10;
@@ -53,7 +53,7 @@ pub fn mirror(options: &MirrorOptions) -> ExitCode {
         tokio::select! {
             ended = run(&admin, options) => ended,
             status = interrupted(), if is_change => {
-                tell("Interrupted. What was asked of the cluster may still happen: see `dohle mirror describe`.");
+                print_notice("Interrupted. What was asked of the cluster may still happen: see `dohle mirror describe`.");
                 Ok(status)
             }
         }
@@ -131,7 +131,7 @@ fn preview(line: impl Display) -> Ended {
 }
 
 /// Prints progress or a problem to standard error.
-fn tell(line: impl Display) {
+fn print_notice(line: impl Display) {
     let _ = writeln!(io::stderr(), "{}", plain(line));
 }
 
@@ -177,7 +177,7 @@ async fn require(admin: &Admin, name: &str) -> Result<MirrorDescription, Failure
     find(admin, name).await?.ok_or_else(|| unknown_mirror(name))
 }
 
-/// Refuses a pattern without a match, so that a misspelt topic is not left behind. `kind` says what the names are.
+/// Refuses a pattern without a match, so that a misspelt topic is not overlooked. `kind` says what the names are.
 fn require_matches<'a>(
     patterns: &NamePatterns,
     names: impl Iterator<Item = &'a String>,
@@ -238,7 +238,7 @@ fn report(results: &Results<String, ()>, words: &str) -> Ended {
         .iter()
         .filter_map(|(name, result)| Some((name, result.as_ref().err()?)))
     {
-        tell(format!("{name} is unchanged: {}", error.message()));
+        print_notice(format!("{name} is unchanged: {}", error.message()));
     }
 
     Ok(if changed.len() == results.len() {
@@ -263,7 +263,7 @@ impl Wait {
         }
     }
 
-    /// Pauses before the next attempt. Returns `false` instead if the time is over.
+    /// Waits before the next attempt. Returns `false` instead if the time is over.
     async fn goes_on(&mut self, reasons: &[String]) -> bool {
         if Instant::now() >= self.deadline {
             return false;
@@ -273,7 +273,7 @@ impl Wait {
             reasons
                 .iter()
                 .take(NAMED_MAX)
-                .for_each(|reason| tell(format!("Waiting: {reason}")));
+                .for_each(|reason| print_notice(format!("Waiting: {reason}")));
             self.report_at = Instant::now() + REPORT_EVERY;
         }
 

@@ -35,7 +35,9 @@ pub(crate) async fn delete_named_offsets(
     for (name, described) in admin.describe_topics(&whole).await {
         match described {
             Ok(topic) => partitions.extend(partitions_of(&name, &topic)),
-            Err(error) => drop(results.insert((name, -1), Err(error))),
+            Err(error) => {
+                results.insert((name, -1), Err(error));
+            }
         }
     }
 

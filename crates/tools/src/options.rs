@@ -48,7 +48,7 @@ pub(crate) const COMMAND_CONFIG: Spec = (
 pub(crate) struct Options {
     purpose: &'static str,
     specs: Vec<Spec>,
-    /// In the order of the command line.
+    /// The options with their values, in the order of the command line.
     given: Vec<(&'static str, Option<String>)>,
     /// The positions of the arguments that belong to no option, from 1.
     ignored: Vec<usize>,
@@ -239,7 +239,8 @@ impl Options {
     /// The one of these options that was given. `None` if there is none, or several.
     pub(crate) fn only(&self, names: &[&'static str]) -> Option<&'static str> {
         let mut given = names.iter().copied().filter(|name| self.has(name));
-        given.next().filter(|_| given.next().is_none())
+        let first = given.next()?;
+        given.next().is_none().then_some(first)
     }
 
     /// Refuses any two of these options together.

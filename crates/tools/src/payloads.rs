@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::splittable_random::SplittableRandom;
 
-/// More than the largest batch, so that no codec finds a repetition.
+/// The least length of the random text: more than the largest batch, so that no codec finds a repetition.
 const LETTERS_BYTES_MIN: usize = 1 << 20;
 
 /// A source of values.

@@ -13,7 +13,7 @@ use crate::own_commands::{ClusterOptions, finish, print_json};
 use crate::table::Table;
 use crate::tool::{Ended, Failure, block_on, warn};
 
-/// The name of a folder may have any index.
+/// The most empty partitions that are named. The name of a folder may have any index.
 const EMPTY_NAMED_MAX: usize = 10_000;
 
 /// The options of `dohle recover topics`.
@@ -202,7 +202,8 @@ async fn validate(
     Ok(())
 }
 
-/// The defaults of the cluster could delete the records before anybody has seen them.
+/// The settings with which a restored topic begins. The defaults of the cluster could delete the records before they
+/// have been looked at.
 fn first_settings(topic: &str) -> BTreeMap<String, String> {
     let settings: &[_] = match topic {
         "__consumer_offsets" | "__transaction_state" => &[("cleanup.policy", "compact")],

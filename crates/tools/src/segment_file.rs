@@ -14,7 +14,7 @@ use crate::tool::Failure;
 pub(crate) struct SegmentFile {
     path: String,
     file: File,
-    /// Later bytes are not read.
+    /// The size of the file when it was opened. Later bytes are not read.
     pub(crate) size_bytes: u64,
     /// The byte at which the next batch begins.
     pub(crate) position: u64,

@@ -14,7 +14,9 @@ pub(crate) const GRACE: Duration = Duration::from_secs(3);
 pub(crate) async fn interrupted() -> ExitCode {
     let received = |kind| async move {
         match signal(kind) {
-            Ok(mut signal) => drop(signal.recv().await),
+            Ok(mut signal) => {
+                signal.recv().await;
+            }
             // The signal ends the process.
             Err(_) => std::future::pending().await,
         }

@@ -22,17 +22,23 @@ fn queue() -> MutexGuard<'static, Option<mpsc::UnboundedSender<Message>>> {
 }
 
 fn handle(message: Message) {
-    // There is nobody left to report an error to, and the caller may have stopped waiting.
+    // An error could not be reported anywhere, and the caller may have stopped waiting.
     match message {
-        Message::Line(line) => drop(std::io::stderr().write_all((line + "\n").as_bytes())),
-        Message::Flush(reply) => drop(reply.send(())),
+        Message::Line(line) => {
+            let _ = std::io::stderr().write_all((line + "\n").as_bytes());
+        }
+        Message::Flush(reply) => {
+            let _ = reply.send(());
+        }
     }
 }
 
 fn send(message: Message) {
     let thread = queue().clone();
     match thread {
-        Some(thread) => drop(thread.send(message)),
+        Some(thread) => {
+            let _ = thread.send(message);
+        }
         None => handle(message),
     }
 }

@@ -41,7 +41,7 @@ impl StandardOutput {
 
     /// Begins to write a text. The caller awaits its [`outcome`](Self::outcome) before it begins another one.
     pub(crate) fn begin(&self, text: Vec<u8>) {
-        // The outcome tells if the thread is gone.
+        // The outcome shows if the thread is gone.
         let _ = self.texts.send(text);
     }
 

@@ -33,12 +33,10 @@ pub(crate) fn date_time(text: &str) -> Result<i64, Failure> {
 
     // Without this, other numbers of digits would do.
     let is_complete = numeric.len() == "2026-01-31T23:59:59.999+00:00".len();
-    let time = DateTime::parse_from_str(&numeric, "%Y-%m-%dT%H:%M:%S%.f%:z")
-        .ok()
-        .filter(|_| is_complete);
-
-    time.map(|time| time.timestamp_millis())
-        .ok_or_else(|| invalid(&format!("Unparseable date: \"{zoned}\"")))
+    match DateTime::parse_from_str(&numeric, "%Y-%m-%dT%H:%M:%S%.f%:z") {
+        Ok(time) if is_complete => Ok(time.timestamp_millis()),
+        _ => Err(invalid(&format!("Unparseable date: \"{zoned}\""))),
+    }
 }
 
 /// A time in milliseconds since 1970 as in the logs of Kafka's tools, `2026-01-31 23:59:59,999`, in UTC.

@@ -53,7 +53,7 @@ impl Failure {
         Self::Text(text.into())
     }
 
-    /// The same for a tool whose help is a success.
+    /// The same failure for a tool whose help is a success.
     pub(crate) fn with_successful_help(self) -> Self {
         match self {
             Self::Help(text) => Self::Manual(text.trim_end().to_owned()),
@@ -100,7 +100,7 @@ pub(crate) fn end(ended: Ended, output: &mut Output<'_>) -> ExitCode {
     // On a terminal, the error follows the output.
     let _ = output.out.flush();
 
-    // There is nobody left to report an error to.
+    // An error could not be reported anywhere.
     let _ = match &failure {
         Failure::Version | Failure::Manual(_) => {
             let _ = writeln!(output.out, "{failure}");

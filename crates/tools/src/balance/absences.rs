@@ -98,10 +98,12 @@ impl AbsentBrokers {
         sources: &[i32],
         targets: impl IntoIterator<Item = i32>,
     ) -> Readiness {
-        let source = sources
-            .first()
-            .copied()
-            .filter(|_| sources.iter().all(|id| !self.alive.contains(id)));
+        let has_living_source = sources.iter().any(|id| self.alive.contains(id));
+        let source = if has_living_source {
+            None
+        } else {
+            sources.first().copied()
+        };
 
         targets
             .into_iter()

@@ -86,7 +86,8 @@ pub(super) async fn set(
     Ok(())
 }
 
-/// Such an id may be a typing error. It is no reason to fail, because a removed broker registers anew when it returns.
+/// Names the brokers that are not registered. Such an id may be a typing error. It is no reason to fail, because a
+/// removed broker registers again when it returns.
 async fn name_unregistered(admin: &Admin, ids: &BTreeSet<i32>) {
     let Ok(cluster) = admin.describe_cluster_with_fenced_brokers().await else {
         return;

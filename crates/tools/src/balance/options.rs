@@ -6,9 +6,9 @@ use dohle_client::admin::balance::{DEFAULT_MOVES_MAX, DEFAULT_THROTTLE};
 
 use crate::own_commands::ClusterOptions;
 
-/// The journal has to hold this many moves with the longest names of topics.
+/// The most moves that may run at a time. The journal has to hold them with the longest names of topics.
 const MOVES_MAX: i64 = 50;
-/// Long enough for a restart.
+/// The default timeout, which is long enough for a restart.
 const TIMEOUT_SECONDS: u32 = 300;
 
 const REBALANCE_HELP: &str = "\

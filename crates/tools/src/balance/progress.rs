@@ -11,7 +11,7 @@ use super::say;
 
 /// How often the progress is printed.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
-/// After this long without a copied byte, the progress names the usual causes.
+/// The time without a copied byte after which the progress names the usual causes.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) struct ProgressPrinter {
@@ -31,8 +31,8 @@ impl ProgressPrinter {
         }
     }
 
-    /// `copied` counts towards the bytes of the plan. `arriving` is the size of the unfinished copies, which may
-    /// outgrow it. `awaited` lists the brokers that moves wait for.
+    /// Notes the progress. `copied` counts towards the bytes of the plan. `arriving` is the size of the unfinished
+    /// copies, which may outgrow it. `awaited` lists the brokers that moves wait for.
     pub(super) fn observe(&mut self, journal: &Journal, copied: u64, arriving: u64, awaited: &str) {
         self.first.get_or_insert((Instant::now(), copied));
 

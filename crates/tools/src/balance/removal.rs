@@ -172,7 +172,8 @@ fn refuse_needed_voters(quorum: &QuorumInfo, ids: &BTreeSet<i32>) -> Result<(), 
     Err(Failure::text(format!("{reason} Nothing was changed.")))
 }
 
-/// A node that runs would register again, and a controller that joins automatically would get its vote back.
+/// Waits until the nodes are down. A node that runs would register again, and a controller that joins automatically
+/// would get its vote back.
 async fn wait_until_down(
     admin: &Admin,
     ids: &BTreeSet<i32>,

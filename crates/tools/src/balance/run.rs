@@ -285,7 +285,7 @@ impl<'a> Run<'a> {
         Ok(valid)
     }
 
-    /// The partition, the broker and the room of each disk that gets a copy, if the broker tells it.
+    /// The partition, the broker and the room of each disk that gets a copy, if the broker reports it.
     async fn rooms<'m>(
         &self,
         moves: &[&'m PlannedMove],
@@ -376,7 +376,7 @@ impl<'a> Run<'a> {
         self.save().await
     }
 
-    /// The moves of those partitions that nobody else has moved or is moving.
+    /// The moves of the partitions that no other client has moved or is moving.
     async fn still_valid<'m>(
         &self,
         mut moves: Vec<&'m PlannedMove>,
@@ -407,7 +407,7 @@ impl<'a> Run<'a> {
     /// Sets the rates of the brokers that are alive and lack them. Any broker may come to lead a partition that is
     /// being copied.
     async fn limit_brokers(&mut self, rate: u64) -> Result<(), Halt> {
-        // `kafka-reassign-partitions --verify` removes the rates of all brokers, whoever has set them.
+        // `kafka-reassign-partitions --verify` removes the rates of all brokers, no matter who has set them.
         if self.rates_checked_at.elapsed() >= RATES_CHECK_EVERY {
             let unlimited =
                 throttles::without_rates(self.admin, &(&self.limited & self.absences.alive()))
@@ -456,7 +456,7 @@ impl<'a> Run<'a> {
                 // The broker or the disk has just failed, or the topic is deleted. The next plan takes that into
                 // account.
                 Err(error) if error.is_temporary() => {
-                    drop(self.maybe_not_started.insert(partition))
+                    self.maybe_not_started.insert(partition);
                 }
                 Err(error) if error.is_authorization_failure() => return Err(error.into()),
                 Err(error) => {
@@ -574,7 +574,7 @@ impl<'a> Run<'a> {
 
         if let Some((topic, index)) = overruled {
             let text = format!(
-                "Somebody else has cancelled or replaced the move of {topic}-{index}, so this run stops."
+                "Another client has cancelled or replaced the move of {topic}-{index}, so this run stops."
             );
             return Err(Halt::Failed(Failure::text(text)));
         }
@@ -647,7 +647,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Cancels those of these moves that are under way, and returns their number.
+    /// Cancels these moves as far as they are under way, and returns their number.
     async fn take_back(&self, moves: &Moves) -> Result<usize, Failure> {
         let running = self
             .admin
@@ -756,7 +756,7 @@ impl<'a> Run<'a> {
         refusal.map_or(Ok(count), |text| Err(Failure::text(text)))
     }
 
-    /// Those of these partitions whose in-sync replicas are all new ones of their moves.
+    /// The partitions among these whose in-sync replicas are all new ones of their moves.
     async fn held_by_new_replicas(
         &self,
         moves: &Moves,

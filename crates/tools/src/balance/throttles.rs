@@ -92,7 +92,7 @@ fn users_rates(journal: &Journal, id: i32, current: &Values) -> ThrottleRates {
     }
 }
 
-/// The rates of those of these brokers that answer. A broker that has just died is still listed as alive for a while.
+/// The rates of each of these brokers that answers. A broker that has just died is still listed as alive for a while.
 async fn read_rates(
     admin: &Admin,
     ids: &BTreeSet<i32>,
@@ -113,7 +113,7 @@ async fn read_rates(
         .collect())
 }
 
-/// Those of these brokers that lack one of the rates.
+/// The brokers among these that lack one of the rates.
 pub(super) async fn without_rates(
     admin: &Admin,
     ids: &BTreeSet<i32>,
@@ -126,7 +126,7 @@ pub(super) async fn without_rates(
         .collect())
 }
 
-/// Enters in the journal what the rates of these brokers are, and returns those that have told them.
+/// Enters in the journal what the rates of these brokers are, and returns those that have reported them.
 pub(super) async fn note_rates(
     admin: &Admin,
     journal: &mut Journal,
@@ -157,8 +157,8 @@ pub(super) async fn set_rates(
     .await
 }
 
-/// Gives the brokers their former rates, and removes them from the journal. Those that are down cannot be changed, and
-/// stay in it for as long as they are registered.
+/// Gives the brokers their former rates, and removes them from the journal. Brokers that are down cannot be changed,
+/// and stay in it for as long as they are registered.
 pub(super) async fn restore_rates(admin: &Admin, journal: &mut Journal) -> Result<(), ClientError> {
     let ids = &admin.list_node_ids().await? & &journal.former_rates.keys().map(|id| id.0).collect();
     let current = read_rates(admin, &ids).await?;
@@ -200,7 +200,7 @@ pub(super) async fn restore_rates(admin: &Admin, journal: &mut Journal) -> Resul
     Ok(())
 }
 
-/// The lists of throttled replicas of those of the topics that exist.
+/// The lists of throttled replicas of each of the topics that exists.
 async fn read_lists<'a>(
     admin: &Admin,
     partitions: impl Iterator<Item = &'a PartitionName>,
@@ -354,7 +354,7 @@ async fn write(
         let shown = read(admin, &wanted.keys().cloned().collect::<Vec<_>>(), names).await;
         wanted.retain(|resource, values| shown[resource].as_ref().is_ok_and(|it| it != values));
 
-        // A value that never appears was overwritten by somebody else.
+        // A value that never appears was overwritten by another client.
         if wanted.is_empty() || began.elapsed() > PROPAGATION_MAX {
             return Ok(());
         }

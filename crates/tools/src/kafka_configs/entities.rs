@@ -19,7 +19,7 @@ pub(super) enum EntityType {
 }
 
 impl EntityType {
-    /// In the order of Kafka's messages.
+    /// All types, in the order of Kafka's messages.
     const ALL: [Self; 8] = [
         Self::BrokerLoggers,
         Self::Topics,
@@ -44,12 +44,12 @@ impl EntityType {
         }
     }
 
-    /// Kafka's tool leaves out the last letter, whatever it is.
+    /// The name of the type in the singular. Kafka's tool leaves out the last letter, whatever it is.
     pub(super) fn singular(self) -> &'static str {
         &self.name()[..self.name().len() - 1]
     }
 
-    /// Whether its settings are quotas, and for users also credentials.
+    /// Whether the type's settings are quotas, and for users also credentials.
     pub(super) fn has_quotas(self) -> bool {
         matches!(self, Self::Clients | Self::Users | Self::Ips)
     }

@@ -19,13 +19,18 @@ pub(super) async fn reset(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let is_single = options.values("group").count() == 1;
-    let only_group = options.values("group").next().filter(|_| is_single);
+    let only_group = if is_single {
+        options.values("group").next()
+    } else {
+        None
+    };
     let plan = options
         .value("from-file")?
         .map(|file| read_plan(file, only_group))
         .transpose()?;
-    plan.iter()
-        .for_each(|plan| warn_of_other_groups(plan, |group| groups.iter().any(|id| id == group)));
+    if let Some(plan) = &plan {
+        warn_of_other_groups(plan, |group| groups.iter().any(|id| id == group));
+    }
 
     let mut results: Plan = groups
         .iter()

@@ -16,7 +16,7 @@ use crate::tool::Failure;
 pub(super) struct View {
     shows_records: bool,
     shows_record_metadata: bool,
-    /// `None` if keys and values are left out.
+    /// The decoder for keys and values. `None` if keys and values are left out.
     decoder: Option<Decoder>,
     size_bytes_max: Option<u64>,
 }
@@ -113,10 +113,14 @@ impl View {
                 size(&record.value)
             ));
             parts.push(format!("sequence: {sequence} headerKeys: [{names}]"));
-            parts.extend(header.is_control().then(|| decoders::control(record)));
+            if header.is_control() {
+                parts.push(decoders::control(record));
+            }
         }
 
-        if let Some(decoder) = self.decoder.as_ref().filter(|_| !header.is_control()) {
+        if !header.is_control()
+            && let Some(decoder) = &self.decoder
+        {
             let (key, value) = decoder.decode(record)?;
             parts.extend(key.map(|key| format!("key: {key}")));
             parts.extend(value.map(|value| format!("payload: {value}")));

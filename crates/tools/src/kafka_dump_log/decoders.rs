@@ -26,7 +26,7 @@ pub(super) enum Plain {
 }
 
 impl Decoder {
-    /// `None` if the options ask for no keys and values.
+    /// The decoder that the options choose. `None` if the options ask for no keys and values.
     pub(super) fn of(options: &Options) -> Result<Option<Self>, Failure> {
         if options.has("remote-log-metadata-decoder") {
             return Err(Failure::text(
@@ -176,7 +176,9 @@ fn of_metadata(value: &Bytes) -> Result<String, DecodeError> {
 
     let mut name = String::new();
     for letter in schema.name().chars() {
-        name.extend((letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
+        if letter.is_ascii_uppercase() && !name.is_empty() {
+            name.push('_');
+        }
         name.push(letter.to_ascii_uppercase());
     }
 
@@ -203,7 +205,8 @@ pub(super) fn control(record: &Record) -> String {
         let mut key = Reader::new(&key);
         let mut fields = Reader::new(&value);
 
-        let (_, kind) = (key.int16()?, key.int16()?);
+        let _version = key.int16()?;
+        let kind = key.int16()?;
         if kind == PRODUCER_RESET {
             return Ok(format!("controlType: PRODUCER_RESET({kind})"));
         }

@@ -15,7 +15,8 @@ use crate::tool::Failure;
 /// The metadata at the end of a file.
 pub(super) struct Snapshot {
     pub(super) image: Image,
-    /// Apart from the image, which refuses the features that only Apache Kafka has.
+    /// The levels of the features. They are kept apart from the image, which refuses the features that only Apache
+    /// Kafka has.
     pub(super) features: BTreeMap<String, i16>,
     pub(super) acls: BTreeMap<Uuid, AccessControlEntryRecord>,
     pub(super) last_batch: BatchHeader,
@@ -28,9 +29,15 @@ pub(super) fn read(path: &str) -> Result<Snapshot, Failure> {
     let mut acls = BTreeMap::new();
     for record in records {
         match record {
-            MetadataRecord::FeatureLevel(it) => drop(features.insert(it.name, it.feature_level)),
-            MetadataRecord::AccessControlEntry(it) => drop(acls.insert(it.id, it)),
-            MetadataRecord::RemoveAccessControlEntry(it) => drop(acls.remove(&it.id)),
+            MetadataRecord::FeatureLevel(it) => {
+                features.insert(it.name, it.feature_level);
+            }
+            MetadataRecord::AccessControlEntry(it) => {
+                acls.insert(it.id, it);
+            }
+            MetadataRecord::RemoveAccessControlEntry(it) => {
+                acls.remove(&it.id);
+            }
             // Kafka's shell has no folder for these. A snapshot's partitions have their raised epochs already.
             MetadataRecord::DohleState(_)
             | MetadataRecord::Mirror(_)
@@ -68,11 +75,13 @@ fn committed_records(path: &str) -> Result<(Vec<MetadataRecord>, BatchHeader), F
             ));
         }
 
-        for record in records(&batch)
-            .map_err(|error| unfit(path, &error))?
-            .into_iter()
-            .filter(|_| !header.is_control())
-        {
+        let records = records(&batch).map_err(|error| unfit(path, &error))?;
+        last = Some(header);
+        if header.is_control() {
+            continue;
+        }
+
+        for record in records {
             let value = record.value.unwrap_or_default();
             match MetadataRecord::decode_frame(&mut Reader::new(&value))
                 .map_err(|error| unfit(path, &error))?
@@ -86,15 +95,12 @@ fn committed_records(path: &str) -> Result<(Vec<MetadataRecord>, BatchHeader), F
                 other => all.push(other),
             }
         }
-
-        last = Some(header);
     }
 
     all.truncate(transaction_start.unwrap_or(usize::MAX));
 
-    let last = last.filter(|_| file.position == file.size_bytes);
-    Ok((
-        all,
-        last.ok_or_else(|| unfit(path, &"it is empty or cut off"))?,
-    ))
+    match last {
+        Some(last) if file.position == file.size_bytes => Ok((all, last)),
+        _ => Err(unfit(path, &"it is empty or cut off")),
+    }
 }

@@ -27,7 +27,7 @@ impl Node {
         Self::Directory(by_name)
     }
 
-    /// In the order of their names. A text has none.
+    /// The children, in the order of their names. A text has none.
     pub(super) fn children(&self) -> impl Iterator<Item = (&String, &Self)> {
         let children = if let Self::Directory(children) = self {
             Some(children)
@@ -43,7 +43,9 @@ impl Node {
         for step in path.split('/') {
             match step {
                 "" | "." => {}
-                ".." => drop(steps.pop()),
+                ".." => {
+                    steps.pop();
+                }
                 _ => steps.push(step),
             }
         }

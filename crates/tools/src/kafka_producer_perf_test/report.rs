@@ -39,7 +39,7 @@ impl Period {
         }
     }
 
-    /// The figures with so many decimals for the rate and for the latencies.
+    /// The figures with the given numbers of decimals for the rate and for the latencies.
     fn summary(&self, label: &str, rate_digits: usize, digits: usize) -> String {
         let count = self.volume.records;
         let (rate, mebibytes) = self.volume.rates(self.began.elapsed());
@@ -150,7 +150,9 @@ impl<'a> Report<'a> {
         )
         .unwrap_or(usize::MAX);
 
-        if let Some(steady) = records.get(warming..).filter(|_| self.warmup_records > 0) {
+        if self.warmup_records > 0
+            && let Some(steady) = records.get(warming..)
+        {
             self.steady
                 .get_or_insert_with(Period::begin)
                 .add(steady, now);
@@ -163,9 +165,11 @@ impl<'a> Report<'a> {
 
     pub(super) fn write_totals(&mut self) -> std::io::Result<()> {
         self.total.write_total("records", self.out)?;
-        self.steady
-            .iter()
-            .try_for_each(|steady| steady.write_total("steady state records", self.out))
+        if let Some(steady) = &self.steady {
+            steady.write_total("steady state records", self.out)?;
+        }
+
+        Ok(())
     }
 
     pub(super) fn write_metrics(&mut self, client_id: &str) -> std::io::Result<()> {

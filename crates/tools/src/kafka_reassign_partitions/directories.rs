@@ -94,10 +94,12 @@ pub(super) async fn start(
             Err(error) if error.code() == Some(ErrorCode::ReplicaNotAvailable) => {
                 late.push(name(&replica))
             }
-            Err(error) => drop(failure.get_or_insert(format!(
-                "Failed to alter dir for {}: {error}",
-                name(&replica)
-            ))),
+            Err(error) => {
+                failure.get_or_insert(format!(
+                    "Failed to alter dir for {}: {error}",
+                    name(&replica)
+                ));
+            }
         }
     }
 

@@ -31,7 +31,7 @@ struct Entry {
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) replicas: Replicas,
-    /// Without the replicas that may be in any directory.
+    /// The directory of each replica, without the replicas that may be in any directory.
     pub(super) directories: LogDirMoves,
     repeated: BTreeSet<PartitionName>,
 }

@@ -91,7 +91,7 @@ async fn candidates(
         match nodes.iter().find(|node| node.id == *id) {
             Some(node) => candidates.push(Candidate {
                 id: BrokerId(*id),
-                rack: node.rack.clone().filter(|_| minds_racks),
+                rack: if minds_racks { node.rack.clone() } else { None },
                 fenced: false,
             }),
             None => warn(&format!(

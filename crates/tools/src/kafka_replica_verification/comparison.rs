@@ -11,7 +11,7 @@ pub(super) struct Comparison {
     /// The offset after the last batch that all have. `None` if the batches do not line up, so that nothing more can
     /// be compared.
     pub(super) next_offset: Option<i64>,
-    /// Each is the rest of a line that begins with the partition.
+    /// The differences. Each is the rest of a line that begins with the partition.
     pub(super) findings: Vec<String>,
 }
 

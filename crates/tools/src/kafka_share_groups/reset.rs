@@ -18,9 +18,9 @@ pub(super) async fn reset(options: &Options, admin: &Admin, output: &mut Output<
         .value("from-file")?
         .map(|file| read_plan(file, Some(id)))
         .transpose()?;
-    listed
-        .iter()
-        .for_each(|listed| warn_of_other_groups(listed, |group| group == id));
+    if let Some(listed) = &listed {
+        warn_of_other_groups(listed, |group| group == id);
+    }
 
     let target = target(options, listed)?;
 

@@ -47,7 +47,9 @@ pub(super) async fn delete_groups(
     if options.has("delete-all-internal-topics") {
         for (id, group) in admin.describe_streams_groups(&empty).await {
             match group {
-                Ok(group) => drop(topics.insert(id.clone(), internal_topics(&id, &group, out)?)),
+                Ok(group) => {
+                    topics.insert(id.clone(), internal_topics(&id, &group, out)?);
+                }
                 // Only its topology names the topics, so the group stays for another attempt.
                 Err(error) => {
                     empty.retain(|other| *other != id);

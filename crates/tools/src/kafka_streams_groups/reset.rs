@@ -20,7 +20,8 @@ use crate::tool::{Failure, warn};
 #[derive(Default)]
 struct InactiveGroups {
     streams: BTreeMap<String, StreamsGroupDescription>,
-    /// Those that are no streams groups yet. Offsets can be set before an application has started with this protocol.
+    /// The groups that are not streams groups yet. Offsets can be set before an application has started with this
+    /// protocol.
     others: Vec<String>,
 }
 
@@ -31,14 +32,18 @@ pub(super) async fn reset(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let is_single = options.values("group").count() == 1;
-    let only_group = options.values("group").next().filter(|_| is_single);
+    let only_group = if is_single {
+        options.values("group").next()
+    } else {
+        None
+    };
     let listed = options
         .value("from-file")?
         .map(|file| read_plan(file, only_group))
         .transpose()?;
-    listed
-        .iter()
-        .for_each(|listed| warn_of_other_groups(listed, |group| ids.iter().any(|id| id == group)));
+    if let Some(listed) = &listed {
+        warn_of_other_groups(listed, |group| ids.iter().any(|id| id == group));
+    }
 
     let mut results: Plan = ids.iter().map(|id| (id.clone(), Offsets::new())).collect();
     let groups = inactive_groups(options, admin, ids, out).await?;
@@ -103,7 +108,9 @@ async fn inactive_groups(
                     &format!("Assignments can only be reset if {condition}."),
                 )?;
             }
-            Ok(group) => drop(groups.streams.insert(id, group)),
+            Ok(group) => {
+                groups.streams.insert(id, group);
+            }
             // Without a topology, the input topics are not known.
             Err(error)
                 if error.code() == Some(ErrorCode::GroupIdNotFound)

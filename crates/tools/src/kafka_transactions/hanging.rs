@@ -107,7 +107,9 @@ impl Search {
             (Some(topic), None) => admin.list_replicas(std::slice::from_ref(topic)).await?,
         };
 
-        if let Some(topic) = self.topic.as_ref().filter(|_| replicas.is_empty()) {
+        if replicas.is_empty()
+            && let Some(topic) = &self.topic
+        {
             return Err(Failure::text(format!("Topic {topic} does not exist")));
         }
 

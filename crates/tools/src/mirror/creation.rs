@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::description::{HIDDEN_TOPICS, show_findings};
 use super::options::{CheckOptions, CreateOptions};
-use super::{Wait, find, json, or_unknown, plain, preview, say, settings, tell};
+use super::{Wait, find, json, or_unknown, plain, preview, print_notice, say, settings};
 use crate::own_commands::print_json;
 use crate::tool::{Ended, Failure};
 
@@ -76,7 +76,8 @@ pub(super) async fn create(
     wait_for_topics(admin, name, usize::try_from(check.topic_count).unwrap_or(0)).await
 }
 
-/// A client that came before the topics could create them as ordinary ones.
+/// Waits until the mirror has created its first topics. A client that came before the topics could create them as
+/// ordinary ones.
 async fn wait_for_topics(admin: &Admin, name: &str, expected: usize) -> Ended {
     let mut wait = Wait::new(CREATION_MAX);
     loop {
@@ -151,12 +152,15 @@ pub(super) async fn pass_check(
 
 /// The cluster id of the source, unless the check has found an error.
 fn source_if_passed(check: &MirrorCheck) -> Option<String> {
-    check.source_cluster_id.clone().filter(|_| {
-        check
-            .findings
-            .iter()
-            .all(|it| it.severity != MirrorSeverity::Error)
-    })
+    let has_error = check
+        .findings
+        .iter()
+        .any(|it| it.severity == MirrorSeverity::Error);
+    if has_error {
+        return None;
+    }
+
+    check.source_cluster_id.clone()
 }
 
 /// Runs the check of an existing mirror, and prints its findings to standard error. Returns whether an error is among
@@ -172,7 +176,7 @@ pub(super) async fn advise(admin: &Admin, name: &str, settings: &MirrorSettings)
             check
                 .findings
                 .iter()
-                .for_each(|it| tell(format!("{}: {}", it.severity.name(), it.message)));
+                .for_each(|it| print_notice(format!("{}: {}", it.severity.name(), it.message)));
             return check
                 .findings
                 .iter()
@@ -185,7 +189,7 @@ pub(super) async fn advise(admin: &Admin, name: &str, settings: &MirrorSettings)
         Err(_) => "The source has not answered in time.".to_owned(),
     };
 
-    tell(format!(
+    print_notice(format!(
         "warning: `dohle mirror check` cannot tell what stays behind. {reason}"
     ));
     false

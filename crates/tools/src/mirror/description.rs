@@ -14,7 +14,9 @@ use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 
 use super::options::DescribeOptions;
-use super::{ago, json, named, or_unknown, plain, require_matches, say, tell, unknown_mirror};
+use super::{
+    ago, json, named, or_unknown, plain, print_notice, require_matches, say, unknown_mirror,
+};
 use crate::own_commands::print_json;
 use crate::tool::Ended;
 
@@ -142,7 +144,7 @@ fn show_rest(mirrors: &Mirrors) -> Ended {
     }
 
     for (broker, error) in &mirrors.unanswered {
-        tell(format!(
+        print_notice(format!(
             "warning: Broker {broker} has not answered: {}",
             error.message()
         ));

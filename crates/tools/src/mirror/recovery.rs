@@ -9,13 +9,13 @@ use dohle_client::admin::{OffsetSpec, Offsets};
 
 use super::description::show_table;
 use super::options::RecoverOptions;
-use super::{report, say, tell};
+use super::{print_notice, report, say};
 use crate::tool::{Ended, Failure};
 
 pub(super) const UNCONFIRMED: &str =
     "Nothing was changed. Save the records that you need, and add --yes to give them up.";
 pub(super) const DRY_RUN: &str = "Nothing was changed, because of --dry-run.";
-pub(super) const FURTHER_GAPS: &str = "Until it has caught up, a partition that skips offsets or is copied anew also skips \
+pub(super) const FURTHER_GAPS: &str = "Until it has caught up, a partition that skips offsets or is copied again also skips \
     whatever the source deletes before it is copied. Its leader logs these offsets. Deleted records come back only if \
     the source still has them.";
 pub(super) const PARTIAL_TRANSACTIONS: &str = "Readers can see only a part of a transaction that has records before or \
@@ -39,7 +39,7 @@ pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
     let (recoverable, others): (Vec<_>, Vec<_>) = failures
         .partition(|(topic, index, failure)| is_recoverable(&mirror, topic, *index, failure));
     for (topic, index, failure) in &others {
-        tell(format!(
+        print_notice(format!(
             "{topic}-{index} cannot be recovered. {} {}",
             failure.message,
             failure.remedy()
@@ -49,7 +49,7 @@ pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
     let mut status = ExitCode::SUCCESS;
 
     if !recoverable.is_empty() {
-        // Partitions that fail meanwhile, or fail anew, were not shown, and so are not meant.
+        // Partitions that fail meanwhile, or fail again, were not shown, and so are not meant.
         let offsets = show_plan(admin, &recoverable).await?;
 
         if options.dry_run {
@@ -73,7 +73,8 @@ pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
     })
 }
 
-/// A recovery that neither removes nor skips anything would only fail again.
+/// Whether a failed partition can be recovered. A recovery that neither removes nor skips anything would only fail
+/// again.
 fn is_recoverable(
     mirror: &MirrorDescription,
     topic: &str,
@@ -126,7 +127,9 @@ async fn show_plan(
             next.to_string(),
         ]);
 
-        cuts.extend((next < end).then(|| (partition.clone(), next)));
+        if next < end {
+            cuts.insert(partition.clone(), next);
+        }
         offsets.insert(partition, next);
     }
 

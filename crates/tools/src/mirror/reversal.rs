@@ -24,7 +24,7 @@ use super::options::ReverseOptions;
 use super::recovery::{
     DRY_RUN, FURTHER_GAPS, PARTIAL_TRANSACTIONS, UNCONFIRMED, show_moved_groups, span,
 };
-use super::{Wait, find, named, report, require, say, settings, tell};
+use super::{Wait, find, named, print_notice, report, require, say, settings};
 use crate::tool::{Ended, Failure};
 
 /// How long the leaders may take to compare their logs with those of the other cluster.
@@ -36,15 +36,15 @@ type Plan = BTreeMap<(String, i32), PartitionPlan>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Change {
     None,
-    /// It gives up its records from this offset on. Transactions from `aborted_from` on become aborted, unless
-    /// that is -1.
+    /// The partition gives up its records from this offset on. Transactions from `aborted_from` on become aborted,
+    /// unless that is -1.
     Truncation {
         cut: i64,
         aborted_from: i64,
     },
     /// The other cluster has forgotten where the logs diverge, and has all that this one may keep.
     NewCopy,
-    /// The other cluster has forgotten that, and only this one has the older records.
+    /// The other cluster has forgotten where the logs diverge, and only this one has the older records.
     Impossible,
     /// The other cluster has deleted the records up to this offset.
     Gap(i64),
@@ -53,7 +53,7 @@ enum Change {
 #[derive(Clone, Debug)]
 struct PartitionPlan {
     offsets: Range<i64>,
-    /// The end of the oldest records that it gives up.
+    /// The end of the oldest records that the partition gives up.
     new_start: i64,
     change: Change,
     /// Compaction may have replaced earlier records by those after the cut, which needs a new copy.
@@ -61,7 +61,7 @@ struct PartitionPlan {
 }
 
 impl PartitionPlan {
-    /// `keeps_start` tells whether the topic keeps what the other cluster has deleted.
+    /// Plans one partition. `keeps_start` says whether the topic keeps what the other cluster has deleted.
     fn new(
         offsets: Range<i64>,
         other: &ReversiblePartition,
@@ -125,7 +125,7 @@ impl PartitionPlan {
         }
     }
 
-    /// The offsets that it gives up, and what else happens. `None` if nothing does.
+    /// The offsets that the partition gives up, and what else happens. `None` if nothing does.
     fn describe(&self) -> Option<(String, String)> {
         let Range { start, end } = self.offsets;
         Some(match self.change {
@@ -141,12 +141,12 @@ impl PartitionPlan {
                     _ => None,
                 };
 
-                let anew =
-                    "it is copied anew, and groups begin again, if it is compacted beyond the cut"
+                let new_copy =
+                    "it is copied again, and groups begin again, if it is compacted beyond the cut"
                         .to_owned();
                 let effects: Vec<_> = transactions
                     .into_iter()
-                    .chain(self.is_compacted.then_some(anew))
+                    .chain(self.is_compacted.then_some(new_copy))
                     .collect();
 
                 (
@@ -158,7 +158,7 @@ impl PartitionPlan {
                     },
                 )
             }
-            Change::NewCopy => (span(start, end), "it is copied anew".to_owned()),
+            Change::NewCopy => (span(start, end), "it is copied again".to_owned()),
             Change::Impossible => ("none".to_owned(), "it cannot follow".to_owned()),
             Change::Gap(to) if self.is_compacted => {
                 (span(start, end), format!("it continues at offset {to}"))
@@ -334,7 +334,8 @@ async fn make_plan(
     Ok(plan)
 }
 
-/// Whether a broker's release keeps to no plan. Those that do support a later `dohle.version` than that of mirrors.
+/// Whether a broker's release keeps to no plan. Newer releases support a later `dohle.version` than that of
+/// mirrors.
 async fn has_earlier_brokers(admin: &Admin) -> Result<bool, Failure> {
     for node in admin.describe_cluster().await?.nodes {
         let features = admin.describe_features(Some(node.id)).await?.features;
@@ -349,7 +350,7 @@ async fn has_earlier_brokers(admin: &Admin) -> Result<bool, Failure> {
     Ok(false)
 }
 
-/// Returns whether it names a loss.
+/// Prints the plan, and returns whether it names a loss.
 async fn show_plan(
     admin: &Admin,
     plan: &Plan,
@@ -473,12 +474,11 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
                 .await?
             {
                 let (plan, failure) = &failed[&key];
-                match failure
-                    .recovery_offset
-                    .filter(|_| plan.covers(failure, end))
-                {
-                    Some(offset) => drop(offsets.insert(key, offset)),
-                    None => exceeding.push(format!("{}-{}", key.0, key.1)),
+                match failure.recovery_offset {
+                    Some(offset) if plan.covers(failure, end) => {
+                        offsets.insert(key, offset);
+                    }
+                    _ => exceeding.push(format!("{}-{}", key.0, key.1)),
                 }
             }
         }
@@ -490,7 +490,7 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
                 .into_iter()
                 .filter_map(|(it, result)| Some((it, result.err()?)))
             {
-                tell(format!("{topic}: {}", error.message()));
+                print_notice(format!("{topic}: {}", error.message()));
                 exceeding.push(topic);
             }
         }
@@ -501,7 +501,9 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
                 .goes_on(&[format!("The leaders compare their logs: {awaited}")])
                 .await
         {
-            exceeding.extend((!open.is_empty()).then_some(awaited));
+            if !open.is_empty() {
+                exceeding.push(awaited);
+            }
             break;
         }
     }

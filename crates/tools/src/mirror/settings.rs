@@ -15,7 +15,7 @@ use dohle_model::TopicName;
 use super::creation::advise;
 use super::options::{AlterOptions, Definition};
 use super::recovery::UNCONFIRMED;
-use super::{named, plain, preview, require, say, tell};
+use super::{named, plain, preview, print_notice, require, say};
 use crate::files::repeated;
 use crate::tool::{Ended, Failure, read_properties};
 
@@ -58,7 +58,7 @@ pub(super) fn given(definition: &Definition) -> Result<MirrorSettings, Failure> 
         .transpose()?
         .unwrap_or_default();
     file.slips()
-        .for_each(|slip| tell(format!("warning: {slip}")));
+        .for_each(|slip| print_notice(format!("warning: {slip}")));
 
     let mut settings = MirrorSettings::new();
     settings.extend(

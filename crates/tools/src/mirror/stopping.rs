@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::creation::advise;
 use super::description::show_table;
 use super::options::{Selection, StopOptions};
-use super::{Wait, ago, named, or_unknown, preview, report, require, say, tell};
+use super::{Wait, ago, named, or_unknown, preview, print_notice, report, require, say};
 use crate::tool::{Ended, Failure};
 
 /// The time of the first attempt, besides the quiet time. Obstacles are only known once an attempt has ended.
@@ -77,7 +77,7 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
         .filter(|name| !after.topics.contains_key(*name))
         .collect();
     if !hidden.is_empty() {
-        tell(format!(
+        print_notice(format!(
             "Without Describe on these topics, their state and their losses are unknown: {}",
             named(hidden)
         ));
@@ -147,7 +147,7 @@ async fn dry_run(admin: &Admin, options: &StopOptions, mut mirror: MirrorDescrip
 /// Returns whether the check has found an error.
 async fn show_leftovers(admin: &Admin, mirror: &MirrorDescription) -> bool {
     if mirror.settings.is_empty() {
-        tell(
+        print_notice(
             "warning: `dohle mirror check` cannot tell what stays behind. It needs DescribeConfigs on the cluster.",
         );
         return false;
@@ -179,7 +179,7 @@ async fn show_resets(admin: &Admin, mirror: &MirrorDescription) {
         .map(|(topic, ..)| topic);
     let topics: BTreeSet<_> = topics.collect();
     if !topics.is_empty() {
-        tell(format!(
+        print_notice(format!(
             "note: These topics may end with a control record after the stop, because they have idempotent producers: {}. \
              A reader that waits for the last offset needs one more record there.",
             named(topics)
@@ -211,7 +211,7 @@ async fn cut_over(
             Ok(Some(CutOver::Undecided(obstacles))) => {
                 obstacles
                     .iter()
-                    .for_each(|obstacle| tell(format!("error: {obstacle}")));
+                    .for_each(|obstacle| print_notice(format!("error: {obstacle}")));
                 return Err(Failure::text(format!(
                     "The cut-over needs your choice for these groups. {result}"
                 )));
@@ -219,7 +219,7 @@ async fn cut_over(
             Ok(Some(CutOver::Stopping(topics, warnings))) => {
                 warnings
                     .iter()
-                    .for_each(|warning| tell(format!("warning: {warning}")));
+                    .for_each(|warning| print_notice(format!("warning: {warning}")));
                 say(format!(
                     "All records and offsets of {} are copied.",
                     counted(topics.len(), "topic")
@@ -243,7 +243,7 @@ async fn cut_over(
             Err(failure) => return Err(failure),
         };
 
-        // Each attempt begins anew, so one that has used up its time needs a longer successor.
+        // Each attempt begins from the start, so one that has used up its time needs a longer successor.
         time = (started_at.elapsed() * 2)
             .min(wait.deadline.saturating_duration_since(Instant::now()))
             .max(shortest);
@@ -251,7 +251,7 @@ async fn cut_over(
         if !wait.goes_on(&obstacles).await {
             obstacles
                 .iter()
-                .for_each(|obstacle| tell(format!("error: {obstacle}")));
+                .for_each(|obstacle| print_notice(format!("error: {obstacle}")));
             return Err(Failure::text(format!(
                 "No cut-over was possible within {seconds} s. {result}"
             )));
@@ -259,7 +259,7 @@ async fn cut_over(
     }
 }
 
-/// `None` if nothing is left to stop.
+/// Makes one attempt. `None` if nothing is left to stop.
 async fn attempt(
     admin: &Admin,
     options: &StopOptions,
@@ -309,7 +309,7 @@ async fn wait_until_stopped(
         if !wait.goes_on(&reasons).await {
             reasons
                 .iter()
-                .for_each(|reason| tell(format!("error: {reason}")));
+                .for_each(|reason| print_notice(format!("error: {reason}")));
             return Err(Failure::text(
                 "The stop has begun, and ends by itself once all partitions have a leader and enough in-sync replicas. \
                  Repeat the command to wait for that.",

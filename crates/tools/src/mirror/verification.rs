@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::creation::advise;
 use super::options::VerifyOptions;
 use super::settings::{self, SERVERS};
-use super::{CLIENT_ID, REPORT_EVERY, json, plain, say, tell};
+use super::{CLIENT_ID, REPORT_EVERY, json, plain, print_notice, say};
 use crate::own_commands::{ClusterOptions, print_json};
 use crate::tool::{Ended, Failure, optional_properties};
 
@@ -50,7 +50,7 @@ pub(super) async fn verify(
     let result = loop {
         match timeout(REPORT_EVERY, &mut running).await {
             Ok(result) => break result,
-            Err(_) => tell(activity(&verification.progress())),
+            Err(_) => print_notice(activity(&verification.progress())),
         }
     };
 
